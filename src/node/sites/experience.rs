@@ -1,8 +1,11 @@
 //! Compares the measured latency of requests before and after a change of leader.
 //!
-//! Each node compares its own requests. It keeps reads, plain writes and expensive writes apart, so
-//! that a change in the mix of requests does not look like a change in latency. The latency of a
-//! minute is the median over its seconds, which ignores the pause of the transfer and short bursts.
+//! Each node compares its own requests. It measures reads, plain writes and expensive writes
+//! separately, so that a change in the mix of requests does not look like a change in latency.
+//!
+//! The node samples the mean latency about once a second, and takes the median of one minute's
+//! samples. The median is not affected by short bursts, or by the pause during a leadership
+//! transfer.
 
 use crate::node::requests::latencies::Arrived;
 use crate::paxos::ballot::NodeId;
@@ -16,10 +19,10 @@ pub(super) const COMPARED_PERIOD: Duration = Duration::from_secs(60);
 /// The maximum number of samples in a period. There is about one per second.
 const SAMPLES_MAX: usize = 64;
 
-/// A period with requests in fewer samples than this is not compared.
+/// A period is compared only if at least this many of its samples contain requests.
 const SAMPLES_MIN: usize = 3;
 
-/// The requests of one kind between two surveys.
+/// The requests of one kind during one sampling interval.
 struct Sample {
     when: Duration,
     requests: u64,
@@ -54,7 +57,7 @@ pub(super) struct Experience {
 }
 
 impl Experience {
-    /// Records the requests since the previous survey.
+    /// Adds a sample with the requests since the previous call.
     pub(super) fn add(&mut self, leader: NodeId, arrived: &Arrived, now: Duration) {
         let is_new_leader = self.leader.replace(leader) != Some(leader);
         let expensive = &arrived.expensive_write_times;

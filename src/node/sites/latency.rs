@@ -1,4 +1,8 @@
 //! Estimates the network latency that requests would have if a given node were the leader.
+//!
+//! The input comes from the *survey*, in which the nodes report their round-trip times and request
+//! counts. A node without a direct link to the leader sends its requests through a peer, called a
+//! *relay*.
 
 use super::survey::Site;
 use crate::paxos::ballot::NodeId;
@@ -100,7 +104,8 @@ pub(super) fn mean_latency(
         };
         Some((write, time(quorums.confirmation(), WITNESSES)))
     };
-    // The leader always confirms a relayed read with a quorum.
+    // The latency of a write and of a read through a relay. For such a read, the leader always
+    // contacts a quorum.
     let through = |id: NodeId, relay: NodeId| {
         let hop = between(id, relay)?;
         let read = to_leader(relay)? + acceptors[quorums.confirmation() - 1];

@@ -1,8 +1,10 @@
 //! Decides when to transfer leadership to the node with the lowest request latency, or to the
 //! preferred zone.
 //!
-//! A move rests on estimates, so the new leader reviews it after a minute. If the measured latency
-//! has become clearly worse, leadership moves back.
+//! The decision uses the *survey*, in which the nodes regularly report their round-trip times and
+//! request counts. The resulting latencies are only estimates, so the new leader reviews the
+//! transfer after a minute. If the measured latency has become clearly worse, leadership moves
+//! back.
 
 use super::experience::{COMPARED_PERIOD, combined};
 use super::latency::{RoundTrips, is_idle, mean_latency, relayed_nodes};
@@ -29,13 +31,15 @@ const GAIN_MIN: Duration = Duration::from_millis(5);
 /// and temporary route changes.
 const GAIN_LASTS: Duration = Duration::from_secs(60);
 
-/// The gain must hold in every period of this length, for the requests of that period alone.
+/// The requests are evaluated in windows of this length. A node must be the better choice in every
+/// window.
 const WINDOW: Duration = Duration::from_secs(10);
 
 /// The penalty for a node outside the preferred zone. It outweighs any latency.
 const OTHER_ZONE_COST: u64 = 1 << 32;
 
-/// The penalty for a site that leadership has moved back from. Only the zone outweighs it.
+/// The penalty for a site where the leader recently turned out to be slower than estimated. It
+/// outweighs any latency, but is smaller than the zone penalty.
 const AVOIDED_COST: u64 = OTHER_ZONE_COST / 2;
 
 /// A node counts as caught up if it has all slots that were chosen this many survey intervals ago.
@@ -103,7 +107,8 @@ impl Placement {
                 _ if is_avoided => continue,
                 _ if is_idle(&loads) && slows_last_clients(from, to, survey, governing) => continue,
                 (here, there, Some(before)) if here == there && is_worth_a_move(before, after) => {
-                    // Start a new minute, so that a lossy link cannot win in one lucky second.
+                    // If the 95th percentile shows no gain, restart the waiting period. Otherwise a
+                    // lossy link could pass this check in one lucky second.
                     if now >= since + GAIN_LASTS && !tails_agree(from, to, survey, governing, now) {
                         since = now;
                     }
@@ -129,8 +134,8 @@ fn best_due(
     mut due: Vec<(u64, Duration, NodeId, Reason)>,
     now: Duration,
 ) -> Option<(NodeId, Reason)> {
-    // Every candidate except the best must wait a quarter longer. Such a candidate therefore wins
-    // only if the best candidate does not keep its advantage for `GAIN_LASTS`.
+    // Every candidate except the best must wait 25% longer, which gives the best candidate time to
+    // qualify first.
     let best = due.iter().map(|it| it.0).min()?;
     due.retain(|(cost, since, ..)| {
         now >= *since + GAIN_LASTS + if *cost == best { Duration::ZERO } else { GAIN_LASTS / 4 }
@@ -138,8 +143,8 @@ fn best_due(
     due.into_iter().min_by_key(|it| it.0).map(|(_, _, to, reason)| (to, reason))
 }
 
-/// Returns whether a move would slow down the most recent clients. The gain of an idle cluster is
-/// only assumed, and these clients are likely to return.
+/// Returns whether a transfer would slow down the most recent clients. In an idle cluster, the
+/// estimated gain is based on an assumed load, whereas these clients are real and likely to return.
 fn slows_last_clients(
     from: NodeId,
     to: NodeId,
@@ -151,8 +156,8 @@ fn slows_last_clients(
     latency(from).zip(latency(to)).is_some_and(|(before, after)| after >= before + GAIN_MIN)
 }
 
-/// Returns whether the gain also holds by the 95th percentile of the round-trip times, for the
-/// requests of each window in the last minute.
+/// Repeats the estimate with the 95th percentile of the round-trip times. Returns whether the
+/// transfer is still worthwhile in every window of the last minute.
 fn tails_agree(
     from: NodeId,
     to: NodeId,
@@ -169,9 +174,11 @@ fn tails_agree(
     })
 }
 
-/// Reviews the move that made this node, `me`, the leader. A minute after the move, replaces its
-/// estimates with measurements. If they are clearly worse, returns the previous leader for the
-/// following minute.
+/// Reviews the transfer that made this node, `me`, the leader. It acts only during the second
+/// minute after the transfer.
+///
+/// The first call replaces the estimated latencies with measurements. If the latency has become
+/// clearly worse, later calls return the previous leader, so that leadership moves back.
 fn review(survey: &Survey, reasons: &mut Reasons, me: NodeId) -> Option<(NodeId, Reason)> {
     let (Reason::Latency { from, before, after, basis }, age) = reasons.current()? else {
         return None;
@@ -205,7 +212,7 @@ fn is_sound(id: NodeId, survey: &Survey, evidence: &Evidence<'_, impl World, imp
         Condition {
             sync_millis: None,
             line_rate: None,
-            // Probes pass through this leader, so slow probes do not count against the peer.
+            // Ignore slow requests at the peer, because this leader may be their cause.
             slow_read_millis: None,
             slow_write_millis: None,
             unreachable_peers: Vec::new(),

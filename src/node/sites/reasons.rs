@@ -4,6 +4,9 @@
 //! At first, only the node that requested a transfer knows the reason. It sends the reason to the
 //! new leader, which keeps announcing it to all nodes with a role. The reason is not persisted, and
 //! is forgotten when another leader is elected.
+//!
+//! If a transfer makes requests slower, leadership *moves back* to the previous leader. The slower
+//! node's site is then avoided for a while.
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -43,7 +46,7 @@ pub(crate) struct Reasons {
     known: Option<Known>,
     /// No automatic transfer starts before this time, even if the leader changes in between.
     rests_until: Duration,
-    /// The nodes from which leadership has moved back, and until when their sites are avoided.
+    /// The nodes that turned out to be slower leaders, and until when their sites are avoided.
     avoided: BTreeMap<NodeId, Duration>,
     /// The reason in the form that the status shows.
     pub(crate) report: Option<PlacementReport>,
@@ -67,13 +70,14 @@ impl Reasons {
         }
     }
 
-    /// Returns the nodes to whose sites leadership must not move for lower latency.
+    /// Returns the nodes whose sites are currently excluded from transfers that aim to lower
+    /// latency.
     pub(super) fn avoided(&self, now: Duration) -> impl Iterator<Item = NodeId> {
         self.avoided.iter().filter(move |(_, until)| now < **until).map(|(id, _)| *id)
     }
 
     /// Returns whether the leader may start an automatic transfer now, and if so starts the
-    /// cooldown. One attempt to move back is exempt from the cooldown.
+    /// cooldown. The first attempt to move back is allowed even during a cooldown.
     pub(crate) fn begin_move(&mut self, reason: Reason, now: Duration) -> bool {
         let is_exempt =
             left_node(reason).is_some_and(|left| self.avoided(now).all(|it| it != left));

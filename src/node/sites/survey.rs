@@ -5,8 +5,9 @@
 //! periodic *survey*: the other nodes probe the proposers and report their results. A cluster
 //! within one site therefore sends no extra messages, unless a preferred zone is configured.
 //!
-//! A node without a working link to the leader cannot rely on receiving the survey. It reports
-//! unasked, through the relay that forwards its requests.
+//! A node without a working link to the leader sends its requests through a peer, called a *relay*.
+//! Such a node may never receive the survey request, so it sends its results through the relay
+//! without waiting for one.
 
 use super::experience::Experience;
 use super::latency::Load;
@@ -63,8 +64,8 @@ pub(crate) struct Survey {
     pub(super) sites: BTreeMap<NodeId, Site>,
     /// When each node last forwarded a request.
     requesters: BTreeMap<NodeId, Duration>,
-    /// The requests of each node that had clients in the period before the latest request. They are
-    /// kept, and these nodes are surveyed, for as long as the cluster is idle under this leader.
+    /// The request counts of each node during the last minute of client activity. While the cluster
+    /// is idle, the leader keeps these counts and continues to survey these nodes.
     pub(super) last_clients: BTreeMap<NodeId, Load>,
     tails: Tails,
     experience: Experience,
@@ -86,7 +87,7 @@ pub(super) fn proposers(configuration: &Configuration) -> impl Iterator<Item = N
     configuration.participants().filter(proposes)
 }
 
-/// Returns this node's relay and the leader behind it, if the relay can forward survey results.
+/// Returns this node's relay and the leader, if the relay's version can forward survey results.
 fn relay_and_leader(
     node: &Node<impl World>,
     network: &Network<impl Peers>,

@@ -5,8 +5,9 @@ use crate::paxos::ballot::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// How long a probe counts. At one probe per second, a shorter period would make the percentile
-/// equal to the maximum, and a single pause would decide the placement.
+/// How long a probe is included in the percentile. There is only one probe per second. With too few
+/// samples, the percentile would equal the maximum, and a single delay could decide which node
+/// becomes the leader.
 const PROBE_COUNTS: Duration = Duration::from_secs(60);
 
 /// The maximum number of probes that are kept for each peer.

@@ -252,9 +252,10 @@ impl Comparison {
         is_due.then(|| network.copies.durable(node.id()))
     }
 
-    /// Sends the periodic report if it is due, and returns whether it was due. The extra report
-    /// after each new snapshot does not reset the timer. Under load, snapshots are so frequent that
-    /// the timer would otherwise never fire.
+    /// Sends the periodic report if it is due, and returns whether it was due.
+    ///
+    /// The extra report after each new snapshot does not reset the timer. If it did, frequent
+    /// snapshots under load would keep the timer from ever firing.
     pub(super) fn tell_again(
         &mut self,
         own: &OwnSnapshots,
@@ -322,7 +323,8 @@ impl Comparison {
             || (asked_at < wanted && wanted <= node.applied.slot().next())
             || (since >= COMPARE_IN_DISPUTE_EVERY && self.lacks_an_opinion(node, network));
         if is_due && let Some((replica, effects)) = node.protocol() {
-            // A truncation point that drops nothing acts as a snapshot request. See `schedule`.
+            // A truncation point that removes no entries makes every store take a snapshot. See
+            // `schedule`.
             replica.propose_truncation(Slot(0), effects);
         }
     }
@@ -343,9 +345,9 @@ impl Comparison {
         self.held.stores().iter().any(|id| keeps_up(*id) && !has_told(*id))
     }
 
-    /// Returns whether peer `to` may only get a snapshot that a majority of the stores has
-    /// confirmed. That is the case while this node's store may be corrupted. A peer that needs no
-    /// store is exempt, because it uses only the snapshot's header.
+    /// Returns whether to withhold unconfirmed snapshots from peer `to`. While this node's store
+    /// may be corrupted, it sends only snapshots that a majority of the stores has confirmed. A
+    /// peer that needs no store is exempt, because it uses only the snapshot's header.
     pub(super) fn withholds(
         &self,
         to: NodeId,
@@ -362,10 +364,10 @@ impl Comparison {
 
     /// Returns the members from which this node must not accept a snapshot with data.
     ///
-    /// During a dispute, a recent snapshot may be corrupted. This node cannot refuse all snapshots,
-    /// though: ending the dispute may need its vote, so it must be able to catch up. It accepts
-    /// snapshots from the peers that report their own store as disputed, because those peers send
-    /// only an older snapshot that a majority has confirmed.
+    /// During a dispute, a recent snapshot may be corrupted. But this node must still be able to
+    /// catch up, because its digest may be needed to form a majority. It therefore accepts
+    /// snapshots from the peers that report their own store as disputed. Those peers know about the
+    /// dispute, and send only an older snapshot that a majority has confirmed.
     ///
     /// If this node's configuration is outdated, it cannot know whether the dispute has ended. It
     /// then relies on the sender to withhold a disputed snapshot.

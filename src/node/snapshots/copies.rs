@@ -1,7 +1,8 @@
 //! Ensures that enough disks hold the data before logs are truncated.
 //!
-//! The leader lets nodes without a store truncate their logs once min(Q2, configured learners)
-//! stores hold a snapshot of the entries. Q2 is the size of a phase 2 quorum.
+//! A node without a store cannot write a snapshot of the data, so it relies on the snapshots of
+//! other nodes. The leader lets it truncate its log once min(Q2, configured learners) stores hold a
+//! snapshot of the entries. Q2 is the size of a phase 2 quorum.
 //!
 //! A related rule in `members/checks.rs` lets a learner leave once min(Q2, remaining learners)
 //! stores have durably applied all truncated entries.
@@ -22,9 +23,8 @@ use tracing::{error, warn};
 /// A truncation point that is not chosen within this time is proposed again.
 const PROPOSE_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
-/// How often the leader checks whether nodes without a store may truncate their logs. A node
-/// reports a full disk when it has space for only half a log segment, so the leader must react
-/// quickly.
+/// How often the leader checks whether nodes without a store may truncate their logs. The interval
+/// is short, because a node that reports low disk space has only half a log segment left.
 const RELEASE_EVERY: Duration = Duration::from_millis(100);
 
 /// Decides, on the leader, when nodes without a store may truncate their logs.
@@ -34,8 +34,8 @@ pub(super) struct Release {
     looked: Duration,
     /// The slot of the last proposed truncation, and the time of the proposal.
     proposed: (Slot, Duration),
-    /// The slot of a forced truncation, while too few stores hold a snapshot that covers it. The
-    /// leader forces a truncation when a node without a store runs out of disk space.
+    /// Set after a forced truncation, until enough stores hold a snapshot that covers this slot.
+    /// The leader forces a truncation when a node without a store runs out of disk space.
     too_few_copies: Option<Slot>,
 }
 

@@ -162,8 +162,8 @@ impl HeldSnapshots {
         self.differing.remove(&peer);
     }
 
-    /// Returns whether more than half of all stores hold this snapshot. Copies do not count as
-    /// holding it.
+    /// Returns whether more than half of all stores hold this snapshot. Stores that are unconfirmed
+    /// copies do not count towards the majority.
     fn has_majority(&self, held: (Slot, u64)) -> bool {
         let agrees = |peer: &&Holding| !peer.is_copy && (peer.slot, peer.digest) == held;
         let own = self.copy.is_none() && self.stores.contains(&self.me) && self.own.contains(&held);
@@ -269,8 +269,9 @@ impl HeldSnapshots {
         if !self.stores.contains(&peer) || self.peers.insert(peer, held) == Some(held) {
             return false;
         }
-        // If the peer's differing store was an original and is now a copy, the peer has replaced
-        // it. This node missed the report of that, so forget the difference here.
+        // The peer's store was an original when it differed, and is now a copy. So the peer has
+        // replaced that store, and this node missed the report. The recorded difference is
+        // obsolete.
         let is_later = self.differing.get(&peer).is_some_and(|slot| *slot < held.slot);
         if is_later && held.is_copy && !held.is_disputed && self.originals.contains(&peer) {
             self.differing.remove(&peer);

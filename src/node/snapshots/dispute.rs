@@ -18,8 +18,9 @@ use std::time::Duration;
 /// seconds.
 const GRACE: Duration = TELL_EVERY;
 
-/// How long a peer's digest stays valid, allowing for two lost reports. Digests expire only below
-/// cluster version 4, where a node does not report that it has dropped its store.
+/// How long a peer's digest stays valid, allowing for two lost reports. Expiry is needed only below
+/// cluster version 4. At later versions, a peer reports when it drops its store, which invalidates
+/// its digest.
 const DIGEST_COUNTS: Duration = TELL_EVERY.saturating_mul(3);
 
 /// The state of a dispute between stores.

@@ -229,9 +229,11 @@ impl NodeSnapshots {
         self.viewed = origin;
     }
 
-    /// Truncates the log, unless the stores are in dispute. During a dispute, new snapshots are
-    /// withheld, so a lagging store can catch up only from the log. The local store may also be
-    /// discarded, so its snapshot is no substitute for the entries.
+    /// Truncates the log, unless the stores are in dispute. During a dispute, the entries are still
+    /// needed for two reasons:
+    ///
+    /// - New snapshots are withheld from peers, so a lagging store can catch up only from the log.
+    /// - The local snapshot may turn out to be corrupted, and be discarded.
     fn truncate(&mut self, node: &mut Node<impl World>, network: &Network<impl Peers>) {
         let is_awaited = |slot| self.comparison.awaits_digests(slot, node, network);
         self.own.await_comparison(node.now(), is_awaited);

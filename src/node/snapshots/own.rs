@@ -87,8 +87,9 @@ struct Truncation {
 pub(super) struct OwnSnapshots {
     /// Snapshots that must not be written until the log is durable up to the given position.
     ///
-    /// Once a snapshot is written, other nodes may truncate the entries that it covers. But a
-    /// restart deletes a snapshot that is ahead of the log, so those entries could then be lost.
+    /// At startup, a node deletes any snapshot that is ahead of its log. If such a snapshot had
+    /// been written, other nodes might already have truncated the entries that it covers, and the
+    /// data could be lost.
     unlogged: VecDeque<(LogPosition, Snapshot)>,
     writing: BTreeMap<Slot, Writing>,
     newest: Option<Newest>,
@@ -108,9 +109,8 @@ impl OwnSnapshots {
     /// Creates the state at startup. `loaded` is the snapshot that the node starts from, if any,
     /// and `end` is the end of the log.
     pub(super) fn new(loaded: Option<&Loaded>, end: LogPosition) -> OwnSnapshots {
-        // Repeat the truncation, in case the previous process exited before logging it. A
-        // header-only snapshot holds no data, so it does not justify truncating any further than
-        // the log already records.
+        // Repeat the truncation, in case the previous process exited before logging it. On a node
+        // without a store, the snapshot has only a header and no data, so truncate nothing further.
         let truncation = loaded.map(|loaded| {
             let snapshot = loaded.head.point.slot;
             let covers = if loaded.store.is_some() { snapshot } else { Slot(0) };
@@ -152,8 +152,8 @@ impl OwnSnapshots {
     /// downloading an older snapshot (`is_read`), because truncation would remove the entries that
     /// the peer needs next.
     pub(super) fn admits(&mut self, due: &Due, is_read: bool) -> bool {
-        // If this node used to be a learner, its last snapshot may be the only copy of the data.
-        // Replace it with a header-only snapshot only once the stores cover a later slot.
+        // A former learner's last snapshot may be the only copy of the data. Replace it with a
+        // header-only snapshot only once other nodes have stored a newer snapshot.
         let may_hold_rows = self.newest.is_some_and(|newest| due.covers <= newest.slot);
         if due.snapshot.store.is_none() && may_hold_rows {
             return false;
@@ -183,8 +183,8 @@ impl OwnSnapshots {
         if planted!(TruncatedBeforeSnapshot) {
             self.truncation = Some(Truncation { snapshot: slot, covers, is_overdue: true });
         }
-        // Replace only the second queued snapshot. If new snapshots also replaced the first, a slow
-        // log might never catch up with it, and no snapshot would be written.
+        // Replace only the second queued snapshot. If the first were replaced too, the log position
+        // that it waits for would keep moving. With a slow log, no snapshot would ever be written.
         if self.unlogged.len() > 1 {
             self.unlogged.pop_back();
         }

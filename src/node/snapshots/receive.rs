@@ -1,10 +1,11 @@
 //! Downloads a snapshot from a peer. A node needs a snapshot if the entries that it is missing have
-//! been truncated from all logs, or if it is a learner without a store.
+//! been truncated from all logs, or if it is a learner without a store. A snapshot consists of a
+//! header and the *rows* of the store. A node that keeps no store needs only the header.
 //!
-//! The snapshot arrives in chunks (*pieces* in the code), with a few in flight at a time. All
-//! stores produce identical files for the same slot. So if the source goes silent, is much slower
-//! than another peer, or has deleted the snapshot, the download resumes from another peer at the
-//! same offset. It restarts only if no peer has that snapshot any more.
+//! The snapshot arrives in chunks, with a few in flight at a time. All stores produce identical
+//! files for the same slot, so a download can resume from another peer at the same offset. It does
+//! so if the source goes silent, is much slower than another peer, or has deleted the snapshot. It
+//! restarts only if no peer has that snapshot any more.
 //!
 //! This module only decides which chunks to request, from which peer, and when. The disk thread
 //! writes and verifies them (see [`Snapshots`](crate::disk::snapshots)). Messages may be lost or
@@ -457,7 +458,8 @@ impl SnapshotTransfer {
     fn sources(&self, node: &Node<impl World>, network: &Network<impl Peers>) -> Vec<NodeId> {
         let Some(newest) = node.newest() else { return Vec::new() };
         let mut peers: BTreeSet<NodeId> = newest.members().keys().copied().collect();
-        // The current learners may all have joined in slots that this node is missing.
+        // This node's configuration is outdated, and may list none of the current learners. Also
+        // try the peers that have reported a store.
         if node.replica().is_some_and(Replica::is_outdated) && !planted!(OnlyKnownStoresAsked) {
             peers.extend(network.outlook.stores());
         }

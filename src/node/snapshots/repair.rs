@@ -17,8 +17,10 @@ use crate::store::versions::SNAPSHOTS_VERSION;
 use std::time::Duration;
 
 /// How long to wait for all slots of a damaged segment to be chosen, so that one snapshot can
-/// replace the whole segment. The wait must be limited: choosing those slots may need the vote of a
-/// peer that cannot catch up, because it needs the unreadable entry.
+/// replace the whole segment.
+///
+/// An unlimited wait could deadlock. Choosing those slots may need the vote of a lagging peer, and
+/// that peer may be waiting for the unreadable entry.
 const CHOSEN_WITHIN: Duration = Duration::from_secs(1);
 
 /// The delay before retrying a snapshot that could not be written.

@@ -1,11 +1,11 @@
-//! Serves snapshots to peers, in chunks (*pieces* in the code).
+//! Serves snapshots to peers, in chunks.
 //!
 //! Sending is rate-limited, so that it does not delay this node's consensus traffic on the disk or
-//! the network. Requests are queued, and nodes without a role have the lowest priority, because
+//! the network. Requests are queued. Nodes without a Paxos role have the lowest priority, because
 //! hundreds of them may need a snapshot after a membership change.
 //!
-//! A peer that downloads a snapshot will also need the log entries after it. See
-//! [`Readers::oldest`].
+//! A peer that downloads a snapshot will also need the log entries after it. Log truncation uses
+//! [`Readers::oldest`] to keep those entries.
 
 use crate::disk::snapshots::{PieceWanted, Snapshots};
 use crate::node::state::world::TICK;

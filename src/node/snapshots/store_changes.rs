@@ -1,5 +1,5 @@
-//! Decides when a node drops its store, and when it builds a new store. [`super::store_rebuild`]
-//! does the building.
+//! Decides when a node drops its store (its in-memory copy of the data), and when it builds a new
+//! store. [`super::store_rebuild`] does the building.
 
 use super::own::Newest;
 use super::store_rebuild::{Replay, StoreRebuild};
@@ -50,7 +50,8 @@ pub(super) struct StoreChanges {
     room: Room,
     /// Whether the snapshots on disk come from a store that was discarded as corrupted.
     is_damaged: bool,
-    /// Whether the disk thread may still be set to reject header-only snapshots.
+    /// Whether the disk thread may still be rejecting snapshots that have only a header and no
+    /// data. It rejects them while this node needs a store.
     wants_rows: bool,
 }
 

@@ -12,7 +12,8 @@ use bytes::Bytes;
 pub struct Parts<L, P, W> {
     /// This node's id.
     pub id: NodeId,
-    /// The cluster's name. Together with `id`, it forms the principal of the node's session.
+    /// The cluster's name. Together with `id`, it forms the user name under which the node submits
+    /// writes.
     pub cluster: String,
     /// The acceptor's log.
     pub log: L,
@@ -26,7 +27,7 @@ pub struct Parts<L, P, W> {
     pub bounds: TimeoutBounds,
     /// The driver's metrics.
     pub metrics: ConsensusMetrics,
-    /// Decides which trust bundles of the log are valid.
+    /// Validates the trust bundles (signed lists of trusted CAs) that appear in the log.
     pub judge: Judge,
     /// Writes and receives snapshots.
     pub snapshots: Box<dyn Snapshots>,

@@ -45,8 +45,9 @@ pub fn take_up(
     consumed(&path)
 }
 
-/// Returns the records to append. If this node cannot vote (it is fenced or was never a voter), the
-/// first records make it a voter, with the identity that the recovery assigns to it.
+/// Returns the records to append. This node may be unable to vote, because its log has lost
+/// promises or because it was never a voter. In that case, the first records make it a voter, with
+/// the identity that the recovery assigns to it.
 fn records(
     recovered: &Recovered<Bytes>,
     me: NodeId,

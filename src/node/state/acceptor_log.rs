@@ -24,9 +24,9 @@ use std::time::Duration;
 /// all in-flight batches of all peers.
 const PLEDGES_WAITING_MAX: usize = 16 * 1024;
 
-/// How long chosen entries may stay unsynced if no pledge triggers a sync. A node that leaves the
-/// cluster is stopped only after the other nodes have synced their logs. Without this timer, that
-/// might never happen in an idle cluster.
+/// How long chosen entries may stay unsynced if no pledge triggers a sync. Removing a node waits
+/// until the other nodes have synced their logs. Without this timer, the removal could wait for
+/// ever in an idle cluster.
 const LEARNED_SYNC_AFTER: Duration = Duration::from_secs(1);
 
 /// Entries that are chosen, and whose records are not durable yet.

@@ -100,7 +100,7 @@ pub(crate) struct Applied {
     cluster_version: u16,
     judge: Judge,
     views: Arc<ArcSwapOption<StoreView>>,
-    /// Set until the status shows a new store. Until then, only the view reveals it to readers.
+    /// Keeps a new store's view published until readers can see from the status that it exists.
     is_store_new: bool,
     bundles: watch::Sender<Option<Published>>,
     /// The snapshot schedule, or `None` if this node never joined a cluster.
@@ -273,7 +273,7 @@ impl Applied {
         self.revision_slots.find(revision)
     }
 
-    /// Returns whether another thread is applying a large slot.
+    /// Returns whether another thread is applying a large (expensive) slot.
     pub(crate) fn is_paused(&self) -> bool {
         self.large.is_some()
     }

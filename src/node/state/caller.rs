@@ -1,5 +1,6 @@
 //! Identifies the client behind a request: its user, its connection, and whether it is still
-//! connected.
+//! connected. Load is accounted per *tenant*: a client certificate, or one user behind a
+//! certificate.
 
 use crate::store::leases::holders::Insight;
 use crate::store::leases::scope::{LoginName, Requester, Scope};

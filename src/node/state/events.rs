@@ -68,8 +68,8 @@ impl RequestError {
         RequestError::NoSpace { message, hint: Some(hint.to_owned()).filter(|it| !it.is_empty()) }
     }
 
-    /// Reads a `NoSpace` from another node. The wire format has one string for message and hint,
-    /// which is what `Display` writes.
+    /// Parses a `NoSpace` error received from another node. On the wire, the message and the hint
+    /// form one string, in the format that `Display` writes.
     pub(crate) fn parse_no_space(text: &str) -> RequestError {
         let end =
             text.find(Self::NOT_WRITTEN).map_or(text.len(), |at| at + Self::NOT_WRITTEN.len());
@@ -322,7 +322,7 @@ pub enum Event {
     Autopilot(AutopilotSettings),
     /// New settings for leader placement.
     Leader(LeaderSettings),
-    /// A new time after which a health probe is slow.
+    /// A new latency threshold above which a health probe counts as slow.
     ProbeSlowAfter(Duration),
     /// A client has requested this node's status or readiness.
     HealthRequested,

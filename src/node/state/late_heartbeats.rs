@@ -2,8 +2,8 @@
 //!
 //! On a saturated link, heartbeats and their acknowledgements can wait behind large values in
 //! router queues for longer than an election timeout. So as long as bytes keep arriving from a
-//! peer, this module redelivers that peer's last heartbeat or acknowledgement. This is safe because
-//! Paxos tolerates duplicated and delayed messages.
+//! peer, this module delivers that peer's last heartbeat or acknowledgement to the local replica
+//! again. This is safe because Paxos tolerates duplicated and delayed messages.
 //!
 //! A full router queue also drops packets, after which TCP delivers nothing for about a second.
 //! Such a silence is tolerated if the link was recently saturated, or if this node is the leader

@@ -31,7 +31,7 @@ use std::time::Duration;
 /// A peer is suspected after this many election timeouts of silence.
 pub(crate) const SILENT_ELECTIONS: u32 = 2;
 
-/// How often the findings of the transport are fetched.
+/// How often the transport is polled for connection problems, such as one-way links.
 const FINDINGS_EVERY: Duration = Duration::from_millis(250);
 
 /// The transport to the peers, and this node's knowledge of them.
@@ -134,7 +134,9 @@ impl<P: Peers> Network<P> {
         self.late_heartbeats.forget(peer);
     }
 
-    /// Tells the transport whether this node is fenced, and fetches its findings when they are due.
+    /// Periodically fetches the connection problems that the transport has observed. Also informs
+    /// the transport whether this node is *fenced*: barred from voting because its log was rolled
+    /// back.
     pub(crate) fn refresh_findings(&mut self, node: &Node<impl World>) {
         if node.now() >= self.findings_due {
             self.links.set_fenced(node.replica().is_some_and(|it| it.status().fenced));

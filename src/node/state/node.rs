@@ -1,5 +1,8 @@
 //! The core state of a node: its id, its clock, its Paxos replica, and the applied state. All other
 //! components of the driver use it.
+//!
+//! *Replicated time* is the cluster's shared clock. It advances through the timestamps that the
+//! leader puts on log entries.
 
 use super::applied::{Applied, Executed, Foundation};
 use super::backlog::Task;
@@ -18,8 +21,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The interval at which small requests are resent over a connection whose queue never empties. The
-/// leader may have dropped the first copy, so they must be resent eventually.
+/// How long to wait before resending a small request that may still be queued on the connection. It
+/// must be resent eventually even if the queue never empties, because the leader may have received
+/// and dropped the first copy.
 const QUEUED_RESEND_AFTER: Duration = Duration::from_secs(10);
 
 /// A callback that wakes the driver's event loop from any thread.
@@ -205,9 +209,9 @@ impl<W: World> Node<W> {
     /// Gives the log a new voter generation (the identity under which an acceptor votes), unless it
     /// already has a usable one.
     pub(crate) fn become_voter(&mut self) {
-        // Always pick a new random generation. If the request supplied the generation, a delayed
-        // request could give an old identity back to a node that has since lost its log, and with
-        // it the promises made under that identity.
+        // Always pick a new random generation, instead of taking it from the leader's request. A
+        // delayed request could otherwise restore an old identity on a node that has lost its log.
+        // The node would then vote without knowing the promises made under that identity.
         let generation = VoterGeneration(self.random());
         if let Some((replica, effects)) = self.protocol() {
             replica.become_voter(generation, effects);

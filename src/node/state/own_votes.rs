@@ -45,9 +45,10 @@ impl OwnVotes {
 
     /// Takes the vote to report now, if any.
     ///
-    /// The vote is discarded if a pledge with a higher ballot was already sent, because the
-    /// acceptor would then keep no record of sending it. When a peer later echoed the vote, the
-    /// acceptor would wrongly conclude that its log had been rolled back, and stop voting.
+    /// The vote is discarded if a pledge with a higher ballot was already sent. The rollback check
+    /// ignores outgoing pledges below its highest ballot, so it would keep no record of this vote.
+    /// If a peer later echoed the vote, the acceptor would wrongly conclude that its log had been
+    /// rolled back, and stop voting.
     pub(super) fn take_due(&mut self, now: Duration) -> Option<Pledge<Bytes>> {
         let ballot = HighestPledge::of(self.untold.as_ref()?).ballot;
         if self.pledged > Some(ballot) {
@@ -61,13 +62,15 @@ impl OwnVotes {
         self.untold.take()
     }
 
-    /// Discards the unreported vote. Called when the log is fenced or gets a new voter generation.
+    /// Discards the unreported vote. Called when a rollback is detected, or when the acceptor gets
+    /// a new voting identity.
     pub(crate) fn forget(&mut self) {
         self.untold = None;
     }
 }
 
-/// Returns the peers from which this node accepts a rollback report: the proposers and learners.
+/// Returns the peers to which the leader reports its votes: the proposers and learners. Only these
+/// peers may report a rollback to it.
 pub(crate) fn witnesses(me: NodeId, configuration: &Configuration) -> Vec<NodeId> {
     let reports = |id: &NodeId| {
         let roles = configuration.member(*id).map(|member| member.roles);

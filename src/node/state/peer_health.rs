@@ -1,5 +1,7 @@
 //! Tracks the health and round-trip time of each peer, for status reports and timeouts. The safety
 //! of Paxos never depends on this information.
+//!
+//! The *distance* to a peer is the minimum round-trip time over the last few seconds.
 
 use super::distance::Distance;
 use super::timeouts::Smoothed;
@@ -31,14 +33,15 @@ const BURST: Duration = Duration::from_millis(40);
 /// Load is assumed to lengthen a round trip by at most this factor.
 const LOAD_FACTOR_MAX: u32 = 8;
 
-/// How long a round-trip estimate stays valid without a new sample, unless the peer's current
-/// distance explains it. This is twice the default of the longest election timeout.
+/// A round-trip estimate that is far above the peer's distance expires after this long without a
+/// new sample. This is twice the default upper bound of the election timeout.
 const HIGH_ESTIMATE_COUNTS: Duration = Duration::from_secs(10);
 
-/// A lower estimate never expires, because it does not lengthen the default timeouts.
+/// Estimates up to this value never expire, because they do not lengthen the default timeouts.
 const HIGH_ESTIMATE_MIN: Duration = Duration::from_millis(25);
 
-/// A longer round trip is taken for a fault. A link by geostationary satellite takes about 600 ms.
+/// Round trips longer than this are attributed to a fault, and not to distance. Even a link by
+/// geostationary satellite takes only about 600 ms.
 const DISTANCE_MAX: Duration = Duration::from_millis(800);
 
 /// How long a peer's report that it is low on space stays valid. The peer repeats the report every
@@ -131,9 +134,9 @@ impl Peer {
         Some(self.quickest?.max(self.round_trip.mean().unwrap_or_default() / LOAD_FACTOR_MAX))
     }
 
-    /// Returns how much longer than usual the peer is taking to acknowledge this leader's
-    /// heartbeats. They queue behind other traffic in both directions. A single pause does not
-    /// count, because the last acknowledgement that follows it is on time.
+    /// Returns how much longer than usual the peer took to acknowledge this leader's latest
+    /// heartbeat. This measures the queueing delay in both directions. A brief pause of the peer
+    /// has no lasting effect, because its newest acknowledgement is then on time again.
     pub(crate) fn extra_delay(&self) -> Duration {
         self.latest.saturating_sub(self.quickest.unwrap_or_default())
     }
@@ -430,8 +433,9 @@ impl PeerTable {
 
     /// Resets round-trip estimates that are left over from a period of slow links.
     ///
-    /// A follower takes no samples, so it would keep long timeouts for ever. It would be slow to
-    /// replace a dead leader, and so slow to fetch a missing entry that it never caught up.
+    /// A follower takes no samples, so it would otherwise keep long timeouts for ever. It would
+    /// then be slow to replace a dead leader. It could also fetch missing entries too slowly to
+    /// ever catch up.
     pub(super) fn expire_round_trips(
         &mut self,
         peers: impl Iterator<Item = NodeId>,

@@ -14,7 +14,8 @@ pub trait Peers {
     /// Sends a message to each node in `to`. Never blocks: the message is dropped if a queue is
     /// full.
     fn send(&mut self, to: &[NodeId], message: PeerMessage);
-    /// Returns the protocol version of the peer's latest greeting, or `None` before the first one.
+    /// Returns the protocol version from the latest handshake with the peer, or `None` if there was
+    /// no handshake yet.
     fn protocol(&self, peer: NodeId) -> Option<u16>;
     /// Returns whether a certificate that identifies this node to peers and clients has expired.
     fn has_expired_certificate(&self) -> bool;
@@ -26,15 +27,16 @@ pub trait Peers {
     /// Returns whether a node (possibly this node) is reachable at the given address, or `None` if
     /// the transport cannot test that. Never blocks.
     fn reach(&self, peer: &PeerAddress) -> Option<Reach>;
-    /// Returns the dial-out nodes that `node` has dialled and is connected to, with their
-    /// addresses. A *dial-out* node opens its connections itself, for example because it is behind
-    /// NAT.
+    /// If `node` is a dial-out node, returns the other dial-out nodes that it has successfully
+    /// dialled, with their addresses. Otherwise returns `None`. `node` may be this node.
     ///
-    /// Returns `None` if `node` is not a dial-out node. `node` may be this node.
+    /// A *dial-out* node opens its connections itself, for example because it is behind NAT.
     fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>>;
-    /// Sets whether this node's acceptor is fenced, so that peers can prefer an unfenced process.
+    /// Sets whether this node is *fenced*: barred from voting because its log has lost data. If two
+    /// processes run as the same node, peers prefer the process that is not fenced.
     fn set_fenced(&self, _is_fenced: bool) {}
-    /// Returns the nodes that lack a link or have duplicate processes, if the transport can tell.
+    /// Returns the problems that the transport has observed with each node, such as a missing
+    /// connection, or two processes running as the same node.
     fn findings(&self) -> BTreeMap<NodeId, LinkFindings> {
         BTreeMap::new()
     }

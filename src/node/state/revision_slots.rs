@@ -18,7 +18,8 @@ pub(super) struct RevisionSlots(VecDeque<(u64, Slot)>);
 impl RevisionSlots {
     /// Records that applying `slot`, which holds `request`, advanced the store to `revision`.
     pub(super) fn record(&mut self, revision: u64, slot: Slot, request: Option<&Request>) {
-        // Imported keys keep etcd's revisions, which may equal those of unrelated earlier writes.
+        // Keys imported from etcd keep their original revisions, which may collide with those of
+        // earlier writes in this cluster. Clear the index, so that it cannot return a wrong slot.
         if matches!(request, Some(Request::Import(_))) {
             return self.0.clear();
         }

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-/// A stopwatch for the time spent waiting for a response. It pauses, without resetting, while no
-/// request is pending, so that a series of short requests still detects a silent upstream.
+/// A stopwatch for the time spent waiting for a response. While no request is pending, it pauses
+/// instead of resetting. A silent peer is therefore detected even if each request gives up after a
+/// short time.
 #[derive(Default)]
 pub(crate) struct Stopwatch {
     since: Option<Duration>,

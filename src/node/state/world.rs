@@ -26,8 +26,8 @@ pub type SlotTask = Box<dyn FnOnce() -> AppliedSlot + Send>;
 pub trait World {
     /// Returns the monotonic time since this node started.
     fn now(&self) -> Duration;
-    /// Like [`World::now`], but reads a clock whose rate is not adjusted by a time daemon. This
-    /// clock is used to advance replicated time.
+    /// Like [`World::now`], but reads a clock whose rate is not adjusted by a time daemon. The
+    /// timestamps of log entries are based on this clock.
     fn steady(&self) -> Duration {
         self.now()
     }

@@ -1,6 +1,5 @@
-//! The part of `paxos-ctl` that modifies hosts. This code knows where nodes and sidecars run, but
-//! has no access to the inventory. It receives permissions and settings only through the steps of a
-//! plan.
+//! The part of `paxos-ctl` that modifies hosts. From the inventory, this code sees only where nodes
+//! and sidecars run. Permissions and settings reach it only through the steps of a deployment plan.
 //!
 //! [`deploy`] executes plans. [`nodes`] locks hosts, and stops and restarts nodes. [`rotation`]
 //! delivers keys, and [`recover`] recovers from quorum loss. [`kubernetes`] writes manifests and

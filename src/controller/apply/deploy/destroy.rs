@@ -63,14 +63,15 @@ pub(crate) fn destroy_and_report(
     let strays = must_be_meant(cluster, mark)?;
     let _lock = match cluster.open_keys() {
         Ok(Some(_)) => Some(cluster.open_or_make_keys()?),
-        // Unusable keys are deleted too.
+        // Keys that cannot be opened are deleted without a lock.
         _ => None,
     };
     let _exclusive = Exclusive::of_all(cluster, "destroy")?;
     say("stop the nodes")?;
     if halt(cluster, &nodes, Halt::Gently).is_err() {
-        // Kill the nodes now, so that an unreachable host fails the command before anything is
-        // deleted. If a node is restarted in the meantime, removing its data stops it permanently.
+        // The graceful stop failed, so kill the nodes. If a host is unreachable, this fails too,
+        // and nothing is deleted. A supervisor may restart a killed node, but the removal of its
+        // data below stops it permanently.
         halt(cluster, &nodes, Halt::AtOnce)?;
     }
     // Sidecars are removed after the nodes have stopped, so that they stay untouched if a node is
@@ -93,7 +94,8 @@ pub(crate) fn destroy_and_report(
     };
     left.extend(remove_known(Confined::open_own(&cluster.keys_dir), &names).map_err(unable)?);
     keys::ignored::forget(&cluster.keys_dir, &mut left).map_err(unable)?;
-    // The records of the remaining sidecars are kept on purpose: the next run needs them.
+    // The local records of sidecars that could not be removed are kept for the next run, so do not
+    // report their folder as an unknown file.
     left.retain(|path| sidecars.is_empty() || *path != folder(cluster));
     let nodes = strays.iter().map(ToString::to_string).collect();
     Ok(Left { files: left, nodes, sidecars })
@@ -143,8 +145,8 @@ fn remove_sidecars(
     left: &mut Vec<PathBuf>,
     say: Say<'_>,
 ) -> Result<Vec<Failure>, Failure> {
-    // If the keys are unusable, the sidecar records may still prove that this cluster owns a
-    // sidecar.
+    // Continue even if the keys cannot be opened. The local record of a sidecar may be enough to
+    // prove that the sidecar belongs to this cluster.
     let (keys, mut failures) = (cluster.open_keys().ok().flatten(), Vec::new());
     for sidecar in Sidecar::all(cluster).map_err(|why| failures.push(why)).unwrap_or_default() {
         say(&format!("sidecar {}: stop it and delete its files", sidecar.name()))?;

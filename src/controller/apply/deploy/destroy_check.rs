@@ -25,7 +25,8 @@ use std::collections::BTreeSet;
 const MARK_BYTES: usize = 4;
 
 /// Checks that the inventory describes this cluster. Returns the nodes that `destroy` will leave
-/// behind: former members, and members that the operator abandons by passing the mark.
+/// behind because the inventory does not locate them. These are former members and, if the operator
+/// confirmed with the mark, current members.
 pub(crate) fn must_be_meant(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>, Failure> {
     let remembered = remembered_members(cluster);
     let members = reported_members(cluster).unwrap_or_else(|| remembered.clone());
@@ -97,9 +98,11 @@ fn not_described(cluster: &Cluster, why: &str) -> Failure {
     Failure::new(Code::BadSettings, message, hint)
 }
 
-/// Fails if a data directory belongs to a cluster with another name. Requires the mark if a
-/// directory belongs to a cluster with the same name but different keys, or if `unseen` members may
-/// still be running.
+/// Fails if a data directory belongs to a cluster with another name. Requires the mark in two
+/// cases:
+///
+/// * A data directory belongs to a cluster with the same name but different keys.
+/// * `unseen` is not empty. It lists members that could not be located and may still be running.
 fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<(), Failure> {
     let (name, nodes) = (&cluster.topology.cluster, &cluster.topology.nodes);
     let owners = in_parallel(nodes, |node| owner(cluster, &NodePaths::of(node)));

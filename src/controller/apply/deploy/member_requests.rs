@@ -35,8 +35,8 @@ const REFUSAL_LIMIT: Duration = Duration::from_secs(15);
 /// several gigabytes.
 const STANDSTILL_LIMIT: Duration = Duration::from_secs(120);
 
-/// How long the learners may show no progress before we refuse to delete a removed node's data.
-/// Refusing is harmless, so this may be shorter than the time to load the largest snapshot.
+/// How long the remaining learners may show no progress before we refuse to delete a removed node's
+/// data. Loading a large snapshot can take longer than this, but a needless refusal does no harm.
 const STORED_LIMIT: Duration = Duration::from_secs(30);
 
 const ASK_EVERY: Duration = Duration::from_millis(100);
@@ -73,23 +73,25 @@ fn may_pass(failure: &Failure, waited: Duration) -> bool {
     }
 }
 
-/// Describes a shortage of learners whose stores contain the entries truncated from the logs.
+/// Describes a shortage of up-to-date learners. Entries that were truncated from the logs survive
+/// only in the learners' stores, so enough learners must have applied them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Lack {
     /// The highest slot that any node has truncated from its log.
     dropped: u64,
     holding: usize,
     needed: usize,
-    /// Used to detect progress: the number of learners that have reached `dropped`, the sum of the
-    /// other learners' slots, and the sum of the snapshot bytes they have received.
+    /// Changes whenever a learner makes progress. The first number counts the learners that have
+    /// reached `dropped`. The other two are sums over the learners that are behind: their applied
+    /// slots, and the snapshot bytes that they have received.
     progress: (usize, u64, u64),
 }
 
-/// Returns the shortage of learners that removing `leaving` would cause, or `None` if there is
-/// none.
+/// Returns the shortage of learners that removing `leaving` would cause, if any.
 ///
-/// min(phase-2 quorum size, remaining learners) learners must have durably applied all truncated
-/// entries. If no log has been truncated, one learner with a store is enough.
+/// A learner counts if it has durably applied all truncated entries. The required number is the
+/// size of a write (phase-2) quorum, or all remaining learners if they are fewer. If no log has
+/// been truncated, one learner with a store is enough.
 fn lacking_copies(
     members: &Membership,
     answers: &BTreeMap<String, NodeAnswer>,
@@ -253,8 +255,8 @@ impl NodeManager<'_> {
         if restart.as_ref() != Some(&node.name) {
             return Ok(());
         }
-        // A node opens a store only if its own log lists it as a learner at startup, so wait for
-        // the promotion to reach it before restarting it.
+        // A node opens its store at startup, and only if its own log lists it as a learner. The
+        // promotion must therefore reach the node's log before the restart.
         self.follow(node, "learn its roles", |status| {
             status.roles.iter().any(|role| role == "learner")
         })?;
@@ -356,8 +358,9 @@ impl NodeManager<'_> {
         })
     }
 
-    /// Waits until enough acceptors durably hold everything chosen so far: some of it may have been
-    /// chosen with the votes of a removed node.
+    /// Waits until a quorum of the current acceptors has durably stored every entry chosen so far.
+    /// The quorum that originally stored an entry may have included a node that has since been
+    /// removed.
     pub(super) fn wait_until_held(&self) -> Result<(), Failure> {
         let answers = self.ask_all();
         let members = newest(&answers).into_iter().flat_map(|status| &status.members);

@@ -27,8 +27,8 @@ use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use std::fs;
 use std::time::SystemTime;
 
-/// File next to a node's certificates that holds the public key of a lost key pair that could not
-/// be revoked.
+/// The file that keeps the public key of a node that lost its disk, if the key could not be revoked
+/// at once. The operator passes this file to `keys revoke` later.
 const LOST_KEY: &str = "lost_key.pub";
 
 impl Deployer<'_> {
@@ -114,8 +114,8 @@ impl Deployer<'_> {
         Ok(())
     }
 
-    /// Starts a joining node. If it has no log, first sends it a genesis file, from which it
-    /// creates an empty log.
+    /// Starts a joining node. A node without a log first gets a genesis file, which tells it to
+    /// create an empty log for this cluster.
     fn start_new(&mut self, node: &NodeSpec) -> Result<(), Failure> {
         let (cluster, paths) = (self.cluster, NodePaths::of(node));
         let found = cluster.look_at(node)?;
@@ -129,8 +129,9 @@ impl Deployer<'_> {
                 let message = "a node was to join although the cluster is not formed";
                 Failure::new(Code::Internal, message, REPORT_DEFECT)
             })?;
-            // Use a fresh random generation, so that votes from the node's previous log are never
-            // attributed to the new log.
+            // The voter generation identifies the log in which a node records its votes. A new
+            // random value keeps votes from the node's previous log from being attributed to the
+            // new log.
             let generation = node.acceptor.then(|| VoterGeneration(rand::random()));
             let text = state.genesis_text(generation, None)?;
             cluster.host.receive(&paths, names::GENESIS, 0o600, text.as_bytes())?;

@@ -1,9 +1,10 @@
-//! Executes a deployment plan step by step. Every step is idempotent.
-//!
-//! If the controller (`paxos-ctl`) dies at any point, the next run can continue. The state file is
-//! saved before any genesis file (from which a node creates its log) is sent, a genesis file is
-//! recorded as delivered before its node starts, and files are written atomically. Every wait has a
+//! Executes a deployment plan step by step. Every step is idempotent, and every wait has a
 //! deadline.
+//!
+//! If `paxos-ctl` dies at any point, the next run can continue, because files are written
+//! atomically and in a fixed order. First, `paxos-ctl` saves its local state file. Next, it sends
+//! each node a genesis file, from which the node creates its log. It records that delivery in the
+//! state file, and only then starts the node.
 //!
 //! * `preconditions` refuses a plan that another operator's changes have made outdated.
 //! * `member_steps` changes the membership, using `member_requests`. `moving` changes addresses.
@@ -182,7 +183,7 @@ impl<'a> Deployer<'a> {
             }
         }
         if exclusive.is_some() && !of_sidecars.is_empty() {
-            // The plan has no step for a node that would have triggered the check.
+            // The loop above has not checked the plan, so check it before the sidecar steps.
             self.check_plan(all_steps)?;
         }
         if let Some(steps) = unprepared {
@@ -269,8 +270,9 @@ impl<'a> Deployer<'a> {
         Ok(outcomes.filter_map(|(node, done)| Some((node.clone(), done.err()?))).collect())
     }
 
-    /// Saves the binary that the nodes run now, so that `rollback` works after a different version
-    /// of `paxos-ctl` has deployed. This does not pin the cluster to a binary, as `upgrade` does.
+    /// Saves a copy of the binary that this deployment is about to replace, so that `rollback` can
+    /// return to it. Unlike `upgrade`, this does not record the new binary as the target of later
+    /// deployments.
     fn keep_replaced_program(&mut self, say: Say<'_>) -> Result<(), Failure> {
         let (cluster, nodes) = (self.cluster, to_copy(self.cluster, self.facts));
         let Some(state) = self.state.as_mut().filter(|_| !nodes.is_empty()) else { return Ok(()) };
@@ -290,7 +292,8 @@ impl<'a> Deployer<'a> {
     /// immediately.
     fn wait(&mut self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
         match self.manager()?.wait_with_grace(nodes, Duration::ZERO) {
-            // Clock skew may be the cause: the earlier clock check could not cover stopped nodes.
+            // The failure may be due to clock skew, which makes nodes reject certificates. Check
+            // the clocks again, because the earlier check skipped nodes that were stopped.
             Err(failure) if failure.code != Code::Interrupted => {
                 KeyManager::of(self.cluster).must_agree_on_time().and(Err(failure))
             }
@@ -337,8 +340,8 @@ impl<'a> Deployer<'a> {
         Ok(())
     }
 
-    /// Records in the state file that the first deployment has raised the cluster version, if
-    /// `version` has reached the target.
+    /// A new cluster's state file holds a target for the cluster version. Records that this target
+    /// has been reached, if `version` is high enough.
     fn note_version(&mut self, version: Option<u16>) -> Result<(), Failure> {
         if let Some(state) = &mut self.state
             && state.is_raised_by(version)

@@ -40,9 +40,9 @@ pub(crate) fn send_addresses(cluster: &Cluster, nodes: &[&NodeSpec]) -> Vec<Host
 }
 
 impl NodeManager<'_> {
-    /// Waits briefly and returns whether any node reports a leader and a quorum. The wait lasts
-    /// until all responding nodes do, because a restart may be refused while a node is still
-    /// reconnecting.
+    /// Returns whether any node reports a leader and a quorum. First waits briefly for all
+    /// responding nodes to report them, because a node that is still reconnecting looks faulty and
+    /// could block the next restart.
     pub(crate) fn comes_to_serve(&self) -> bool {
         let mut serves = false;
         comes_true(FIND_LIMIT, LOOK_EVERY, || {
@@ -55,9 +55,9 @@ impl NodeManager<'_> {
 }
 
 impl Deployer<'_> {
-    /// Sends the member addresses to nodes that make only outbound connections, because new members
-    /// cannot connect to them. Every deployment does this, in case a host was unreachable last
-    /// time.
+    /// Sends the member addresses to nodes that accept no inbound connections. A new member cannot
+    /// connect to such a node, so the node needs the member's address. Every deployment does this,
+    /// in case a host was unreachable last time.
     pub(super) fn name_members(&mut self, steps: &[Step]) {
         let is_installed = |node: &NodeSpec| {
             let installs = |step: &Step| {
@@ -125,9 +125,9 @@ impl Deployer<'_> {
             let manager = self.manager()?;
             before = manager.must_spare(&node.name, Disruption::Restart)?;
             manager.hand_over(node);
-            // Request the change before the restart, because older versions dial only the address
-            // in the log. Newer versions reject it if the quorum needs this node, and accept the
-            // second request below.
+            // Older binaries dial only the address in the log, so they need the change before the
+            // restart. Newer binaries reject this early request if the quorum depends on this node.
+            // For them, the request is repeated below.
             manager.change_soon(&change)?;
             self.restart_to_move(node)?;
         }

@@ -25,8 +25,8 @@ pub(crate) struct DeployOptions {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Operation {
     Deploy(DeployOptions),
-    /// `program` is the [name](crate::controller::host::program::Program::name) of the file
-    /// `binary`.
+    /// Upgrades the nodes. `binary` is the path of the new binary, and `program` is the
+    /// [name](crate::controller::host::program::Program::name) that identifies its build.
     Upgrade {
         program: String,
         binary: PathBuf,

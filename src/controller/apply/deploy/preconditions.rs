@@ -1,12 +1,14 @@
-//! Refuses a plan if the entries that it was computed from have changed.
+//! Refuses a deployment plan if the hosts have changed since the plan was computed.
 //!
 //! No lock is held while an operator reads a plan. A step writes whole files, so it would silently
-//! undo what a colleague has changed in the meantime, such as the removal of a user. The entries
-//! are therefore read again and compared with the facts of the plan:
+//! undo what a colleague has changed in the meantime, such as the removal of a user. To prevent
+//! that, each "entry" (an access list, a certificate, the settings or a node's membership) is read
+//! again and compared with what the planner saw:
 //!
-//! * All entries are compared once the hosts are locked, before anything but a binary is installed.
-//! * A step that overwrites permissions compares them again, because a controller that was
-//!   suspended may have lost its locks.
+//! * All entries are compared as soon as the hosts are locked. At that point, the run has at most
+//!   uploaded binaries.
+//! * A step that overwrites permissions compares them again, because the locks may have expired
+//!   while `paxos-ctl` was suspended.
 //!
 //! The entries are read from the hosts, so the checks also detect changes that were made with
 //! another copy of the keys directory.
@@ -82,7 +84,8 @@ impl Deployer<'_> {
             SidecarAction::Certify(_) | SidecarAction::Install { .. } if !planned.lacks_program => {
                 compare_certificate(&host, planned, &look()?)
             }
-            // If the plan could not read the sidecar's setup, it has shown every user as new.
+            // Compare only if the planner could read the sidecar's setup. Otherwise the plan listed
+            // every user as new, so the operator has already approved the whole list.
             SidecarAction::SetUsers(_) | SidecarAction::Start { .. }
                 if planned.settings.is_some() =>
             {
@@ -100,7 +103,7 @@ impl Deployer<'_> {
     }
 }
 
-/// Fails with a retryable error if an entry of `host` is no longer as the plan saw it.
+/// Fails with a retryable error if an entry of `host` has changed since the plan was made.
 fn unchanged<T: PartialEq>(host: &str, entry: &str, planned: &T, now: &T) -> Result<(), Failure> {
     if planned == now {
         return Ok(());
@@ -114,7 +117,8 @@ fn unchanged<T: PartialEq>(host: &str, entry: &str, planned: &T, now: &T) -> Res
     Err(Failure::new(Code::Busy, message, hint))
 }
 
-/// Ignores the binary, and the changes that a node makes itself, such as consuming a genesis file.
+/// Fails if a node's access lists, keys or settings have changed. Ignores its binary, and files
+/// that the node changes itself.
 fn compare_node(name: &str, planned: &NodeFacts, now: &NodeFacts) -> Result<(), Failure> {
     if planned.out_of_reach.is_some() {
         return Ok(());
@@ -132,7 +136,8 @@ fn compare_node(name: &str, planned: &NodeFacts, now: &NodeFacts) -> Result<(), 
     compare_lists(name, &planned.lists, &now.lists)?;
     let keys = |node: &NodeFacts| (node.keys, node.revoked, node.newer_bundle);
     unchanged(name, "keys or trust bundle", &keys(planned), &keys(now))?;
-    // In this case, this run has already replaced the settings, before it sent the binary.
+    // Settings that are too new for the binary were replaced by this run before it sent the binary,
+    // so they are expected to differ.
     if has_settings_too_new(planned) {
         return Ok(());
     }
@@ -146,11 +151,11 @@ fn compare_lists(name: &str, planned: &Lists, now: &Lists) -> Result<(), Failure
     unchanged(name, "user CAs", user_cas, &now.user_cas)
 }
 
-/// Compares the members that the nodes report. Without a leader, a report may be outdated and is
-/// not compared.
+/// Fails if the membership that the nodes report has changed. Skips the comparison if there is no
+/// leader, because the reports may be outdated.
 ///
-/// The last request of a killed run may take effect after the next plan was made, so a change that
-/// one of `steps` would make anyway is accepted.
+/// A change that one of `steps` would make anyway is accepted. It can come from a killed earlier
+/// run, whose last request took effect only after this plan was made.
 fn compare_members(planned: &Facts, now: &Facts, steps: &[Step]) -> Result<(), Failure> {
     let reported = |facts: &Facts| facts.told.clone().filter(|_| facts.leader.is_some());
     let Some((planned, now)) = reported(planned).zip(reported(now)) else { return Ok(()) };

@@ -31,8 +31,9 @@ pub(crate) fn cluster_version(answers: &BTreeMap<String, NodeAnswer>) -> Result<
     })
 }
 
-/// Returns the cluster version that the nodes report, or reads it from their disks if no node with
-/// a store responds. Every phase-1 quorum includes a disk that holds the latest chosen version.
+/// Returns the cluster version that the nodes report. If no node reports it, reads it from the
+/// nodes' disks. Enough disks to form an election (phase-1) quorum must be readable, because only
+/// then is one of them sure to hold the latest version.
 pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failure> {
     let members = Membership::from(&cluster.formed()?);
     let answers = NodeManager::of(cluster)?.ask_all();
@@ -46,8 +47,8 @@ pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failu
     let mut stored = BTreeMap::new();
     for (name, found) in nodes.iter().map(|node| node.name.as_str()).zip(found) {
         match found.as_ref().map(|it| (it.running, it.files.first().and_then(Option::as_deref))) {
-            // The node is running but unresponsive. The plan would include it in a rolling restart,
-            // which needs a quorum.
+            // The node is running but unresponsive. Fail now, because the deployment would try a
+            // rolling restart of this node, and that is impossible without a quorum.
             Ok((Some(_), _)) if !answers.get(name).is_some_and(Result::is_ok) => {
                 let hint =
                     ctl_hint!("if the nodes hang or keep crashing, stop them first: {}", "stop");

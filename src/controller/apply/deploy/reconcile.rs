@@ -110,8 +110,8 @@ impl Application {
         (before != after).then_some(Change { who, before, after })
     }
 
-    /// Issues the application's certificate, unless it already has a certificate with the same
-    /// permissions. A revoked certificate is therefore not replaced.
+    /// Issues the application's certificate, unless it already has one with the same permissions.
+    /// That includes a revoked certificate, so an unattended run does not undo a revocation.
     pub(crate) fn ensure(&self, cluster: &Cluster) -> Result<(), Failure> {
         let name = &self.secret.application;
         if self.change(cluster).is_none() && cluster.existing_keys()?.has_person(name)? {

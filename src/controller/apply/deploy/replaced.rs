@@ -58,9 +58,9 @@ pub(crate) fn change_of_program(cluster: &Cluster, facts: &Facts) -> Option<Stri
 /// Returns the nodes from which to download the rollback binary. The list is empty if the right
 /// binary is already saved.
 ///
-/// A saved binary is replaced only if at least half of the nodes are moving away from some other
-/// binary. This keeps the last good binary through a repair, or through an upgrade that follows an
-/// unfinished upgrade.
+/// A saved binary is replaced only if at least half of the nodes have a third binary, which is
+/// neither the saved one nor the new one. A few such nodes indicate a damaged file or an unfinished
+/// upgrade, and the saved binary is then still the last good one.
 pub(super) fn to_copy<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
     let Some(state) = facts.state.as_ref().filter(|state| state.program.is_none()) else {
         return Vec::new();
@@ -106,8 +106,8 @@ impl Fetched {
             Failure::new(Code::Internal, message, "make room where the keys are")
         })?;
         let folder = Folder(folder);
-        // Try local nodes first, because a rollback sends them the first downloaded binary without
-        // checking its architecture.
+        // Try local nodes first. A rollback gives local nodes the first downloaded binary without
+        // checking its architecture, so that binary must be able to run on this machine.
         nodes.sort_by_key(|(node, found)| {
             (node.connection.login().is_some(), found.running.is_none())
         });

@@ -58,8 +58,8 @@ pub(crate) fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Fai
     Ok(())
 }
 
-/// Returns the smallest `store_bytes_max` among the learners before they start. The value is known
-/// only for local nodes and for nodes where the inventory sets it.
+/// Predicts the smallest `store_bytes_max` among the nodes that will store data. The default
+/// depends on the host's memory, so remote nodes count only if the inventory sets the value.
 pub(crate) fn planned_limit(cluster: &Cluster) -> Option<u64> {
     let limit = |node: &NodeSpec| {
         let is_here = node.connection == Connection::Local;

@@ -21,9 +21,9 @@ use std::path::Path;
 
 /// What is left of an unfinished run.
 pub(crate) enum Remaining {
-    /// An operation on nodes. For a restart, it lists the nodes not yet restarted, which may be
-    /// none. After a deployment, the caller waits for the cluster to serve, because the run may
-    /// have been interrupted during that wait.
+    /// An operation on nodes. A restart lists only the nodes that still need it, so the list may be
+    /// empty. For a deployment, the caller must also wait for the cluster to serve, in case the run
+    /// was interrupted during that final wait.
     Nodes(Operation),
     Keys(KeyOperation),
 }
@@ -81,8 +81,8 @@ fn unreadable(what: &str, error: &std::io::Error) -> Failure {
 
 /// Returns the newest run of a command that can be resumed. `runs` must be sorted newest first.
 ///
-/// Certificates may have been renewed after a deployment was interrupted, and the deployment must
-/// still be found. The search therefore skips a renewal if it succeeded, or if a later renewal did.
+/// A scheduled certificate renewal must not hide an interrupted deployment that came before it. The
+/// search therefore skips the newest successful renewal and all earlier renewals.
 fn last(runs: impl IntoIterator<Item = Run>) -> Option<Run> {
     let mut is_renewed = false;
     runs.into_iter().find(|run| {
@@ -121,7 +121,8 @@ pub(crate) fn describe(run: &Run) -> String {
     one_line(&format!("run {} ({} by {}, {})", run.id, run.verb, run.by, run.outcome))
 }
 
-/// Returns whether `run` carried out a plan, so that a new plan shows its remaining work.
+/// Returns whether `run` executed a deployment plan. The remaining work of such a run appears as
+/// steps in any new plan.
 fn is_planned(run: &Run) -> bool {
     use Operation::{Deploy, Restore, Rollback, Scale, Upgrade};
     let operation = Operation::of(run);
@@ -131,7 +132,8 @@ fn is_planned(run: &Run) -> bool {
     )
 }
 
-/// Returns the unfinished work that a plan must report, because its own steps do not cover it.
+/// Returns the unfinished work to mention next to a plan, such as a key rotation that the plan's
+/// steps will not complete.
 pub(crate) fn unfinished_work(cluster: &Cluster) -> Unfinished {
     // A problem with these records must not prevent a deployment.
     let runs = journal::runs(&cluster.keys_dir).unwrap_or_default();
@@ -147,7 +149,8 @@ pub(crate) fn unfinished_work(cluster: &Cluster) -> Unfinished {
             continue;
         }
         unfinished.notes.push(unfinished_note(cluster, &run));
-        // If only a delivery has failed, the steps of the plan show which hosts still need it.
+        // Do not count a key operation that failed without leaving a rotation unfinished. It only
+        // missed some hosts, and the plan has steps that deliver the keys to them.
         unfinished.has_key_operation |=
             run.verb.starts_with(PREFIX) && !(run.has_failed() && left.rotations.is_empty());
     }
@@ -160,9 +163,10 @@ fn is_own(run: &Run) -> bool {
     user(&run.by) == user(&journal::whoever_it_is())
 }
 
-/// Chooses the run for a `resume` without arguments: the newest run that has work left, or else the
-/// last run if it failed. Scripts rely on the latter to retry their own refused command, but
-/// another user's refused command must be named.
+/// Chooses the run for a `resume` without arguments. This is the newest run that has work left.
+///
+/// If there is none, the last run is retried if it failed, because scripts use `resume` to retry a
+/// refused command. Another user's failed run is retried only if its ID is given.
 fn default_run(cluster: &Cluster, runs: Vec<Run>) -> Result<Option<Run>, Failure> {
     if let Some(newest) = with_work_left(cluster, &runs, &leftovers(cluster)?).into_iter().next() {
         return Ok(Some(newest));

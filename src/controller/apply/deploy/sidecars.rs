@@ -23,11 +23,12 @@ use crate::controller::plan::step::{SidecarAction, Step};
 use crate::wire::error::{Code, Failure};
 use std::time::Duration;
 
-/// Pause between restarts of sidecars that serve remote clients. gRPC clients retry after about 1 s
-/// and 2.6 s, and must have reconnected to one sidecar before the next goes down.
+/// Pause between restarts of sidecars that serve remote clients. A gRPC client tries to reconnect
+/// about 1 s and 2.6 s after losing its connection. It must be back on the restarted sidecar before
+/// the next sidecar goes down.
 pub(super) const RECONNECT_PAUSE: Duration = Duration::from_secs(4);
 
-/// How long a sidecar may take to log in with its new certificate, and how often it is asked.
+/// How long a sidecar may take to log in with its new certificate.
 const LOGIN_WAIT_MAX: Duration = Duration::from_secs(20);
 const LOGIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -105,8 +106,10 @@ impl Deployer<'_> {
         Ok(())
     }
 
-    /// Revokes the certificate with the key ID `id`, which a narrower one has replaced. A node that
-    /// the plan found unreachable causes only a warning, because the sidecar itself is up to date.
+    /// Revokes the certificate with the key ID `id`, after the sidecar has switched to a
+    /// certificate with fewer permissions. A node that was unreachable during planning misses the
+    /// revocation. That is only a warning, because the sidecar has stopped using the old
+    /// certificate.
     fn revoke_old_certificate(&mut self, id: &str, say: Say<'_>) -> Result<(), Failure> {
         let unreachable = self.facts.nodes.iter().filter(|(_, node)| node.out_of_reach.is_some());
         let left_out: Vec<String> = unreachable.map(|(name, _)| name.clone()).collect();

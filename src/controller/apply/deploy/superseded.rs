@@ -1,7 +1,8 @@
-//! Decides from the journals which runs still have work left.
+//! Decides which `paxos-ctl` runs still have work left, from the journal that each run writes.
 //!
-//! A run that began and did not complete stays unfinished until a later run takes over its work. A
-//! run that was refused, or that did unrelated work, never hides it.
+//! An interrupted run stays unfinished until it is superseded, which means that a later run has
+//! taken over its work. A later run that was refused, or that did unrelated work, does not
+//! supersede it.
 
 use super::operation::{DeployOptions, Operation};
 use crate::controller::apply::rotation::operation::{KeyOperation, PREFIX};
@@ -29,7 +30,8 @@ impl Work {
     /// Returns `None` if the run cannot be resumed, or was refused before it changed anything.
     fn of(run: &Run) -> Option<Work> {
         let work = if run.verb.starts_with(PREFIX) {
-            // With epoch 0, this returns the operation as it was first requested.
+            // Passing 0 as the current trust bundle epoch means "no progress yet", so the result is
+            // the operation that was originally requested.
             Work::Keys(KeyOperation::completing(run, 0).ok()?)
         } else {
             match Operation::of(run).ok()? {
@@ -59,7 +61,8 @@ impl Work {
 /// are sorted newest first.
 pub(super) fn unfinished_runs(runs: &[Run], left: &Leftovers) -> Vec<Run> {
     let begun: Vec<_> = runs.iter().filter_map(|run| Some((run, Work::of(run)?))).collect();
-    // A resumed run is as old as the first run with the same work.
+    // Find out when each run's work was first requested. For a resumed run, that is the position of
+    // the oldest run with the same work. A higher position is older.
     let ages: Vec<_> =
         begun.iter().map(|(_, work)| begun.iter().rposition(|(_, first)| first == work)).collect();
     let unfinished = begun.iter().enumerate().filter(|(at, earlier)| {
@@ -71,8 +74,10 @@ pub(super) fn unfinished_runs(runs: &[Run], left: &Leftovers) -> Vec<Run> {
 }
 
 /// Returns whether the later run has done the remaining work of the earlier run, or will do that
-/// work when it is resumed. `is_newer_request` is false if the later run continues work that was
-/// first requested before that of the earlier run.
+/// work when it is resumed.
+///
+/// `is_newer_request` compares the original requests. For the sequence "A, B, resume A", it is
+/// false when `later` is "resume A" and `earlier` is B.
 fn supersedes(
     (later, later_work): &(&Run, Work),
     (earlier, earlier_work): &(&Run, Work),
@@ -81,7 +86,8 @@ fn supersedes(
 ) -> bool {
     use KeyOperation::{Resume, Revoke, RollBack, RotateCa, RotateNode};
     let deploys_all = matches!(later_work, Work::Deployment(options) if options.limit.is_none());
-    // The first step of a key operation changes the keys directory, and the others deliver that.
+    // A key operation changes the keys directory in its first step, and then delivers the change to
+    // the hosts. Once the first step is done, any later complete delivery finishes the work.
     let is_delivered = earlier.steps > 1
         && later.is_done()
         && (deploys_all || matches!(later_work, Work::Keys(Resume(_) | Revoke { .. })));
@@ -101,12 +107,14 @@ fn supersedes(
         )
         | (Work::Keys(RotateNode(_)), Work::Keys(Resume(_))) => true,
         (Work::Deployment(_), _) => false,
-        // An operator who has gone on to change the cluster has abandoned, for example, a restart.
+        // An operation such as a restart is superseded by a later run of the same command. It also
+        // counts as abandoned if the operator has since deployed changes to all hosts.
         (Work::Nodes(_), _) => {
             later.verb == earlier.verb || (deploys_all && later.is_done() && later.steps > 0)
         }
         (Work::Keys(Revoke { target, .. }), Work::Keys(Revoke { target: again, .. })) => {
-            // An older request does not cover the certificates that were issued after it signed.
+            // Another revocation of the same target counts only if it was requested later. A
+            // resumed older one misses the certificates that were issued in between.
             (target == again && is_newer_request) || is_delivered
         }
         (Work::Keys(Revoke { .. }), _) => is_delivered,

@@ -63,8 +63,8 @@ impl ProgramChange {
         Ok(ProgramChange { direction: Direction::Rollback, program, binary, replaced: None })
     }
 
-    /// Downloads the old binary from the hosts. `facts` must have been gathered against the target
-    /// binary.
+    /// Downloads the old binary from the hosts. `facts` must describe which hosts have a binary
+    /// that differs from the target binary.
     pub(crate) fn fetch_replaced(
         &mut self,
         cluster: &Cluster,
@@ -75,8 +75,8 @@ impl ProgramChange {
         Ok(())
     }
 
-    /// Returns the error if the old binary could not be downloaded, which prevents a rollback to
-    /// it.
+    /// Returns why the old binary could not be downloaded, if the download failed. Without that
+    /// binary, this change cannot be rolled back.
     pub(crate) fn why_irreversible(&self) -> Option<&str> {
         self.replaced.as_ref()?.as_ref().err().map(String::as_str)
     }

@@ -62,8 +62,8 @@ fn parsed(said: &[u8]) -> Result<Value, String> {
     serde_json::from_slice(said).map_err(|_| format!("{KUBECTL} printed no JSON"))
 }
 
-/// Converts `stringData` to `data`. The server tracks field ownership only for `data`, so it would
-/// never remove an obsolete file that was sent as `stringData`.
+/// Converts `stringData` to `data`. Server-side apply removes a file that we have stopped sending
+/// only if it has recorded us as the file's owner, and it records owners only for `data`.
 fn as_stored(object: &Value) -> Value {
     let mut stored = object.clone();
     let files = stored.as_object_mut().and_then(|fields| fields.remove("stringData"));

@@ -36,7 +36,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fs, io};
 
-/// The file that makes a directory a working copy.
+/// The file in which a working copy records which Secret it came from.
 const ORIGIN: &str = "secret.json";
 
 /// The Secret's only key: a JSON object with the text of each file, by its path.
@@ -181,8 +181,9 @@ impl KeysSecret {
             "metadata": {"name": name, "labels": {"app.kubernetes.io/name": "paxos"}},
             "stringData": {FILES: text},
         });
-        // The server ignores `resourceVersion` on creation, and no Secret has version 1. Using 1
-        // thus makes the write fail if the Secret already exists.
+        // If we expect to create the Secret, the write must fail if another run created it first.
+        // Version 1 achieves that: it matches no existing Secret, and the server ignores
+        // `resourceVersion` on creation.
         let version = if origin.uid.is_empty() { "1" } else { &origin.version };
         object["metadata"]["resourceVersion"] = json!(version);
         let stored = apply(&object, Some(&self.pod), None);

@@ -1,22 +1,22 @@
 //! Ensures that only one `paxos-ctl` run at a time modifies a cluster's hosts.
 //!
 //! Before changing anything, a run acquires the [`lock`](crate::controller::host::lock) of every
-//! reachable host, and holds it until the run finishes. If a lock is taken, the run releases its
-//! other locks and fails with the holder's name. A host with nothing installed cannot be locked
-//! yet; [`Exclusive::extend`] locks it after installation.
+//! reachable host, and holds it until the run finishes. If another run holds a lock, this run
+//! releases its own locks and fails with the holder's name. A host with nothing installed cannot be
+//! locked yet; [`Exclusive::extend`] locks it after installation.
 //!
-//! Three commands change hosts without locking: `kill` (the last resort), `exec` (whose effect is
-//! unknown) and `check` (which only uploads a binary).
+//! Three commands change hosts without locking: `kill` (the last resort), `exec` (which runs
+//! arbitrary commands) and `check` (which only uploads a binary).
 //!
-//! A revocation is urgent, and the lock holder may be hung. `keys revoke` therefore never waits: it
-//! reports the holder and exits with code 75 without signing anything. The operator can then decide
-//! to steal the locks with `--take-over`. A run never regains lost locks; `resume` continues its
-//! work as a new run.
+//! A key revocation is urgent, and the lock holder may be hung. `keys revoke` therefore never
+//! waits: it reports the holder and exits with code 75 without signing anything. The operator can
+//! then steal the locks with `--take-over`. The run that lost its locks never regains them, but
+//! `resume` can continue its work as a new run.
 //!
 //! A run that has lost a host's lock must not change that host. On SSH hosts, the remote agent
 //! process enforces this; see [`lock`](crate::controller::host::lock) for the remaining race.
-//! Nothing enforces it for local nodes, so a controller that was suspended for longer than the
-//! lock's TTL carries on.
+//! Nothing enforces it for local nodes: if `paxos-ctl` is suspended until its lock expires, it
+//! still changes them when it wakes up.
 
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::journal::whoever_it_is;
@@ -54,11 +54,10 @@ impl Exclusive {
     }
 
     /// Like [`Exclusive::of_all`], but only for hosts with an installed node. A lock that cannot be
-    /// written is skipped, because the cause (such as a full disk) may be why the node must be
-    /// stopped.
+    /// written is skipped, so that an operator can still act on a node whose disk is full.
     ///
-    /// With `take_over`, steals the locks from their holder, which can then no longer change the
-    /// hosts.
+    /// With `take_over`, steals the locks from their holder, whose further changes are then
+    /// refused.
     pub(crate) fn of_installed(
         cluster: &Cluster,
         what: &str,

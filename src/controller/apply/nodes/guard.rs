@@ -18,7 +18,8 @@ use std::time::{Duration, Instant};
 /// expire within this time. A node that is catching up gets [`CATCH_UP_LIMIT`] instead.
 const SETTLE_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long nodes may take to notice that a new connection loses large messages.
+/// How long nodes may take to detect a stalled link: a connection that delivers small messages but
+/// loses large ones.
 const DETECTION_LIMIT: Duration = Duration::from_secs(15);
 
 /// The timeout for the status queries of `stop` and `kill`, which must not wait for hung nodes.
@@ -52,7 +53,8 @@ impl NodeManager<'_> {
             found = self.ask_faults()?;
             let Some(found) = &found else { return Ok(Some(())) };
             let catches_up = |it: &MemberFault| matches!(it.cause, Cause::Lagging | Cause::NoStore);
-            // An outage may be only an election, so it does not permit the disruption at once.
+            // A cluster that is already down permits any disruption. But what looks like an outage
+            // may be a brief election, so wait before disrupting a healthy node.
             let is_safe = (found.may_serve() || found.availability().is_faulty(node))
                 && keeps_serving(found, node, disruption);
             let is_settled =
@@ -77,8 +79,9 @@ impl NodeManager<'_> {
         }
     }
 
-    /// Waits until a link fault that `node` had before it reconnected would be detected again.
-    /// Otherwise the node would appear healthy while the next node is taken away.
+    /// Pauses after a restart if `node` had a stalled link before. The restart clears the fault
+    /// report, and the nodes need time to detect the fault again. Without the pause, `node` would
+    /// wrongly count as healthy when the next node is stopped.
     pub(crate) fn recheck_links(
         &self,
         node: &str,
@@ -104,10 +107,12 @@ fn keeps_serving(found: &ClusterFaults, node: &str, disruption: Disruption) -> b
     let Disruption::Demote(roles) = disruption else { return now.can_spare(node) };
     let mut after = found.clone();
     after.members.set_roles(node, roles);
-    // The leader checks for itself that it reaches the remaining members.
+    // Ignore members whose state is unknown to us. Before the leader accepts the demotion, it
+    // checks that it can reach the remaining members.
     after.faults.retain(|fault| fault.cause != Cause::Unknown);
     let after = after.availability();
-    // It also refuses an invalid configuration, with a more specific message.
+    // A negative margin means that the new configuration is invalid. Let it pass here, because the
+    // leader refuses it with a more specific message.
     after.configured_margin() < 0 || after.serves(now.estimate_without(node))
 }
 

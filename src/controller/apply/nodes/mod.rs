@@ -81,7 +81,8 @@ pub(crate) fn restart_in_turn(
         return Err(failure);
     }
     nodes.iter().try_for_each(|node| manager.must_start_again(node, true))?;
-    // During an outage, a leader may be elected only once all faulty nodes have been restarted.
+    // During an outage, there may be no leader until all faulty nodes have been restarted. So do
+    // not wait for a leader between their restarts.
     let blocking =
         found.filter(|it| !it.may_serve()).map(|it| it.faulty_nodes()).unwrap_or_default();
     for (at, node) in nodes.iter().enumerate() {
@@ -97,8 +98,8 @@ pub(crate) fn restart_in_turn(
     Ok(nodes.into_iter().map(|node| node.name.clone()).collect())
 }
 
-/// Waits until the running nodes respond and have a leader. This may be all that remains of an
-/// interrupted deployment.
+/// Waits until the running nodes respond and have a leader. `resume` calls this in case a
+/// deployment was interrupted during its final wait.
 pub(crate) fn wait_until_serving(cluster: &Cluster) -> Result<(), Failure> {
     let mut running = cluster.named_nodes(&[])?;
     // Unreachable hosts were reported earlier.
@@ -208,8 +209,8 @@ impl<'a> NodeManager<'a> {
         for member in state.iter().flat_map(|state| state.known().members) {
             let Some(direct) = Contact::at(&member.name, &member.address) else { continue };
             let node = self.cluster.topology.node(&member.name);
-            // A node that is no longer in the inventory may not accept direct connections, so also
-            // try its host's SSH login.
+            // A member that was removed from the inventory may not accept direct connections, so
+            // also try to reach it through its host's SSH login.
             if node.is_none()
                 && let Some(paths) = noted_paths(self.cluster, &member.name)
                 && let Some(login) = paths.connection.login()
@@ -236,7 +237,7 @@ impl<'a> NodeManager<'a> {
         self.wait_with_grace(nodes, STOP_GRACE)
     }
 
-    /// Like `wait`, but gives up `grace` after the controller receives a stop signal.
+    /// Like `wait`, but after a signal such as Ctrl-C, keeps waiting for at most `grace`.
     pub(crate) fn wait_with_grace(
         &self,
         nodes: &[&NodeSpec],

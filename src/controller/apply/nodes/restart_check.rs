@@ -17,8 +17,8 @@ const CREDENTIALS: [&str; 3] =
 
 impl NodeManager<'_> {
     /// Fails if the node could not start again after being stopped. `with_settings` also validates
-    /// the settings file. Deployments skip that check, because they write the file themselves,
-    /// possibly for a different version.
+    /// the settings file. Deployments pass false: they have just written that file, possibly for a
+    /// different version than the one that is running.
     pub(crate) fn must_start_again(
         &self,
         node: &NodeSpec,

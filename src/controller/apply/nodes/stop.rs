@@ -23,8 +23,9 @@ pub(crate) fn stop(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<Vec<Halting
     halt(cluster, nodes, Halt::Gently)
 }
 
-/// Stops nodes in parallel, ignoring host locks. Fails if a node cannot be signalled, keeps
-/// running, or is not where the inventory places it. The other nodes are stopped regardless.
+/// Stops nodes in parallel, ignoring host locks. Fails if a node cannot be signalled, does not
+/// exit, or is installed in another location than the inventory gives. A failure for one node does
+/// not prevent stopping the others.
 pub(crate) fn halt(
     cluster: &Cluster,
     nodes: &[&NodeSpec],

@@ -31,7 +31,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// The recovery to write, and the survivor that gets it.
+/// The contents of the recovery file, and the survivor (`from`) that will apply it.
 pub(super) struct Decided<'a> {
     pub(super) from: &'a NodeSpec,
     pub(super) decision: Decision,
@@ -117,8 +117,8 @@ impl<'a> Recovery<'a> {
     }
 
     /// Returns the cluster version and revision of the most advanced surviving store. Only a
-    /// running node can report them, so a stopped node is started, unless that would make it apply
-    /// a recovery file.
+    /// running node can report them, so the node is started if necessary. It is not started if it
+    /// has a pending recovery file, which it would apply at startup.
     fn stored(&self, seen: &Survivors<'a>, say: Say<'_>) -> Result<Option<Stored>, Failure> {
         let of = |status: &StatusReport| {
             Some(Stored { version: status.cluster_version?, revision: status.revision? })
@@ -137,9 +137,11 @@ impl<'a> Recovery<'a> {
         Ok(manager.client.ask(&[node], ASK_LIMIT).values().flatten().find_map(of))
     }
 
-    /// Returns the revision to jump to, so that lost revisions are not reused. Returns `None` if
-    /// the cluster version is too old for jumps. If the version is unknown, the jump is written
-    /// anyway, because old cluster versions ignore it.
+    /// Returns the revision at which the store should continue. The store jumps ahead to it, so
+    /// that the revisions of lost writes are not reused.
+    ///
+    /// Returns `None` if the cluster version is known to be too old for such a jump. If the version
+    /// is unknown, a revision is still returned, because an old cluster simply ignores the jump.
     fn revision_to_continue_at(
         &self,
         stored: Option<Stored>,
@@ -160,8 +162,8 @@ impl<'a> Recovery<'a> {
             .map(Some)
     }
 
-    /// Installs the binary that a deployment would install, because older binaries cannot turn a
-    /// non-voter into a voter during recovery.
+    /// Prepares a non-voter to become a voter during the recovery. Older binaries cannot do that,
+    /// so this first installs the binary that a deployment would install.
     fn prepare_new_voter(
         &self,
         node: &NodeSpec,
@@ -189,8 +191,8 @@ impl<'a> Recovery<'a> {
     }
 }
 
-/// Adds the ids of lost and previously removed nodes to the configuration, if the cluster version
-/// allows it.
+/// Lists the IDs of lost and previously removed nodes as removed in the new configuration, if the
+/// cluster version supports that list.
 fn list_removed(
     decision: &mut Decision,
     state: &ClusterState,

@@ -31,9 +31,9 @@ pub(crate) struct Survivors<'a> {
     pub(super) running: Vec<String>,
     /// The nodes that are running but do not respond.
     pub(super) silent: Vec<String>,
-    /// A summary of each survivor's log. For a running node, it is estimated from the status
-    /// report, assuming that the node has the expected voter generation (the ID of the log with
-    /// which it votes).
+    /// A summary of each survivor's log. A running node's log cannot be read, so its summary is
+    /// estimated from its status report. The estimate assumes that the node still has the log with
+    /// which it was registered as a voter.
     pub(super) held: BTreeMap<String, Remains>,
     pub(super) extents: BTreeMap<String, Extent>,
     /// The status of the running nodes.
@@ -67,7 +67,8 @@ pub(crate) fn look_at_survivors(
     if let Some(open) = open.as_ref().filter(|open| names.contains(&open.from)) {
         names.sort_by_key(|name| *name != open.from);
     } else if seen.silent.is_empty() {
-        // The suggested command uses the first name, so put the valid choices first.
+        // The command that we suggest to the operator recovers from the first node in the list, so
+        // put the nodes from which a recovery is possible first.
         let decide = |name: &String| decide(state, &seen.held, &seen.extents, name, &lost);
         names.sort_by_cached_key(|name| decide(name).is_err());
         grants = decide(&names[0])?.1;
@@ -316,8 +317,9 @@ impl<'a> Recovery<'a> {
     }
 }
 
-/// Returns `state` with the membership that the nodes report, or `None` if no node responded. Voter
-/// generations are not needed for running nodes.
+/// Returns `state` with the membership that the nodes report, or `None` if no node responded. The
+/// reports lack the IDs of the voters' logs (voter generations), but those are checked only for
+/// stopped nodes.
 fn as_reported(
     state: &ClusterState,
     answers: &BTreeMap<String, NodeAnswer>,

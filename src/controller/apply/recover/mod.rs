@@ -1,15 +1,15 @@
 //! Unsafe recovery: restarts a cluster from its surviving nodes after a permanent loss of quorum.
 //!
 //! 1. Inspect the survivors and report what may be lost. This changes nothing.
-//! 2. Stop all survivors, so that their logs no longer change.
+//! 2. Stop all survivors, so that their logs stop changing.
 //! 3. Record the lost nodes in the state file and revoke their keys, so that survivors reject them.
 //! 4. Send a recovery file to one survivor, which applies it at startup.
 //! 5. Start that survivor and then the others, which catch up from it as usual.
 //!
 //! Safety depends on the operator listing only nodes that are really lost. If those nodes return
-//! and form their own quorum, they serve any clients that still connect to them. A node therefore
-//! cannot be declared lost while its host is reachable and has its log, and the new `known_hosts`
-//! no longer trusts the lost nodes.
+//! and form their own quorum, the result is a split brain. There are two safeguards. A node cannot
+//! be declared lost while its host is reachable and has its log. In addition, the new `known_hosts`
+//! file makes clients reject the lost nodes.
 //!
 //! Progress is recorded in the state file and on the chosen survivor's host, so any operator with
 //! the keys can repeat the command to finish it. A recovery never switches to a different
@@ -60,7 +60,8 @@ pub(crate) struct SurvivorReport {
     pub lost: Vec<String>,
     /// Descriptions of the roles that survivors would gain.
     pub promoted: Vec<String>,
-    /// Whether the cluster version is known to be too old to skip past possibly lost revisions.
+    /// Whether the cluster version is known to be too old for a revision jump. A jump advances the
+    /// store's revision, so that the revisions of lost writes are not reused.
     pub cannot_jump: bool,
 }
 
@@ -95,8 +96,8 @@ pub(crate) struct Recovered {
     pub carried: Option<Carried>,
     /// Descriptions of the roles that this run gave to survivors.
     pub promoted: Vec<String>,
-    /// The revision after skipping past possibly lost revisions. `None` if the cluster version does
-    /// not support that.
+    /// The store's revision after the revision jump. `None` if the cluster version does not support
+    /// jumps.
     pub revision: Option<u64>,
 }
 
@@ -120,9 +121,10 @@ pub(crate) struct Recovery<'a> {
     pub(crate) revision: Option<u64>,
 }
 
-/// Continues the cluster from the log of `from`, without the `lost` nodes. It can be repeated.
-/// Fails as [`look_at_survivors`] does, if `from` is the wrong survivor, or if a survivor could not
-/// catch up.
+/// Continues the cluster from the log of `from`, without the `lost` nodes. This is safe to repeat.
+///
+/// Fails in the same cases as [`look_at_survivors`]. Also fails if the cluster cannot continue from
+/// `from`, or if a survivor could not catch up.
 pub(crate) fn recover(
     cluster: &Cluster,
     from: &str,
@@ -318,8 +320,9 @@ struct Begun {
     goes_on: bool,
 }
 
-/// Returns the unfinished recovery, if any. Fails if `from` differs from that recovery's source
-/// node and the source still exists, because the two logs could diverge.
+/// Returns the unfinished recovery, if any. `from` must be the survivor from which that recovery
+/// started, unless that survivor is now lost too. Recovering from two different survivors could
+/// make their logs diverge.
 fn begun(state: &mut ClusterState, from: &str, lost: &[String]) -> Result<Option<Begun>, Failure> {
     let Some(open) = state.recoveries.iter_mut().find(|recovery| !recovery.done) else {
         return Ok(None);

@@ -57,8 +57,9 @@ pub(super) fn with_store<'a>(
     extents.iter().filter(|(name, extent)| extent.has_store && is_learner(state, name))
 }
 
-/// Returns the survivors that have a store or can build it from their own log, and that can fetch
-/// all later entries from other survivors.
+/// Returns the survivors that can end up with an up-to-date store. Such a survivor either has a
+/// store, or has an untruncated log from which to build one. In addition, the other survivors' logs
+/// must hold all later entries.
 pub(super) fn able_to_serve(
     state: &ClusterState,
     extents: &BTreeMap<String, Extent>,
@@ -85,7 +86,8 @@ pub(super) fn able_to_serve(
 /// The extra roles that a recovery gives to survivors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Grants {
-    /// The recovery's source node and its voter generation, if that node must become an acceptor.
+    /// The node from whose log the cluster continues, if it must become an acceptor. The second
+    /// value is its voter generation, a random ID of the log with which it votes.
     pub(super) acceptor: Option<(String, VoterGeneration)>,
     /// Whether that generation is new, and not yet recorded in the node's log.
     pub(super) is_new_voter: bool,

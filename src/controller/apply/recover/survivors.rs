@@ -1,10 +1,13 @@
 //! Chooses the log from which a cluster continues after losing its quorum. This is a pure function
 //! of the surviving nodes' logs.
 //!
-//! The source node must be or become a voter. Its chosen prefix must be the longest, or it could
-//! contradict entries that another survivor has applied. Any such node will do, because the votes
-//! of all survivors are merged: each slot gets the entry known to be chosen, or else the vote with
-//! the highest ballot. [`crate::paxos::members::unsafe_recovery`] applies the result.
+//! The node with that log is the source node, and must be or become a voter. No survivor may have a
+//! longer prefix of chosen (committed) entries, or the recovery could contradict entries that were
+//! already applied.
+//!
+//! Beyond that prefix, the votes (accepted entries) of all survivors are merged. A slot gets the
+//! entry that is known to be chosen, or else the vote with the highest ballot.
+//! [`crate::paxos::members::unsafe_recovery`] applies the result.
 //!
 //! A survivor's votes and chosen entries must never be dropped silently, and possible data loss
 //! must always be reported.
@@ -98,7 +101,8 @@ pub(crate) fn decide_with(
     let base = must_be_the_base(state, survivors, from, grants)?;
     let best = best_votes(survivors)?;
     let last = survivors.values().map(|remains| remains.last).max().unwrap_or(0);
-    // A node discards its own votes when it becomes a new voter, so they must be copied too.
+    // Votes that the source node already has need not be copied to it. The exception is a node that
+    // becomes a new voter, because it discards its own votes.
     let own = votes_of(base)?.filter(|_| !grants.is_new_voter);
     let own: BTreeMap<Slot, Ballot> = own.map(|vote| (vote.slot, vote.ballot)).collect();
     let above = || best.values().filter(|vote| vote.slot.0 > base.chosen);
@@ -194,8 +198,8 @@ fn must_be_the_base<'a>(
     Ok(base)
 }
 
-/// Finds a slot that this survivor knows to be chosen, but whose entry is neither in its report nor
-/// known to `base`.
+/// Finds a chosen slot whose entry the recovery would lose: the survivor's log summary `remains`
+/// lists the slot as chosen but omits the entry, and the source log `base` does not have it.
 fn untold(remains: &Remains, base: &Remains) -> Result<Option<u64>, String> {
     let told: BTreeSet<u64> =
         votes_of(remains)?.filter(is_known_chosen).map(|vote| vote.slot.0).collect();
@@ -256,7 +260,8 @@ fn configuration(
     // only a node that is now lost.
     let known = survivors.values().map(|remains| remains.configuration);
     let known = known.chain(state.recoveries.iter().map(|recovery| recovery.configuration));
-    // Configurations that were voted for are recovered too, so the new number must exceed theirs.
+    // The recovered votes may contain configuration entries, so the new number must exceed their
+    // numbers too.
     let open = best.values().filter_map(configuration_in).map(|open| open.number.0);
     let known = known.chain(open);
     let number = ConfigurationNumber(known.max().unwrap_or(0).saturating_add(1));

@@ -1,7 +1,8 @@
 //! Issues certificates to nodes and people, and collects signing failures.
 //!
-//! Commands first deliver everything that was signed and report failures at the end, so that an
-//! unrelated certificate cannot delay a revocation.
+//! A signing failure does not abort a command. The command first delivers everything that was
+//! signed, and reports the failure at the end. That way, a problem with one certificate cannot
+//! delay an urgent revocation.
 
 use super::commands::KeyManager;
 use super::delivery::{Missed, resume, unfinished};
@@ -59,8 +60,8 @@ impl KeyManager<'_> {
         Ok(certified)
     }
 
-    /// Reissues certificates that the current CAs did not sign, and node and operator certificates
-    /// that expire soon.
+    /// Reissues every certificate that was not signed by a current CA. Also renews node and
+    /// operator certificates that expire soon.
     pub(crate) fn certify_outdated(&self, issuer: &Issuer) -> Result<Certified, Failure> {
         let now = SystemTime::now();
         let key_of = |node: &NodeSpec| self.key_of(node);
@@ -149,9 +150,9 @@ impl Certified {
         failure
     }
 
-    /// Fails unless everything was signed. Successful delivery is not enough: a node that was
-    /// briefly unreachable may have kept its old certificates, and the next rotation stage would
-    /// lock it out.
+    /// Fails unless everything was signed. This must be checked even after a successful delivery. A
+    /// node that was unreachable only during signing has been sent its old certificates, and the
+    /// next stage of a CA rotation would lock it out.
     pub(crate) fn must_be_all(&self) -> Result<(), Failure> {
         self.must_be("the nodes were brought what there is, but not everything was signed")
     }

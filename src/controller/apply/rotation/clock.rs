@@ -1,11 +1,12 @@
 //! Checks for clock skew between this machine, which issues certificates, and the nodes.
 //!
-//! With a wrong clock, a valid certificate could be replaced by an expired or not yet valid one.
-//! Commands that sign therefore first query the running nodes through their local sockets, which
-//! need no certificate. A node's time is computed from the remaining lifetime that it reports for
-//! its certificate.
+//! If this machine's clock is wrong, it signs certificates that the nodes consider expired or not
+//! yet valid. Commands that sign therefore first query the running nodes through their local
+//! sockets, which need no certificate. A node reports the remaining lifetime of its certificate.
+//! Subtracting that from the certificate's expiry time gives the time on the node.
 //!
-//! Hosts and nodes also validate certificates on receipt, in case no node was running.
+//! This check is impossible if no node is running, so hosts and nodes also validate the
+//! certificates that they receive.
 
 use super::commands::KeyManager;
 use crate::controller::desired::NodeSpec;

@@ -15,7 +15,8 @@ use crate::transport::pki::bundle::CaRole::{self, Host, Operator, Peer, Root};
 use crate::wire::error::{Code, Failure};
 use std::time::SystemTime;
 
-/// Signs certificates and trust bundles, and delivers them to the nodes.
+/// Signs certificates and trust bundles (lists of trusted CAs and revocations), and delivers them
+/// to the nodes.
 #[derive(Clone, Copy)]
 pub(crate) struct KeyManager<'a> {
     pub(crate) cluster: &'a Cluster,
@@ -56,7 +57,8 @@ impl<'a> KeyManager<'a> {
         nodes.filter(|node| !self.left_out.contains(&node.name)).collect()
     }
 
-    /// Locks the hosts with a node on them. `take_over` takes the locks from a hung paxos-ctl.
+    /// Locks every host that has a node installed. `take_over` steals the locks from a hung
+    /// `paxos-ctl`.
     pub(super) fn lock_hosts(&self, verb: &str, take_over: bool) -> Result<Exclusive, Failure> {
         Exclusive::of_installed(self.cluster, verb, take_over).map_err(|mut failure| {
             if failure.code == Code::Busy {
@@ -74,8 +76,8 @@ pub(crate) enum Signing {
     /// `keys revoke`, `keys rollback` and `recover` sign a trust bundle. Only the root key is
     /// loaded, because a revocation is urgent.
     Bundle,
-    /// `keys renew` loads only the operator CA in advance, and only if the operator's certificate
-    /// is due.
+    /// `keys renew` without arguments. If the operator's own certificate is due for renewal, the
+    /// operator CA is loaded in advance. No other CA is.
     Operator,
     /// `keys renew NODE` signs host and peer certificates.
     Nodes,
@@ -131,7 +133,7 @@ impl Issuer {
             or_later(self.prepare(signing))?;
         }
         if self.keys.node_directories()?.iter().any(|node| node.join(REPLACED).exists()) {
-            // An unusable CA does not stop the prompts for the others.
+            // Load each CA separately, so that the others are still loaded if one is unavailable.
             for ca in Signing::NodeKey.cas() {
                 or_later(self.must_be_able(&[ca]))?;
             }

@@ -227,8 +227,8 @@ mod tests {
         std::fs::write(&path, &old).unwrap();
         let failure = scene.resume().unwrap_err();
         assert!(failure.message.contains("n1: ") && failure.message.contains("old copy"));
-        // Try twice: two signatures would give the outdated copy a higher epoch than the real
-        // bundle.
+        // Try two revocations. Each would increment the epoch (version) of the outdated bundle, so
+        // two would let it overtake the real bundle.
         for serial in scene.keys().issued().unwrap()[1..3].iter().map(|one| one.serial) {
             let revoked = scene.manager().revoke(&Target::Serial(serial), "", false, &mut silent);
             let failure = revoked.unwrap_err();

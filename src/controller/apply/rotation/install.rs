@@ -59,8 +59,8 @@ impl KeyManager<'_> {
         let serials = serials.filter(|_| !is_early);
         let files = match serials {
             Some(_) => keys.credentials(&node.name),
-            // Send the bundle without certificates, so that a revocation need not wait for `deploy`
-            // to issue them.
+            // The keys directory has no usable certificates for this node. Send the trust bundle
+            // anyway, because it may contain an urgent revocation.
             None => Ok(vec![keys.bundle_file(), keys.root_file()]),
         };
         let files = files.map_err(unreadable)?;

@@ -1,10 +1,11 @@
-//! Checks that the local keys directory is up to date, by comparing trust bundles with the hosts
-//! and nodes.
+//! Checks that the local keys directory is up to date, by comparing its trust bundle with those on
+//! the hosts. A trust bundle is the signed list of trusted CAs and revocations, and nodes use the
+//! bundle with the highest epoch (version number).
 //!
-//! A bundle signed from an outdated directory lacks recent revocations. Once its epoch (version
-//! number) became the highest, nodes would accept revoked keys again. `paxos-ctl` therefore runs
-//! this check before signing, and never overwrites a newer bundle. Unreachable hosts cannot be
-//! checked, so some risk remains.
+//! A bundle signed from an outdated directory lacks recent revocations. If it reached the highest
+//! epoch, nodes would accept revoked keys again. `paxos-ctl` therefore runs this check before
+//! signing, and never overwrites a newer bundle. Unreachable hosts cannot be checked, so some risk
+//! remains.
 //!
 //! A single compromised node must not be able to block its own revocation by claiming to have newer
 //! keys.
@@ -45,10 +46,13 @@ pub(crate) struct Compared {
 }
 
 impl Compared {
-    /// Returns the widest revocation of a name that every node can read.
+    /// Returns how to revoke a person's name. If the nodes support it, the bundle revokes the name
+    /// itself, which covers certificates from all copies of the keys directory. Otherwise it
+    /// revokes only the certificates recorded in this copy.
     pub(super) fn coverage(&self, keys: &ClusterKeys) -> Coverage {
         let nodes = || self.statuses.iter();
-        // The second condition keeps a compromised node from making older nodes reject the bundle.
+        // Also check that every binary supports revoked names. A compromised node could report a
+        // false cluster version, to make us sign a bundle that older nodes reject.
         let is_raised = nodes().any(|node| node.cluster_version >= Some(REVOKED_NAMES_VERSION))
             && nodes().all(|node| node.cluster_versions.1 >= REVOKED_NAMES_VERSION);
         if is_raised || keys.trust_bundle().revoked_names().next().is_some() {
@@ -99,11 +103,12 @@ mod tests {
         let proven = Newer::Bundle { there: 3, here: 2 };
         let judged = |looks: Vec<Look>| judge((1..).zip(looks).collect()).map(|(of, _)| of);
         assert_eq!(judged(vec![None, Some((proven, true)), None]), Some(2));
-        // A compromised node.
+        // An unproven claim from a minority is ignored, because it may come from a compromised
+        // node.
         let root = Some((Newer::Root, false));
         assert_eq!(judged(vec![None, root, None]), None);
         assert_eq!(judged(vec![None, Some((proven, false))]), None);
-        // An old copy of the keys.
+        // Unproven claims from a majority mean that our keys are outdated.
         assert_eq!(judged(vec![None, root, Some((proven, false))]), Some(2));
         assert_eq!(judged(vec![root]), Some(1));
         assert_eq!(judged(Vec::new()), None);

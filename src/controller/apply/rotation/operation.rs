@@ -41,7 +41,8 @@ pub(crate) enum KeyOperation {
     Revoke {
         target: String,
         reason: String,
-        /// Identifies the command across its runs. The journals of older releases lack it.
+        /// An ID that stays the same when the command is resumed. Journals of older releases lack
+        /// it.
         request: Option<String>,
     },
     /// Renews the certificates that are due. Holds the arguments of `keys renew`.
@@ -81,7 +82,8 @@ impl KeyOperation {
     /// bundle's epoch.
     pub(crate) fn completing(run: &Run, epoch: u64) -> Result<Self, Failure> {
         let word = |at: usize| run.words.get(at).map(String::as_str).unwrap_or_default();
-        // If the run took no step, it was another command that raised the epoch.
+        // A higher epoch shows progress only if this run executed a step. Otherwise another command
+        // must have raised the epoch.
         let began =
             |at: usize| run.steps > 0 && word(at).parse().is_ok_and(|before: u64| epoch > before);
         let resume = Self::Resume(Goal::Done);
@@ -100,7 +102,7 @@ impl KeyOperation {
                 if began(1) { Self::Resume(goal) } else { Self::RotateCa(role, goal) }
             }
             (ROLL_BACK, _) if !began(0) => Self::RollBack,
-            // A revocation that was recorded already is delivered again.
+            // Repeating a revocation is safe: if it is already signed, it is only delivered again.
             (REVOKE, target) => Self::Revoke {
                 target: target.into(),
                 reason: word(1).into(),

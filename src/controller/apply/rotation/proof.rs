@@ -62,8 +62,8 @@ impl KeyManager<'_> {
         for (NodeSpec { name, .. }, outcome) in nodes.iter().zip(outcomes) {
             for dialled in outcome.map_err(|error| error.to_string())? {
                 let other = &dialled.node;
-                // An outbound-only node may have a private address, which can belong to an
-                // unrelated machine on the dialling node's network.
+                // An unknown host key is acceptable if `other` makes only outbound connections. Its
+                // address may be private, so the dial may have reached an unrelated machine.
                 let dials_out = self.cluster.topology.node(other).is_some_and(NodeSpec::dials_out);
                 match dialled.outcome {
                     Outcome::Stranger(why) if !dials_out => {
@@ -108,7 +108,8 @@ impl KeyManager<'_> {
     }
 }
 
-/// Queries the nodes and describes a link of `node` that has been silent since `since`, if any.
+/// Queries the nodes and describes a link of `node` that has carried no message after the instant
+/// `since`, if any.
 fn missing_since(
     since: Instant,
     node: &str,
@@ -119,9 +120,9 @@ fn missing_since(
     missing_link(&ask(), node, within)
 }
 
-/// Describes a link that carried no message during the last `within`, if any. Checks the link
-/// between `node` and the leader or, if `node` is the leader, its links to all responding nodes.
-/// Links between followers are mostly idle and are not checked.
+/// Describes a link whose last message is older than `within`, if any. For a follower, checks its
+/// link to the leader. For the leader, checks its links to all responding nodes. Links between
+/// followers are mostly idle and are not checked.
 fn missing_link(
     answers: &BTreeMap<String, NodeAnswer>,
     node: &str,

@@ -1,13 +1,14 @@
-//! Writes the newest trust bundle to the replicated log, for nodes whose hosts `paxos-ctl` cannot
-//! reach.
+//! Writes the newest trust bundle (the signed list of trusted CAs and revocations) to the
+//! replicated log. Nodes can then receive it even if `paxos-ctl` cannot reach their hosts.
 //!
 //! This is a best-effort fallback. It needs a quorum and a valid operator certificate, and misses
 //! nodes that are partitioned from their peers. An unreachable node is therefore still reported as
 //! not updated, and a failure to publish is only a warning.
 //!
-//! A CA rotation removes the old CA from one node at a time, so it publishes only after the last
-//! node has the bundle. A revocation during a rotation cannot wait: its bundle goes to all nodes at
-//! once, so the remaining nodes drop the old CA together and reconnect.
+//! A published bundle takes effect on all nodes at once. A CA rotation must remove the old CA from
+//! one node at a time, so it publishes only after it has updated the last node. A revocation is
+//! urgent, and is published even in the middle of a rotation. In that case the remaining nodes all
+//! drop the old CA together, and reconnect.
 
 use super::commands::KeyManager;
 use super::delivery::Delivered;

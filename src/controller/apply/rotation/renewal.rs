@@ -114,7 +114,8 @@ impl KeyManager<'_> {
             sidecars::adopt_permissions(self.cluster, &issuer, self.left_out, |one, _| {
                 people.contains(one.key_name().as_str())
             });
-        // If one of these sidecars is due, `sidecars::renew` tries again and reports the error.
+        // Skip the sidecars whose current permissions could not be checked. If their certificates
+        // are due, `sidecars::renew` below tries again and reports the error.
         people.retain(|name| !unchecked.names.iter().any(|skipped| skipped == name));
         for name in people {
             match issuer.renew_person_if_due(name, now) {
@@ -162,8 +163,8 @@ impl KeyManager<'_> {
         Err(unfinished(message, reasons, ctl_hint!("then deliver them: {}", "keys renew")))
     }
 
-    /// Puts the newest certificates into Secrets, where it can. Returns the applications whose
-    /// Secret could not be changed.
+    /// Writes the newest certificates to the Kubernetes Secrets. Returns the applications whose
+    /// Secret could not be updated.
     fn put_secrets(
         &self,
         keys: &ClusterKeys,

@@ -1,4 +1,5 @@
-//! Revokes a certificate or key on every node.
+//! Revokes a certificate or key on every node, by delivering a new trust bundle (the signed list of
+//! trusted CAs and revocations).
 
 use super::certified::Certified;
 use super::commands::{KeyManager, Signing, or_later};
@@ -10,7 +11,8 @@ use crate::transport::pki::identity::is_person_name;
 use crate::wire::error::Failure;
 use std::time::{Duration, SystemTime};
 
-/// Explains what a revocation leaves out if it covers only the recorded certificates of a name.
+/// Returns the warning that a person may still have valid certificates, issued from another copy of
+/// the keys directory.
 pub(crate) fn other_copies_warning() -> String {
     ctl_hint!(
         "certificates that another copy of the keys directory issued for this name are not \
@@ -61,17 +63,20 @@ impl KeyManager<'_> {
         say: Say<'_>,
     ) -> Result<(Revoked, Vec<Delivered>), Failure> {
         let now = self.time_of_nodes();
-        // Use the earlier clock. With a fast clock, valid certificates could be skipped as expired.
+        // Expired certificates need no revocation. Use the earlier of the nodes' clock and ours, so
+        // that a fast clock cannot make a valid certificate look expired.
         let earliest = now.min(SystemTime::now());
-        // Check the target first: a mistyped name must not interrupt another paxos-ctl.
+        // Validate the target before locking, so that a command with a mistyped name does not steal
+        // the locks from another `paxos-ctl`.
         let is_person = issuer.keys().person_in(target)?.is_some();
         let cause = cause.into();
         let earlier = issuer.keys().signed_for(target, cause)?;
         match issuer.keys().may_revoke(target, earliest) {
-            // Only the delivery remains, which does not need the root key.
+            // An earlier run has signed this revocation. Delivering it needs no root key.
             _ if earlier.as_ref().is_some_and(|it| !it.misses_other_copies) => {}
             Ok(true) if earlier.is_none() => issuer.prepare(Signing::Bundle)?,
-            // The cluster version, which is read below, decides whether there is anything to sign.
+            // Whether a new bundle is needed depends on the cluster version, which is not known
+            // yet. Load the root key if it is available, but do not fail without it.
             _ if is_person => or_later(issuer.prepare(Signing::Bundle))?,
             Ok(_) => {}
             Err(error) => return Err(refusal(error, target, is_person)),

@@ -107,8 +107,9 @@ fn stage(
     (steps, next)
 }
 
-/// Returns whether the unfinished rotation conflicts with the request. With a `role`, the request
-/// is to rotate that CA. Without, it is to take the unfinished rotation to `goal`.
+/// Returns whether the unfinished rotation, given as the first argument, conflicts with the
+/// request. If `role` is `Some`, the request is to rotate that CA. If it is `None`, the request is
+/// to continue the unfinished rotation until `goal`.
 fn is_refused((other, phase): (CaRole, Phase), role: Option<CaRole>, goal: Goal) -> bool {
     match role {
         Some(role) => phase != Phase::DroppingNew && (other != role || phase == Phase::Returning),
@@ -266,8 +267,8 @@ impl KeyManager<'_> {
     }
 
     /// Checks that all running nodes can log in with the new certificates, and that the cluster
-    /// serves a read. The read confirms a quorum, without which we could not detect that dropping
-    /// the CA broke the cluster.
+    /// serves a read. The cluster must work before the CA is dropped, so that we can notice if
+    /// dropping it breaks something.
     fn prove(&self, keys: &ClusterKeys, delivered: &[Delivered]) -> Result<(), Failure> {
         let running = self.active(delivered);
         if running.is_empty() {
@@ -281,7 +282,7 @@ impl KeyManager<'_> {
         let node_client = self.strict_client(keys)?;
         let leader = self.prove_logins(&node_client, keys, &running, &running);
         let leader = leader.map_err(|why| failure(Code::Internal, why))?;
-        // The leader may have changed since the nodes reported it.
+        // Send a real read, because the leader that the nodes reported may be out of date.
         let node = running.iter().find(|node| leader.as_ref() == Some(&node.name));
         let node = node.unwrap_or(&running[0]);
         let command = format!("paxos list --limit 1 --timeout {}ms", QUORUM_LIMIT.as_millis());
@@ -315,7 +316,8 @@ impl KeyManager<'_> {
     }
 
     /// Delivers the bundle that removes a CA to each named node, and waits for the node to
-    /// reconnect. The node keeps running and redials at once, so the cluster needs no spare node.
+    /// reconnect. The node keeps running and redials at once. Unlike a restart, this is therefore
+    /// allowed even if the quorum depends on the node.
     fn drop_at(&self, keys: &ClusterKeys, names: &[String]) -> Result<(), Failure> {
         for node in self.cluster.named_nodes(names)? {
             // A node that does not confirm the bundle may have lost its connections. Abort, so that

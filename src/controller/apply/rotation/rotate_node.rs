@@ -11,8 +11,10 @@
 //!
 //! Anyone with the cluster's keys can resume, because every step is idempotent. The record from
 //! step 1 marks the rotation as unfinished, and the certificates on the host show which key is in
-//! use (see [`node_key`](crate::transport::pki::node_key)). If another command certifies the node
-//! in the meantime, it certifies the key in use, and resuming redoes any step that this undid.
+//! use (see [`node_key`](crate::transport::pki::node_key)).
+//!
+//! Another command, such as a renewal, may run before the rotation is resumed. It certifies the key
+//! that the node uses at the time. If that is the old key, resuming simply repeats step 3.
 
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Reached};

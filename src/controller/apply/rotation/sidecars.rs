@@ -1,12 +1,13 @@
 //! Renews sidecar certificates and delivers changed credentials to sidecars.
 //!
-//! A host is contacted only if the sidecar's local record shows outdated credentials, or to refresh
-//! its TLS and password files during a renewal. An unreachable sidecar therefore does not fail an
-//! unrelated command, such as revoking a person.
+//! A sidecar's host is contacted only if our local record shows that its credentials are outdated.
+//! An unreachable sidecar therefore does not fail an unrelated command, such as revoking a person.
+//! A renewal also contacts hosts to refresh their TLS and password files.
 //!
-//! Another copy of the keys directory may have deployed other permissions, and a renewal must not
-//! undo that. The certificate on the host is therefore read before a new one is signed, and again
-//! before it is replaced; see [`current_rights`].
+//! A certificate contains the sidecar's permissions. Another operator may have changed them, using
+//! another copy of the keys directory, and a renewal must not undo that change. We therefore read
+//! the certificate on the host twice: before signing a new one, and before delivering it. See
+//! [`current_rights`].
 
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::sidecar_files::{
@@ -100,8 +101,8 @@ pub(crate) fn renew(
     Ok(result)
 }
 
-/// Names the sidecars that a renewal skips. This is only a warning, because an operator may have
-/// revoked a sidecar on purpose.
+/// Warns about each sidecar that is not renewed because its certificate is revoked. This is not an
+/// error, because an operator may have revoked it on purpose.
 fn warn_about_revoked(cluster: &Cluster, keys: &ClusterKeys, say: Say<'_>) -> Result<(), Failure> {
     // `certified` reports the files that cannot be read.
     for sidecar in Sidecar::installed(cluster).unwrap_or_default() {
@@ -126,7 +127,8 @@ fn conflict_warning(sidecar: &Sidecar) -> String {
     )
 }
 
-/// Replaces [`conflict_warning`] once the certificate on the host is due for renewal.
+/// Returns the error to report instead of [`conflict_warning`] when the certificate on the host is
+/// due for renewal.
 fn conflict_error(sidecar: &Sidecar) -> Failure {
     let name = sidecar.name();
     let message = format!(
@@ -145,9 +147,10 @@ fn needs_certificate(keys: &ClusterKeys, installed: &Files) -> bool {
 /// Returns the permissions for a sidecar's next certificate, given its `local` certificate in the
 /// keys directory and the files on its host. Returns `None` if no permission is safe to grant.
 ///
-/// A host may always report fewer permissions. To claim additional ones, it must have a valid
-/// certificate that another copy of the keys directory signed no earlier than `local`. Otherwise a
-/// compromised host could regain removed permissions with a forged or superseded certificate.
+/// If the host's certificate has fewer permissions than `local`, they are always adopted.
+/// Additional permissions need proof, or a compromised host could regain removed permissions with a
+/// forged or superseded certificate. The host's certificate counts as proof if it is valid, is at
+/// least as new as `local`, and was signed with another copy of the keys directory.
 fn current_rights(
     keys: &ClusterKeys,
     sidecar: &Sidecar,
@@ -177,8 +180,8 @@ fn current_rights(
     })
 }
 
-/// Contacts each sidecar's host, and returns its [`current_rights`]. Having none is an error if the
-/// host needs a new certificate.
+/// Contacts each sidecar's host, and returns its [`current_rights`]. Fails for a host that needs a
+/// new certificate when no permission is safe to grant.
 fn read_rights(
     cluster: &Cluster,
     keys: &ClusterKeys,
@@ -207,18 +210,19 @@ fn sign_again(
 /// The sidecars whose local certificates may have outdated permissions.
 #[derive(Default)]
 pub(super) struct Unchecked {
-    /// The names in these certificates. They must not be renewed, because the new date would make
-    /// [`current_rights`] prefer them to a certificate from another copy of the keys directory.
+    /// The names in these certificates, which must not be renewed. A renewed certificate would be
+    /// newer than the one on the host, so [`current_rights`] would prefer its outdated permissions.
     pub(super) names: Vec<String>,
     /// The errors of the sidecars that the operator did not exclude.
     pub(super) failures: Failures,
 }
 
-/// Updates the permissions in the local certificates of the selected sidecars. Call this before
-/// re-signing the certificates of people, which include those of sidecars.
+/// Updates the local certificates of the selected sidecars to match the permissions on their hosts.
+/// Sidecar certificates are stored like those of people, so call this before re-signing people's
+/// certificates.
 ///
-/// A caller that preserves the certificates' dates may ignore the result, because [`deliver`]
-/// repeats the comparison and reports its errors.
+/// A caller that re-signs without changing the validity dates may ignore the result, because
+/// [`deliver`] repeats the comparison and reports its errors.
 pub(super) fn adopt_permissions(
     cluster: &Cluster,
     issuer: &Issuer,
@@ -299,8 +303,9 @@ pub(crate) fn deliver(
 
 /// Returns the credentials to deliver to a sidecar whose host has the files `installed`.
 ///
-/// If the host has permissions that it cannot prove, it keeps its certificate until that is due for
-/// renewal. This leaves time for a deployment to settle the difference.
+/// If the host's certificate has permissions that `current_rights` does not accept, it is left in
+/// place until it is due for renewal. This gives the operator time to deploy the intended
+/// permissions.
 fn files_to_deliver(
     issuer: &Issuer,
     sidecar: &Sidecar,

@@ -1,8 +1,10 @@
-//! The file `certificates`, which keeps a copy of every certificate that was signed.
+//! The file `certificates` in the keys directory, which keeps a copy of every signed certificate.
 //!
-//! The file `issued` does not say which CA signed a certificate or what the certificate allows, and
-//! older releases would skip its lines if they had more fields. Those releases do not write this
-//! file, so their certificates are added when they are replaced.
+//! Another file, `issued`, has one summary line per certificate, but omits the signing CA and the
+//! permissions. They cannot be added there, because older releases skip lines with extra fields.
+//!
+//! Older releases do not write `certificates`. A certificate that they signed is archived when this
+//! release replaces it.
 
 use super::files::{append, list, read_certificate, read_optional};
 use super::people::CERTIFICATE;
@@ -14,8 +16,8 @@ use std::path::Path;
 pub(crate) const ARCHIVE: &str = "certificates";
 
 impl ClusterKeys {
-    /// Returns the archived and the current certificates by key ID. Damaged ones are skipped, and
-    /// so are unreadable files of single certificates, which must not prevent a revocation.
+    /// Returns the archived and the current certificates by key ID. Skips damaged certificates and
+    /// unreadable certificate files, so that they cannot prevent a revocation.
     pub(super) fn certificates(&self) -> Result<BTreeMap<String, Certificate>, KeysError> {
         let mut folders = self.node_directories()?;
         folders.push(self.directory.join("people"));
@@ -32,7 +34,8 @@ impl ClusterKeys {
 }
 
 impl Issuer {
-    /// Archives a new certificate, and the one in the file `replaces` if it is not archived yet.
+    /// Archives a new certificate. `replaces` is the path of the certificate that it will
+    /// overwrite, which is archived too if necessary.
     pub(super) fn archive(&self, new: &Certificate, replaces: &Path) -> Result<(), KeysError> {
         let path = self.keys.directory.join(ARCHIVE);
         let archived = read_optional(&path)?.unwrap_or_default();

@@ -1,9 +1,10 @@
 //! The changes that each stage of a CA rotation makes to the keys directory.
 //!
-//! The trust bundle alone determines which CAs nodes accept and which CA signs. Throughout a
-//! rotation, the new key is stored next to the old key as `ROLE-authority.new` (or `root.new`), and
-//! its `.pub` file marks the rotation as unfinished. The signing key can thus always be found after
-//! a crash, and no two files need to be renamed atomically.
+//! The trust bundle (the signed list of CAs and revocations) alone determines which CAs nodes
+//! accept and which CA signs. Throughout a rotation, the new key is stored next to the old key as
+//! `ROLE-authority.new` (or `root.new`), and its `.pub` file marks the rotation as unfinished.
+//! Switching the signer therefore changes only the bundle. After a crash, the key that the bundle
+//! lists is always in one of the two files.
 //!
 //! A key must never be deleted while the bundle lists it.
 
@@ -155,8 +156,9 @@ impl Issuer {
         }
     }
 
-    /// Removes the non-signing CA from the bundle. A root key is also revoked, so that a node does
-    /// not mistake it for a new root key if an outdated keys directory reinstalls it.
+    /// Removes the non-signing CA from the bundle. A removed root key is also revoked. Otherwise an
+    /// operator with an outdated keys directory could reinstall it, and the node would accept it as
+    /// a new root key.
     pub(crate) fn drop_ca(&mut self, role: CaRole) -> Result<(), KeysError> {
         self.advance(|bundle| {
             if role == CaRole::Root {
@@ -191,7 +193,8 @@ impl Issuer {
         let phase = self.keys.phase(role)?;
         let (old, new) = (ca_file(role), new_ca_file(role));
         if phase == Phase::DroppingOld && !exists(&directory.join(&new))? {
-            // The new private key is kept elsewhere, or an interrupted run has already renamed it.
+            // No `.new` private key will overwrite the old key below, so delete the old key here.
+            // The new key is stored elsewhere, or an interrupted run has already renamed it.
             self.put_away_retired(role, &directory.join(&old))?;
         }
         // Handle the `.pub` file last, because it marks the rotation as unfinished.
@@ -259,7 +262,7 @@ mod tests {
         stages.begin_rotation(ROLE).unwrap();
         stages.go_back(ROLE).unwrap();
         assert_eq!(phase(&stages), Phase::DroppingNew);
-        // No node ever got this CA, so the next rotation may use its key.
+        // The abandoned CA never reached a node, so the next rotation may reuse its key.
         stages.begin_rotation(ROLE).unwrap();
         stages.switch(ROLE).unwrap();
         stages.drop_ca(ROLE).unwrap();
@@ -346,7 +349,8 @@ mod tests {
         let error = issuer.go_back(ROLE).unwrap_err();
         assert!(error.to_string().contains("operator-authority"), "{error}");
         assert_eq!((phase(&issuer), issuer.keys().trust_bundle().epoch), (Phase::Switched, 3));
-        // A rotation can be undone though the new key is lost, as long as that key does not sign.
+        // A rotation can be undone even if the new key is lost, provided that the new key has not
+        // become the signer.
         fs::rename(file("aside"), file("operator-authority")).unwrap();
         issuer.go_back(ROLE).unwrap();
         issuer.drop_ca(ROLE).unwrap();

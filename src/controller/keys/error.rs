@@ -54,7 +54,7 @@ pub enum KeysError {
     NotIssued(String),
     #[error("every certificate of {0} has run out already; {hint}", hint = self.hint())]
     RanOut(String),
-    /// Nodes no longer accept this person's certificate, so it must not be renewed.
+    /// Nodes reject this person's certificate, so it must not be renewed.
     #[error(
         "the certificate of {0} is revoked, or of a CA that was replaced; {hint}",
         hint = self.hint()

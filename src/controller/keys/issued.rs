@@ -1,11 +1,13 @@
-//! Lists and revokes certificates, using the records in `keys/CLUSTER/`.
+//! Lists and revokes certificates, using the records in the keys directory `keys/CLUSTER/`. Each
+//! operator may have a separate copy of this directory.
 //!
-//! The file `issued` has one line per certificate, and `revoked` has one line per revocation, with
-//! its reason, and one per `keys revoke` command, so that a resumed command does not sign twice.
+//! The file `issued` has one line per certificate. The file `revoked` has one line per revocation,
+//! with its reason. It also records each `keys revoke` command, so that resuming the command does
+//! not revoke twice.
 //!
-//! Nodes never see these files; they enforce the revocations in the trust bundle. A
-//! line truncated by a crash is safely skipped, because each line is written before its certificate
-//! or revocation is distributed.
+//! Nodes see only the trust bundle: the signed list of CAs and revocations, whose version is called
+//! its epoch. Each record is written before its certificate or revocation is distributed, so a line
+//! that a crash truncated can safely be skipped.
 
 use super::files::{append, read_key, read_optional};
 use super::issuer::{ISSUED, Issuer, RANDOM_SERIALS};
@@ -47,7 +49,7 @@ pub(crate) struct Issued {
     pub(crate) revoked_by: Option<String>,
     /// The reason for the revocation, if one was given.
     pub(crate) reason: Option<String>,
-    /// The permissions. `None` for a node's certificate, and if no copy of the certificate is left.
+    /// The permissions. `None` for a node's certificate, or if the certificate was not archived.
     pub(crate) rights: Option<Rights>,
     /// Whether the bundle still lists the CA that signed it, or `None` if that is unknown.
     is_ca_trusted: Option<bool>,
@@ -162,7 +164,8 @@ impl ClusterKeys {
         let notes: Vec<Note> = self.records()?;
         let mut all: Vec<Issued> = text.lines().filter_map(|line| self.issued_line(line)).collect();
         let certificates = self.certificates()?;
-        // Each bundle after the first was signed either for a revocation or for a CA rotation.
+        // Every epoch after the first comes from a revocation or a CA rotation. If revocations
+        // explain all epochs, no CA was ever rotated.
         let revoking: BTreeSet<u64> = notes.iter().map(|note| note.epoch).collect();
         let was_never_rotated = (2..=self.bundle.epoch).all(|epoch| revoking.contains(&epoch));
         for issued in &mut all {
@@ -196,8 +199,8 @@ impl ClusterKeys {
         Ok(theirs)
     }
 
-    /// Returns the usable certificates of the same person that allow something that `grant` does
-    /// not. If there are any, the result also has those whose permissions were not recorded.
+    /// Returns the person's usable certificates that allow more than `grant`. Certificates with
+    /// unknown permissions are included only if at least one other is known to allow more.
     pub(crate) fn wider_certificates(
         &self,
         grant: &PersonGrant,
@@ -222,7 +225,7 @@ impl ClusterKeys {
         Ok(text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
     }
 
-    /// Returns the result of an earlier run of the same command, if the bundle has all its entries.
+    /// Returns what an earlier run of this command revoked, if all of it is in the trust bundle.
     pub(crate) fn signed_for(
         &self,
         target: &Target,
@@ -321,10 +324,11 @@ impl ClusterKeys {
         }
     }
 
-    /// Returns the entry that revokes a single certificate, preferring one that the bundle has.
+    /// Returns the bundle entry that revokes a single certificate. Reuses an existing entry.
     fn revocation_of_one(&self, role: CaRole, serial: u64, key_id: &str) -> Revocation {
-        // Another copy of the keys directory may have given a serial from the counter to somebody
-        // else. The key ID also names the owner, unless the certificate was signed by hand.
+        // Older releases took serials from a counter, so two copies of the keys directory may have
+        // given one serial to different people. Revoke such a certificate by its key ID, which
+        // includes the owner's name. A manually signed certificate may lack such a key ID.
         let is_from_counter = serial < RANDOM_SERIALS.start
             && key_id.ends_with(&format!("/{serial}"))
             && !key_id.contains(char::is_whitespace);
@@ -421,8 +425,9 @@ impl Issuer {
         now: SystemTime,
     ) -> Result<Revoked, KeysError> {
         if let Some(earlier) = self.keys.signed_for(target, cause)? {
-            // The earlier run may have been unable to read the cluster version. Cover the other
-            // copies now, unless that would also revoke a certificate that was issued since.
+            // If the earlier run could not read the cluster version, it revoked only the recorded
+            // certificates. Widen that to `AllCopies` now, unless the person has since been issued
+            // a new certificate, which must stay valid.
             let can_widen = earlier.misses_other_copies
                 && coverage == Coverage::AllCopies
                 && !matches!(self.keys.may_revoke(target, now), Ok(true));
@@ -602,7 +607,8 @@ mod tests {
             let (mut certificates, mut revoked) = (Vec::new(), 0);
             for step in 0..4_u32 {
                 if sequence & (1 << step) == 0 {
-                    // The clock runs backwards, and no record is left, as if another copy signed.
+                    // Simulate another copy of the keys directory: its clock is behind, and the
+                    // certificate is missing from our records.
                     issue(&issuer, "alice", DAY, now - HOUR * step);
                     std::fs::remove_file(folder.path().join(ISSUED)).unwrap();
                     certificates.push(issuer.keys().person("alice").unwrap().1);

@@ -1,8 +1,9 @@
-//! Creates a cluster's CA keys and trust bundles in `keys/CLUSTER/`.
+//! Creates a cluster's CA keys and trust bundles in `keys/CLUSTER/`. A trust bundle is the signed
+//! list of trusted CAs and revocations, and its epoch is its version number.
 //!
 //! Each step is idempotent and crash-safe. Files are written atomically, and a certificate is
 //! recorded before it is distributed. The bundle is written after the CAs that it lists. An
-//! [`Issuer`] locks the directory against other controllers.
+//! [`Issuer`] locks the directory against other `paxos-ctl` processes.
 
 use super::files::{
     append, exists, is_vacant, make_directory, read_optional, read_public, write_text,

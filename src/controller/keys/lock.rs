@@ -9,8 +9,8 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Locks the directory until the lock is dropped. Fails with [`KeysError::Busy`] when
-/// another controller has it.
+/// Locks the directory until the returned guard is dropped. Fails with [`KeysError::Busy`] if
+/// another process holds the lock.
 pub(super) fn take_lock(directory: &Path) -> Result<FileLock, KeysError> {
     let path = directory.join(LOCK);
     let file = OpenOptions::new()

@@ -74,10 +74,10 @@ pub const OPERATOR: &str = "operator";
 pub(super) const KNOWN_HOSTS: &str = "known_hosts";
 pub(super) const SERIAL: &str = "serial";
 
-/// Returns the default keys directory. For an inventory in `DIR`, this is normally
-/// `DIR/../keys/CLUSTER`, which is always used if it exists and is writable.
+/// Returns the default keys directory for an inventory in the directory `DIR`.
 ///
-/// Otherwise, `DIR/keys/CLUSTER` is used in these cases:
+/// The normal location is `DIR/../keys/CLUSTER`. If it already exists and is writable, it is always
+/// used. Otherwise, `DIR/keys/CLUSTER` replaces it in any of these cases:
 ///
 /// * `DIR` is the home directory.
 /// * `DIR` is writable, but the normal location is not.
@@ -337,7 +337,7 @@ pub(super) mod tests {
         if !Path::new("/keys").exists() {
             assert_eq!(directory_for(Path::new("/tmp"), None, "c"), Path::new("/tmp/keys/c"));
         }
-        // Existing keys are found.
+        // Keys that already exist in the normal location are used even for a home directory.
         fs::create_dir_all(root.path().join("keys/c")).unwrap();
         assert_eq!(place(&home), home.join("../keys/c"));
     }

@@ -10,8 +10,12 @@ use std::fmt;
 /// Evidence that a host has newer keys than the local keys directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Newer {
-    /// The host's trust bundle has a higher epoch (version number), the same epoch with different
-    /// content, or a lower epoch with a revocation that the local bundle lacks.
+    /// The host's trust bundle (its signed list of CAs and revocations) has changes that the local
+    /// bundle lacks. There are three cases:
+    ///
+    /// * Its epoch (version number) is higher.
+    /// * Its epoch is the same, but its content differs.
+    /// * Its epoch is lower, but it has an additional revocation.
     Bundle {
         /// The epoch of the host's bundle.
         there: u64,
@@ -69,7 +73,8 @@ pub(crate) fn newer(keys: &ClusterKeys, found: &HostState) -> Option<Newer> {
     let there = Bundle::verify_by_any(text(identity::BUNDLE)?, &ours.roots(keys.root())).ok()?;
     // Different bundles with the same epoch were signed from two copies of the keys directory.
     let is_other = there.epoch == ours.epoch && there != *ours;
-    // Revocations are never removed, so the local bundle cannot be a successor of such a bundle.
+    // A bundle keeps all revocations of its predecessors. If an older bundle has a revocation that
+    // ours lacks, it must have been signed from another copy of the keys directory.
     let revokes_more = there.epoch < ours.epoch
         && there.revocations.iter().any(|line| !ours.revocations.contains(line));
     let (there, here) = (there.epoch, ours.epoch);

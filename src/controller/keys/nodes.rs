@@ -165,8 +165,10 @@ impl Issuer {
         Ok(is_due)
     }
 
-    /// Signs new host and peer certificates. `only` restricts this to one CA, provided that both
-    /// certificates already exist for this key. Fails if the key is revoked.
+    /// Signs new host and peer certificates. Fails if the key is revoked.
+    ///
+    /// If `only` is set, just that CA's certificate is replaced. `only` is ignored for a key that
+    /// does not have both certificates yet.
     pub(crate) fn certify_node(
         &self,
         only: Option<CaRole>,

@@ -219,8 +219,9 @@ impl SshTarget {
     /// Returns a faster probe for direct connections, which takes two round trips. The probe fails
     /// if bash is missing or the host is slow to accept the connection.
     ///
-    /// The probe waits for an `@`, which first appears in the server's algorithm list. A node that
-    /// is suspended or rejecting connections never sends that list.
+    /// The probe starts an SSH handshake and waits for the server's algorithm list, which it
+    /// recognizes by the `@` in names such as `...@openssh.com`. A node that is suspended or
+    /// rejecting connections never sends that list.
     fn quick_probe(&self) -> Option<String> {
         let SshTarget { host, port, proxy_command, .. } = self;
         let command = format!(

@@ -222,7 +222,7 @@ impl Issuer {
             return Ok(false);
         }
         let signed = self.sign_again(&[(name.to_owned(), old)], |old| renewed(old, now))?;
-        // The file has the certificate of another person.
+        // Nothing was signed if the certificate in this file was issued to a different name.
         if signed.is_empty() { Err(KeysError::NotIssued(name.to_owned())) } else { Ok(true) }
     }
 

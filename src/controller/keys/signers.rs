@@ -130,8 +130,8 @@ impl Signers {
         }
     }
 
-    /// Signs a bundle with each of its root keys: two during a rotation, so that nodes that trust
-    /// either one accept it. `path` is its destination, for error messages.
+    /// Signs a trust bundle with each of the keys in `roots`. There are two during a root key
+    /// rotation, because a node may trust only one of them. `path` is used in error messages.
     pub(crate) fn sign(
         &self,
         bundle: &Bundle,
@@ -276,8 +276,9 @@ impl Signers {
         Ok(certify::load_key_file(&path)?.public_key().clone())
     }
 
-    /// If the successor key is unencrypted, encrypts it with the passphrase of the key that it
-    /// `replaces`, if any.
+    /// Encrypts the successor key with the passphrase of the old key `replaces`. Does nothing if
+    /// the successor is already encrypted, and leaves it unencrypted if the old key has no
+    /// passphrase.
     pub(super) fn protect_successor(
         &self,
         role: CaRole,

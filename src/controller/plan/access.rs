@@ -24,8 +24,8 @@ pub(crate) struct Access {
     pub changes: Vec<Change>,
 }
 
-/// The permissions of a person, account, principal or sidecar before and after a step. For a
-/// changed setting, `who` is the name of the setting.
+/// One change that a plan displays. Usually `who` is a person, account, principal or sidecar, and
+/// the values are its permissions. The type is also used for a setting's name and values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Change {
     pub who: String,
@@ -116,8 +116,9 @@ pub(super) fn of_node(
 
 /// Returns the account list with names resolved to UIDs and GIDs.
 ///
-/// A name may fail to resolve only because a directory service is down. To preserve that account's
-/// access, `installed` IDs are kept if they have the same permissions and match no resolved name.
+/// A name may fail to resolve just because LDAP is down, and that account should keep its access.
+/// The `installed` list has only IDs, so we cannot tell which ID was the account's. We keep every
+/// ID that has the account's permissions and belongs to no resolved name.
 pub(crate) fn numbered(
     lists: &Lists,
     installed: &Lists,

@@ -256,8 +256,8 @@ impl Blocker {
     }
 }
 
-/// Merges the blockers if all logs are lost: the hint for a single lost log assumes that the others
-/// still work.
+/// Replaces the `LogLost` blockers with one `AllLogsLost` if every member has lost its log. The
+/// hint of `LogLost` would be wrong, because it assumes that the other nodes still work.
 pub(super) fn tell_lost_logs_together(blockers: &mut Vec<Blocker>, facts: &Facts) {
     let lost = |blocker: &Blocker| match blocker {
         Blocker::LogLost(node) => Some(node.clone()),

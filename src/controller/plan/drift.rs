@@ -1,8 +1,8 @@
 //! Finds differences between the inventory, the controller's state file and the running cluster.
 //!
 //! The membership that the nodes report is authoritative. The state file may be stale, because
-//! another operator may have used a different copy of the keys directory. A difference that shows
-//! up in both is reported only once.
+//! another operator may have used a different copy of the keys directory. If the inventory differs
+//! from the state file and from the cluster in the same way, that is reported only once.
 //!
 //! From cluster version 3 on, a deployment can change the membership (see `member_plan`). This
 //! module handles older clusters and immutable attributes.
@@ -38,8 +38,9 @@ pub(crate) fn changed(node: &NodeSpec, facts: &Facts) -> Option<Attribute> {
     same.into_iter().find(|(_, same)| !same).map(|(what, _)| what)
 }
 
-/// Returns a blocker if the inventory changes the quorum sizes. Default sizes depend on the number
-/// of acceptors, so they are not compared while the inventory omits an acceptor.
+/// Returns a blocker if the inventory changes the quorum sizes. If the inventory omits an acceptor,
+/// only explicitly configured sizes are compared. Its default sizes would be majorities of the
+/// wrong number of acceptors.
 pub(super) fn other_quorums(topology: &Topology, state: &ClusterState) -> Option<Blocker> {
     let formed = state.quorums();
     let all_there = topology.quorums.acceptors() == state.acceptors().count();
@@ -77,7 +78,8 @@ pub(crate) fn drift(topology: &Topology, state: &ClusterState, told: &Membership
                     format!("in the inventory it is {wanted}, and in the running cluster {found}");
                 (node, what)
             }
-            // A node that our state does not list either is reported as `Blocker::NotAMember`.
+            // A node that is also missing from the state file is skipped here, because it is
+            // reported as `Blocker::NotAMember`.
             (Some(node), None) if state.members().any(|founder| founder.name == node.name) => {
                 let what = "it is in the inventory, but not a member of the running cluster";
                 (node, what.to_owned())

@@ -1,4 +1,5 @@
-//! The cluster version to which a first deployment raises a new cluster.
+//! Chooses the cluster version of a new cluster. The cluster version determines which data formats
+//! the nodes may write, and it can only be raised.
 
 use crate::controller::desired::{NodeSpec, Topology};
 use crate::controller::facts::found::{Facts, NodeFacts};
@@ -26,17 +27,21 @@ pub(crate) fn first_version(topology: &Topology) -> Option<u16> {
     (newest > oldest && topology.nodes.iter().all(gets_ours)).then_some(newest)
 }
 
-/// Returns whether the first deployment has not run yet, or was interrupted before raising the
-/// version. If nodes run a different binary, the cluster counts as new only when the state file
-/// records a pending raise (`raise_to`).
+/// Returns whether the first deployment is still incomplete. This is the case if:
+///
+/// * There is no state file yet.
+/// * The state file records a pending raise (`raise_to`).
+/// * A node has not created its log yet, and all running nodes use the controller's binary.
+///
+/// A cluster that has been upgraded never counts as incomplete.
 fn is_being_formed(facts: &Facts) -> bool {
     let Some(state) = &facts.state else { return true };
     let is_pending = |node: &Founder| node.genesis == Handout::Pending;
     let is_ours = |node: &NodeFacts| node.running.is_none() || node.executable == FileState::Same;
     let is_missing =
         state.members().any(is_pending) || facts.nodes.values().any(|n| n.genesis_waiting);
-    // The binary that recorded `raise_to` supports that version, so raising does not prevent a
-    // rollback to it.
+    // A pending raise is safe even if the nodes run an older binary. That binary chose `raise_to`,
+    // so it supports that version and a rollback to it stays possible.
     state.program.is_none()
         && (state.raise_to.is_some() || is_missing && facts.nodes.values().all(is_ours))
 }

@@ -1,5 +1,8 @@
-//! Warns about quotas and rate limits that will probably never match. They are still deployed,
-//! because a key may contain `*`, and a certificate may be issued later or by another operator.
+//! Warns about quotas and rate limits that will probably never apply.
+//!
+//! Examples are a quota whose key prefix uses `*` as a wildcard, and a rate limit for an unknown
+//! tenant (user). Both are still deployed: a key may really contain `*`, and the tenant may get a
+//! certificate later or from another operator.
 
 use crate::config::tenant_name::{company_user, exactly, shown_as};
 use crate::controller::desired::sidecars::{SidecarSpec, key_name};
@@ -52,7 +55,8 @@ impl<'a> KnownTenants<'a> {
         KnownTenants { desired, logins }
     }
 
-    /// Returns a warning unless at least one interpretation of `name` is a possible tenant.
+    /// Returns a warning if `name` matches no known tenant. A name can be parsed in several ways,
+    /// and one match is enough.
     fn warning(&self, name: &str) -> Option<String> {
         let mut reason = "the user's name is too long";
         for tenant in shown_as(name).into_iter().chain(exactly(name)) {

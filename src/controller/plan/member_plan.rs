@@ -54,8 +54,11 @@ pub(crate) fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Fa
 }
 
 /// Checks that the remaining acceptors form a quorum, which is needed to admit a replacement voter.
-/// Otherwise the node would get an empty log but no vote, and would no longer be recognized as
-/// lost. A node that still runs without its log votes until its turn, so the rehearsal checks it.
+/// Without a quorum, the replaced node would get an empty log but never a vote. That empty log
+/// would also hide the fact that its real log was lost.
+///
+/// A node that is still running after losing its log counts as remaining, because it votes until it
+/// is stopped. The `rehearsal` module checks whether it can be stopped.
 fn must_have_quorum_to_replace(facts: &Facts) -> Result<(), Failure> {
     let Some(now) = facts.members().filter(|_| !facts.options.replace.is_empty()) else {
         return Ok(());
@@ -95,8 +98,8 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
     let nodes = topology.nodes.iter().filter(|node| usable.contains(&node.name.as_str()));
     let nodes: Vec<&NodeSpec> = nodes.collect();
     let is_short = waits_for_voter(topology, &now, usable).is_some();
-    // Address changes that need no restart come first, because other membership changes count a
-    // member as available only at the address in the log.
+    // First update the addresses of nodes that need no restart to move. Until the log has a node's
+    // real address, other membership changes consider that node unavailable.
     let is_there =
         |node: &&NodeSpec| !facts.nodes.get(&node.name).is_some_and(NodeFacts::restarts_to_move);
     let (there, to_restart): (Vec<&NodeSpec>, Vec<&NodeSpec>) =
@@ -144,8 +147,8 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
     let mut removals = Vec::from_iter(leaving.map(|name| Step::of(Action::RemoveMember, name)));
     removals.sort_by_key(is_healthy);
     more.extend(removals);
-    // Stop nodes only after all removals. Stopping waits for a quorum of the members, and only
-    // members in the inventory are known to be reachable.
+    // Stop the removed nodes only after all removals. Each stop first queries a quorum of the
+    // members, and a member that is still awaiting removal may be unreachable for us.
     let purge = facts.options.purge;
     for name in &going {
         let found = facts.leaving.get(*name).and_then(|found| found.as_ref().ok());
@@ -155,9 +158,9 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
     with_quorums(more, topology, &now)
 }
 
-/// Returns a node that should be an acceptor but cannot be promoted now, if any. No acceptor is
-/// demoted in the meantime, because an operator or the autopilot (automatic voter replacement)
-/// promoted a substitute for it.
+/// Returns a node that should be an acceptor but cannot be promoted now, if any. While such a node
+/// exists, no acceptor is demoted. An extra acceptor is probably its substitute, promoted by an
+/// operator or by the autopilot (automatic voter replacement).
 fn waits_for_voter<'a>(
     topology: &'a Topology,
     now: &Membership,
@@ -227,9 +230,9 @@ pub(super) fn notes_on_members(topology: &Topology, facts: &Facts, usable: &[&st
     substitutes.chain(left_out.filter_map(|member| note(&member.name))).collect()
 }
 
-/// Returns the address change steps in the order of a rolling restart, except that outbound-only
-/// nodes come last. The leader may be unable to confirm an outbound-only node's address, and then
-/// needs all other addresses to be correct.
+/// Returns the address change steps in the order of a rolling restart. Nodes that accept no inbound
+/// connections come last. The leader may be unable to verify their new addresses, so it needs to
+/// reach all other nodes at their correct addresses first.
 fn moves(nodes: &[&NodeSpec], facts: &Facts, now: &Membership) -> Vec<Step> {
     let moves = |node: &&&NodeSpec| is_moving(node, facts, now);
     let mut moving: Vec<&NodeSpec> = nodes.iter().filter(moves).copied().collect();
@@ -284,9 +287,10 @@ fn with_quorums(mut steps: Vec<Step>, topology: &Topology, now: &Membership) -> 
     steps
 }
 
-/// Returns the desired quorum sizes. If the cluster will have a different number of acceptors than
-/// the inventory, only explicitly configured sizes apply, and only if they are valid. The fallback
-/// is `otherwise`.
+/// Returns the desired quorum sizes for a cluster with this many `acceptors`.
+///
+/// The inventory's default sizes fit only its own number of acceptors. For any other number,
+/// explicitly configured sizes are used if they are valid, and `otherwise` is the fallback.
 fn wanted_sizes(
     topology: &Topology,
     acceptors: usize,
@@ -353,8 +357,8 @@ mod tests {
         facts.told = Some(told);
         let found = steps(&some_nodes(4, ""), &facts);
         assert_eq!(found[found.len() - 2..], joins("n4")[1..]);
-        // The controller was killed after n4 got its genesis file, which must not be overwritten
-        // with the file for initial members.
+        // The controller was killed after n4 got the genesis file from which it creates its log.
+        // The plan must stay the same, and not treat n4 as one of the cluster's initial members.
         at(&mut facts, "n4").genesis_waiting = true;
         facts.version = Some(crate::wire::build::CLUSTER_VERSIONS.1);
         assert_eq!(steps(&some_nodes(4, ""), &facts), found);

@@ -133,8 +133,9 @@ impl Stage {
         Availability { impairments: down.collect(), ..self.members.availability() }
     }
 
-    /// Stops an acceptor that is running without its log. It never votes again unless a quorum of
-    /// the other acceptors readmits it, so `--force` does not override this check.
+    /// Simulates stopping an acceptor that has lost its log but is still running. Afterwards it can
+    /// vote again only if a quorum of the other acceptors readmits it. Without that quorum the
+    /// outage would be permanent, so `--force` does not override this check.
     fn stop_to_replace(&mut self, name: &str, step: &Step) -> Result<(), Failure> {
         let acceptors = self.members.having("acceptor");
         let can_vote = |it: &str| !self.down.contains(it) && !self.voteless.contains(it);
@@ -160,7 +161,8 @@ impl Stage {
     }
 
     fn spare(&mut self, name: &str, step: &Step) -> Result<(), Failure> {
-        // A leader that stays needs only a phase 2 quorum.
+        // Pass the leader along: while it keeps running, no election is needed, and a write
+        // (phase-2) quorum is enough.
         let cluster = Availability { leader: self.leader.as_deref(), ..self.availability() };
         if cluster.can_spare(name) {
             self.leader.take_if(|leader| leader.as_str() == name);

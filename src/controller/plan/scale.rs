@@ -1,9 +1,9 @@
 //! Chooses which nodes vote when `paxos-ctl scale` has limited the number of voters.
 //!
-//! An inventory without role groups gives every node all roles. With a limit, the extra nodes
-//! become learners, which store the data and can replace a voter. The state file records the limit
-//! for later deployments, but not which nodes vote. Current voters are kept where possible, no
-//! matter how they were promoted.
+//! By default every node votes, unless the inventory assigns roles through role groups such as
+//! `paxos_acceptors`. With a limit, the extra nodes become learners, which store the data and can
+//! replace a voter. The state file records the limit for later deployments, but not which nodes
+//! vote. Current voters are kept where possible, no matter how they were promoted.
 
 use crate::controller::desired::{NodeSpec, Topology};
 use crate::controller::facts::found::Facts;

@@ -12,8 +12,8 @@ use std::path::PathBuf;
 /// Maps the name of each setting, such as `election_timeout.min`, to its value.
 type Settings = BTreeMap<String, String>;
 
-/// Returns the changes of every step that replaces a settings file, by the description of the step.
-/// A first installation replaces nothing, so its settings are not listed.
+/// Returns the changes of every step that replaces a settings file, keyed by the step's
+/// description. A first installation replaces nothing, so its settings are not listed.
 pub(super) fn changed_settings(steps: &[Step], facts: &Facts) -> BTreeMap<String, Vec<Change>> {
     let sidecars: BTreeMap<_, _> =
         facts.sidecars.iter().flatten().map(|one| (one.sidecar.name(), &one.found)).collect();
@@ -43,8 +43,9 @@ fn of_sidecar(found: &SidecarState, setup: &Setup) -> Option<Vec<Change>> {
     Some(changes(&before, &after))
 }
 
-/// Adds the paths of a sidecar's TLS and password files as the inventory gives them. The sidecar's
-/// own settings refer to copies, whose names stay the same when the inventory changes.
+/// Adds the source paths of a sidecar's TLS and password files, as given in the inventory. The
+/// sidecar's settings file refers only to copies with fixed names, so comparing that file alone
+/// would miss a changed source path.
 fn add_sources(settings: &mut Settings, users: Option<&str>, sources: &BTreeMap<String, PathBuf>) {
     for (copy, source) in sources {
         if let Some(setting) = copy.strip_suffix(".pem") {

@@ -34,8 +34,9 @@ pub(super) fn add_sidecars(specs: &[SidecarSpec], facts: &Facts, plan: &mut Plan
     }
 }
 
-/// Warns about CAs whose clients the sidecar refuses. A limited path length is common and usually
-/// harmless, so it is reported only if the sidecar's binary or setup changes.
+/// Adds warnings about TLS client CAs whose certificates the sidecar would reject. A CA that is
+/// rejected entirely is always reported. An X.509 path length constraint is common and usually
+/// harmless, so it is reported only when the sidecar's binary or setup changes.
 fn warn_about_cas(one: &SidecarFacts, plan: &mut Plan) {
     let Ok(found) = &one.found else { return };
     let wanted = one.program.1.as_ref().ok().map(|program| &program.sum);
@@ -82,13 +83,13 @@ fn deploy(
         return refused("its certificate is revoked");
     }
     let (setup, rights) = (setup(paths, spec), &spec.rights);
-    // After an error such as an invalid TLS file, the sidecar is not restarted, but users are still
-    // removed.
+    // An error such as an invalid TLS file blocks the restart. Users who were removed from the
+    // inventory still lose their access.
     let fault = found.fault(name).or_else(|| too_old(one, &setup.settings));
     let sends = fault.is_none() && needs_program(one, found.program.as_ref(), plan)?;
     let starts = fault.is_none() && (found.pid.is_none() || sends || !found.is_current);
-    // If the restart is blocked, permissions may only shrink. The new settings might restrict which
-    // clients get the wider permissions.
+    // If the restart is blocked, the sidecar's permissions may shrink but not grow. It keeps its
+    // old settings, which may admit clients that were never meant to get the wider permissions.
     let may_change = fault.is_none() || one.rights.iter().all(|old| old.covers(&spec.rights));
     let certifies = may_change && (!one.is_certified || one.rights.as_ref() != Some(&spec.rights));
     let refuses_keys = found.report.as_ref().is_some_and(|report| report.refuses_keys);
@@ -158,10 +159,12 @@ fn revoke_wider(one: &SidecarFacts, switches: bool, facts: &Facts, plan: &mut Pl
     }
 }
 
-/// A binary that supports this cluster version also replaces the token when the group changes.
+/// Binaries that support this cluster version generate a new access token when the sidecar's Unix
+/// group changes.
 const NEW_TOKEN_VERSION: u16 = 7;
 
-/// Describes what a change of the Unix group does to the token that the installed `settings` use.
+/// Returns a note that tells the operator whether changing the sidecar's Unix group replaces its
+/// access token. Returns `None` if the installed `settings` use no token.
 fn token_note(one: &SidecarFacts, settings: &str) -> Option<String> {
     let (name, file) = (one.sidecar.name(), PortSettings::parse(settings).token_file?);
     let is_replaced = one.sidecar.paths.file(TOKEN).to_str() == Some(&file)

@@ -23,7 +23,7 @@ pub(crate) struct Plan {
     pub blockers: Vec<Blocker>,
     /// Remarks for the operator.
     pub notes: Vec<String>,
-    /// The settings that each step changes, by the description of the step.
+    /// The settings that each step changes, keyed by the step's description.
     pub settings: BTreeMap<String, Vec<Change>>,
     pub unfinished: Unfinished,
 }
@@ -33,10 +33,10 @@ pub(crate) struct Plan {
 pub(crate) struct Unfinished {
     /// Describes the work that a deployment does not complete, and how to continue it.
     pub notes: Vec<String>,
-    /// Whether a key operation stopped before its goal. A rotation that was paused with `--until`
-    /// has reached its goal.
+    /// Whether a key operation was interrupted. A rotation that the operator paused with `--until`
+    /// does not count.
     pub has_key_operation: bool,
-    /// Whether a deployment stopped before its end.
+    /// Whether a deployment was interrupted.
     pub has_deployment: bool,
 }
 
@@ -128,7 +128,7 @@ pub(crate) enum Action {
     SetQuorums(u16, u16),
     /// Removes a member from the cluster.
     RemoveMember,
-    /// Stops a node that is no longer a member.
+    /// Stops a node that has been removed from the cluster.
     Retire {
         /// Whether its data is deleted.
         purge: bool,

@@ -71,8 +71,9 @@ pub(crate) async fn copy_from_any(
     Err(last.unwrap_or_else(|| Failure::usage("no node was named", "name one")))
 }
 
-/// Notifies the nodes of a successful backup, so that they update their last-backup metric. Nodes
-/// that are down or too old may miss this, because the alert uses the newest time across all nodes.
+/// Notifies the nodes of a successful backup, so that they update their last-backup metric. It is
+/// harmless if a node misses this, because the backup alert uses the newest time that any node
+/// reports.
 pub(crate) async fn confirm(nodes: &[NodeEndpoint]) {
     let nodes = nodes.iter().filter(|node| !node.forces_command());
     let telling = nodes.map(|node| say(node, "paxos snapshot confirm", CONFIRM_LIMIT));

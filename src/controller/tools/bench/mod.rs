@@ -31,7 +31,8 @@ use tokio::runtime::{Builder, Runtime};
 /// The prefix of all keys of all runs.
 pub const PREFIX: &str = "_bench/";
 
-/// Maximum concurrent logins. A bastion's sshd starts rejecting connections at ten.
+/// Maximum concurrent logins. By default, a bastion's sshd starts rejecting connections when ten
+/// logins are pending.
 const LOGINS_AT_ONCE: usize = 8;
 
 /// Unmeasured time at the start, in which connections and batching reach a steady state.

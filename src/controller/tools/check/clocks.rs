@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn a_clock_is_read_at_the_midpoint_of_the_round_trip() {
-        // The round trip takes 200, of which the host spends 100, so each direction takes 50.
+        // The round trip takes 200 µs. The host spends 100 µs on the request, which leaves 50 µs
+        // for each direction.
         let quick = Probed { came: 5_150, left: 5_250, ..probed() };
         let examined = Examined { probed: quick, asked: 100, answered: 300 };
         assert_eq!(Offset::of(&examined), Offset { micros: 5_000, uncertain: 50 });

@@ -84,8 +84,8 @@ fn has_no_way(outcome: &Outcome) -> bool {
     matches!(outcome, Refused | Silent | Unresolved(_) | Unreachable(_) | Stranger(_))
 }
 
-/// Grades a connection from `peer` that did not reach `node`, taking the opposite direction into
-/// account. The failure is acceptable only if `node` dials out and can connect to `peer`.
+/// Grades a connection from `peer` that did not reach `node`. The failure is acceptable if `node`
+/// is configured as outbound-only (`paxos_dials_out`) and can itself connect to `peer`.
 fn judge_pair(node: &NodeSpec, peer: &NodeSpec, dialled: &Dialled, tried: &[(&str, Tried)]) -> Row {
     let (name, from) = (&node.name, &peer.name);
     if node.dials_out() && node.roles().is_empty() && peer.roles().is_empty() {
@@ -94,7 +94,7 @@ fn judge_pair(node: &NodeSpec, peer: &NodeSpec, dialled: &Dialled, tried: &[(&st
     let back = of(peer, tried).find(|(caller, _)| caller == name);
     let mut row = judge_link(node, from, dialled);
     match (back.map(|(_, back)| !has_no_way(&back.outcome)), node.dials_out()) {
-        // Other failures in the reverse direction are reported in their own row.
+        // `node` reaches `peer`. If its login there fails, that is reported in a separate row.
         (Some(true), true) => {
             return Row::pass(name, "link", format!("{from} cannot dial it, so it calls back"));
         }
@@ -144,8 +144,9 @@ fn one_way_remedy(node: &NodeSpec, direct: &str) -> String {
     }
 }
 
-/// Returns the remedy for two nodes of which neither can dial the other. Opening a port does not
-/// make a private address reachable from another site.
+/// Returns the remedy for two nodes that cannot connect in either direction. Normally this is
+/// `direct`, such as opening a port. For a private address, it also suggests a VPN or port
+/// forwarding, because the nodes may be at different sites.
 fn no_way_remedy(node: &NodeSpec, peer: &NodeSpec, direct: String) -> String {
     let (name, host, from) = (&node.name, &node.host, &peer.name);
     let is_host_name = host.parse::<IpAddr>().is_err();

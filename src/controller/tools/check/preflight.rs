@@ -26,8 +26,8 @@ use crate::transport::pki::identity::host_principal;
 use crate::wire::error::Failure;
 use std::time::{Duration, Instant};
 
-/// Deadline for starting connection attempts, so that they finish before the test listeners exit at
-/// [`LISTEN_LIMIT`].
+/// Deadline for starting connection attempts. A node that is not running is represented by a
+/// temporary test listener, and the attempts must finish before it exits at [`LISTEN_LIMIT`].
 const DIAL_WITHIN: Duration = LISTEN_LIMIT.saturating_sub(Duration::from_secs(15));
 
 struct ExaminedHost<'a> {

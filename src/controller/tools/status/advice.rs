@@ -32,8 +32,9 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
     }
     let members = Membership::reported(&seen.answers).unwrap_or_else(|| Membership::from(&state));
     if members.having("learner").iter().any(|learner| !names.iter().any(|name| name == *learner)) {
-        // A learner that we have no record of was added manually or by an interrupted run. It may
-        // hold all the data, so do not suggest a recovery.
+        // The cluster has a learner (a node that stores data) that is missing from our records,
+        // perhaps because it was added manually. We have not inspected it, and it may hold all the
+        // data, so do not suggest a recovery.
         return;
     }
     let mut is_needed = !can_do_without(&members, &wiped);

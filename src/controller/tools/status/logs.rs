@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
-/// How long a line is buffered for reordering. This exceeds the interval at which nodes poll for
-/// new lines.
+/// How long a line is buffered for reordering. Nodes poll their logs more often than this, so
+/// earlier lines from other nodes have time to arrive.
 const HOLD: Duration = Duration::from_millis(300);
 
 /// How often the reorder buffer is checked for lines to print.
@@ -174,8 +174,8 @@ impl LastShown {
         self.newest = self.newest.max(own);
     }
 
-    /// Returns whether a line is newer than everything shown, by its timestamp `own` or its event
-    /// number.
+    /// Returns whether everything shown so far is older than the given line. Compares the line's
+    /// timestamp `own` and, for a protocol event, its sequence number.
     fn is_older_than(&self, own: Option<Moment>, body: &Body) -> bool {
         let by_number = match (&self.last, body) {
             (Some(Body::Event(last)), Body::Event(event)) => event.seq > last.seq,
@@ -185,8 +185,8 @@ impl LastShown {
     }
 }
 
-/// The lines to skip after a reconnect. Only lines already shown may be skipped, so that a node's
-/// last output before a crash is never lost.
+/// The lines to skip after a reconnect, when the node resends the end of its log. Lines that were
+/// not shown yet must be kept, because they may explain a crash.
 #[derive(Debug)]
 enum Skip {
     /// Skip up to and including this position.

@@ -44,8 +44,10 @@ pub(crate) struct Status {
 }
 
 /// Collects the status of all hosts and nodes, with a five-second timeout for nodes. Works even if
-/// everything is down. Fails if the operator's credentials are unusable while nodes are running or
-/// installed elsewhere, because their health is then unknown.
+/// everything is down.
+///
+/// Fails if nodes may be running but the operator's credentials are unusable, because the nodes'
+/// health cannot be queried.
 pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     let nodes = cluster.named_nodes(&[])?;
     let mut seen = Observed { found: look(cluster), ..Observed::default() };

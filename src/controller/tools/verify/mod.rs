@@ -52,8 +52,8 @@ pub struct Pace {
 }
 
 impl Default for Pace {
-    /// `watch` is ten times the shortest election timeout (250 ms). A leader that fails to act as
-    /// leader, or a proposer that does not hear from it, shows up within one timeout.
+    /// `watch` is ten times the shortest election timeout (250 ms). That is ample, because a
+    /// follower that does not hear from the leader starts an election after one timeout.
     fn default() -> Pace {
         Pace {
             leader: Duration::from_secs(10),
@@ -72,8 +72,8 @@ const EVENTS_MORE: usize = 8;
 /// The command that prints a node's recorded events.
 const RECORDER: &str = "paxos logs --protocol -o json";
 
-/// Search terms for phase-1 and leadership events. Filtering on the node covers the whole recorder
-/// without transferring it.
+/// Search terms for phase-1 and leadership events. The node applies the filter, so its whole
+/// recorder is searched but only the matches are transferred.
 const HISTORY: [&str; 3] = ["prepare", "promise", "leads"];
 
 /// Maximum number of leftover keys to delete. Each interrupted run leaves a few.
@@ -167,7 +167,7 @@ struct Checks<'a> {
     keys: RefCell<BTreeSet<String>>,
 }
 
-/// The check results for one leadership transfer. `is_telling` means that they are conclusive.
+/// The check results for one leadership transfer.
 struct JudgedTransfer {
     waited: Verdict,
     elected: Verdict,
@@ -493,8 +493,9 @@ impl Checks<'_> {
         };
         let Some(leader) = probe.leader.clone() else { return self.judge(&probe) };
         let key = self.key("probe", &leader);
-        // Write a barrier first. Other clients' requests may have been in flight while the marks
-        // were taken, but every slot after the barrier was proposed after all marks.
+        // Make an extra write first. Other clients' proposals may have been in flight while we
+        // noted each recorder's position (`marks`), so some of their events precede the marks. All
+        // events for slots after this write are sure to follow the marks.
         probe.write = self.request(&leader, &format!("put {key} marked-{}", self.run));
         if !probe.write.done() {
             return self.judge(&probe);
@@ -504,8 +505,8 @@ impl Checks<'_> {
         if !probe.write.done() {
             return self.judge(&probe);
         }
-        // Fix the slot range before checking. Other clients keep writing, and learners may
-        // legitimately lag behind the newest proposals.
+        // Determine the slot range once, before checking. If it grew with other clients' writes, a
+        // healthy learner could always appear to be behind.
         self.settle(self.pace.settle, || {
             let slots = before.zip(self.chosen(&leader)).map(|(before, last)| (before + 1, last));
             probe.slots = slots.filter(|(first, last)| first <= last);
@@ -544,12 +545,14 @@ impl Checks<'_> {
         ]
     }
 
-    /// Registers keys left by earlier runs for cleanup. A concurrent run rewrites its keys.
+    /// Registers keys left by earlier runs for cleanup. This may include keys of a concurrent run,
+    /// which writes them again as it needs them.
     fn find_earlier(&self) {
         let command = format!("paxos list {PREFIX} --keys-only --limit {EARLIER_MAX}");
         let listed = self.each(&self.proposers(), &command);
         let lines = listed.values().find(|asked| asked.done()).map_or("", |asked| &*asked.stdout);
-        // A key that is unsafe for a shell or a terminal was not written by `verify`.
+        // `verify` never puts special characters in its keys. Skip such keys, which would be unsafe
+        // in a command line.
         let plain = |c: char| c.is_ascii_alphanumeric() || "_/.-".contains(c);
         let keys = lines.lines().filter(|key| key.starts_with(PREFIX) && key.chars().all(plain));
         self.keys.borrow_mut().extend(keys.map(str::to_owned));

@@ -26,8 +26,8 @@ pub fn read(text: &str) -> Recording {
 /// A saved position in a node's event sequence. `None` if there were no events yet.
 pub type Mark = Option<Marked>;
 
-/// Identifies an event. The timestamp only distinguishes it from an event that gets the same
-/// sequence number after a restart.
+/// Identifies an event. Sequence numbers start again from 0 when a node restarts, so the timestamp
+/// is needed to tell two events with the same number apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marked {
     seq: u64,

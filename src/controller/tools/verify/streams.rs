@@ -36,8 +36,9 @@ const OPEN_MAX: usize = 2;
 /// Maximum requests per stream, enough to last through a leadership transfer.
 const REQUESTS_MAX: usize = 20_000;
 
-/// Size of the burst sent just before the command. It is large enough that its last requests reach
-/// the leader after the command, which is not forwarded through another node.
+/// The number of requests in the burst that is sent just before the command. The requests are
+/// forwarded by a follower, while the command goes directly to the leader. With this many requests,
+/// the command overtakes the last ones.
 const TOPS: usize = 8;
 
 /// The `paxos batch` window. It fits the regular requests, the burst, and one final request.
@@ -174,8 +175,8 @@ impl Nodes for SshNodes {
         drop((began, topped));
         let command = async {
             let stream = self.open(&ask.node, limit).await;
-            // This channel and `toppings` act as barriers: each stream drops its sender when it is
-            // ready or has failed.
+            // Wait for all streams to start. Nothing is sent on this channel: it closes once every
+            // stream has dropped its sender. The wait for the bursts below works the same way.
             let all = async { while beginnings.recv().await.is_some() {} };
             let _without_the_others = timeout(BEGIN_LIMIT, all).await;
             // Sending fails only if all streams have already ended.

@@ -2,9 +2,9 @@
 //! recent events). They cover elections, both Paxos phases, acceptors and learners. Like the checks
 //! in [`super::verdict`], they are pure functions.
 //!
-//! A leader calls its own acceptor directly, so those requests are not recorded. Its promises and
-//! acceptances are recorded once durable, and count like any others. A vote counts only if it was
-//! recorded.
+//! The checks count only votes that appear in a recorder. A leader is usually an acceptor too. Its
+//! requests to itself (Prepare and Accept) are direct calls and are not recorded. Its responses to
+//! itself (Promise and Accepted) are recorded once durable, and count like any other vote.
 
 use super::recorded::{Mark, Recording, after, uncovered};
 use super::verdict::{Check, Findings, NodeCommand, Verdict, ms};
@@ -200,8 +200,8 @@ impl Probe {
         }
     }
 
-    /// Returns the node's recorded events of phase 1 and of leader changes, and all events since
-    /// the mark.
+    /// Returns two lists of the node's events: its phase-1 and leadership events, and all events
+    /// since just before the test write.
     fn both(
         &self,
         node: &str,
@@ -215,8 +215,8 @@ impl Probe {
         Some((findings.read(node, whole)?, findings.read(node, self.since(node))?))
     }
 
-    /// Returns the leader and the write's slot range. If the write failed or either is unknown,
-    /// records a failure and returns `None`.
+    /// Returns the leader and the test write's slot range. Records a failure and returns `None` if
+    /// the write failed, or if the leader or the range is unknown.
     fn basis(&self, roster: &Membership, findings: &mut Findings) -> Option<(&str, (u64, u64))> {
         let Some(leader) = &self.leader else {
             findings.wrong(format!("{}: none of them knows a leader", roster.proposers_named()));

@@ -37,7 +37,8 @@ impl Timed {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Transfer {
     pub before: Option<String>,
-    /// Explains why the leader was not asked to resign, if electing a successor might have failed.
+    /// Why the leader was not asked to resign. Set if the cluster might have been unable to elect a
+    /// successor.
     pub refused: Option<String>,
     /// The resign command and its result, if it was sent.
     pub resigned: Option<NodeCommand>,
@@ -56,8 +57,8 @@ impl Transfer {
         self.resigned.as_ref().is_some_and(NodeCommand::done)
     }
 
-    /// Returns whether the result is conclusive: leadership did not move, a request failed, or a
-    /// request overlapped with the transfer.
+    /// Returns whether the result is conclusive. It is inconclusive only if the transfer and all
+    /// requests succeeded, but the transfer may have happened in a gap between requests.
     pub(super) fn is_telling(&self) -> bool {
         let mut requests = self.requests.values().flatten();
         !self.moved()
@@ -120,7 +121,8 @@ pub(super) fn no_leader(roster: &Membership, transfer: &Transfer) -> Verdict {
     for (node, requests) in &transfer.requests {
         judge_requests(&mut findings, node, requests, transfer);
     }
-    // An unreachable node has already failed the check, and would explain a gap in the requests.
+    // Report a gap between requests only if all nodes were reachable. An unreachable node has
+    // already failed the check above.
     if transfer.unreached.is_empty() && !transfer.was_in_flight() {
         findings
             .wrong(format!("{node}: inconclusive: no request was in flight during the transfer"));

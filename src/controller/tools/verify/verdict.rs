@@ -78,8 +78,8 @@ impl Check {
 pub struct Verdict {
     /// The check's name.
     pub check: &'static str,
-    /// Whether the check found no problem. Also true for a skipped check, so that the exit status
-    /// is 0 exactly when all results pass.
+    /// Whether the check found no problem. Also true for a skipped check, because skipping does not
+    /// make the command fail.
     pub pass: bool,
     /// Whether the check did not run.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

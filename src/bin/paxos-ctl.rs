@@ -1,9 +1,9 @@
 //! The `paxos-ctl` binary, which deploys and operates clusters. It contains the same code as
-//! `paxos`, so either binary can be built alone and still start the other.
+//! `paxos`, so it can also run a node without a separate build of `paxos`.
 
 use std::process::ExitCode;
 
-/// See `docs/decisions/0002-engine.md`.
+/// The choice of allocator is explained in `docs/decisions/0002-engine.md`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

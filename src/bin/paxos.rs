@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-/// See `docs/decisions/0002-engine.md`.
+/// The choice of allocator is explained in `docs/decisions/0002-engine.md`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -21,7 +21,8 @@ pub(super) fn with_grouped_commands(program: Command) -> Command {
         template.push_str(&format!("\n{heading}:\n"));
         for command in names.iter().filter_map(|name| program.find_subcommand(name)) {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-            // Details such as exit codes follow a semicolon, and are left to the command's help.
+            // Show each description only up to its first semicolon. The details after it, such as
+            // exit codes, appear in the command's own help.
             let summary = about.split(';').next().unwrap_or_default();
             let (name, width) = (command.get_name(), width.unwrap_or_default());
             template.push_str(&format!("  {name:width$}  {summary}\n"));

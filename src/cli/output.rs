@@ -95,8 +95,8 @@ fn has_reader_left() -> bool {
 pub fn stderr(bytes: &[u8]) {
     progress_view::beside(|| {
         let mut err = io::stderr().lock();
-        // Block SIGTTOU. With `stty tostop`, a background process that catches this signal would
-        // retry the write forever.
+        // Block SIGTTOU so that the write succeeds in the background, even with `stty tostop`.
+        // Otherwise each attempt would raise the signal, run our handler, and restart, forever.
         let before = SigSet::from(Signal::SIGTTOU).thread_swap_mask(SigmaskHow::SIG_BLOCK);
         let _nobody_left = err.write_all(bytes).and_then(|()| err.flush());
         let _is_valid = before.and_then(|mask| mask.thread_set_mask());

@@ -2,8 +2,8 @@
 
 use rustix::process::Pid;
 
-/// Returns the group ID of this process, or `None` if the group is outside this PID namespace. Uses
-/// nix, because rustix's `getpgrp` must not be called in that case.
+/// Returns the group ID of this process, or `None` if the group is outside this PID namespace. The
+/// kernel returns 0 in that case. rustix's `getpgrp` assumes a nonzero result, so nix is used.
 pub(super) fn own_group() -> Option<Pid> {
     Pid::from_raw(nix::unistd::getpgrp().as_raw())
 }

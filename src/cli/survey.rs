@@ -53,9 +53,12 @@ pub(super) fn remains(data: &Path, owner: &LogOwner) -> Outcome<Remains> {
     Ok(Remains { idle: written(&directory), ..Remains::of(&recovered) })
 }
 
-/// Returns the highest cluster version in the log or the newest snapshot. Entries that are only
-/// accepted count too, because they may have been chosen. The entries are not applied, because
-/// applying an entry may be what crashed the node.
+/// Returns the highest cluster version (the version of the cluster's data formats) recorded in the
+/// log or the newest snapshot.
+///
+/// Entries that this node has accepted count even if it has not seen them committed, because the
+/// other nodes may have committed them. The log is only scanned and not replayed, because replaying
+/// an entry may be what crashed the node.
 pub(super) fn cluster_version(data: &Path, owner: &LogOwner) -> Outcome<u16> {
     let mut logged = None;
     let mut visit = |record: &Record<Bytes>| logged = logged.max(version_in(record));

@@ -23,8 +23,8 @@ use tokio::sync::{Mutex, mpsc};
 /// The timeout for connecting to a node.
 const DIAL_LIMIT: Duration = Duration::from_secs(5);
 
-/// The timeout for one node's report. The node itself waits less than half as long for its peers
-/// and its store.
+/// The timeout for one node's report. To build a report, the node queries its peers and its store.
+/// This timeout is more than twice the node's own timeout for those queries.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 
 /// The size limit for a report. It allows for the maximum number of members and rows.
@@ -66,8 +66,8 @@ impl Nodes {
             let name = self.endpoints[*index].name();
             let mut report = report_of(&name, open, query).await;
             if query.key.is_some() && report.as_ref().is_err_and(|it| it.code == TOO_OLD) {
-                // The node is too old to return a single key. Retry without the key, and let the
-                // view use the data in the key list.
+                // The node is too old to report the details of the selected key. Request a plain
+                // report instead. The view then shows that key's entry from the key list.
                 let without_key = TopQuery { key: None, ..query.clone() };
                 if open.is_none() {
                     (*index, *open) =

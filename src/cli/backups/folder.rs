@@ -34,12 +34,14 @@ pub(in crate::cli) fn head_of(path: &Path) -> Option<FileHead> {
     head_in(&start)
 }
 
-/// Deletes this cluster's backups that are older than the last `keep` valid backups, and returns
-/// the deleted paths.
+/// Keeps this cluster's last `keep` valid backups, deletes the older ones, and returns the deleted
+/// paths. `newest` is the backup that was just written, and `new` describes its contents.
 ///
-/// `newest` is never deleted, even if the clock was set back. Backups that contain later writes
-/// than `newest`, and backups of other clusters, are also kept, because the cluster may have been
-/// redeployed without its data.
+/// These files are never deleted:
+///
+/// * `newest`, even if its name sorts earlier because the clock was set back.
+/// * Backups that have another cluster ID or contain later writes than `newest`. If the cluster was
+///   redeployed empty, they may be the only remaining copies of its former data.
 pub(super) fn prune(
     newest: &Path,
     new: &SnapshotFileReport,

@@ -21,8 +21,8 @@ pub(crate) struct CheckedFile {
     pub(crate) report: SnapshotFileReport,
     /// The metadata needed to form a new cluster from this backup.
     pub(crate) restored: Restored,
-    /// When the backup was taken, according to the source node's clock. Backups from cluster
-    /// versions below 4 do not record the time.
+    /// When the backup was taken, according to the source node's clock. `None` for backups in older
+    /// formats (cluster version below 4), which do not record the time.
     pub(crate) taken: Option<SystemTime>,
     /// The memory that the data needs once it is loaded into a store.
     pub(crate) memory_bytes: u64,
@@ -77,7 +77,8 @@ pub(super) fn check_open(path: &Path, file: &File) -> Result<CheckedFile, Failur
         bytes,
         digest: digest.clone(),
     };
-    // A log can begin with a snapshot only at `SNAPSHOTS_VERSION` or later.
+    // A restored cluster starts from a snapshot. That feature requires `SNAPSHOTS_VERSION`, so the
+    // cluster gets at least that version, even if the backup is older.
     let cluster_version = head.cluster_version.max(SNAPSHOTS_VERSION);
     let restored = Restored { slot, time: head.time.0, cluster_version, digest };
     let taken = taken.map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds));

@@ -46,7 +46,8 @@ const START_BYTES: u64 = 512;
 /// An open backup that has not been verified yet.
 pub(super) struct Unpacked {
     pub(super) file: File,
-    /// Whether `file` cannot be reopened by its path, for example because it is a temporary copy.
+    /// True if the backup is available only through the open `file`, for example as an unnamed
+    /// temporary copy. False if it can be reopened by its path.
     pub(super) is_copy: bool,
 }
 
@@ -74,7 +75,7 @@ pub(super) fn open(path: &Path) -> Result<Unpacked, Failure> {
         file.rewind().map_err(failed)?;
         return Ok(Unpacked { file: unpack(path, file, program)?, is_copy: true });
     }
-    // A path such as `/dev/stdin` refers to a different file in another process.
+    // A path such as `-` is meaningful only in this process, so it cannot be reopened later.
     let is_passing = path == Path::new(STANDARD) || path.canonicalize().is_err();
     Ok(Unpacked { file, is_copy: !kind.is_file() || is_passing })
 }
@@ -91,8 +92,9 @@ fn start_of(source: &mut impl Read) -> io::Result<Vec<u8>> {
     Ok(start)
 }
 
-/// Fails unless `start` looks like the start of a backup. Up to two of the eight magic bytes may be
-/// wrong, so that such a file is later reported as a damaged backup.
+/// Checks that `start` looks like the start of a backup. Six of the eight magic bytes must match.
+/// The tolerance lets a backup with a slightly corrupt header be reported later as damaged, instead
+/// of as an unknown kind of file.
 fn must_be_backup(path: &Path, start: &[u8]) -> Result<(), Failure> {
     if start.iter().zip(MAGIC).filter(|(found, wanted)| **found == *wanted).count() >= 6 {
         return Ok(());
@@ -119,7 +121,7 @@ fn unpack(path: &Path, packed: File, program: &str) -> Result<File, Failure> {
     let mut output = child.stdout.take().expect("it was piped");
     let start = start_of(&mut output).map_err(|error| unread(path, &error));
     let copied = start.and_then(|start| {
-        // An empty output is explained by the exit status below.
+        // If the output is empty, the tool probably failed. Its exit status is checked below.
         if !start.is_empty() {
             must_be_backup(path, &start)?;
         }

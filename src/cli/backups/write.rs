@@ -18,8 +18,8 @@ use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt,
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-/// How long to wait for a reader to open a named pipe. The reader is often started by the same
-/// shell command line.
+/// How long to wait for a reader to open a named pipe. Scripts often start the reader and the
+/// backup together, so the reader may not be ready yet.
 const READER_WAIT: Duration = Duration::from_secs(5);
 
 /// The destination of a backup. It is not modified until the backup is complete.
@@ -189,7 +189,7 @@ impl Destination {
         Ok(Destination { path, part: file, delivery: Delivery::Rename { part, _lock, keep } })
     }
 
-    /// The name of [`Destination::part`] in messages.
+    /// Returns the path that error messages show for [`Destination::part`].
     pub(crate) fn part_name(&self) -> PathBuf {
         match &self.delivery {
             Delivery::Rename { part, .. } => part.clone(),
@@ -324,7 +324,8 @@ fn claim(part: &Path) -> Result<(File, Option<FileLock>), Failure> {
         _ => unwritten(part)(error),
     })?;
     let lock = lock(file.try_clone())?;
-    // Before the file was locked, another run may have deleted it as a leftover.
+    // Check that the path still refers to our file. Between its creation and the lock, a concurrent
+    // backup may have mistaken the file for a leftover and deleted it.
     if is_named(&file, part) { Ok((file, lock)) } else { Err(busy()) }
 }
 

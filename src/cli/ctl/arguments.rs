@@ -273,7 +273,8 @@ pub(super) enum ClusterVerb {
 }
 
 impl ClusterVerb {
-    /// Returns whether the command may take away nodes that the cluster cannot spare.
+    /// Returns whether `--force` was given, which allows stopping or removing nodes even if that
+    /// causes an outage.
     pub(super) fn is_forced(&self) -> bool {
         match self {
             ClusterVerb::Deploy { force, .. }
@@ -293,7 +294,8 @@ impl ClusterVerb {
         matches!(self, Exec { .. } | Logs { .. } | Top { .. } | Verify { .. })
     }
 
-    /// Returns the command's task if that task must be left to Kubernetes when nodes run in pods.
+    /// Returns `Some` if the command is unavailable for nodes in pods, because Kubernetes is
+    /// responsible for the returned task, such as stopping or upgrading a node.
     pub(super) fn not_for_pods(&self) -> Option<Task> {
         match self {
             ClusterVerb::Stop(_) => Some(Task::Stop),

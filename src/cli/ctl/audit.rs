@@ -16,8 +16,8 @@ use crate::wire::show::escape::one_line;
 use crate::wire::show::report::table;
 use serde_json::json;
 
-/// Runs `work`, reports its steps, and records them in a journal. A signal stops it between two
-/// steps.
+/// Runs `work`, reports its steps, and records them in a journal. After a signal such as Ctrl-C,
+/// `work` stops before its next step.
 pub(crate) fn journaled<T>(
     cluster: &Cluster,
     verb: &str,
@@ -46,8 +46,9 @@ pub(crate) fn journaled<T>(
     result
 }
 
-/// Runs a short operation, and records it in a journal if the keys directory holds the state of a
-/// deployed cluster.
+/// Runs a short operation, such as stopping a node, and records it in a journal. Journals are
+/// stored in the cluster's keys directory. If that directory has no record of a deployment, the
+/// operation runs without a journal.
 ///
 /// If the journal cannot be written, only a warning is printed. A problem with a local file must
 /// not prevent the operator from stopping a node.

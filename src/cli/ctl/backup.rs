@@ -35,8 +35,9 @@ use std::time::SystemTime;
 pub(super) const LOCKS_UNKNOWN: &str =
     "locks taken in lost writes are unknown: stop their holders\n";
 
-/// A restored cluster normally jumps to a much higher revision, so that no revision is reused. This
-/// message explains why it could not.
+/// A restored cluster normally skips ahead to a much higher revision, to avoid reusing the
+/// revisions of writes made after the backup. This message is shown if the nodes' binary is too old
+/// to support the skip.
 const CANNOT_JUMP: &str = "the program in paxos_binary is too old to make revisions jump";
 
 /// A backup's file, and the inventory unless it is given otherwise.

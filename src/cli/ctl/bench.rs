@@ -29,7 +29,8 @@ const RATE_MAX: u64 = 1_000_000;
 /// The maximum for `--keys`.
 const KEYS_MAX: u64 = 1_000_000;
 
-/// The maximum total size of the values, all of which each learner holds in memory.
+/// The maximum total size of the benchmark's values. Every node that stores data must hold all of
+/// them in memory.
 const DATA_BYTES_MAX: u64 = 1 << 30;
 
 /// The minimum for `--duration`. Shorter runs do not give meaningful results.

@@ -52,9 +52,9 @@ pub(super) fn deploy(
     Ok(reply)
 }
 
-/// Makes a plan. If a missing or damaged binary needs a [repair](Plan::repair) first, asks for
-/// confirmation, runs the repair and plans again. The returned flag is true if a repair was
-/// attempted.
+/// Calls `make` to build a plan. If a host's binary is missing or damaged, this function first asks
+/// for confirmation, [repairs](Plan::repair) the binary, and builds the plan again. The returned
+/// flag is true if a repair was attempted.
 pub(super) fn after_repair(
     cluster: &Cluster,
     given: Invocation<'_>,
@@ -98,7 +98,8 @@ fn change_program(
     let make = || make_plan(cluster, given.desired, &DeployOptions::default());
     let (mut plan, mut facts, _) = after_repair(cluster, given, make)?;
     cluster.binary = None;
-    // Raising the cluster version would make a rollback impossible.
+    // Do not raise the cluster version as part of this plan. A higher version enables formats that
+    // the previous binary may not support, which would rule out a rollback.
     plan.steps.retain(|step| !matches!(step.action, Action::Raise(_)));
     change.fetch_replaced(cluster, &facts)?;
     let (operation, program) = (change.operation(), change.program.name());
@@ -114,7 +115,8 @@ fn change_program(
     Ok(reply)
 }
 
-/// Raises the cluster version by one.
+/// Raises the cluster version, which determines the data formats that nodes may write. The target
+/// is `to`, or the next version if `to` is `None`.
 pub(super) fn raise(
     cluster: &Cluster,
     given: Invocation<'_>,
@@ -184,7 +186,8 @@ pub(super) fn carry_out(
     let mut say = speaker(given.format);
     let verb = operation.verb();
     let apply = |say: Say<'_>| apply(cluster, verb, plan, facts, given.revision, say);
-    // An empty plan is journaled only to record that an earlier deployment has no work left.
+    // An empty plan normally needs no journal entry. The exception is when an earlier deployment
+    // was interrupted: the new entry then marks that deployment as finished.
     let ssh_config = if plan.is_empty() && !plan.unfinished.has_deployment {
         with_progress(cluster, &mut say, None, "deploy again".to_owned(), |_step| {}, apply)?
     } else {
@@ -201,8 +204,7 @@ pub(super) fn carry_out(
     }
     let warnings = if facts.state.is_none() { link_warnings(cluster) } else { Vec::new() };
     if facts.state.is_none() && given.format == Format::Table {
-        // The nodes are running, so a failure to query them is ignored. `paxos-ctl status` would
-        // report the cause.
+        // The deployment has succeeded, so if the status query fails, just omit the table.
         text.extend(
             status::gather(cluster).map(|status| format!("\n{}", status.overview.to_table())),
         );
@@ -222,8 +224,9 @@ pub(super) fn carry_out(
     Ok(Reply { exit: exit::DONE, text, json })
 }
 
-/// Describes the links that `paxos-ctl check` would fail. A new cluster can elect a leader although
-/// links are missing, and would then tolerate fewer failures than its operator expects.
+/// Tests the connections between the nodes as `paxos-ctl check` does, and returns a warning for
+/// each problem. A new cluster with broken connections may still elect a leader and appear healthy,
+/// but it tolerates fewer failures than its operator expects.
 fn link_warnings(cluster: &Cluster) -> Vec<String> {
     let rows = match failed_links(cluster) {
         Ok(rows) => rows,
@@ -259,7 +262,7 @@ fn next_lines(
     let tool = quote(&cluster.tool);
     let keys = with_invocation(|invocation| invocation.keys_flag.clone());
     let mut lines = vec![format!("{ssh} {first} paxos status")];
-    // Do not suggest a write if an import is pending, because the import needs an empty store.
+    // A pending import from etcd needs an empty store, so do not suggest a write in that case.
     if !awaits_import {
         lines.push(format!("{ssh} {first} paxos put greeting hello"));
         lines.push(format!("{ssh} {last} paxos get greeting"));

@@ -83,8 +83,8 @@ impl Working {
         Err(Failure::new(Code::Interrupted, message, go_on))
     }
 
-    /// Returns the error to report for a failed run. If a signal cancelled a wait, reports the
-    /// signal instead of `failure`, which is only a consequence.
+    /// Returns the error to report for a failed run. If the run failed only because a signal
+    /// cancelled a waiting step, the error describes the signal. Otherwise it is `failure`.
     pub(super) fn explain(&self, failure: Failure) -> Failure {
         let asked = work().as_ref().and_then(|work| Some((work.asked?, work.go_on.clone())));
         let (Some((signal, go_on)), Some(step), true) = (asked, &self.step, wait::was_cut_short())
@@ -119,7 +119,7 @@ fn start_listening(format: Format) -> io::Result<()> {
         ("SIGTERM", signal(SignalKind::terminate())?),
         ("SIGQUIT", signal(SignalKind::quit())?),
     ];
-    // A user who started this with `nohup` wants it to outlive the terminal.
+    // Under `nohup`, keep ignoring SIGHUP so that the process outlives the terminal.
     if !process::ignores_hangup() {
         signals.push(("SIGHUP", signal(SignalKind::hangup())?));
     }

@@ -70,8 +70,8 @@ pub(crate) enum K8sVerb {
     },
 }
 
-/// Validates a Kubernetes size such as `4Gi`. Rejects `512m`, which Kubernetes would read as half a
-/// byte.
+/// Validates a Kubernetes size such as `4Gi`. Rejects `512m`, because Kubernetes reads `m` as
+/// "milli", which gives 0.512 bytes.
 fn quantity(text: &str) -> Result<String, String> {
     let number =
         ["Ki", "Mi", "Gi", "Ti", "M", "G", "T"].iter().find_map(|it| text.strip_suffix(it));

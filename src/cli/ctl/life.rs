@@ -86,7 +86,8 @@ pub(super) fn halt(
     }
     let (verb, halted) = match how {
         Halt::Gently => ("stopped", noted(cluster, "stop", names, || stop(cluster, &nodes))?),
-        // Ignores locks: a hung paxos-ctl may be the reason to kill nodes.
+        // `kill` skips the lock that serializes `paxos-ctl` operations, so that it works even while
+        // a hung `paxos-ctl` holds that lock.
         Halt::AtOnce => {
             ("killed", noted(cluster, "kill", names, || stop::halt(cluster, &nodes, how))?)
         }
@@ -135,7 +136,8 @@ pub(crate) fn restart(
     Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": done}) })
 }
 
-/// Runs `stop` for `names` that include sidecars. The sidecars are stopped before any named nodes.
+/// Runs `stop` when `names` includes sidecars (the proxies next to applications). The sidecars are
+/// stopped first, followed by any nodes in `names`.
 pub(super) fn stop_with_sidecars(
     cluster: &Cluster,
     mut names: Vec<String>,
@@ -158,8 +160,8 @@ pub(super) fn stop_with_sidecars(
     Ok(reply)
 }
 
-/// Runs `start` or `restart` for `names` that include sidecars. Any named nodes come first, because
-/// a sidecar counts as started only when it has reached a node.
+/// Runs `start` or `restart` when `names` includes sidecars. Any nodes in `names` are started
+/// first, because a sidecar is not ready until it has connected to a node.
 pub(super) fn start_with_sidecars(
     cluster: &Cluster,
     mut names: Vec<String>,
@@ -167,7 +169,8 @@ pub(super) fn start_with_sidecars(
     format: Format,
 ) -> Result<Reply, Failure> {
     let sidecars = sidecar_control::take_named(cluster, &mut names)?;
-    // The journal has separate verbs for sidecars, because `resume` applies `restart` to nodes.
+    // Record this operation under its own name in the journal. If it were recorded as `restart`,
+    // `paxos-ctl resume` would mistake the sidecar names for node names.
     let (verb, field) =
         if restarts { ("restart-sidecars", "restarted") } else { ("start-sidecars", "started") };
     let mut done: Vec<String> = Vec::new();
@@ -199,8 +202,8 @@ pub(super) fn destroy(
     let mut text = if was_known {
         format!("cluster {name} is gone\n")
     } else {
-        // The cluster may still exist in another directory, or on hosts that the inventory no
-        // longer lists.
+        // Do not claim that the cluster is gone. It may still exist in another directory, or on
+        // hosts that were removed from the inventory.
         format!(
             "there was nothing to delete: cluster {name} has no keys in {} and no data where this \
              inventory has its nodes\n",

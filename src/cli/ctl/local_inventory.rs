@@ -81,8 +81,8 @@ mod tests {
 
     #[test]
     fn a_taken_port_is_passed_over() {
-        // Retry, because other tests bind the port briefly. If another process holds the port
-        // permanently, the test is still valid.
+        // Occupy the first port. Other tests bind it briefly, so this may take several attempts. If
+        // all attempts fail, another process occupies the port, which works just as well.
         let bind = |_| TcpListener::bind((Ipv4Addr::LOCALHOST, FIRST_PORT)).ok();
         let _taken = (0..100_000).find_map(bind);
         assert!(!text("mine").unwrap().contains(&format!("paxos_port: {FIRST_PORT}\n")));

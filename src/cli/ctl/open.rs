@@ -17,8 +17,11 @@ use std::sync::Arc;
 
 /// Splits the positional arguments into the inventory path and the node names.
 ///
-/// The inventory is the first argument that looks like a path. The fallbacks are `-i` or
-/// `PAXOS_INVENTORY`, and then the first argument that is the name of an existing file.
+/// The inventory is chosen in this order:
+///
+/// 1. The first argument that looks like a path.
+/// 2. The value of `-i` or `PAXOS_INVENTORY`.
+/// 3. The first argument that is the name of an existing file.
 pub(super) fn split(line: &Arguments, words: &[String]) -> Result<(PathBuf, Vec<String>), Failure> {
     let is_path =
         |word: &String| word.contains('/') || word.ends_with(".yaml") || word.ends_with(".yml");

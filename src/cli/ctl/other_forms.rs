@@ -19,8 +19,8 @@ pub(crate) fn refusal(file: &Path, text: &str) -> Option<Failure> {
     Some(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// Suggests a path for the converted inventory. The path always differs from `file`, because the
-/// shell's redirection would truncate the input before it is read.
+/// Suggests an output path for the conversion command in the hint. The path must differ from
+/// `file`: with `> file`, the shell would empty the inventory before the command could read it.
 fn beside(file: &Path) -> PathBuf {
     let converted = file.with_extension("yaml");
     if converted != file {

@@ -67,7 +67,8 @@ pub(super) fn plan_json(plan: &Plan, cluster: &str) -> Value {
 
 fn plan_exit(plan: &Plan) -> u8 {
     let is_settled = plan.is_empty() && !plan.unfinished.has_key_operation;
-    // A mistake in the inventory takes precedence over a failure that may be temporary.
+    // If several problems block the plan, use the highest exit status. An invalid inventory has a
+    // higher status than a temporary failure, so the inventory error takes precedence.
     match (plan.blockers.iter().map(|it| it.failure_code().exit()).max(), is_settled) {
         (Some(exit), _) => exit,
         (None, false) => CHANGES_PENDING,

@@ -51,8 +51,9 @@ pub(crate) enum StepEnd {
 }
 
 impl StepEnd {
-    /// Derives the outcome of the last step from the run's result. After an interruption the step
-    /// counts as done, unless the signal cancelled a wait within the step.
+    /// Derives the outcome of the last step from the run's result. A signal normally lets the
+    /// current step finish, so that step counts as done. If the signal cancelled the step while it
+    /// was waiting for nodes, the step counts as failed.
     pub(crate) fn of<T>(result: &Result<T, Failure>) -> StepEnd {
         match result {
             Err(failure) if failure.code != Code::Interrupted || was_cut_short() => StepEnd::Failed,

@@ -18,7 +18,8 @@ use crate::wire::error::Failure;
 use crate::wire::words::request::Format;
 use serde_json::json;
 
-/// Continues the named run, or the newest unfinished one, and warns about any others.
+/// Resumes the run (an earlier `paxos-ctl` invocation) whose ID is in `runs`. Without an ID,
+/// resumes the newest unfinished run. Afterwards, warns if other runs are still unfinished.
 pub(super) fn resume(
     cluster: &mut Cluster,
     given: Invocation<'_>,
@@ -55,7 +56,7 @@ fn complete(
         Operation::Rollback { .. } => rollback(cluster, given),
         Operation::Raise(version) => raise(cluster, given, version),
         Operation::Scale(voters) => scale_to(cluster, given, voters),
-        // To `restart`, an empty list means all nodes.
+        // No nodes remain. Do not call `restart`, which treats an empty list as "all nodes".
         Operation::Restart(nodes) if nodes.is_empty() => {
             let text = "all were restarted already\n".to_owned();
             Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": []}) })

@@ -20,7 +20,7 @@ pub(crate) struct VotersOf {
     pub(crate) words: Vec<String>,
 }
 
-/// Sets the number of voters, which is the only argument.
+/// Parses the number of voters from the arguments, and scales the cluster to that number.
 pub(super) fn scale(
     cluster: &Cluster,
     given: Invocation<'_>,
@@ -35,7 +35,8 @@ pub(super) fn scale_to(
     voters: usize,
 ) -> Result<Reply, Failure> {
     let (mut plan, facts, _) = after_repair(cluster, given, || {
-        // Skip the sidecars. They already know all nodes, both voters and non-voters.
+        // Skip the sidecars (client proxies). Their settings list every node, so changing which
+        // nodes vote does not affect them.
         let mut facts = gather(cluster, given.desired, Default::default(), Some(&[].into()))?;
         check_voters(&cluster.topology, &facts, voters)?;
         if let Some(state) = &mut facts.state {

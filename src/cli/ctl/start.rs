@@ -45,7 +45,8 @@ pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Resu
     Ok(started_reply("started", &started))
 }
 
-/// Reports the started processes. `field` is both the verb in the text and the JSON field.
+/// Builds the reply that lists the started processes. `field` is "started" or "restarted", and is
+/// used both in the text and as the JSON key.
 pub(super) fn started_reply(field: &str, names: &[String]) -> Reply {
     let text = if names.is_empty() {
         "all of them run already\n".to_owned()

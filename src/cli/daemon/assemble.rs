@@ -47,8 +47,8 @@ pub(crate) struct Assembled {
     pub(super) contacts: watch::Receiver<Contacts>,
 }
 
-/// Returns the peers listed in the settings. The node connects to them until its log contains a
-/// membership.
+/// Returns the peers listed in the settings. The node uses these addresses only until it has
+/// learned the cluster's membership from its log.
 pub(crate) fn hints(settings: &Settings) -> Vec<PeerAddress> {
     let address = |hint: &PeerHint| PeerAddress {
         id: NodeId(hint.id),
@@ -131,8 +131,8 @@ async fn bind(
     let bound = bound.map_err(|error| internal("cannot start the SSH server", &error))?;
     let bound = bound.inspect(|server| links.share_call_backs(server));
     bound.inspect(|_| links.keep_own_addresses(&settings.listen)).map_err(|error| {
-        // Report a temporary error so that the supervisor retries. The port or address may become
-        // available later.
+        // The port or address may become available later. Report a temporary error, so that the
+        // supervisor (such as systemd) restarts the node.
         Failure::of(Code::Busy, &error)
     })
 }
@@ -218,7 +218,7 @@ fn follow_published(mut bundles: watch::Receiver<Option<Published>>, keyring: &A
         while bundles.changed().await.is_ok() {
             let Some(newest) = bundles.borrow_and_update().clone() else { continue };
             let keyring = Arc::clone(&keyring);
-            // This writes a file, which must not block connections.
+            // Activating a bundle writes a file, so keep it off the async runtime's threads.
             let taken_up = tokio::task::spawn_blocking(move || keyring.take_published(newest));
             if let Err(error) = taken_up.await {
                 error!(%error, "the trust bundle in the log was not activated");

@@ -1,4 +1,5 @@
-//! A node's metrics and health, and the HTTP listener that serves both from process start.
+//! A node's metrics and health status, and the HTTP listener that serves them. The listener starts
+//! before the rest of the node, so that startup can be monitored.
 
 use crate::api;
 use crate::api::health::{Health, Stage};

@@ -42,8 +42,8 @@ impl Live {
         self.file.standing().loaded.settings.clone()
     }
 
-    /// Passes the current values to the reloadable parts of the node, now and after each change,
-    /// and starts watching the file.
+    /// Applies the current settings to the node's components, and starts watching the settings file
+    /// so that later changes are applied too.
     pub(crate) fn connect(
         &self,
         handle: &NodeHandle,
@@ -78,8 +78,8 @@ impl Live {
         }
     }
 
-    /// Reloads the file. Blocks on the disk; the result appears in the log, the status and the
-    /// metrics.
+    /// Reloads the settings file, using blocking I/O. Success or failure is reported in the node's
+    /// log, status and metrics.
     pub(super) fn reload(&self) {
         let _told = self.file.reload();
     }

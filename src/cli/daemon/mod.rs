@@ -115,9 +115,11 @@ fn run_node(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
     }
 }
 
-/// Disables transparent huge pages for this process. With the kernel setting `always`, sparsely
-/// used memory would be backed by whole huge pages, even though the allocator does not request
-/// them. Child processes inherit the change, so only daemons call this function.
+/// Disables transparent huge pages for this process, to save memory. If the kernel's setting is
+/// `always`, touching a few bytes can allocate a whole huge page.
+///
+/// Only daemons call this function. Child processes inherit the setting, so in a client command it
+/// would also affect the user's programs.
 pub(super) fn refuse_huge_pages() {
     #[cfg(target_os = "linux")]
     let _costs_only_memory = nix::sys::prctl::set_thp_disable(true);
@@ -130,8 +132,9 @@ fn complain(failure: &Failure) -> u8 {
     output::print_failure(failure, Format::Table)
 }
 
-/// Converts a settings error into a failure. The exit code tells the supervisor not to restart the
-/// node, unless the cause is a disk error that may be transient.
+/// Converts a settings error into a failure. The failure's exit code controls whether the
+/// supervisor restarts the node: it does after a transient disk error, but not after any other
+/// settings error.
 fn no_settings(error: &SettingsError) -> Failure {
     match error {
         SettingsError::Read { path, source } if may_pass(source) => {
@@ -223,7 +226,7 @@ async fn serve(
     let beat = watchdog.watch(local::watched());
     let socket = threads.workers().spawn(sockets::serve(socket, accounts, Api::clone(&api), beat));
     let version = &Build::own().version;
-    // A supervisor may stop the node as soon as it reports ready.
+    // Enable graceful shutdown first, because a stop signal may directly follow the ready report.
     let told_to_stop = stop_signals.node_runs();
     health.enter(Stage::Runs(handle.clone()));
     info!(node = %settings.node, addresses = ?listening, version, "{READY}");
@@ -276,7 +279,7 @@ pub(super) fn listen_for(kind: SignalKind) -> Result<Signal, Failure> {
 async fn take_up_files(mut hangup: Signal, keyring: Arc<Keyring>, live: Live) {
     while hangup.recv().await.is_some() {
         let (keyring, live) = (Arc::clone(&keyring), live.clone());
-        // This reads and writes files, which must not block connections.
+        // Reloading does blocking file I/O, so keep it off the async runtime's threads.
         let taken_up =
             tokio::task::spawn_blocking(move || (keyring.reload().is_ok(), live.reload()));
         if let Err(error) = taken_up.await {

@@ -65,9 +65,9 @@ pub(crate) struct Ground {
     pub(crate) progress: Arc<LogProgress>,
 }
 
-/// How long to wait for a killed predecessor to release the log, which it holds until the disk
-/// completes its last write. After the timeout, this process reports the lock holder and exits, and
-/// the supervisor restarts it.
+/// How long to wait for the node's previous process to release the log's lock. Even a killed
+/// process holds the lock until its last disk write completes. After the timeout, this process logs
+/// who holds the lock and exits, and the supervisor restarts it.
 const LOG_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// How often the log's lock is polled.
@@ -125,7 +125,8 @@ pub(crate) fn prepare(
 ) -> Result<Ground, Failure> {
     let keyring = Keyring::open(&settings.keys_dir, &settings.data_dir);
     let keyring = keyring.map_err(|error| match &error {
-        // A transient disk error needs a restart, not an operator.
+        // The disk error may be transient, so use a code that makes the supervisor restart the
+        // node.
         TrustError::Read { source, .. } if source.kind() != std::io::ErrorKind::NotFound => {
             Failure::of(Code::Internal, &error)
         }
@@ -160,8 +161,8 @@ pub(crate) fn prepare(
     genesis::found(here, &mut log, &mut recovered, &founding_events, &disk)
         .map_err(|error| Failure::of(error.failure_code(), &error))?;
     progress.loads();
-    // Open the snapshots before an unsafe recovery, which may assign different values to slots that
-    // are missing from the log.
+    // Open the snapshots first, which deletes any that are ahead of the log. A pending unsafe
+    // recovery (after quorum loss) may fill those slots with values that contradict such snapshots.
     let (snapshots, loaded) = open_snapshots(settings, &recovered, disk, &watchdog, &inbox)?;
     unsafe_recovery::take_up(&settings.data_dir, me, &mut log, &mut recovered, &founding_events)
         .map_err(|error| Failure::of(error.failure_code(), &error))?;
@@ -172,7 +173,8 @@ pub(crate) fn prepare(
     Ok(Ground { keyring, log, recovered, snapshots, loaded, inbox, watchdog, progress })
 }
 
-/// Forwards the log's events to the node, and to `founded` while that has a reader.
+/// Returns a callback that forwards the log's events to the node's inbox. During startup, it also
+/// sends them to `founded`.
 fn log_events(
     inbox: Arc<Inbox>,
     founded: mpsc::SyncSender<LogEvent>,
@@ -216,7 +218,8 @@ fn open_snapshots(
     let snapshots = snapshots.map_err(|error| no_snapshots(&error))?;
     snapshots.remove_after(recovered.chosen).map_err(|error| no_snapshots(&error))?;
     let loaded = match snapshots.load_newest(recovered.chosen) {
-        // The log may still hold all entries. If not, the driver reports which snapshot is needed.
+        // Continue without a snapshot, because the log may still be complete. If entries are
+        // missing, startup fails later with an error that identifies the required snapshot.
         Err(error @ SnapshotError::Corrupt { .. }) => {
             warn!(%error, "no snapshot can be used");
             None

@@ -1,8 +1,8 @@
 //! Startup behaviour for a node in a Kubernetes pod, which runs with `--wait-for-keys`.
 //!
-//! `paxos-ctl` cannot run commands in a crash-looping container, so it could not repair the pod's
-//! volume. Instead of exiting, the node therefore waits for anything that a deployment or a
-//! ConfigMap update can supply.
+//! If its keys or its entry in the settings are missing, such a node waits for them instead of
+//! exiting. Exiting would put the container into a crash loop, and `paxos-ctl` needs a running
+//! container to deliver files to the pod's volume.
 
 use super::instruments::Instruments;
 use super::internal;
@@ -59,9 +59,11 @@ pub(super) async fn wait_to_be_named(config: &Path, of_others: &Settings) -> Res
     Err(internal("cannot start this program again", &error))
 }
 
-/// Removes from the private keys the group permissions that the kubelet adds for `fsGroup`. The
-/// files are rewritten instead of changed with `chmod`, because they may belong to the pod's
-/// previous UID.
+/// Makes the private keys accessible only to their owner again. When `fsGroup` is set, the kubelet
+/// grants the group access to every file on the volume.
+///
+/// The files are rewritten, because `chmod` would fail if the pod's UID has changed since they were
+/// created.
 pub(super) fn protect_private_keys(keys_dir: &Path) {
     for path in [NODE_KEY, NEXT_NODE_KEY].map(|name| keys_dir.join(name)) {
         let is_of_group = |mode: u32| mode & 0o077 == 0o060;

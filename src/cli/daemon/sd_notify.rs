@@ -110,8 +110,8 @@ fn flat(text: &str) -> String {
     text.replace(['\n', '\r'], " ")
 }
 
-/// The progress of a starting node. The node reads the log twice: first all records, then the
-/// chosen entries that the snapshot does not include, to apply them.
+/// The progress of a starting node, which goes through three steps: it reads the whole log, loads
+/// the newest snapshot, and applies the committed log entries that follow the snapshot.
 pub(crate) struct LogProgress {
     notifier: Arc<Notifier>,
     every: Duration,
@@ -201,7 +201,8 @@ impl LogProgress {
     }
 }
 
-/// Returns the delay until the next report, given the time from the first read to the last report.
+/// Returns the delay until the next report. `since` is the time from the first read to the latest
+/// report, so reports are sent after 1, 2, 4, ... seconds.
 fn pause(since: Duration) -> Duration {
     since.max(FIRST_REPORT)
 }
@@ -278,7 +279,8 @@ impl Storage for ObservedDisk {
 
 struct ObservedFile {
     file: Box<dyn Handle>,
-    /// The file's starting offset within the `bytes` bytes that the current step reads.
+    /// The combined size of the files that precede this one. `bytes` is the total size of all files
+    /// in the current step.
     begins: u64,
     bytes: u64,
     progress: Arc<LogProgress>,

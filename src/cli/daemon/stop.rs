@@ -22,17 +22,17 @@ pub(crate) const LOG_LINES_MAX: Duration = Duration::from_secs(1);
 /// takes, and shorter than any supervisor's timeout.
 const TRANSFER_MAX: Duration = Duration::from_secs(2);
 
-/// The timeout for stopping the node's thread and flushing the write-ahead log. If the disk hung
-/// for longer, the supervisor would kill the process anyway. Unflushed records were never
-/// acknowledged, so losing them is safe.
+/// The timeout for stopping the consensus driver and flushing the write-ahead log. Waiting longer
+/// for a hung disk is pointless, because the supervisor would kill the process. Unflushed records
+/// were never acknowledged, so losing them is safe.
 const NODE_STOP_MAX: Duration = Duration::from_secs(10);
 
 /// The grace period for async tasks. It applies twice: when the connections are closed, and when
 /// the runtimes shut down.
 pub(super) const STOP_GRACE: Duration = Duration::from_secs(2);
 
-/// The timeout for the whole shutdown. It is a fallback in case the node's thread, which enforces
-/// the timeouts of the individual steps, is blocked.
+/// The timeout for the whole shutdown, enforced on a worker thread. The timeouts of the individual
+/// steps run on the main thread, and cannot fire if that thread is blocked.
 const STOP_MAX: Duration = Duration::from_secs(
     TRANSFER_MAX.as_secs() + NODE_STOP_MAX.as_secs() + 2 * STOP_GRACE.as_secs(),
 );
@@ -78,8 +78,8 @@ impl Running {
     }
 }
 
-/// The signals that stop a node. Handlers are installed at the start, because the kernel ignores
-/// unhandled signals to the first process of a container.
+/// The signals that stop a node. In a container the node is PID 1, which ignores these signals
+/// unless it has handlers. The handlers are therefore installed early in startup.
 pub(crate) struct StopSignals {
     came: JoinHandle<()>,
     runs: Arc<AtomicBool>,
@@ -87,8 +87,8 @@ pub(crate) struct StopSignals {
 
 impl StopSignals {
     /// Installs the signal handlers. Until [`StopSignals::node_runs`] is called, a signal exits the
-    /// process immediately, because a starting node has no leadership to transfer and may be
-    /// blocked on its disk.
+    /// process immediately. A node that is still starting cannot be the leader, so it needs no
+    /// graceful shutdown. It may also be stuck in a disk read.
     pub(crate) fn listen(workers: &Handle) -> Result<StopSignals, Failure> {
         let mut terminate = listen_for(SignalKind::terminate())?;
         let mut interrupt = listen_for(SignalKind::interrupt())?;

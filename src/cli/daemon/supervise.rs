@@ -92,7 +92,8 @@ async fn watch(program: &OsString, words: &[OsString]) -> std::io::Result<u8> {
         say(&format!("the node {ended}; it is started again in {wait:?}"));
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
-            // SIGHUP means that new files were delivered. They may fix the problem, so restart now.
+            // `paxos-ctl` sends SIGHUP after it delivers new keys or settings. They may fix the
+            // cause of the crash, so restart now.
             _ = hangup.recv() => {}
             _ = terminate.recv() => return Ok(0),
             _ = interrupt.recv() => return Ok(0),
@@ -109,8 +110,8 @@ fn last_word(status: ExitStatus) -> Option<u8> {
     last.contains(&exit).then_some(exit)
 }
 
-/// Forwards SIGHUP if the node has installed its handler. Before that, the signal would kill the
-/// node, which is about to read the new files anyway.
+/// Forwards SIGHUP, but only if the node has installed its handler. Without the handler, the signal
+/// would kill the node. Such a node is still starting, and will read the new keys anyway.
 fn hang_up(child: &Child) {
     if let Some(pid) = child.id().filter(|pid| process::catches_hangup(*pid))
         && let Some(pid) = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw)
@@ -131,15 +132,15 @@ async fn end(child: &mut Child) -> std::io::Result<u8> {
     Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(0))
 }
 
-/// Asks the kernel to kill this process when its parent exits. macOS does not support this, so
-/// there a node outlives a killed supervisor until `paxos-ctl` finds the node.
+/// Asks the kernel to kill this process when its parent exits. macOS does not support this. On
+/// macOS, a node whose supervisor was killed keeps running until `paxos-ctl` stops it.
 ///
 /// # Errors
 /// Fails if the kernel rejects the request or the supervisor has already exited.
 pub fn end_with_supervisor() -> std::io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
-    // If the supervisor died before that call, this process has a new parent.
+    // The supervisor may have died before the request above. In that case, init is now our parent.
     match rustix::process::getppid() {
         Some(parent) if parent.is_init() => {
             Err(std::io::Error::other("the supervisor is gone already"))

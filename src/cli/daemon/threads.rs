@@ -20,8 +20,10 @@ use tracing::error;
 /// The number of CPUs reserved for the node's thread and the log writer.
 const BUSY_PROCESSORS: usize = 2;
 
-/// The minimum and maximum number of client threads. With a single thread, the wake-ups cost more
-/// than the thread saves. Above the maximum, the driver is the bottleneck.
+/// The minimum and maximum number of client threads. If there are too few spare CPUs for the
+/// minimum, no client threads are started, because handing work to a single extra thread costs more
+/// than it saves. More than the maximum would not help, because the protocol driver becomes the
+/// bottleneck.
 const CLIENT_THREADS: (usize, usize) = (2, 16);
 
 /// The threads of a node's process.
@@ -48,7 +50,8 @@ impl Threads {
         self.workers.handle()
     }
 
-    /// The runtime that accepts SSH connections, and serves them unless there are client threads.
+    /// Returns the runtime that accepts SSH connections. If there are no client threads, this
+    /// runtime also serves the connections.
     pub(super) fn server(&self) -> &Handle {
         if self.clients.is_some() { self.workers.handle() } else { self.node.handle() }
     }

@@ -217,7 +217,8 @@ pub(super) fn ssh_config(
     };
     let mut targets = cluster.ssh_targets();
     if files_in.is_some() {
-        // An application in Kubernetes reaches pods by their addresses, and has no kubectl.
+        // This configuration is for another machine, such as an application's pod, which may lack
+        // kubectl. Connect to the nodes' pods directly instead of tunnelling through kubectl.
         cluster.without_kubectl(&mut targets);
     }
     let text = match has_own_key {
@@ -237,7 +238,8 @@ fn folder_in_config(folder: &str) -> Result<&Path, Failure> {
     Ok(Path::new(folder))
 }
 
-/// The context of a `keys` subcommand that records its steps in a journal.
+/// The context of a `keys` subcommand. The subcommand records its steps in a journal file, so that
+/// it can be resumed after an interruption.
 #[derive(Clone, Copy)]
 pub(super) struct KeysCommand<'a> {
     pub(super) cluster: &'a Cluster,
@@ -335,8 +337,8 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
         source_addresses: wanted.source_address.clone(),
         force_command: wanted.force_command.clone(),
     };
-    // Write the ssh_config before signing anything, because it fails for paths that the format
-    // cannot represent.
+    // Write the ssh_config first. This step fails if a path cannot be expressed in ssh_config
+    // syntax, and such a failure should not leave a signed certificate behind.
     let private = public_key.as_deref().and_then(private_half);
     let ssh_config =
         issuer.write_ssh_config_of(name, private.as_deref(), &cluster.ssh_targets())?;
@@ -472,7 +474,8 @@ fn target(what: &str, cluster: &str) -> Target {
     }
 }
 
-/// Returns a warning if revoking `target` may leave the intended user with access.
+/// Returns a warning if the revocation may fail to lock the user out, for example because the name
+/// is misspelled or the inventory also lists a plain key for that user.
 fn target_warning(
     cluster: &Cluster,
     listed: &[PlainKey],

@@ -33,7 +33,7 @@ use zeroize::Zeroizing;
 /// The same limit as in OpenSSH.
 const PASSPHRASE_BYTES_MAX: usize = 1024;
 
-/// How long a signal may go unnoticed while the user types.
+/// How often the prompt checks whether a signal has asked the command to stop.
 const LOOK_EVERY: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
 /// The terminal modes that are off while a passphrase is typed: echo, line editing and signals.
@@ -65,7 +65,8 @@ fn over() -> io::Error {
     io::ErrorKind::Other.into()
 }
 
-/// Blocks forever if the process is exiting, because another thread prints the final message.
+/// Blocks forever if the signal handling thread is terminating the process. That thread prints the
+/// final error message, so this thread must not print a second one.
 fn wait_if_over() {
     while matches!(*echo(), Echo::ForGood) {
         std::thread::park();
@@ -115,7 +116,7 @@ fn by_program(program: &OsString, question: &str) -> Result<Passphrase, Unasked>
     let mut output = output.ok_or_else(|| failed(&"has no output"))?;
     let said = line_of(&mut output, |_| Key::Other, || Ok(()));
     if let Ok(TypedLine::Typed(_)) = said {
-        // Output after the first line is ignored, but the command may still fail.
+        // Discard any further output, then check the program's exit status.
         while let Ok(TypedLine::Typed(_)) = line_of(&mut output, |_| Key::Other, || Ok(())) {}
         if interrupt::is_asked_for() {
             return Err(Unasked::Interrupted);
@@ -137,7 +138,7 @@ fn on_terminal(mut terminal: File, question: &str) -> Result<Passphrase, Unasked
         terminal.write_all(question.as_bytes())?;
         let codes = quiet.special_codes.clone();
         let key = |byte| match byte {
-            // Match 0 first, because disabled special characters also have the value 0.
+            // Ignore NUL first. A disabled control key has the code 0, so NUL would match it below.
             0 => Key::Nothing,
             _ if byte == codes[SpecialCodeIndex::VINTR] => Key::GiveUp,
             _ if byte == codes[SpecialCodeIndex::VQUIT] => Key::GiveUp,

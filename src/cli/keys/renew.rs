@@ -28,7 +28,8 @@ pub(crate) struct PeopleArgs {
     secrets: Vec<ApplicationSecret>,
 }
 
-/// The prefixes of the [`PeopleArgs`] flags, as recorded in a journal.
+/// The command-line prefixes of the [`PeopleArgs`] flags. A renewal saves its arguments in this
+/// form in a journal file, so that it can be resumed after an interruption.
 const PERSON: &str = "--person=";
 const SECRET: &str = "--secret=";
 

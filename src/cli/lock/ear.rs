@@ -53,8 +53,8 @@ fn listen() -> io::Result<()> {
     };
     let mut interrupts = Interrupts::new([Signal::SIGINT as i32])?;
     let mut stopped = Signals::new(stops.map(|signal| signal as i32))?;
-    // Only the main thread unblocks SIGINT, so the signal is always recorded before that thread
-    // sends its report.
+    // Handle SIGINT only on the main thread, which also sends the final report. If the handler ran
+    // on the other thread, the report could be sent before the signal was recorded.
     SigSet::all().thread_block()?;
     std::thread::Builder::new().spawn(move || {
         let _never_fails = stops.into_iter().collect::<SigSet>().thread_unblock();
@@ -70,8 +70,9 @@ fn listen() -> io::Result<()> {
     let parent = parent.as_raw_pid();
     let mut link = spawn::ready()?;
     io::copy(&mut link, &mut io::sink())?;
-    // Ignore a SIGINT from the parent, which only forwards signals that it already knows about.
-    // Other senders count, because a nested `paxos lock` forwards Ctrl-C.
+    // Report a SIGINT unless our parent (`paxos`) sent it, in which case the parent already knows.
+    // A SIGINT from any other process is treated as Ctrl-C: it may come from a nested `paxos lock`
+    // that received the keypress and passed it on.
     if interrupts.pending().any(|origin| origin.process.is_none_or(|from| from.pid != parent)) {
         link.write_all(YES)?;
     }

@@ -1,8 +1,11 @@
 //! The *gate* is the helper process that executes the command of `paxos lock NAME -- COMMAND`.
 //!
-//! The gate suspends itself before calling `exec`. `paxos` resumes it after sending its process
-//! group ID to the guard, the process that kills the command before the lock expires. The command
-//! therefore never runs unguarded.
+//! Another helper, the *guard*, kills the command before the lock expires. The gate ensures that
+//! the command cannot start before the guard is ready:
+//!
+//! 1. The gate suspends itself.
+//! 2. `paxos` sends the gate's process group ID to the guard.
+//! 3. `paxos` resumes the gate, which calls `exec`.
 
 use crate::cli::exit::{NOT_FOUND, NOT_RUNNABLE};
 use crate::cli::paxos::child::cannot_run;

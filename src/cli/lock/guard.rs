@@ -60,7 +60,8 @@ impl Orders {
         Some(Orders { group, grace, deadline: Moment::parse(words.next()?)? })
     }
 
-    /// Returns these orders with the deadline at most one grace period from now.
+    /// Returns the orders for shutting down: the deadline is brought forward to one grace period
+    /// from now, unless it is already earlier.
     pub(super) fn ending(self) -> Orders {
         Orders { deadline: self.deadline.earlier(Moment::now().plus(self.grace)), ..self }
     }
@@ -102,8 +103,8 @@ impl Guard {
         let _may_have_ended = self.send(GONE);
     }
 
-    /// Sends a line without blocking. A full socket is an error, because it means that the guard is
-    /// not running.
+    /// Sends a line without blocking. Fails if the socket's buffer is full, which happens only if
+    /// the guard has stopped reading.
     fn send(&self, line: &str) -> io::Result<()> {
         rustix::io::write(&self.link, format!("{line}\n").as_bytes())?;
         Ok(())

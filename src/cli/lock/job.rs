@@ -164,8 +164,8 @@ impl Job {
         }
     }
 
-    /// Returns whether both the group and the guard have exited. The guard also waits for the
-    /// commands of nested locks.
+    /// Returns whether both the group and the guard have exited. If the command ran a nested
+    /// `paxos lock`, the guard exits only after that lock's command has exited too.
     fn is_over(&mut self) -> bool {
         self.reap();
         self.has_group_gone && self.guard.verdict.is_some()
@@ -226,8 +226,8 @@ impl Job {
         match signal {
             Signal::CHILD | Signal::TSTP => {}
             WANTED => self.terminal.iter_mut().for_each(|terminal| terminal.is_wanted = true),
-            // Another process in the group of `paxos` accessed the terminal, so the signal is not
-            // meant for the command.
+            // The terminal sent SIGTTIN or SIGTTOU because a process in our own group, such as
+            // another pipeline stage, tried to use it. That does not concern the command.
             _ if is_of_terminal && STOPPING.contains(&signal) => {}
             _ if self.signals_group || is_of_terminal || is_second => self.signal(signal),
             _ => self.command.signal(signal),

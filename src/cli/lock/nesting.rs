@@ -6,9 +6,11 @@
 //! [`VARIABLE`]. The outer guard sends each new deadline as a line of text. The inner guard replies
 //! with one byte when its group has exited.
 //!
-//! Both guards must be in the same Unix session. This check excludes other users. It also exempts
-//! daemons started with `setsid`, which are no longer under the outer lock. Abstract sockets exist
-//! only on Linux, so on other systems the guards are not connected.
+//! A connection is accepted only if both guards are in the same Unix session. This prevents other
+//! users from connecting. It also means that a daemon started with `setsid` is independent of the
+//! outer lock.
+//!
+//! Abstract sockets exist only on Linux, so on other systems the guards are not connected.
 
 use super::spawn::{self, ANSWER_LIMIT, YES};
 use crate::recipes::clock::Moment;

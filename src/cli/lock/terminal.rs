@@ -9,8 +9,8 @@ use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use std::fs::File;
 use std::io::{self, IsTerminal};
 
-/// The signal that asks `paxos lock` to move its command to the foreground. Other programs ignore
-/// SIGURG by default.
+/// The signal that asks `paxos lock` to move its command to the foreground. SIGURG is ignored by
+/// default, so it is harmless if it reaches another program.
 pub(super) const WANTED: Signal = Signal::URG;
 
 pub(super) struct Terminal {
@@ -22,13 +22,16 @@ pub(super) struct Terminal {
 }
 
 impl Terminal {
-    /// Opens the controlling terminal. Returns `None` if there is no terminal, or if this process
-    /// cannot determine its own group, which it needs to return to the foreground.
+    /// Opens the controlling terminal, or returns `None` if there is none. Also returns `None` if
+    /// our own process group ID is unknown, because we could then never take the foreground back.
     pub(super) fn open() -> Option<Terminal> {
-        // In a pipeline, another process may need the terminal, so the command stays in the
-        // background until it triggers SIGTTIN or SIGTTOU. That does not work if SIGTTIN is
-        // ignored, as in `$(…)` in an interactive bash, so then the command starts in the
-        // foreground.
+        // If both input and output are the terminal, the command starts in the foreground.
+        //
+        // In a pipeline, another stage (such as a pager) may need the terminal. The command then
+        // stays in the background until SIGTTIN or SIGTTOU shows that it tried to use the terminal.
+        //
+        // Inside `$(…)`, an interactive bash ignores SIGTTIN, so that signal would never arrive. In
+        // this case too, the command starts in the foreground.
         let is_wanted =
             io::stdin().is_terminal() && (io::stdout().is_terminal() || is_ignored(Signal::TTIN));
         let (file, own_group) = (File::open("/dev/tty").ok()?, own_group()?);
@@ -47,8 +50,8 @@ impl Terminal {
         has_passed
     }
 
-    /// Takes the foreground back from `group`. Also takes it back from a group that no longer
-    /// exists, which can happen when a nested `paxos lock` is killed.
+    /// Takes the foreground back from `group`. Also takes it back if the current foreground group
+    /// has exited, which can happen when a nested `paxos lock` is killed.
     pub(super) fn take_back(&self, group: Pid) {
         let is_ours = |holder: &Pid| *holder == group || (self.was_lent && is_gone(*holder));
         if let Some(holder) = tcgetpgrp(&self.file).ok().filter(is_ours) {

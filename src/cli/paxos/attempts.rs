@@ -1,8 +1,9 @@
 //! Sends a command to one node and prints its output. A refusal ("no quorum") is buffered instead
 //! of printed, so that the caller can try another node first.
 //!
-//! Hints from a node suggest `paxos` commands. The user's connection flags, such as `-F`, are
-//! inserted into these commands before they are printed.
+//! A node's response may include a *hint*, which suggests a command to run next. Before a hint is
+//! printed, the user's connection flags are added to it. For example, `paxos status` becomes
+//! `paxos -F ssh_config status`.
 
 use crate::advice;
 use crate::cli::output::{self, Written};
@@ -62,8 +63,9 @@ pub(super) async fn ask(
             ChannelEvent::Closed(reason) => return Err(broken(reason)),
         }
     };
-    // A status other than "no quorum" comes from an older node that does not support `IF_QUORUM`.
-    // Check its health separately, then resend the command.
+    // The node did not run the command: either it has no quorum, or it is too old to understand the
+    // `IF_QUORUM` prefix. For an old node, check the quorum with a health request, then resend the
+    // command without the prefix.
     let no_quorum = u32::from(Code::NoQuorum.exit());
     let StreamOutput::Ssh(_, connection) = stream.output else { unreachable!("it is no socket") };
     if status == no_quorum
@@ -95,8 +97,8 @@ fn with_flags(stderr: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// The location of the hint in a node's standard output. It is derived from the request and not
-/// from the output, because a stored value could look like a hint.
+/// Where to look for a hint in a node's standard output. The kind of request determines this.
+/// Searching all output for hints could alter a stored value that happens to look like one.
 #[derive(Clone, Copy)]
 enum HintAt {
     Nowhere,

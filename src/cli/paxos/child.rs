@@ -1,8 +1,8 @@
 //! Supervises the child processes of `lock`, `elect`, `register` and `watch`: starts them, forwards
 //! signals to them, and collects their exit statuses.
 //!
-//! This code must run on a single-threaded runtime. A child then cannot be reaped, and its PID
-//! reused, between the check that the child exists and the delivery of a signal.
+//! This code must run on a single-threaded runtime. Otherwise, another thread could reap a child
+//! just before we signal it, and the signal could reach an unrelated process that reused the PID.
 
 use super::signals::{ENDING, STOPPING, Sender, Signals};
 use crate::cli::{exit, output};
@@ -18,9 +18,11 @@ use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
-/// Reaps every child of this process, including the orphans that it inherits as a container's first
-/// process. A process needs exactly one reaper, and only children that were started with
-/// [`Reaper::spawn`] have a reliable exit status.
+/// Reaps every child of this process, including the orphans that it inherits as PID 1 in a
+/// container.
+///
+/// The reaper consumes the exit statuses of all children. A process must therefore have only one
+/// reaper, and must use [`Reaper::spawn`] for any child whose status it needs.
 #[derive(Clone)]
 pub(in crate::cli) struct Reaper {
     running: Arc<Mutex<HashMap<Pid, watch::Sender<Option<u8>>>>>,
@@ -107,9 +109,10 @@ pub(in crate::cli) fn cannot_run(program: &[u8], error: &io::Error) -> u8 {
     if error.kind() == io::ErrorKind::NotFound { exit::NOT_FOUND } else { exit::NOT_RUNNABLE }
 }
 
-/// Forwards a signal to a child in the process group of `paxos`, unless the child has already
-/// received it. The terminal sends signals to the whole process group, except that a hangup goes
-/// only to the session leader.
+/// Forwards a signal to a child that shares our process group.
+///
+/// Signals from the terminal are not forwarded, because they already reach the whole group. The
+/// exception is SIGHUP when we are the session leader, because only the leader receives it.
 pub(super) fn forward(child: Option<&Child>, (signal, sender): (Signal, Sender)) {
     let is_shared = sender == Sender::Terminal
         && !(signal == Signal::HUP && nix::unistd::getsid(None) == Ok(nix::unistd::getpid()));

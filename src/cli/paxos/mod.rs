@@ -224,8 +224,8 @@ fn split_way(words: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Failu
 }
 
 impl Route {
-    /// Restricts the route to `node`. A socket route is unchanged, because it leads to a single
-    /// node, which checks the name itself.
+    /// Restricts the route to `node`, for `logs --node`. A route over a local socket is left as it
+    /// is: it reaches only one node, and that node rejects the request if its name differs.
     fn narrowed(self, node: &str) -> Result<Route, Failure> {
         match &self.to {
             Some(to) if to.split(',').all(|name| name.trim() != node) => Err(Failure::usage(

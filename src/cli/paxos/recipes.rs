@@ -28,8 +28,8 @@ use tokio::sync::{Mutex, mpsc};
 struct Patient {
     client: Client,
     is_waiting: AtomicBool,
-    /// Whether no node's host key was trusted at the last retry. That needs the user's attention,
-    /// so it is reported even in the middle of an outage.
+    /// Whether host key verification had failed for every node at the last retry. The user must fix
+    /// that problem, so it gets its own message even if an outage has already been reported.
     is_untrusted: AtomicBool,
 }
 
@@ -74,7 +74,7 @@ struct Terminal {
 }
 
 impl Console for Terminal {
-    /// An import briefly needs twice this much memory.
+    /// The maximum input size of an import. Peak memory use is about twice the input size.
     const IMPORT_BYTES_MAX: usize = 1 << 30;
 
     async fn print(&self, bytes: Bytes) -> bool {

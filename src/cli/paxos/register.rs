@@ -29,8 +29,8 @@ const CHECK_TIME: Duration = Duration::from_secs(5);
 /// The signals that ask a service to shut down.
 const SHUTDOWN: [Signal; 2] = [Signal::TERM, Signal::INT];
 
-/// How long a shutdown signal is held back while the key is being removed. With a margin for
-/// scheduling, the command receives the signal within a second.
+/// How long to wait for the key's removal before forwarding a shutdown signal. The value is just
+/// under a second, so that the command receives the signal within one second.
 const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(900);
 
 /// The delay between attempts to remove the key while the service drains.

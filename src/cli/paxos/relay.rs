@@ -100,8 +100,8 @@ async fn ask(endpoints: &[NodeEndpoint], mut request: Line) -> Result<u8, Failur
     let mut search = Search::new(endpoints, &request);
     while let Some((endpoint, opened)) = search.next(&request.verb).await? {
         let left = timeout.saturating_sub(search.started.elapsed());
-        // A batch's timeout applies to each of its requests, so the time spent connecting is not
-        // subtracted.
+        // For open-ended commands, pass on the full timeout. `paxos batch`, for example, applies it
+        // separately to each request that it reads from standard input.
         request.timeout = if is_endless { timeout } else { left.max(Duration::from_millis(1)) };
         let mut printer =
             Printer::new(&request, request.verb.needs_quorum() && endpoints.len() > 1);
@@ -225,15 +225,16 @@ impl<'a> Search<'a> {
         let (wait, elapsed) = (self.backoff.next_wait(), self.started.elapsed());
         (self.trouble.is_over, self.waiting) = (true, self.endpoints.iter().collect());
         let has_passed_over = std::mem::take(&mut self.has_passed_over);
-        // If no node has a quorum after half the timeout, accept any node. That node waits for an
-        // election or explains why there is no quorum. A batch accepts any node after the first
-        // round, because it may contain local reads.
+        // After half the timeout, stop skipping nodes that lack a quorum. Such a node can hold the
+        // request until a leader is elected, or explain the outage. For a batch, stop skipping
+        // after the first round, because its requests may be local reads, which need no quorum.
         if has_passed_over && (verb.is_batch() || elapsed + wait >= self.timeout / 2) {
             self.wants_quorum = false;
             return true;
         }
         let is_hopeless = !verb.wants_keys() || self.trouble.denied == self.endpoints.len();
-        // A round that times out immediately would only replace this round's more useful errors.
+        // Do not start a round just before the deadline. Its attempts would time out, and the user
+        // would see those timeouts instead of this round's more specific errors.
         let is_late = elapsed + wait + ROUND_MIN >= self.timeout;
         if !has_passed_over && (is_hopeless || is_late || self.trouble.refusal.is_some()) {
             return false;

@@ -12,8 +12,8 @@ pub(crate) const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, 
 /// The signals other than SIGHUP that services commonly use for reloading.
 pub(crate) const RELOADING: [Signal; 2] = [Signal::USR1, Signal::USR2];
 
-/// Signals that, unless caught, would suspend this process and stop its lease renewals. Some
-/// servers, such as gunicorn, use them as control signals.
+/// Job control signals that `paxos` catches, because by default they would suspend it and so stop
+/// its lease renewals. Users send them to control some servers, such as gunicorn.
 pub(crate) const STOPPING: [Signal; 2] = [Signal::TTIN, Signal::TTOU];
 
 /// The signals that a terminal can send to a whole process group.

@@ -34,8 +34,8 @@ pub(super) fn claim_own_login() {
 pub(super) fn here(wanted: Option<&str>) -> Result<Vec<NodeEndpoint>, Failure> {
     let is_wanted = |found: &Found| wanted.is_none_or(|wanted| found.cluster == wanted);
     let mut clusters: Vec<Found> = in_data_directories().into_iter().filter(is_wanted).collect();
-    // Also search the public sockets, to find nodes with a custom data directory. For backward
-    // compatibility, skip this search if a private socket was found.
+    // If no private socket was found, search the public sockets, which also finds nodes that have a
+    // custom data directory. Private sockets take precedence for backward compatibility.
     if clusters.iter().all(|found| found.sockets[0].starts_with(ACCOUNTS_ROOT)) {
         let mut public = directories(Path::new(ACCOUNTS_ROOT));
         public.retain(|directory| clusters.iter().all(|found| found.cluster != name(directory)));

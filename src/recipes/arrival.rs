@@ -1,6 +1,8 @@
 //! The first step in acquiring a lock: the contender (the client that wants the lock) creates a
-//! lease. From cluster version 6, the same command also adds the contender's key to the lock's
-//! queue.
+//! lease. A lock is a queue with one key per contender, and each key is attached to such a lease.
+//!
+//! In newer clusters (cluster version 6 or later), a single command creates both the lease and the
+//! key. In older clusters, the caller adds the key afterwards.
 
 use super::Ask;
 use super::lease::{Tenure, random_id};
@@ -9,9 +11,9 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::words::recipe::LockPlan;
 use std::time::Duration;
 
-/// When a contender gives up, it waits this long for its in-flight command, and this long again for
-/// the revocation of its lease. The time allows for an intercontinental write. After a timeout, the
-/// key may remain until the lease expires.
+/// The timeout for each of the two cleanup steps when a contender gives up: waiting for its
+/// in-flight command, and revoking its lease. It is long enough for a write between continents. If
+/// a step times out, the key may remain until the lease expires.
 pub(super) const PARTING_MAX: Duration = Duration::from_millis(500);
 
 /// The state that a contender keeps across attempts to join the queue.
@@ -43,8 +45,8 @@ impl<'a> Arrival<'a> {
             Err(failure) if failure.code == Code::UnknownOutcome => return Err(failure),
             Err(failure) => {
                 self.doubtful = earlier;
-                // A full store can return `NoSpace` even if the earlier attempt has already created
-                // this contender's key.
+                // `NoSpace` does not prove that the lease is missing. An earlier attempt may have
+                // created it, and a full store can still reject this retry.
                 let may_exist = earlier.is_some() && failure.code == Code::NoSpace;
                 if failure.code != Code::ConditionFailed && !may_exist {
                     return Err(failure);
@@ -72,8 +74,9 @@ impl<'a> Arrival<'a> {
     /// the queue.
     pub(super) async fn withdraw(self, cluster: &impl Ask) {
         if let Some(id) = self.doubtful {
-            // The grant may still be pending on the node. Give the revocation the same request
-            // timeout, so that the node does not drop it first.
+            // The request that creates the lease may still be queued on the node. Send the
+            // revocation with the full request timeout, so that it stays queued at least as long,
+            // but wait only briefly for the response.
             let revoked = cluster.ask(Request::RevokeLease(id), cluster.timeout());
             let _ends_by_its_ttl = tokio::time::timeout(PARTING_MAX, revoked).await;
         }

@@ -32,8 +32,8 @@ pub(crate) trait Console: Sync {
     /// The maximum size of an import, which is held entirely in memory during validation.
     const IMPORT_BYTES_MAX: usize;
 
-    /// Writes output, and returns false if the reader has disconnected. Streaming commands mark
-    /// their start with a call to this method, possibly with no bytes.
+    /// Writes output, and returns false if the reader has disconnected. `bytes` may be empty: a
+    /// streaming command uses an empty write to signal that the stream has started.
     fn print(&self, bytes: Bytes) -> impl Future<Output = bool> + Send;
 
     /// Returns the next chunk of standard input, or `None` at the end of the input.
@@ -42,7 +42,7 @@ pub(crate) trait Console: Sync {
     /// Resolves when the command is interrupted.
     fn stopped(&self) -> impl Future<Output = ()> + Send;
 
-    /// Reserves additional memory for an undo's plan, waiting until the memory is available.
+    /// Reserves memory for the changes that `undo` collects. Waits until the memory is available.
     fn hold(&self, _bytes: usize) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
@@ -119,7 +119,7 @@ pub(crate) async fn run(
             Recipe::Import { with_leased } => {
                 let input = read_all(console).await?;
                 let with_leased = *with_leased;
-                // Parse on another thread, because a node's protocol driver may run on this thread.
+                // Parse on another thread. Inside a node, slow work here could stall consensus.
                 let parsed =
                     tokio::task::spawn_blocking(move || Import::parse(&input, with_leased));
                 parsed.await.expect("the parser does not panic")?.write(cluster).await?
@@ -224,7 +224,8 @@ async fn watch(
 ) -> Result<(), Failure> {
     let mut watching = Watching::open(cluster, plan).await?;
     let (mut left, mut is_initial) = (plan.limit.unwrap_or(u64::MAX), plan.initial);
-    // The first line identifies the cluster, so that a client that resumes can detect a new one.
+    // Include the cluster ID in the first line. A client that later resumes the watch can compare
+    // IDs to detect that the cluster was replaced, for example by a restore.
     let mut cluster_id = cluster.cluster_id().filter(|_| plan.progress).map(|id| id.to_string());
     while left > 0 {
         let Batch { events, reached } = watching.next(cluster).await?;

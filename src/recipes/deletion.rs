@@ -17,8 +17,8 @@ use crate::wire::words::join;
 /// The number of keys sampled to estimate the size of the whole range.
 const SAMPLE_KEYS: u64 = 1024;
 
-/// Returns the command that undoes `revision`. The command includes `--prefix`, so that it also
-/// works for a user who can read only these keys.
+/// Returns the command that undoes `revision`. The command is limited with `--prefix`, because an
+/// unrestricted undo needs permission to read all keys, which the user may lack.
 fn undo_command(revision: u64, keys: &KeyRange) -> String {
     match one_line(&String::from_utf8_lossy(&join([&keys.start()[..]]))) {
         _ if keys.start().is_empty() => paxos_hint!("{}", "undo {revision}"),

@@ -1,16 +1,20 @@
-//! Lets long-running recipes cope with a cluster that was replaced or is still being deployed.
+//! Helps *recipes* (client operations that take several requests, such as watches and locks) handle
+//! two situations.
 //!
-//! A revision has a meaning only in the cluster that assigned it. After a restore or a new
-//! deployment, a client may reconnect to another cluster at the same addresses, whose revision can
-//! be lower or higher. A recipe therefore remembers the [`Origin`] of the revision that it holds.
+//! * The cluster is still being deployed. It starts at a low *cluster version*, which determines
+//!   the available features, and refuses some requests until the deployment raises that version.
+//! * The cluster was replaced. After a restore or a new deployment, a client may reach a different
+//!   cluster at the same addresses. Revisions from the previous cluster are meaningless there, so a
+//!   recipe remembers the [`Origin`] of its revision.
 
 use super::{Ask, pause};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
 use std::time::{Duration, Instant};
 
-/// How long a recipe waits for a deployment to raise the cluster version. The wait is limited
-/// because an old cluster whose version was never raised returns the same error.
+/// How long a recipe waits for a deployment to raise the cluster version. A client cannot
+/// distinguish a running deployment from an old cluster that was never upgraded, so it must not
+/// wait forever.
 const DEPLOYMENT_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Part of the message for a request that is refused because the cluster version has no watches,
@@ -76,8 +80,9 @@ impl Origin {
     }
 }
 
-/// Returns the error for a revision of a previous cluster. The code is `compacted`, because clients
-/// recover in the same way. `oldest` is the start of the new cluster's history, if it is known.
+/// Returns the error for a revision that came from a previous cluster. It uses the code
+/// `compacted`, because the client must react as it does to a compaction: by reading the keys
+/// again. `oldest` is the oldest revision in the new cluster's history, if known.
 pub(super) fn replaced(oldest: Option<u64>) -> Failure {
     let message = format!("{REPLACED}, so the history of the previous cluster is gone");
     let hint = paxos_hint!("read the keys again, for example with {}", "watch KEY --initial");

@@ -1,7 +1,8 @@
 //! Finds the leases of keys for `get -o json` and `list -o json`.
 //!
-//! The released responses to `get` and `list` have no field for a lease, so these functions use
-//! read-only transactions. Other reads do not come here, and do not pay for the lookup.
+//! The wire format of `get` and `list` responses has no field for a lease, but transaction results
+//! do. These functions therefore read the keys in read-only transactions. Only JSON output needs
+//! this extra work.
 
 use super::Ask;
 use crate::wire::client_request::{
@@ -17,8 +18,8 @@ use std::collections::BTreeMap;
 /// The leases of the keys that have one.
 pub(crate) type KeyLeases = BTreeMap<Bytes, LeaseId>;
 
-/// Returns the store's revision and the keys. Returns `None` if the cluster or the backend cannot
-/// run transactions, in which case it has no leases either.
+/// Reads `range`, and returns the store's revision and the keys. Returns `None` if the server does
+/// not support transactions. Such a server does not support leases either.
 async fn read(
     cluster: &impl Ask,
     range: RangeRead,
@@ -48,7 +49,8 @@ pub(crate) async fn get(cluster: &impl Ask, request: &Request) -> Result<Answer,
     let is_recent = |(revision, _): &(u64, Items)| *revision >= least;
     let mut found = read(cluster, range.clone(), *consistency).await?;
     if !found.as_ref().is_some_and(is_recent) {
-        // A plain read works at every cluster version, and waits for the minimum revision.
+        // Transactions are unsupported, or the node has not reached the requested revision. Send a
+        // plain `get`, which is always supported and waits for that revision.
         let plain = cluster.ask(request.clone(), cluster.timeout()).await?;
         if found.is_some() {
             found = read(cluster, range, *consistency).await?.filter(is_recent);
@@ -61,10 +63,11 @@ pub(crate) async fn get(cluster: &impl Ask, request: &Request) -> Result<Answer,
     Ok(Answer::Item(Box::new(item)))
 }
 
-/// Returns the leases of `page`, which holds consecutive keys under `prefix` at `revision`.
-/// `after` is the key that precedes the page.
+/// Returns the leases of the keys in `page`, which is one page of a listing of `prefix` at
+/// `revision`. `after` is the last key of the previous page.
 ///
-/// If that revision has been compacted, only the keys that are still unchanged get their lease.
+/// If `revision` has been compacted, the current data is read instead, and keys that have changed
+/// since `revision` are omitted from the result.
 pub(crate) async fn of_page(
     cluster: &impl Ask,
     (prefix, after): (&Bytes, Option<Bytes>),

@@ -21,22 +21,23 @@ use tokio::sync::watch;
 /// The number of renewals per TTL, chosen so that the lease survives one failed renewal.
 const RENEWALS_PER_TTL: u32 = 3;
 
-/// Renewal times are rounded down to a multiple of `interval / EARLY_PART` or of `EARLY_MAX`,
-/// whichever is smaller. Renewals from one machine then coincide, and can share a log entry and a
-/// disk sync.
+/// Renewals are sent slightly early, at aligned times, so that renewals from one machine coincide
+/// and can share a log entry and a disk sync. The alignment step is the renewal interval divided by
+/// `EARLY_PART`, but at most `EARLY_MAX`.
 const EARLY_PART: u32 = 8;
 const EARLY_MAX: Duration = Duration::from_millis(500);
 
-/// The upper limit on the time that a holder gets to stop its work, which is otherwise a fifth of
-/// the TTL.
+/// A holder gets a fifth of the TTL to stop its work before the lease expires, but at most this
+/// long.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The range for client-chosen lease IDs. It is far above the IDs that the cluster assigns, which
 /// are derived from revisions.
 const LEASE_IDS: RangeInclusive<i64> = 1 << 62..=i64::MAX;
 
-/// Chooses the ID of a new lease. A cluster that is deployed again assigns the same IDs as its
-/// predecessor, so the holder of an assigned ID could renew or revoke another client's lease.
+/// Chooses a random ID for a new lease. IDs assigned by the cluster would be unsafe, because a
+/// redeployed cluster assigns the same IDs again. A client that outlived the old cluster could then
+/// renew or revoke another client's lease.
 pub(super) fn random_id() -> LeaseId {
     LeaseId(rand::random_range(LEASE_IDS))
 }
@@ -133,8 +134,9 @@ impl Tenure {
         let every = self.ttl() / RENEWALS_PER_TTL;
         loop {
             Moment::reach(|| self.next_renewal()).await;
-            // Read the clock before checking that the client is alive, so that this process never
-            // trusts the lease for longer than the client does.
+            // When renewing on behalf of a remote client, first check that the client is alive.
+            // Take the timestamp before that check, so that a slow check cannot extend our
+            // deadline.
             let sent = Moment::now();
             cluster.holder_answers().await;
             // A slow renewal is still useful, so let it run until the holder would have to stop.

@@ -27,11 +27,12 @@ use futures::FutureExt;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The long-poll duration. It is shorter than for other watches, because a hung node delays a lock
-/// handover by this much.
+/// The long-poll duration. If the polled node hangs, a waiter may take this long to notice that the
+/// lock is free, so the value is lower than for other watches.
 const POLL_WAIT: Duration = Duration::from_secs(2);
 
-/// A contender that may wait longer than this warns the user if an unrelated key blocks the lock.
+/// Any key under the lock's prefix blocks the lock, even one that is not a contender's. The user is
+/// warned about such a key, unless the wait for the lock is limited to this time or less.
 const SILENT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The number of attempts to remove a disconnected client's key from the queue. If all attempts
@@ -81,9 +82,9 @@ pub(super) async fn changed(
 
 /// Returns the keys found by a queue read: the contender's own key and the keys just ahead of it.
 ///
-/// The contender cannot acquire the lock until one of these keys changes, so it ignores other
-/// changes. Each read scans the whole queue, which would be too expensive for every waiter to
-/// repeat on every change.
+/// The contender cannot acquire the lock until one of these keys changes, so it rereads the queue
+/// only then. Rereading after every change would be expensive, because each read scans the whole
+/// queue.
 fn in_sight(result: &TxnResult) -> &[Item] {
     match result.results.as_deref() {
         Some([.., OpResult::Get(found)]) => &found.items,
@@ -126,7 +127,7 @@ impl QueueEntry {
         Answer::Short(fields.with("lease", self.lease.to_string()), self.token.to_string())
     }
 
-    /// Adds the contender's key to the queue. A rate limit may delay this until `until`.
+    /// Adds the contender's key to the queue. If rate limited, retries up to the deadline `until`.
     async fn join(&self, cluster: &impl Ask, until: Option<Moment>) -> Result<TxnResult, Failure> {
         loop {
             let joined = match until {
@@ -315,7 +316,8 @@ async fn retry_after(
         return Err(failure);
     }
     let is_late = until.is_some_and(|until| until.left().is_zero());
-    // A client that is tied to one node should try another node, unless it is merely throttled.
+    // If this client cannot switch nodes, give up so that the user can try another node. A rate
+    // limit is the exception: it does not indicate a faulty node, so keep retrying.
     let should_fail_over = cluster.is_one_node() && !failure.is_rate_limited();
     if is_late && failure.code == Code::Busy && !should_fail_over {
         return Err(failure);
@@ -365,8 +367,7 @@ impl HeldLock {
             let arrived = tokio::select! {
                 biased;
                 () = &mut stop => {
-                    // Wait for the in-flight grant, so that the revocation is not applied before
-                    // it.
+                    // Let the lease's creation finish, or the revocation could overtake it.
                     if let Ok(Ok((tenure, _))) = tokio::time::timeout(PARTING_MAX, attempt).await {
                         let _ends_by_its_ttl = tenure.revoke(cluster).await;
                     }
@@ -392,8 +393,8 @@ impl HeldLock {
                 tenure.fresh().await;
                 Ok(holds)
             };
-            // A waiter holds no lock yet, so it renews without enforcing the lease deadline on its
-            // local clock.
+            // Keep renewing the lease. A late renewal is harmless while the lock is not yet held,
+            // so the local lease deadline is not enforced here.
             let waited = tokio::select! {
                 biased;
                 () = &mut stop => None,
@@ -425,8 +426,8 @@ impl HeldLock {
         }
     }
 
-    /// Releases the lock. The next contender acquires it no earlier than `at_least` after this
-    /// holder did.
+    /// Releases the lock. If it has been held for less than `at_least`, the cluster keeps it locked
+    /// for the remainder of that time.
     pub(crate) async fn release(
         self,
         cluster: &impl Ask,

@@ -75,7 +75,8 @@ impl Mirror {
                         cluster.warn(&format!("{REPLACED}; reading the keys again")).await;
                     }
                 }
-                // Keep the last contents until outdated credentials have been replaced.
+                // `BadSettings` can mean outdated credentials. Treat it like an outage: keep the
+                // local copy, and retry until the credentials are replaced.
                 Err(failure) if is_passing(&failure) || failure.code == Code::BadSettings => {
                     cluster.tries_again(&failure);
                 }

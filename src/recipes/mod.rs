@@ -84,7 +84,8 @@ pub(crate) trait Ask: Sync {
         async move { self.tell(&format!("warning: {text}")).await }
     }
 
-    /// Waits until the remote client on whose behalf a lease is renewed has proved to be alive.
+    /// Called before each lease renewal. A server that renews a lease on behalf of a remote client
+    /// overrides this method to wait until that client has shown that it is still alive.
     fn holder_answers(&self) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
@@ -97,7 +98,8 @@ pub(crate) async fn txn(cluster: &impl Ask, txn: Txn) -> Result<TxnResult, Failu
     }
 }
 
-/// Runs the first transaction of a long-running recipe, which waits for a deployment to finish.
+/// Runs the first transaction of a long-running recipe. If the cluster is still being deployed,
+/// retries for a limited time.
 async fn first_txn(cluster: &impl Ask, first: Txn) -> Result<TxnResult, Failure> {
     let mut deployment = DeploymentWait::default();
     loop {

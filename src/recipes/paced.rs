@@ -1,8 +1,9 @@
 //! Slows down a command that makes several writes, so that it finishes under a rate limit.
 //!
-//! A node charges a write after admitting it, so a large transaction can delay the tenant's next
-//! write for longer than any request timeout. A write that is refused for this reason has changed
-//! nothing, and is safe to send again.
+//! A node admits a write first, and then deducts its cost from the user's rate limit budget. A
+//! large transaction can overdraw that budget. The user's next write must wait until the budget has
+//! recovered, and is refused if that takes longer than the request timeout. A refused write has
+//! changed nothing, so it is safe to send again.
 
 use super::{Ask, pause};
 use crate::wire::client_request::{Request, Response};
@@ -11,12 +12,13 @@ use crate::wire::rpc::ClusterId;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// How long one write may wait for a rate limit. This covers the delay after the largest request
-/// at one write or 100 bytes per second.
+/// How long one write may wait for a rate limit. This is enough to recover from the largest
+/// possible request, even with a limit as low as one write per second or 100 bytes per second.
 const RATE_WAIT_MAX: Duration = Duration::from_hours(6);
 
-/// The minimum request timeout after the first refusal. With a long timeout, a write keeps its
-/// position in the node's queue, and has several seconds to complete once it is admitted.
+/// The minimum request timeout once a write has been refused. A write that times out loses its
+/// position in the node's queue, so a long timeout helps. It also leaves the write several seconds
+/// to complete after it is admitted.
 const THROTTLED_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
 /// A client that retries the writes that a rate limit refuses. It returns all other errors.

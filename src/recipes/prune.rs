@@ -1,5 +1,7 @@
-//! Revokes leases in bulk: either leases that have no keys, or the leases of one user. Leases
-//! without keys accumulate, for example, when `put --ttl` is used below cluster version 5.
+//! Revokes leases in bulk: either leases that have no keys, or the leases of one user.
+//!
+//! Leases without keys can accumulate. For example, in older clusters (cluster version below 5),
+//! overwriting a key with `put --ttl` leaves the key's previous lease behind until it expires.
 
 use super::Ask;
 use super::paced::Paced;

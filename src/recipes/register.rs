@@ -27,8 +27,8 @@ pub(crate) struct Registrar {
     note: String,
     tenure: Option<Arc<Tenure>>,
     has_put: bool,
-    /// The revision of the value that the first put overwrites. It is kept until a put succeeds, so
-    /// that a retry can overwrite only that value.
+    /// The revision that the key had before our first put, kept until a put succeeds. If that put
+    /// must be retried, the retry may overwrite this revision, but not a newer one.
     replaces: Option<u64>,
     /// The last error reported since a successful put, used to avoid repeating the warning.
     reported: Option<Code>,
@@ -67,7 +67,7 @@ impl Registrar {
         Ok(Arc::clone(self.tenure.insert(granted.into())))
     }
 
-    /// Ensures that the key exists, and returns a revision at which it does.
+    /// Ensures that the key exists, and returns the store's revision at that point.
     pub(crate) async fn put(&mut self, cluster: &impl Ask) -> Result<u64, Failure> {
         let lease = Attach::Lease(self.lease(cluster).await?.id);
         let mut put = Txn::of(vec![Op::put_with(&self.key, &self.value, lease)]);
@@ -80,7 +80,7 @@ impl Registrar {
             let found = Pages::new(KeyRange::Key(self.key.clone()), None).next(cluster).await?;
             self.replaces = found.into_iter().flatten().next().map(|item| item.revision);
         }
-        // If this future is cancelled, the put may still be applied.
+        // Set `has_put` before sending, because the put may be applied even if we are cancelled.
         let had_put = std::mem::replace(&mut self.has_put, true);
         let result = txn(cluster, put).await;
         self.replaces.take_if(|_| result.is_ok());

@@ -123,7 +123,8 @@ impl Import {
             format!("{} ({written} of {} keys written)", failure.message, self.keys.len());
         let hint = "run the same import again; it does no harm twice".to_owned();
         match failure.code {
-            // These codes guarantee that nothing was changed, which is no longer true.
+            // These two codes tell the caller that nothing was changed. Some keys have already been
+            // written, so report `UnknownOutcome` instead.
             Code::NoQuorum | Code::Busy if written > 0 => {
                 Failure::new(Code::UnknownOutcome, message, hint)
             }

@@ -82,8 +82,8 @@ pub(super) async fn run(
         try_rights(cluster, part).await?;
     }
     if let Some(path) = &plan.save {
-        // Include the keys that are already restored, so that a repeated undo saves an identical
-        // file. Exclude the keys that the undo skips.
+        // Save the values that the undo restores. Include keys that already have the target value,
+        // so that rerunning an interrupted undo produces the same file.
         let is_kept = |step: &&Step| matches!(step.verdict, Verdict::Restore | Verdict::Done);
         let wanted = undo.steps().values().filter(is_kept).filter_map(|step| step.wanted.clone());
         console.save(path, export_lines(&wanted.collect::<Vec<_>>())).await?;

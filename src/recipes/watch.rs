@@ -19,11 +19,12 @@ use std::time::{Duration, Instant};
 /// time.
 const POLL_WAIT: Duration = Duration::from_secs(10);
 
-/// A poll's timeout, as a multiple of its wait time. The client gives each node only a third of a
-/// request's timeout.
+/// A poll's timeout, as a multiple of its wait time. The client tries another node after a third of
+/// a request's timeout, so that third must cover the whole wait.
 const POLL_TIMEOUT_IN_WAITS: u32 = 3;
 
-/// How often an idle watch checks the cluster's revision if the nodes report no cluster ID.
+/// How often an idle watch checks whether the cluster was replaced, for example by a restore. The
+/// check is needed only with older nodes, whose responses do not include the cluster ID.
 const VERIFY_EVERY: Duration = Duration::from_secs(8);
 
 /// The number of keys per page. A node can read this many without offloading the work to another
@@ -35,7 +36,7 @@ const PAGE_KEYS: u64 = 1024;
 pub(crate) struct Follower {
     poll: Poll,
     origin: Origin,
-    /// When the position was last known not to be ahead of the cluster's revision.
+    /// When the cursor's position was last set or checked against the cluster's revision.
     verified: Instant,
 }
 
@@ -52,7 +53,7 @@ impl Follower {
         self.poll.keys = keys;
     }
 
-    /// Continues at `revision` of the cluster `origin`.
+    /// Moves the cursor to `revision`. `origin` identifies the cluster that the revision came from.
     pub(crate) fn skip_to(&mut self, revision: u64, origin: Origin) {
         self.poll.from = Position::at(revision);
         (self.origin, self.verified) = (origin, Instant::now());
@@ -86,8 +87,9 @@ impl Follower {
         Ok(page.events)
     }
 
-    /// Detects a replaced cluster without its ID: a linearizable read in the same cluster never
-    /// returns an earlier revision. If the read fails, a later check repeats it.
+    /// Checks whether the cluster was replaced, when no cluster ID is available. A cluster's
+    /// revision never decreases, so a revision below the cursor's position must come from a
+    /// different cluster. If the read fails, the next periodic check tries again.
     async fn verify_position(&mut self, cluster: &impl Ask) -> Result<(), Failure> {
         self.verified = Instant::now();
         let result = txn(cluster, Txn::default()).await;

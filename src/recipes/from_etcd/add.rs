@@ -1,9 +1,11 @@
 //! `import --from-etcd --add`: imports an additional prefix from etcd into a store that is already
 //! in use.
 //!
-//! The store's revision is first raised above etcd's revision, so that fencing tokens never
-//! decrease. The keys are then written with ordinary transactions. The import never overwrites or
-//! deletes another client's keys or leases, even when it cleans up after a failure.
+//! Clients use revisions as fencing tokens, which must never decrease. The import therefore first
+//! raises the store's revision above etcd's. It then writes the keys with ordinary transactions.
+//!
+//! The import never overwrites or deletes another client's keys or leases, even when it cleans up
+//! after a failure.
 
 use super::parts::{Compared, Part, Parts, compare};
 use super::source::Source;
@@ -94,8 +96,8 @@ impl<A: Ask> Addition<'_, A> {
             alive.extend(new.iter().map(|(id, _)| id));
             self.adopt(new).await?;
         }
-        // A lease can expire while the write waits for a rate limit. The loop terminates because
-        // each retry has fewer leases.
+        // A lease can expire while a rate limit delays the write. If so, retry without that lease's
+        // keys. The loop terminates because each retry has fewer leases.
         loop {
             let failure = match self.put(&items, &alive).await {
                 Err(failure) if failure.code == Code::NoLease => failure,
@@ -164,8 +166,8 @@ impl<A: Ask> Addition<'_, A> {
             let compares = vec![Compare::revision(&item.key, item.revision)];
             Op::Txn(Txn { compares, ..Txn::of(vec![Op::delete(&item.key)]) })
         };
-        // Read all pages before deleting, because the deletions may cause the revision being read
-        // to be compacted.
+        // Read all pages before deleting anything. The pages are read at a fixed revision, and the
+        // deletions could push that revision out of the size-limited history.
         let mut deletes = Vec::new();
         while let Some(items) = pages.next(self.cluster).await? {
             let own = items.iter().filter(|item| self.revisions.contains(&item.revision));

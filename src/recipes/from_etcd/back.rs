@@ -21,8 +21,8 @@ use bytes::Bytes;
 /// written in a transaction of its own.
 const BATCH_BYTES: usize = 512 << 10;
 
-/// How far the suggested revision for etcd is above the cluster's, which keeps rising until the
-/// export is repeated.
+/// If etcd's revision is too low, the error suggests raising it to the cluster's revision plus this
+/// margin. The margin covers writes that the cluster accepts before the user retries.
 const REVISION_MARGIN: u64 = 1_000_000_000;
 
 /// Returns the command that deletes the exported range in etcd.
@@ -90,7 +90,7 @@ fn batches(items: impl Iterator<Item = Item>) -> Vec<TxnRequest> {
     batches
 }
 
-/// Writes the keys that have no lease at `revision`, and returns the names of the others.
+/// Copies the keys as of `revision` to etcd. Skips keys that have a lease, and returns their names.
 async fn copy(cluster: &impl Ask, etcd: &Source<'_>, revision: u64) -> Result<Vec<Bytes>, Failure> {
     let keys = KeyRange::Prefix(etcd.plan.prefix.clone());
     let (mut pages, mut leased) =
@@ -135,9 +135,16 @@ async fn compare(
     }
 }
 
-/// Checks that no key in the range was written after `revision`, and that all `exported` keys still
-/// exist. [`compare`] misses writes made while it runs, and writes to leased keys. The latter are
-/// not copied, but they show that clients still use the cluster. A lease that expires does not.
+/// Checks that no key in the range was written after `revision`, and that the number of keys
+/// without a lease still equals `exported`.
+///
+/// This catches two cases that [`compare`] misses:
+///
+/// * Writes made while the comparison was running.
+/// * Writes to keys with a lease. These keys are not exported, but a write shows that clients are
+///   still using the cluster.
+///
+/// Keys that disappear because their lease expires are ignored.
 async fn check_unchanged(
     cluster: &impl Ask,
     plan: &EtcdSource,

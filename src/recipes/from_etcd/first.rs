@@ -35,8 +35,8 @@ impl<A: Ask> Copy<'_, A> {
 
     async fn run(&mut self, source: &mut Source<'_>) -> Result<(Compared, u64), Failure> {
         let (mut parts, mut last) = (Parts::new(source, self.revision, usize::MAX), None);
-        // Each batch uses up a revision, so hold back the last batch of keys and add the leases
-        // without keys to it.
+        // Do not write the last batch yet. Leases that have no keys are added to it below, which
+        // saves a separate batch and the revision that it would consume.
         while let Some(next) = parts.next(source).await? {
             if let Some(part) = last.replace(next) {
                 self.write(part).await?;

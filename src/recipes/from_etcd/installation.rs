@@ -31,8 +31,9 @@ pub(super) struct Installation {
     pub(super) is_tls_unknown: bool,
     /// Whether etcd authenticates users by the common name in their client certificate.
     pub(super) trusts_names: bool,
-    /// The value of the sidecars' `await_import` setting: the imported prefix with `--add`, and
-    /// otherwise `true`.
+    /// The suggested `await_import` setting for the sidecars (the proxies that will replace etcd),
+    /// which makes them wait for the import. It is the imported prefix with `--add`, or else
+    /// `true`.
     pub(super) awaited: Value,
     command_line: Vec<String>,
     /// Whether etcd stores API v2 keys, or `None` if this could not be determined.
@@ -52,8 +53,8 @@ async fn checks_users(source: &Source<'_>) -> bool {
     {
         return enabled;
     }
-    // etcd 3.4 has no `AuthStatus`, and later versions restrict it to root. Fall back to a login
-    // attempt with empty credentials.
+    // etcd 3.4 has no `AuthStatus`, and later versions restrict it to root. Instead, try to log in
+    // with empty credentials: the error shows whether authentication is disabled.
     let empty_login = AuthenticateRequest::default();
     source.ask::<Done>(Method::Authenticate.grpc_path(), &empty_login).await.err()
         != Some(Status::NO_AUTHENTICATION)

@@ -1,4 +1,6 @@
-//! Generates an inventory group that replaces each etcd member with a sidecar serving etcd's API.
+//! Generates the deployment configuration for a migration from etcd, as a host group in an
+//! Ansible-style inventory. The group replaces each etcd member with a *sidecar*, a proxy that
+//! serves etcd's API on behalf of our cluster.
 //!
 //! The generated configuration must never admit a client that etcd would refuse.
 
@@ -16,9 +18,11 @@ const PORT_MIN: u16 = 1024;
 /// The maximum length of a sidecar's host name in the inventory.
 const NAME_BYTES_MAX: usize = 56;
 
-/// Appended to a member's name to form the name of its sidecar's host. Inventory entries with the
-/// same name share their variables, and nodes are often named like etcd's members. Without the
-/// suffix, the sidecar's `ansible_host` would change the address of such a node.
+/// Appended to an etcd member's name to form its sidecar's name in the inventory.
+///
+/// Users often give our nodes the same names as their etcd members. Inventory entries with the same
+/// name share their variables, so without the suffix, the sidecar's address (`ansible_host`) would
+/// overwrite the node's address.
 const HOST_SUFFIX: &str = "-api";
 
 const ABOUT_HOSTS: [&str; 2] = [
@@ -56,8 +60,9 @@ fn urls(member: &Member) -> Vec<Url> {
     urls
 }
 
-/// Returns the addresses that a member listens on. Only the contacted member's flags are known, so
-/// members on other hosts are assumed to use the same loopback ports.
+/// Returns the addresses that a member listens on. For the member that we connected to, they come
+/// from its command-line flags. For any other member, they are guessed from its advertised URLs,
+/// assuming that it uses the same loopback ports as the first.
 fn ports(etcd: &Installation, member: &Member) -> Vec<Listen> {
     let flag = etcd.flag("listen-client-urls").unwrap_or_default();
     let known: Vec<_> = flag.split(',').filter_map(|url| Some(Url::parse(url)?.port)).collect();

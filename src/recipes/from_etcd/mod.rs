@@ -156,14 +156,15 @@ fn incomplete(failure: Failure, advice: String) -> Failure {
 /// Adapts an error that occurred after `command` had written some keys.
 fn incomplete_copy(command: &str, failure: Failure, advice: String) -> Failure {
     let Failure { code, message, hint, .. } = failure;
-    // These codes guarantee that nothing was changed, which is no longer true.
+    // `NoQuorum` and `Busy` tell the caller that nothing was changed. Some keys have already been
+    // written, so report `UnknownOutcome` instead.
     let is_passing = matches!(code, Code::NoQuorum | Code::Busy);
     let code = if is_passing { Code::UnknownOutcome } else { code };
     Failure::new(code, format!("the {command} is incomplete: {message} ({hint})"), advice)
 }
 
-/// Records in the store that the import is complete, for sidecars that run with
-/// `--etcd-await-import`.
+/// Records in the store that the import is complete. Sidecars (the proxies that serve etcd's API)
+/// wait for this record if they run with `--etcd-await-import`.
 async fn record(cluster: &impl Ask, source: &Source<'_>, version: u16) -> Result<(), Failure> {
     let (prefix, (words, is_in_use)) = (source.plan.prefix.clone(), reach::serving(source).await);
     let (step, sidecars) = match version {

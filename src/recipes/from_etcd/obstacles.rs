@@ -1,5 +1,6 @@
-//! Reports the properties of an etcd installation that need attention before sidecars can replace
-//! it.
+//! Reports obstacles to a migration from etcd. After the migration, etcd's clients connect to
+//! *sidecars*, proxies that serve etcd's API. An obstacle is any property of the etcd installation
+//! that the operator must deal with first.
 
 use super::IMPORT_SOURCES_VERSION;
 use super::installation::Installation;

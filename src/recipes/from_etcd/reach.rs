@@ -1,5 +1,6 @@
-//! Finds the addresses at which etcd still serves clients after an import. [`crate::etcd::serving`]
-//! explains how they are used.
+//! Finds the addresses at which etcd still serves clients after an import. The addresses are stored
+//! with the import, so that the proxies that replace etcd can distinguish a trial import from the
+//! real migration. See [`crate::etcd::serving`].
 
 use super::source::{Source, files};
 use crate::etcd::client::{Client, TlsFiles};
@@ -12,8 +13,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The timeout for probing an address. It is short because a probe that a firewall drops extends
-/// the migration's write downtime.
+/// The timeout for probing an address. Clients cannot write during a migration, so a probe that
+/// gets no response, for example because of a firewall, must give up quickly.
 const PROBE_MAX: Duration = Duration::from_secs(1);
 
 /// The maximum size of the stored address list. It equals the maximum key size, and is enough for
@@ -51,13 +52,14 @@ pub(super) async fn serving(source: &Source<'_>) -> (String, bool) {
     let (own, has_port) = (source.client().await.peer, |url: &str, of: &SocketAddr| {
         url.ends_with(&format!(":{}", of.port()))
     });
-    // A probe can also fail because of a missing certificate or a tunnel. So count the import's own
-    // connection too, if it uses an advertised port.
+    // A probe can fail although etcd is serving, for example if we lack a certificate for that URL
+    // or can reach etcd only through a tunnel. If the import itself connected to an advertised
+    // port, treat that address as live too.
     live.extend(own.filter(|own| urls.iter().any(|url| has_port(url, own))));
     let mut words = vec![new_id()];
     words.extend(own.iter().chain(&live).copied().map(word));
-    // Include unreachable members that advertise a port on which etcd still responds, because they
-    // have not been migrated either.
+    // If one member responds on a port, assume that all members that advertise this port are still
+    // serving, even those that we could not reach.
     for url in urls {
         if live.iter().any(|it| has_port(&url, it)) {
             words.extend(url.rsplit('/').next().and_then(|it| it.parse().ok()).map(word));

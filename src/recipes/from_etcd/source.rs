@@ -31,8 +31,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// How long to wait for etcd to restart. This is twice the time that etcd may take to stop.
 const RESTART_MAX: Duration = Duration::from_secs(30);
 
-/// The interval between connection attempts. It is short because any delay extends the migration's
-/// write downtime.
+/// The interval between connection attempts. It is short because clients cannot write until the
+/// migration finishes.
 const CONNECT_EVERY: Duration = Duration::from_millis(100);
 
 /// The maximum number of reauthentications per call. Token expiry has a resolution of one second,

@@ -1,5 +1,5 @@
-//! Converts etcd's users and roles into a sidecar's user list, and checks whether a sidecar would
-//! accept the clients' certificates.
+//! Converts etcd's users and roles into the user list of a *sidecar*, the proxy that serves etcd's
+//! API after a migration. Also checks whether a sidecar would accept the clients' certificates.
 //!
 //! The conversion never grants more access than etcd does. A permission without an exact equivalent
 //! is omitted, and a comment in the output explains why.

@@ -31,8 +31,8 @@ pub struct Measured {
     pub puts: Counted,
     /// The results of gets.
     pub gets: Counted,
-    /// The number of scheduled requests that an open loop skipped because their client had too many
-    /// requests in flight.
+    /// The number of requests that were due but not sent, because the client already had too many
+    /// in flight. This happens only when sending at a fixed rate (`open_loop`).
     pub unsent: u64,
     /// The duration of the measurement. It is shorter than requested if the benchmark was
     /// interrupted.

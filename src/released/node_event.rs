@@ -81,7 +81,8 @@ pub enum Event {
     Read(Read),
     /// A client requested a read that this node must forward to a learner.
     Lookup(Lookup),
-    /// A client has finished its lookups, so the store view with this token can be released.
+    /// A client has finished its forwarded reads. The token identifies the view of the store that
+    /// the learner kept for those reads, and can now release.
     Leave(u64),
     /// A node that stores no data sent a request to this learner.
     StoreCall(NodeId, StoreCall),

@@ -1,8 +1,8 @@
-//! Backward-compatible versions of the messages with which a node that stores no data queries a
-//! learner.
+//! Backward-compatible versions of the messages with which a node that stores no data (the
+//! *caller*) queries a node that does (a *learner*).
 //!
-//! These types lack the newer `Ask` and `Answered` variants, so the conversions encode those
-//! variants as `Read` and `Found`.
+//! The current types have two additional variants, `Ask` and `Answered`. When converting to the
+//! types in this file, they are encoded inside `Read` and `Found` respectively.
 
 use super::store_command::Outcome;
 use crate::store::command::SessionId;
@@ -15,9 +15,9 @@ pub use new::{Found, LISTED_MAX, Query, SEQUENCES_MAX};
 /// A request to a learner from a node that stores no data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreCall {
-    /// Subscribes to the command outcomes of the caller's session, and requests the outcomes of the
-    /// listed commands. The subscription expires quickly, so the caller repeats this request while
-    /// it has commands outstanding.
+    /// Requests the outcomes of the listed writes, and subscribes to future outcomes in the same
+    /// session. (A session numbers a caller's writes so that each is applied only once.) The
+    /// subscription expires quickly, so the caller repeats this request while writes are pending.
     AskOutcomes {
         /// The nonce under which the session was opened.
         nonce: u128,

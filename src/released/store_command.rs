@@ -69,8 +69,9 @@ pub enum Operation {
     /// Distribute a trust bundle (the signed list of trusted CAs) to all nodes. The bundle may be
     /// outdated or forged, so each node verifies it independently.
     ///
-    /// The store keeps the most recently published bundle, regardless of its epoch. If the highest
-    /// epoch won, a forged bundle with the maximum epoch could never be replaced.
+    /// The store itself does not verify bundles, and keeps whichever was published last. If it kept
+    /// the one with the highest version number instead, a forged bundle that claimed the maximum
+    /// version could never be replaced.
     PublishBundle {
         /// The bundle's epoch (its version number).
         epoch: u64,

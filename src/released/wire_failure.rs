@@ -1,12 +1,12 @@
 //! The backward-compatible version of `wire::failure`, which defines the errors returned to
 //! clients.
 //!
-//! An error code that was added after the release is converted to a more general released code, for
-//! example `Lost` to `Busy`. The message then starts with a fixed prefix, by which binaries written
-//! for cluster version 4 recognize the specific error.
+//! Newer error codes are converted to a more general code that this version has. For example,
+//! `Lost` becomes `Busy`. The message then gets a fixed prefix, such as "the lease or lock is
+//! lost". Older clients (those for cluster version 4) match on that prefix to identify the error.
 //!
-//! There is deliberately no `From` conversion from these types to the current types. This prevents
-//! current code from calling a compatibility function by mistake.
+//! There is deliberately no `From` conversion from these types to the current types. If current
+//! code calls a compatibility function by mistake, applying `?` to the result fails to compile.
 
 use crate::wire::error::{self, general};
 pub use crate::wire::error::{health_exit, status_exit};

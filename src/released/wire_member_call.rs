@@ -12,8 +12,8 @@ pub use crate::wire::peer::member_call::{
 /// The state of a membership change at the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChangeProgress {
-    /// The change is valid. The caller must repeat the request with this configuration number in
-    /// `follows`.
+    /// The change is valid, but has not been proposed yet. To proceed, the caller must resend
+    /// `MemberMessage::Change` with this configuration number in its `follows` field.
     Follows(ConfigurationNumber),
     /// The change is in progress, or cannot be proposed yet.
     Waits(String),
@@ -46,8 +46,9 @@ pub enum MemberMessage {
         /// The state of the change.
         progress: ChangeProgress,
     },
-    /// The leader is about to promote the receiver to acceptor. Sent if the receiver's log has no
-    /// voter generation (the number that identifies an incarnation of an acceptor) yet.
+    /// Tells the receiver that the leader is about to promote it to acceptor. An acceptor needs a
+    /// *voter generation*, a random ID for its log. The leader sends this message only if the
+    /// receiver does not have one yet.
     BecomeVoter,
     /// The sender is low on space, or has just recovered from being low on space.
     Space(MemberSpace),

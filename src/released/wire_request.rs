@@ -98,7 +98,7 @@ fn words_of(verb: &Verb) -> Vec<Vec<u8>> {
 fn write(words: &mut Words, condition: &Condition, request_id: Option<&str>) {
     match condition {
         Condition::Always => {}
-        // Both `put` and `delete` accept this form of the condition.
+        // Revision 0 means "the key does not exist", for both `put` and `delete`.
         Condition::Absent => words.option("--if-revision", b"0"),
         Condition::Value(value) => words.option("--if-value", value),
         Condition::Revision(revision) => {

@@ -199,8 +199,8 @@ impl Verb {
         }
     }
 
-    /// Returns whether the command reads keys or changes state. For such commands, unlike status
-    /// queries, a client should wait for a node to become available.
+    /// Returns whether the command reads keys or changes state. If no node is reachable, a client
+    /// should keep retrying such a command, whereas a status query should fail immediately.
     pub fn wants_keys(&self) -> bool {
         self.is_write() || matches!(self, Verb::Get { .. } | Verb::List { .. })
     }

@@ -167,8 +167,8 @@ pub mod gather {
         facts_for(cluster, MemberOptions::default())
     }
 
-    /// Like `facts`, but for a deployment with explicit membership options in addition to the
-    /// inventory.
+    /// Like `facts`, but for a deployment that also removes or replaces the members given in
+    /// `options`.
     pub fn facts_for(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Failure> {
         let (people, cluster) =
             (super::super::keys::people_text(&cluster.inventory.people)?, cluster.current());
@@ -246,8 +246,8 @@ pub mod nodes {
         Ok(current::apply::nodes::restart_in_turn(&cluster, names, &mut saying(say))?)
     }
 
-    /// Waits until the running nodes respond and have a leader. This may be the only step that
-    /// remains after an interrupted deployment.
+    /// Waits until the running nodes respond and have a leader. Use this when resuming a deployment
+    /// that made all its changes but was interrupted before the cluster was ready.
     pub fn wait_until_it_serves(cluster: &Cluster) -> Result<(), Failure> {
         Ok(current::apply::nodes::wait_until_serving(&cluster.current())?)
     }
@@ -347,7 +347,8 @@ impl Program {
 }
 
 impl Blocker {
-    /// Returns the error code. An unreachable host is not reported as an inventory error.
+    /// Returns the error code for this problem. An unreachable host and an invalid inventory have
+    /// different codes.
     pub fn code(&self) -> Code {
         self.failure_code().into()
     }
@@ -378,12 +379,12 @@ impl HostLock {
 
 impl Systemd {
     /// Installs or updates the unit, enables it at boot, and starts it. Returns the pid once the
-    /// process is running the node's executable. If the process has already exited, still returns
-    /// its pid, because the node's log explains the exit.
+    /// process is running the node's executable. A process that exits immediately is not an error
+    /// here: the caller can find the cause in the node's log.
     ///
     /// # Errors
-    /// Fails if a file cannot be written or was not created by the controller, or if systemd
-    /// rejects the request or cannot run the executable.
+    /// Fails if a file cannot be written, or if an existing file was not created by the controller.
+    /// Also fails if systemd rejects the request or cannot run the executable.
     pub fn start(&self, service: &Service<'_>, identity: &Identity) -> io::Result<u32> {
         let changed = self.install(service)?;
         self.launch(&unit::name(service.cluster), changed, identity)

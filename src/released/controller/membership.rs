@@ -1,5 +1,6 @@
-//! The released `Membership::can_spare`, which knows only whether members respond. The controller
-//! now uses `paxos::members::margin`.
+//! `Membership::can_spare`, kept for backward compatibility. It decides whether a member can be
+//! stopped safely, based only on which members respond. Current code uses `paxos::members::margin`
+//! instead.
 
 use crate::controller::facts::observe::membership::Membership;
 
@@ -7,10 +8,14 @@ impl Membership {
     /// Checks whether the member `name` can be taken down temporarily. `answers` returns whether a
     /// given member is up.
     ///
-    /// For each role that the member has, enough other members must be up: a quorum of acceptors
-    /// for both phases, one proposer, and one learner. If the cluster is too small for that, an
-    /// outage is unavoidable. All other members with that role must then be up, so that the outage
-    /// ends as soon as the member has restarted.
+    /// For each Paxos role that the member has, enough other members with that role must be up:
+    ///
+    /// * Acceptor: enough to form a quorum in both phases.
+    /// * Proposer or learner: at least one.
+    ///
+    /// A small cluster may not have that many other members, so an outage is unavoidable. In that
+    /// case, the check passes if all other members with the role are up, because the outage then
+    /// ends as soon as `name` has restarted.
     ///
     /// The error describes which role has too few members up.
     pub fn can_spare(&self, name: &str, answers: impl Fn(&str) -> bool) -> Result<(), String> {

@@ -56,8 +56,8 @@ pub trait Host: Send + Sync {
         None
     }
 
-    /// Returns the listen addresses that a running node would use after a restart but that are not
-    /// assigned to its host.
+    /// Returns the node's configured listen addresses that its host does not have. The running node
+    /// would be unable to bind them after a restart.
     ///
     /// # Errors
     /// Fails if the host cannot be queried.
@@ -79,8 +79,9 @@ pub trait Host: Send + Sync {
     }
 }
 
-/// The connections used to manage sidecars. In the released API, sidecar operations bypass the
-/// cluster's [`Host`], so a custom implementation of that trait never receives them.
+/// The connections used to manage sidecars (the proxies next to applications). The released
+/// [`Host`] trait has no sidecar operations, so they use this pool instead, even if the caller
+/// supplies its own `Host`.
 static SIDECAR_HOSTS: LazyLock<HostPool> = LazyLock::new(|| HostPool::watched(Watched::default()));
 
 fn ask(

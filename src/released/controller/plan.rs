@@ -1,9 +1,10 @@
 //! Backward-compatible versions of a deployment plan and of its input, the facts collected from the
-//! hosts. These types have no fields for permissions, sidecars, or listen addresses that a host
-//! lacks.
+//! hosts. These types omit the fields that were added later: permissions, sidecars, and missing
+//! listen addresses.
 //!
 //! A node's *genesis* is the file with the cluster's id and initial members. The *trust bundle* is
-//! the signed list of trusted CAs, and its *epoch* is its version number.
+//! the signed list of trusted CAs, and its *epoch* is its version number. The *cluster version*
+//! determines which data formats the nodes may write.
 
 use super::inventory::Inventory;
 use crate::controller::facts::found as facts;
@@ -229,8 +230,8 @@ pub struct NodeFacts {
     pub settings: FileState,
     /// Whether the node can apply all its new settings without a restart.
     pub settings_reload: bool,
-    /// Whether some settings must be deferred, because a version that does not support them might
-    /// read the file.
+    /// Whether some new settings must be left out of the settings file for now, because an older
+    /// binary that does not support them might still read the file.
     pub settings_wait: bool,
     /// The state of the node's keys and certificates.
     pub keys: FileState,
@@ -262,8 +263,8 @@ impl From<&HostState> for NodeFacts {
 }
 
 impl NodeFacts {
-    /// Converts from the current type. An address that the host lacks is represented as being in
-    /// use by pid 0.
+    /// Converts from the current type. This type has no field for listen addresses that are missing
+    /// from the host, so they are added to `held` with the placeholder pid 0.
     fn of(found: facts::NodeFacts) -> NodeFacts {
         let process = || Some((0, "no such address".to_owned()));
         let missing = found.missing_addresses.into_iter();
@@ -337,8 +338,8 @@ pub struct Facts {
     pub voteless: Vec<String>,
     /// The cluster version, if a node reported it.
     pub version: Option<u16>,
-    /// Nodes of this cluster that are installed in a different location from the one that the
-    /// controller would manage.
+    /// Nodes of this cluster that are already installed, but not in the location where this
+    /// deployment would install them.
     pub elsewhere: Vec<Elsewhere>,
     /// The membership changes that the operator explicitly requested.
     pub options: MemberOptions,

@@ -33,8 +33,8 @@ impl Definition {
         self.reloads && self.key.starts_with("ssh.")
     }
 
-    /// Returns whether the effective value comes from the cluster's log, so that the configured
-    /// value is only checked against it.
+    /// Returns whether this setting only states an expected value. For quorum sizes, the value in
+    /// effect comes from the replicated log, and the node merely checks that the setting matches.
     pub fn is_only_compared(&self) -> bool {
         self.key.starts_with("quorum.")
     }

@@ -61,8 +61,8 @@ impl Kind {
         kind.show(&mut holder)
     }
 
-    /// Converts to the current `Kind`. Also returns a temporary `config::Settings` that holds a
-    /// copy of this setting's value, in the field that the returned `Kind` reads.
+    /// Converts to the current `Kind`, which can only read values from a `config::Settings`. This
+    /// method therefore also returns a temporary `config::Settings` with a copy of the value.
     fn today(&self, settings: &mut Settings) -> (config::kind::Kind, config::Settings) {
         let mut holder = config::Settings::default();
         macro_rules! convert {

@@ -1,4 +1,8 @@
-//! The version 0.4 trust bundle, kept for backward compatibility. It cannot revoke a name.
+//! The version 0.4 API of the *trust bundle*, the signed list of a cluster's trusted CAs and
+//! revocations. It is kept for backward compatibility.
+//!
+//! Newer bundles can also contain *name revocations*, which revoke all certificates issued to a
+//! user so far. The types in this file cannot represent them.
 
 use crate::controller::keys::ClusterKeys;
 use crate::paxos::ballot::ClusterId;
@@ -73,8 +77,9 @@ impl Bundle {
         Bundle { epoch, cluster, cluster_id, ca_keys, revocations }
     }
 
-    /// Converts the `bundle` that was parsed from `signed`. Like version 0.4, this rejects a bundle
-    /// that revokes a name, because the caller would otherwise accept revoked certificates.
+    /// Converts the `bundle` that was parsed from `signed`. Like version 0.4, rejects a bundle that
+    /// contains a name revocation. Silently dropping that revocation would make the caller accept
+    /// revoked certificates.
     fn from_parsed(bundle: current::Bundle, signed: &str) -> Result<Bundle, BundleError> {
         match signed.lines().position(|line| line.starts_with("revoked name ")) {
             Some(index) => {
@@ -125,7 +130,8 @@ impl Bundle {
         self.clone().into_current().signed_by(signatures)
     }
 
-    /// Parses a signed bundle and accepts it only if `root` signed it, and it revokes no name.
+    /// Parses a signed bundle. Fails if `root` did not sign it, or if it contains a name
+    /// revocation.
     pub fn verify(signed: &str, root: &PublicKey) -> Result<Bundle, BundleError> {
         Bundle::verify_by_any(signed, &[root])
     }
@@ -135,8 +141,9 @@ impl Bundle {
         Bundle::from_parsed(current::Bundle::verify_by_any(signed, roots)?, signed)
     }
 
-    /// Like [`Bundle::verify`], but also accepts a signature by a root key that the bundle lists.
-    /// Use this only for a bundle from storage that others cannot write to.
+    /// Like [`Bundle::verify`], but also accepts a signature by a root key listed in the bundle
+    /// itself. Anyone can create such a self-signed bundle, so use this only for bundles from
+    /// trusted storage.
     pub fn verify_own(signed: &str, pinned: &PublicKey) -> Result<Bundle, BundleError> {
         Bundle::from_parsed(current::Bundle::verify_own(signed, pinned)?, signed)
     }
@@ -154,7 +161,8 @@ impl Trust {
         Trust::from_bundle(bundle.into_current(), people)
     }
 
-    /// Returns the trust bundle without its revoked names, which this `Trust` still enforces.
+    /// Returns the trust bundle. Name revocations are omitted from the result, but remain in
+    /// effect.
     pub fn bundle(&self) -> &Bundle {
         let convert = || Box::new(Bundle::without_names(self.trust_bundle().clone()));
         self.released_bundle.get_or_init(convert)
@@ -162,8 +170,8 @@ impl Trust {
 }
 
 impl ClusterKeys {
-    /// Returns the directory's current trust bundle without its revoked names. A bundle that is
-    /// derived from the result does not revoke those names.
+    /// Returns the current trust bundle of the keys directory. Name revocations are omitted, so a
+    /// new bundle built from the result would lose them.
     pub fn bundle(&self) -> &Bundle {
         let convert = || Box::new(Bundle::without_names(self.trust_bundle().clone()));
         self.released_bundle.get_or_init(convert)

@@ -194,14 +194,15 @@ pub enum Event {
     Write(Write),
     /// A client request that has no variant of its own.
     Ask(Asked),
-    /// Another thread needs a view of the store, and no shared view is currently published. The
-    /// reply is `None` if this node stores no data.
+    /// Another thread requests a read-only view of the store, because no cached view is available.
+    /// The reply is `None` if this node stores no data.
     View(Reply<Option<Arc<StoreView>>>),
     /// A client requested a linearizable read.
     Read(Read),
     /// A client requested a read that this node must forward to a learner.
     Lookup(Lookup),
-    /// A client has finished its lookups, so the store view with this token can be released.
+    /// A client has finished its forwarded reads. The token identifies the view of the store that
+    /// the learner kept for those reads, and can now release.
     Leave(u64),
     /// A node that stores no data sent a request to this learner.
     StoreCall(NodeId, StoreCall),
@@ -264,7 +265,8 @@ impl Event {
         }
     }
 
-    /// Converts a peer's report to an event. Returns `None` for padding.
+    /// Converts a peer's report to an event. Returns `None` for `Padding`, which only tests the
+    /// connection.
     pub fn report(from: NodeId, report: Report) -> Option<Event> {
         match report {
             Report::Condition(condition) => Some(Event::Condition(from, condition)),

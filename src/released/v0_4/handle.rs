@@ -82,8 +82,8 @@ pub trait Reads: Send + Sync + 'static {
         keys_only: bool,
     ) -> impl Future<Output = Result<Found, RequestError>> + Send;
 
-    /// Identifies the store and the point in time that the view shows. Returns `None` unless the
-    /// view holds data in this node's memory.
+    /// Identifies the store and the point in time that the view shows. Returns `None` if the view's
+    /// data is not in this node's memory.
     fn origin(&self) -> Option<ViewOrigin> {
         None
     }

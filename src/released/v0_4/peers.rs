@@ -53,9 +53,10 @@ pub trait Peers {
         let _ = peer;
         None
     }
-    /// Returns the ids and addresses of the dial-out nodes to which `node` has an outgoing
-    /// connection. A dial-out node opens its connections itself, for example because it is behind
-    /// NAT. Returns `None` unless `node` (possibly this node) is also a dial-out node.
+    /// Returns the ids and addresses of the other dial-out nodes that `node` has connected to. A
+    /// *dial-out* node always initiates its connections, for example because it is behind NAT.
+    ///
+    /// `node` may be this node. Returns `None` if `node` is not a dial-out node.
     fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>> {
         let _ = node;
         None

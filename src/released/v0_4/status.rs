@@ -75,7 +75,8 @@ pub struct NodeStatus {
     pub snapshots: SnapshotStatus,
     /// The store's memory usage, or `None` if this node stores no data.
     pub store: Option<StoreStatus>,
-    /// If writes that add data are being rejected for lack of space, the explanation.
+    /// The reason why writes are being rejected for lack of space, or `None` if there is enough
+    /// space.
     pub no_space: Option<String>,
     /// The state of the autopilot, which replaces dead acceptors, or `None` if it is disabled.
     pub autopilot: Option<AutopilotStatus>,
@@ -223,8 +224,8 @@ pub struct Runner<L, P, W> {
 }
 
 impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
-    /// Runs until the inbox is closed. Returns the driver to the caller, because dropping the
-    /// driver blocks on disk I/O.
+    /// Runs until the inbox is closed. Dropping the driver blocks on disk I/O, so the driver is
+    /// returned for the caller to drop on a suitable thread.
     pub async fn run(self) -> Driver<L, P, W> {
         let Runner { driver, inbox, identity, status, metrics, beat } = self;
         event_loop::Runner { driver, inbox, identity, status, metrics, beat }.run().await

@@ -67,9 +67,9 @@ pub trait Storage: Send + Sync + 'static {
     /// Any I/O error. As with [`Handle::sync`], the state on disk is then unknown.
     fn sync_directory(&self, directory: &Path) -> io::Result<()>;
 
-    /// Returns a random seed for the pattern that fills a new log segment, which is used to detect
-    /// torn writes. The seed must be unpredictable, so that a client cannot write a value that
-    /// imitates the pattern.
+    /// Returns a random seed for a new log file. The log fills each new file with a pattern derived
+    /// from its seed, and detects a torn write by the pattern that remains. The seed must be
+    /// unpredictable, so that a client cannot write a value that imitates the pattern.
     fn seed(&self) -> u64;
 }
 
@@ -166,8 +166,8 @@ impl Handle for File {
         let cannot = |errno| matches!(errno, Some(Errno::OPNOTSUPP | Errno::NOSYS));
         large_files::make_room_for(bytes);
         match with_all_room(|| Ok(rustix::io::retry_on_intr(reserve)?)) {
-            // Some file systems cannot preallocate. The log then writes every byte of a new
-            // segment, which also detects a full disk.
+            // Some file systems cannot preallocate. That is harmless: the log then fills each new
+            // file by writing to it, so a full disk is still detected in advance.
             Err(error) if cannot(Errno::from_io_error(&error)) => Ok(()),
             other => other,
         }

@@ -4,9 +4,9 @@
 //! hundred megabytes, this delays syncs of the log by tens of milliseconds. A large file is
 //! therefore unlinked while it is open, and then truncated in small steps.
 //!
-//! Any remainder is freed immediately before the next large file is allocated, so that peak disk
-//! usage does not increase. Another process that is still reading a deleted file will see it
-//! truncated.
+//! Before the next large file is allocated, all unfinished deletions are completed at once, so that
+//! gradual deletion does not increase peak disk usage. Another process that is still reading a
+//! deleted file will see it truncated.
 
 use std::fs::File;
 use std::io;
@@ -51,7 +51,8 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     let file = is_large.then(|| File::options().write(true).open(path).ok()).flatten();
     std::fs::remove_file(path)?;
     let (Some(file), Some(directory)) = (file, path.parent()) else { return Ok(()) };
-    // Make the unlink durable first, or a power failure could restore a truncated file.
+    // Make the unlink durable before truncating. Otherwise the file could reappear after a power
+    // failure, with part of its contents missing.
     let is_durable = File::open(directory).and_then(|directory| directory.sync_all()).is_ok();
     if is_durable && file.metadata().is_ok_and(|found| found.nlink() == 0) {
         let file = Arc::new(file);
@@ -92,8 +93,8 @@ mod tests {
         assert_eq!(file.metadata().unwrap().len(), LARGE_FILE_BYTES, "it has another name");
         remove(&second).unwrap();
         make_room_for(LARGE_FILE_BYTES);
-        // Check the blocks, because a racing background thread may have extended the file again
-        // with a hole.
+        // Check the allocated blocks instead of the length. A late `set_len` by the background
+        // thread may make the emptied file long again, but allocates no blocks.
         assert!(file.metadata().unwrap().blocks() * 512 < PIECE_BYTES);
         assert_eq!(remove(&second).unwrap_err().kind(), io::ErrorKind::NotFound);
     }

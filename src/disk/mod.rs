@@ -51,8 +51,9 @@ use std::time::Duration;
 /// fetches the information from its peers again.
 pub const LAZY_SYNC: Duration = Duration::from_secs(1);
 
-/// The watchdog limit for one step of the log's writer. A sync on a healthy disk is faster, and an
-/// idle writer wakes at least once per [`LAZY_SYNC`].
+/// The watchdog reports the log's writer as stalled if one step takes longer than this. A sync on a
+/// healthy disk stays below the limit. So does waiting for work, because an idle writer wakes at
+/// least once per [`LAZY_SYNC`].
 const WRITER_TURN_MAX: Duration = Duration::from_secs(2);
 
 /// The name of the log's writer in the watchdog.
@@ -126,9 +127,12 @@ pub trait Log: Send {
     /// at another node. The default implementation drops every request.
     fn read_for_peer(&mut self, _read: LogRead) {}
 
-    /// Informs the log that the cluster version allows truncation. From now on, each new segment
-    /// starts with a checkpoint that summarizes the earlier segments. Those segments can then be
-    /// deleted even if the disk is too full to create another segment.
+    /// Informs the log that the cluster version (which determines the formats that nodes may write)
+    /// allows truncation.
+    ///
+    /// From now on, each new segment starts with a checkpoint that summarizes the earlier segments.
+    /// Only segments before a checkpoint can be deleted. Checkpoints are written in advance,
+    /// because the disk may be too full for a new segment by the time the log is truncated.
     fn expect_truncation(&mut self) {}
 
     /// Informs the log that the cluster version allows sparse segments, a format that reduces write

@@ -1,8 +1,9 @@
 //! Makes btrfs overwrite the log's files in place.
 //!
-//! The log fills each segment in advance, so that it can still write there when the disk is full.
-//! btrfs writes every change to new blocks, unless the file has the attribute `C` of chattr(1). The
-//! attribute also turns off the checksums of btrfs; the log has its own.
+//! The log fills each of its files in advance, so that it can still overwrite that space when the
+//! disk is full. Copy-on-write defeats this, because btrfs needs new blocks for every change. The
+//! file attribute `C` of chattr(1) turns copy-on-write off. It also turns off the checksums of
+//! btrfs, but the log has its own checksums.
 
 use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
 use std::fs::File;

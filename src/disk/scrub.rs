@@ -5,8 +5,9 @@
 //! files. [`LogScrub`] verifies the log's segment files with the same code as recovery. Snapshots
 //! are verified in `snapshots::sender`.
 //!
-//! Writes to a deleted file still succeed, so [`LogScrub`] also checks every few seconds that the
-//! segments still have their names.
+//! The log's writer would not notice if its file were deleted, because writes to an open file still
+//! succeed. [`LogScrub`] therefore also checks every few seconds that the directory still lists all
+//! segments.
 
 use super::files::Storage;
 use super::log::queue::Shared;
@@ -117,7 +118,9 @@ impl LogScrub {
         };
         let segment = pass.left.first_segment;
         let has_more = self.read(&mut pass).unwrap_or_else(|error| {
-            // A repair needs the directory, and the files are intact if it is moved back.
+            // If the whole directory is missing, do not mark the segment as damaged. It could not
+            // be repaired without the directory, and may be intact once the directory is moved
+            // back.
             self.check_names();
             if !self.shared.is_directory_missing() {
                 self.shared.found_damage(segment, None, &error);
@@ -135,7 +138,8 @@ impl LogScrub {
         true
     }
 
-    /// Reports the newest segment that was deleted, or was replaced while it was being written.
+    /// Checks that all segments still exist, and that the last segment is still the file that the
+    /// writer has open. Reports the newest segment that fails the check as damaged.
     fn check_names(&self) {
         let Extent { first_segment, last_segment, open_file, .. } = self.shared.extent();
         let names = self.storage.list(&self.directory);

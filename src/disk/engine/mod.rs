@@ -184,8 +184,9 @@ impl ReadEngine for MemoryEngine {
 }
 
 impl Engine for MemoryEngine {
-    /// This covers two reference counts, an entry in a tree node, and allocator overhead including
-    /// fragmentation. `cargo bench --bench snapshots` measures it.
+    /// The memory that a row needs in addition to its key and value: two reference counts, an entry
+    /// in a tree node, and allocator overhead including fragmentation.
+    /// `cargo bench --bench snapshots` measures it.
     const ROW_OVERHEAD: u64 = 136;
 
     const WRITES_IN_PLACE: bool = true;
@@ -283,7 +284,8 @@ mod tests {
             Operation::put(Bytes::from_static(b"key"), vec![1; bytes].into(), Condition::Always)
         };
         apply(Operation::OpenSession { nonce: 7 });
-        // From here on, each command's outcome replaces the previous outcome.
+        // From here on, each command's cached result replaces that of the previous command, so only
+        // the key changes the store's size.
         let delete = || Operation::delete(Bytes::new(), Condition::Always);
         let (empty, growth) = apply(delete());
         let row = |bytes: u64| 3 + 24 + bytes + MemoryEngine::ROW_OVERHEAD;

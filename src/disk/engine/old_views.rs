@@ -5,7 +5,8 @@
 //! in an [`OldView`], which the node can revoke.
 //!
 //! All views together may retain the size of the store plus [`SPARE_BYTES`]. Above that limit, the
-//! oldest view is revoked. A single reader never reaches the limit, however slow it is.
+//! oldest view is revoked. One view retains at most one copy of the store, so a single reader never
+//! reaches the limit, however slow it is.
 //!
 //! The memory that a view retains is estimated as the size of the rows replaced between this view
 //! and the next newer view. The estimate is capped at the store's size when the view was taken.
@@ -80,8 +81,8 @@ impl<T: Send> Revocable for SharedView<T> {
 pub(crate) struct OldView<T>(Arc<SharedView<T>>);
 
 impl<T: Send + 'static> OldView<T> {
-    /// Wraps and registers `view`. `origin` is `None` for data from another node's store, which is
-    /// never revoked.
+    /// Wraps `view`, and registers it with the store that `origin` identifies. If the data came
+    /// from another node, `origin` is `None` and the view is never revoked.
     pub(crate) fn new(view: T, origin: Option<ViewOrigin>) -> OldView<T> {
         let held = SharedView { has_ended: AtomicBool::new(false), view: Mutex::new(Some(view)) };
         let held = Arc::new(held);

@@ -23,7 +23,8 @@ const KEPT_CAPACITY: usize = 64;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Queues(Arc<BTreeMap<u64, Arc<Ring>>>);
 
-/// Returns the ID of the ring for `key`. Ring IDs have the same order as the keys.
+/// Returns the ID of the ring for `key`: the key's first eight bytes as a big-endian number. The
+/// rings are therefore sorted in key order.
 fn ring_of(key: &[u8]) -> u64 {
     let filled = || std::array::from_fn(|at| key.get(at).copied().unwrap_or(0));
     u64::from_be_bytes(key.first_chunk().copied().unwrap_or_else(filled))

@@ -27,8 +27,8 @@ pub(crate) type Value = Arc<[u8]>;
 pub(crate) struct Tree(Arc<TreeNode>);
 
 /// A leaf with one key per value, or an inner node with one key per child. A child's key is a lower
-/// bound for all keys in its subtree, except in the case of the first child. Only the root can be
-/// empty.
+/// bound for all keys in that child's subtree. The first child is an exception: searches ignore its
+/// key, so that key need not be a lower bound. Only the root can be empty.
 #[derive(Debug, Default)]
 struct TreeNode {
     keys: TreeKeys,
@@ -38,8 +38,9 @@ struct TreeNode {
     rows_below: usize,
 }
 
-/// Clones a slice of `Arc`s. It reads all reference counts first, because the cache misses of plain
-/// reads overlap, whereas those of atomic increments do not.
+/// Clones a slice of `Arc`s. The reference counts are read first, to bring them into the cache. The
+/// CPU can wait for several plain reads at once, whereas each atomic increment would wait for its
+/// own cache miss.
 fn share<T: ?Sized>(items: &[Arc<T>]) -> Vec<Arc<T>> {
     black_box(items.iter().map(Arc::strong_count).max());
     items.to_vec()
@@ -192,8 +193,8 @@ impl TreeNode {
         let lowest = self.key(at + 1).into_owned();
         let mut right = Arc::unwrap_or_clone(self.take_child(at + 1));
         if !right.is_leaf() {
-            // After the merge, the right node's first child is no longer a first child, so its key
-            // must be a true lower bound.
+            // The key of a first child need not be a lower bound. The merge moves the right node's
+            // first child to a later position, where its key must be a lower bound.
             right.splice_keys(0, 1, Some(&lowest));
         }
         let left = Arc::make_mut(&mut self.children[at]);
@@ -271,8 +272,8 @@ impl Tree {
         (node.len() > 0).then(|| node.keys.view().key(0))
     }
 
-    /// Prefetches the memory that lookups of these keys will read. All lookups descend one level at
-    /// a time, so their cache misses overlap.
+    /// Prefetches the memory that lookups of these keys will read. The lookups descend the tree
+    /// together, level by level, so that the CPU can wait for their cache misses in parallel.
     pub(super) fn prefetch(&self, keys: &[&[u8]]) {
         let mut nodes = vec![&self.0; keys.len()];
         loop {
@@ -402,7 +403,8 @@ impl<'a> Iterator for TreeRows<'a> {
                 Some(node) => self.descend(node, Bound::Unbounded),
                 None => _ = self.path.pop(),
             }
-            // The scan has moved past its first leaf, so prefetch all values of the new leaf.
+            // A scan that continues beyond its first leaf is probably long, so prefetch all values
+            // of the new leaf.
             let values = self.values.clone();
             black_box(values.map(|v| v.first().max(v.last()).copied()).max());
         }

@@ -55,8 +55,8 @@ pub(crate) struct KeysView<'a> {
     text: &'a [u8],
 }
 
-/// Returns the first four bytes of `suffix`, zero-padded, as a big-endian number. If two such
-/// numbers differ, they have the same order as their suffixes.
+/// Returns the first four bytes of `suffix`, zero-padded, as a big-endian number. A suffix with a
+/// smaller number sorts before a suffix with a larger number.
 fn head(suffix: &[u8]) -> u32 {
     let filled = || std::array::from_fn(|at| suffix.get(at).copied().unwrap_or(0));
     u32::from_be_bytes(suffix.first_chunk().copied().unwrap_or_else(filled))
@@ -103,7 +103,8 @@ impl<'a> KeysView<'a> {
         let mut at = first + marks.partition_point(|mark| head_of(mark) < wanted);
         while self.marks.get(at + 1).is_some_and(|mark| head_of(mark) == wanted) {
             let suffix = self.suffix(at);
-            // If either suffix fits entirely in a mark, only the lengths remain to be compared.
+            // The first four bytes match. If either suffix has no more bytes than that, the shorter
+            // suffix sorts first.
             let is_short = suffix.len().min(rest.len()) <= size_of_val(&wanted);
             match if is_short { suffix.len().cmp(&rest.len()) } else { suffix.cmp(rest) } {
                 Ordering::Less => at += 1,

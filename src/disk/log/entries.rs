@@ -23,7 +23,8 @@ const READ_BYTES: usize = 256 * 1024;
 /// several reads.
 const READ_SLOTS_MAX: usize = 16 * 1024;
 
-/// The assumed entry size, used to look up fewer slots for a read with a small byte limit.
+/// The assumed size of an entry. A read divides its byte limit by this size to estimate how many
+/// slots to look up.
 const ENTRY_BYTES: usize = 64;
 
 /// Reads the entries of an open log.

@@ -2,10 +2,10 @@
 //!
 //! A slot can have several records. All log implementations select among them by three rules:
 //!
-//! * An `Accepted` record replaces an earlier `Accepted` record, because its ballot is at least as
+//! * A later `Accepted` record replaces an earlier one, because the later ballot is at least as
 //!   high.
-//! * A `Learned` record holds the chosen value, and a later `Accepted` record does not replace it.
-//!   That record could come from an old leader, whose ballot is lower than the winning ballot.
+//! * A `Learned` record holds the chosen value, so a later `Accepted` record does not replace it.
+//!   The `Accepted` record could hold a different value, from a delayed proposal of an old leader.
 //! * For the same reason, slots in the *chosen prefix* never change. The chosen prefix is the
 //!   gap-free run of chosen slots at the start of the log.
 //!
@@ -67,12 +67,13 @@ impl<P: Clone> SlotIndex<P> {
         self.first = first;
     }
 
-    /// Indexes a record. If the record sets its slot's value, `place` is called to get the
-    /// location.
+    /// Indexes a record. If the record sets its slot's value, the callback is called to get the
+    /// record's location.
     ///
     /// # Panics
-    /// Panics if the record marks a slot as chosen before any value was recorded for it. Replay
-    /// returns an error for such a log, so this indicates a bug in the protocol code.
+    /// Panics if the record marks a slot as chosen before any value was recorded for it. Records
+    /// from disk are validated before they get here, so only a bug in the protocol code can cause
+    /// this.
     pub(crate) fn note(
         &mut self,
         record: &Record<Bytes>,

@@ -61,8 +61,9 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use writer::Writer;
 
-/// The default segment size, which holds about 40,000 writes of 256 bytes. The log uses up to three
-/// segments more than it needs, and two of those are read at startup.
+/// The default segment size, which holds about 40,000 writes of 256 bytes. Larger segments would
+/// waste disk space and slow down startup: the log occupies up to three segments more than its
+/// entries need, and startup reads two of the three.
 const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 
 /// The maximum segment size. Offsets must fit in 32 bits, and recovery reads the whole tail of a
@@ -70,8 +71,8 @@ const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 const SEGMENT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
 /// The size of the write queue above which the node should reject proposals. A slow disk (30 MB/s)
-/// needs two seconds for this much. That exceeds any election timeout, so a new leader would serve
-/// requests that had to wait longer.
+/// needs two seconds to write this much, which is longer than an election timeout. A longer queue
+/// would be pointless, because a new leader could serve the requests sooner.
 const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const LOCK_NAME: &str = "LOCK";
@@ -82,8 +83,8 @@ const DIRECTORY_MODE: u32 = 0o700;
 /// The group and other write bits, which must not be set on the directory.
 const EXPOSED_MODE: u32 = 0o022;
 
-/// The mode that the kubelet sets when a pod has an `fsGroup`. It is accepted because only that pod
-/// can access the volume.
+/// The mode that Kubernetes gives a volume when a pod has an `fsGroup`. Although it is
+/// group-writable, this mode is accepted in a pod, because only that pod can access the volume.
 const SHARED_IN_POD_MODE: u32 = 0o2770;
 
 /// The settings of a log.
@@ -436,7 +437,8 @@ impl Books {
         });
     }
 
-    /// Records that the record for `slot` at `position` has been written to `place`.
+    /// Updates the index after a queued record has been written to disk. The record is at the log
+    /// position `position`, and holds a value for `slot`.
     pub(super) fn settle(&mut self, slot: Slot, position: LogPosition, place: FrameLocation) {
         if self.waiting.pop_front_if(|(first, _)| *first == position).is_none() {
             return;

@@ -182,7 +182,8 @@ impl Shared {
         self.state().extent
     }
 
-    /// Sets the range of segments that the log still needs, and forgets damage in older segments.
+    /// Sets the range of segments that the log still needs. Damage in a segment before that range
+    /// is forgotten.
     pub(super) fn set_extent(&self, extent: Extent) {
         let mut state = self.state();
         state.extent = extent;
@@ -228,8 +229,8 @@ impl Shared {
         state.damage.map(|(_, damage)| damage).or(state.is_directory_missing.then_some(missing))
     }
 
-    /// Records whether the log's directory is missing. That counts as damage, but starts no repair,
-    /// because a new segment cannot be created.
+    /// Records whether the log's directory is missing. A missing directory is reported as damage.
+    /// No repair is started, because a repair would have to create a new segment in that directory.
     pub(crate) fn set_directory_missing(&self, is_missing: bool) {
         let was_missing = std::mem::replace(&mut self.state().is_directory_missing, is_missing);
         if is_missing && !was_missing {
@@ -245,8 +246,8 @@ impl Shared {
         self.state().is_directory_missing
     }
 
-    /// Acknowledges new damage. Returns the damaged segment, unless `damage_ends_at` has already
-    /// determined when it can be deleted.
+    /// Clears `is_damage_new`, and returns the number of the damaged segment. Returns `None` if
+    /// there is no damage, or if `damage_ends_at` has already been called for that segment.
     pub(super) fn take_damaged_segment(&self) -> Option<u64> {
         let mut state = self.state();
         state.is_damage_new = false;

@@ -136,7 +136,8 @@ impl Reader {
         let piece_bytes = piece_bytes.min(allowed);
         let entries = self.entries.read(first, chosen, piece_bytes).ok()?;
         let next = Slot(first.0 + entries.len() as u64);
-        // Charge the actual size if a single value exceeds the chunk size.
+        // Subtract the chunk from the budget. One large value can make a chunk larger than
+        // requested, in which case its actual size is subtracted, up to 1 MiB.
         let allowed = allowed.saturating_sub(piece_bytes.max(bytes_of(&entries).min(PIECE_BYTES)));
         let more = allowed > 0 && next <= chosen;
         if more {
@@ -145,9 +146,11 @@ impl Reader {
         Some(ReadBack { to, first, entries, chosen, more })
     }
 
-    /// Returns whether throttling is allowed, which requires a single pending request for several
-    /// chunks. This excludes nodes without a Paxos role and a node reading its own log, because
-    /// they request one chunk at a time.
+    /// Returns whether reads may be throttled. That is the case only if exactly one request is
+    /// pending, and it asks for several chunks.
+    ///
+    /// Nodes without a Paxos role request one chunk at a time, and so does a node that reads its
+    /// own log. Their reads are therefore never throttled.
     fn may_be_slow(&self) -> bool {
         let state = self.requests.state();
         let mut all = self.left.iter().map(|(read, _)| read).chain(&state.waiting);

@@ -13,9 +13,10 @@ pub(super) const SMALL_PIECE_BYTES: usize = 128 << 10;
 /// The interval between throttled chunks, which results in about 16 MiB/s.
 pub(super) const SMALL_PIECE_EVERY: Duration = Duration::from_millis(8);
 
-/// Throttling applies while the log's growth rate, in bytes per second, is within this range. At a
-/// lower rate there are no clients to protect. At a higher rate, which is over a quarter of the
-/// throttled read rate, the peer would take too long to catch up.
+/// Reads are throttled only while the log's growth rate, in bytes per second, is within this range.
+/// If the log grows more slowly, hardly any clients are writing, so full speed does no harm. If it
+/// grows faster, a throttled peer would take too long to catch up. The upper bound is a quarter of
+/// the throttled read rate.
 const SPARED_GROWTH: std::ops::Range<f64> = 1024.0..(4 << 20) as f64;
 
 /// The shortest interval over which the log's growth is measured.

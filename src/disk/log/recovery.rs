@@ -191,7 +191,8 @@ impl Replayed {
             let replayed = self.recovered.replay(record.clone());
             replayed.map_err(|error| contradiction(directory, error))?;
             if let Some(missing) = self.recovered.missing {
-                // The slot's value was in a deleted segment, so a snapshot must cover it.
+                // A slot was marked as chosen, but its value was in a deleted segment. Segments are
+                // only deleted once a snapshot covers them, so the index does not need the slot.
                 self.index.drop_below(missing.next());
             }
             self.index.note(&record, |_| FrameLocation::on_disk(reader.header.number, offset));

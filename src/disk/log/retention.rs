@@ -1,7 +1,7 @@
 //! Determines which segment files of the log are still needed, and deletes the others.
 //!
 //! Once a snapshot covers a prefix of the log, the log records a *truncation point*. Values for
-//! lower slots are no longer needed. The other state in old segments (the cluster's initial
+//! lower slots are then obsolete. The other state in old segments (the cluster's initial
 //! configuration, the promised ballot and the members) is repeated in a *checkpoint* at the start
 //! of a later segment. The segments before that checkpoint can then be deleted.
 //!
@@ -12,21 +12,22 @@
 //! 2. *A segment is complete before it is visible.* It is renamed into place after its header and
 //!    checkpoint are durable, and records are appended after the rename is durable. A checkpoint is
 //!    therefore never torn.
-//! 3. *A checkpoint contains everything except values.* A membership change only takes effect if
-//!    its slot is chosen. While the log has an undecided membership change, new segments get no
-//!    checkpoint, so deletion has to wait for a later segment.
-//! 4. *Deletion depends only on durable state.* A segment is deleted if a later segment has a
-//!    checkpoint, all values before that checkpoint are below the truncation point, and the
-//!    truncation point is durable. Truncation points only increase, so an obsolete segment stays
-//!    obsolete. Undecided slots are never below a truncation point, so their votes are never
-//!    deleted.
+//! 3. *A checkpoint contains everything except values.* This includes the members, which are
+//!    uncertain while a membership change is accepted but not yet chosen. A segment that is created
+//!    during that time gets no checkpoint, so deletion has to wait for a later segment.
+//! 4. *Deletion depends only on durable state.* The segments before a checkpoint are deleted once
+//!    all of their values are below a durable truncation point. Truncation points only increase, so
+//!    an obsolete segment stays obsolete. Only chosen slots can be below a truncation point, so the
+//!    votes for undecided slots are always kept.
 //! 5. *Deleted segments may reappear.* Deletions are not synced, so after a power failure any
-//!    deleted segment may exist again, possibly damaged. Each checkpoint is stored with the highest
-//!    slot that has a value in an earlier segment. Recovery can therefore apply rule 4 to decide
-//!    whether a missing segment was obsolete or the log is damaged.
+//!    deleted segment may exist again, possibly damaged. Recovery must therefore find out whether a
+//!    missing or damaged segment was obsolete. For this purpose, each checkpoint records the
+//!    highest slot in the segments before it. If that slot is below the truncation point, those
+//!    segments were obsolete.
 //!
-//! Deletion involves neither the writer nor a sync, so it delays no messages. Only the writer syncs
-//! the directory, once per new segment, so a failed directory sync cannot go unnoticed.
+//! Deletion runs outside the log's writer thread and performs no sync, so it never delays a promise
+//! or a vote. Only the writer syncs the directory, once per new segment, so the writer sees every
+//! failure of a directory sync.
 
 use super::queue::slot_of;
 use super::segment::{SegmentHeader, segment_path};
@@ -100,8 +101,10 @@ impl Retention {
     }
 
     /// Returns the checkpoint for the next segment, and the highest slot that has a value so far.
-    /// Returns `None` if the checkpoint would be incomplete, or if the log has never been truncated
-    /// and no truncation is expected.
+    ///
+    /// Returns `None` while a membership change is undecided (rule 3 above). Also returns `None`
+    /// until checkpoints are enabled, either by `expects_truncation` or by the log's first
+    /// truncation.
     pub(crate) fn checkpoint(&self, expects_truncation: bool) -> Option<(&Checkpoint, Slot)> {
         let checkpoint = self.summary.checkpoint()?;
         let may_end = expects_truncation || checkpoint.truncation_point > Slot(1);

@@ -45,7 +45,8 @@ use bytes::Bytes;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-/// The size of a segment's header. It fills a page, which is never rewritten once blocks follow it.
+/// The size of a segment's header. The header has a whole page to itself, so writing a block never
+/// rewrites it.
 pub(super) const HEADER_BYTES: usize = 4096;
 
 /// The base format version. Each of the two features below adds its value to this number.
@@ -478,8 +479,8 @@ pub(super) fn has_block(seed: u64, offset: u64, range: &[u8]) -> bool {
     let starts = range.chunks_exact(BLOCK_ALIGNMENT).enumerate();
     let mut headers = starts.filter_map(|(index, start)| {
         let header = start.first_chunk::<BLOCK_HEADER_BYTES>()?;
-        // Check the lengths too, because among millions of offsets a 32-bit checksum may match by
-        // chance.
+        // This function tries millions of offsets, so a 32-bit checksum may match by chance.
+        // Therefore also require the header's two length fields to be consistent.
         let content_bytes = BLOCK_HEADER_BYTES + read_u32(header, 4) as usize;
         (read_u32(header, 0) as usize == finished_bytes(content_bytes)).then_some(())?;
         BlockHeader::decode(header, seed, offset + (index * BLOCK_ALIGNMENT) as u64)

@@ -66,14 +66,14 @@ pub(crate) struct SegmentReader {
     pub header: SegmentHeader,
     /// Where the next block begins.
     offset: u64,
-    /// The offset at which the fill pattern ended before the next block was written.
+    /// The horizon as the writer saw it just before it wrote the block at `offset`.
     horizon: u64,
     /// The position of the next record.
     position: LogPosition,
     /// How many bytes at `offset` must be reset to the pattern.
     torn_bytes: usize,
     /// The offset and bytes of the last valid block, or of its mark if it has one. `finish` writes
-    /// them again.
+    /// these bytes again, because they may exist only in the page cache.
     last_block: Option<(u64, Bytes)>,
 }
 

@@ -24,9 +24,9 @@ const SPARE_NAME: &str = "spare";
 /// for a whole segment.
 const FILL_BYTES: usize = 1024 * 1024;
 
-/// The size of each write within a chunk. Linux may size a file's page cache units (folios) by the
-/// first writes. Large units are slow, because ext4 walks all blocks of a unit on each later write
-/// and sync.
+/// The size of each write within a chunk. Large writes can make Linux cache the file in large
+/// groups of pages (folios). That would slow down later appends, because ext4 visits every block of
+/// a folio on each write and sync.
 const WRITE_BYTES: usize = 64 * 1024;
 
 /// A checkpoint may use at most `1 / CHECKPOINT_PART` of a segment, so that the largest record
@@ -91,8 +91,8 @@ impl Spare {
         let file = storage.create(path)?;
         file.allocate(bytes)?;
         let seed = storage.seed();
-        // If the file system cannot preallocate, fill the file anyway, because only writing can
-        // detect a full disk.
+        // A sparse segment needs no filling if its space was preallocated. If the file system
+        // cannot preallocate, the file is filled anyway, so that a full disk is detected now.
         if is_sparse && file.length()? == bytes {
             return Ok(Spare { file, path: path.to_owned(), seed, bytes, is_sparse });
         }

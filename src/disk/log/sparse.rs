@@ -30,8 +30,9 @@ use super::segment::{
 
 pub(super) const MARK_BYTES: usize = BLOCK_ALIGNMENT;
 
-/// The minimum amount of pattern after the last block. It covers a mark and a block header, so that
-/// repairing a torn write always erases the header.
+/// The minimum amount of pattern after the last block: enough for a mark and a block header.
+/// Recovery erases a torn write only up to the horizon, so this margin ensures that the torn
+/// block's header is erased.
 pub(super) const MARGIN_BYTES: usize = MARK_BYTES + BLOCK_HEADER_BYTES;
 
 /// A block of at least this many units (see `unit`) counts as large. Only one unit of pattern is
@@ -48,8 +49,8 @@ fn unit(segment_bytes: u64) -> u64 {
     (segment_bytes / 1024).clamp(MARGIN_BYTES as u64, 4096).next_power_of_two()
 }
 
-/// Returns whether the average record is so large that writing the pattern costs more than a second
-/// sync.
+/// Returns whether a sparse segment would be faster than a regular one. For large records, a second
+/// sync costs less than filling their space with the pattern in advance.
 pub(super) fn is_worthwhile(records: u64, bytes: u64, segment_bytes: u64) -> bool {
     let large = (LARGE_UNITS * unit(segment_bytes)).min(segment_bytes / 32);
     bytes.checked_div(records).is_some_and(|average| average >= large)

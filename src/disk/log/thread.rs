@@ -79,8 +79,9 @@ impl Preparation {
     }
 }
 
-/// Starts preparing the next segment if it is due. The thread retries on a timer while the disk is
-/// full, because the node then rejects new data and no write would trigger a retry.
+/// Starts a thread that prepares the next segment, if that is due. While the disk is full, the
+/// thread retries on a timer. It cannot wait for the next write to trigger a retry, because a node
+/// with a full disk rejects new data.
 fn prepare(shared: &Arc<Shared>, writer: &Writer) -> Option<Preparation> {
     let make = writer.preparation()?;
     let (shared, directory) = (Arc::clone(shared), writer.directory().to_owned());

@@ -43,7 +43,8 @@ use std::time::Duration;
 
 /// The next segment is prepared once `1 / PREPARED_AT_PART` of the current segment is used. If the
 /// disk is full at that point, the node rejects new data. The rest of the segment (8 MiB by
-/// default) can still hold about fifty thousand deletions, which make the next snapshot smaller.
+/// default) can still hold about fifty thousand delete commands. Clients can thus free disk space
+/// by deleting keys, which makes the next snapshot smaller.
 const PREPARED_AT_PART: u64 = 2;
 
 /// The result of one step.
@@ -91,8 +92,9 @@ pub struct Writer {
     batch: VecDeque<Record<Bytes>>,
     /// The records in the block, kept until it is durable.
     written: Vec<Written>,
-    /// If the current block needs a mark, the offset up to which the fill pattern is extended after
-    /// it.
+    /// Set only if the current block needs a commit mark. Such a block is followed by a fill
+    /// pattern, which lets recovery detect torn writes. This is the offset at which that pattern
+    /// ends.
     next_horizon: Option<u64>,
     /// The duration of the first of a marked block's two syncs.
     first_sync: Duration,
@@ -102,7 +104,7 @@ pub struct Writer {
     full: bool,
     /// The last damaged segment that caused an early switch to a new segment.
     left_damaged: Option<u64>,
-    /// The extent that was published last.
+    /// The range of the log that is durable and still needed, as last stored in `shared`.
     extent: Option<Extent>,
 }
 
@@ -192,8 +194,8 @@ impl Writer {
         self.rotate()
     }
 
-    /// Returns whether the next segment should be sparse, based on the average record size in the
-    /// current segment.
+    /// Returns whether the next segment should use the sparse format, which is faster for large
+    /// records. The decision is based on the average record size in the current segment.
     fn wants_sparse(&self) -> bool {
         let Segment { header, offset, .. } = &self.segment;
         let (records, bytes) = (self.position.0 - header.first.0, offset - HEADER_BYTES as u64);

@@ -42,8 +42,8 @@ pub(super) const START_BYTES: usize = 16;
 /// The size of a block's length and checksum.
 pub(crate) const BLOCK_HEADER_BYTES: usize = 8;
 
-/// The maximum size of a valid block. It allows for a final row with a 1.5 MiB value and its key,
-/// and for a head that lists a few hundred members.
+/// The maximum size of a valid block. It is large enough for a full block whose last row has a 1.5
+/// MiB value. It is also large enough for a head block that lists a few hundred members.
 pub(crate) const BLOCK_BYTES_MAX: usize = 4 << 20;
 
 /// Size of the length before each row.
@@ -170,8 +170,8 @@ impl Encoder {
         Encoder { head, rows, history, taken: None, next, totals, part, block_bytes }
     }
 
-    /// Sets the time of a backup. It is omitted if the cluster version is so old that some releases
-    /// would reject the time block.
+    /// Sets the time of a backup. Below cluster version 4, the time is omitted, because the cluster
+    /// may still run older releases that cannot read a time block.
     pub(super) fn set_time(&mut self, seconds: u64) {
         self.taken = Some(seconds).filter(|_| self.head.cluster_version >= HISTORY_VERSION);
     }

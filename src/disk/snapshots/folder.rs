@@ -83,8 +83,9 @@ impl SnapshotFolder {
 
     /// Renames the synced file `name` to be the snapshot for `slot`, and syncs the directory.
     ///
-    /// If the directory sync fails, the file is deleted unless `may_replace` is set. In that case
-    /// it may have overwritten a snapshot that the log depends on, so it must stay.
+    /// If the directory sync fails, the file is normally deleted. Set `may_replace` if the rename
+    /// may overwrite an existing snapshot. The file is then kept, because the log may depend on
+    /// having a snapshot for this slot.
     pub(crate) fn take_into_use(
         &self,
         name: &str,
@@ -186,8 +187,9 @@ impl SnapshotFolder {
         }
     }
 
-    /// Replaces a damaged snapshot with just its head, if the head is intact and lists more than
-    /// one learner. The node can then start and vote, and fetches the rows from a peer.
+    /// Replaces a damaged snapshot with just its head. The node can then start and vote, and
+    /// fetches the rows from a peer. Returns `None` if the head is damaged too, or if the cluster
+    /// has no second learner (a node that stores data) to supply the rows.
     fn keep_head(&self, slot: Slot) -> Result<Option<Loaded>, SnapshotError> {
         let has_peers = |loaded: &Loaded| {
             let members = loaded.head.point.configurations.last();

@@ -40,8 +40,8 @@ use store_notes::StoreNotes;
 /// network frame, and bounds the disk I/O of one step.
 pub const PIECE_BYTES: usize = 1 << 20;
 
-// Snapshots take the trust bundles from the store's rows, so every cluster version with snapshots
-// must store the bundles there.
+// A snapshot copies the trust bundles (signed lists of CAs) from the store's rows. The cluster
+// version that introduced snapshots must therefore already keep the bundles in the store.
 const _: () = assert!(BUNDLES_VERSION <= SNAPSHOTS_VERSION);
 
 /// A read-only view of the store at one slot.
@@ -58,12 +58,14 @@ pub struct SnapshotHead {
     pub time: ClusterTime,
     /// The cluster version.
     pub cluster_version: u16,
-    /// The published trust bundles (signed lists of CAs) with their claimed version numbers, in log
-    /// order. A node that installs the snapshot verifies each bundle against the previous bundle.
-    /// If the snapshot has a store, the bundles are written from the store's rows instead.
+    /// The published trust bundles (signed lists of CAs) in log order, each with its unverified
+    /// version number. A node that installs the snapshot verifies each bundle against the previous
+    /// bundle. When a snapshot with a store is written, this field is ignored, because the store's
+    /// rows already contain the bundles.
     pub bundles: Vec<(u64, Bytes)>,
-    /// Normally 0. If this snapshot replaces a damaged one, this is the size in bytes of the log
-    /// entries since the last scheduled snapshot.
+    /// The size in bytes of the log entries since the last scheduled snapshot, which determines
+    /// when the next snapshot is due. It is 0 in a scheduled snapshot, and only matters in an extra
+    /// snapshot that replaces a damaged one.
     pub counted: u64,
 }
 
@@ -107,7 +109,7 @@ pub struct SnapshotPiece {
     pub file_bytes: u64,
     /// The piece's offset in the file.
     pub offset: u64,
-    /// The data. If the requested snapshot no longer exists, this is empty and `slot` identifies
+    /// The data. If the requested snapshot has been deleted, this is empty and `slot` identifies
     /// the newest snapshot.
     pub bytes: Bytes,
 }
@@ -134,7 +136,7 @@ pub enum SnapshotEvent {
         /// The error message, with a hint.
         why: String,
     },
-    /// One of this node's snapshots is damaged, and is no longer sent to peers.
+    /// One of this node's snapshots is damaged, so the node has stopped sending it to peers.
     Damaged {
         /// The last slot that it includes.
         slot: Slot,
@@ -179,15 +181,16 @@ pub enum RebuildStep {
         /// The snapshot must include at least this slot.
         from: Slot,
     },
-    /// Finishes the rebuild. Snapshots after `base` and up to `applied` are deleted, because they
-    /// have no rows and would otherwise be loaded at the next startup.
+    /// Finishes the rebuild, and deletes the snapshots after `base` and up to `applied`. Those
+    /// snapshots have only a head. If they were kept, the next startup would load one of them, and
+    /// the node would be without a store again.
     Done {
         /// The slot of the snapshot from which the store was built. The log holds all later slots.
         base: Slot,
         /// The last applied slot.
         applied: Slot,
     },
-    /// Cancels the rebuild, because the node is no longer a learner.
+    /// Cancels the rebuild, because the node's role has changed and it does not need a store.
     Cancel,
 }
 
@@ -231,7 +234,8 @@ pub trait Snapshots: Send {
         StoreNotes::default()
     }
 
-    /// Replaces the `StoreNotes` on disk. They are written before any piece that is received later.
+    /// Replaces the `StoreNotes` on disk. The write happens before any piece from a later call to
+    /// `receive` is stored.
     fn note(&mut self, _notes: StoreNotes) {}
 }
 

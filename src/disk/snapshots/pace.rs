@@ -13,8 +13,8 @@ use std::time::Duration;
 /// one such write.
 const SMALL_WRITE_BYTES: usize = 128 << 10;
 
-/// Below this write ratio, the pace is `Urgent`. Otherwise the duplicated rows could reach a tenth
-/// of the store's size or more.
+/// Below this write ratio, the pace is `Urgent`. Clients are then overwriting rows so quickly that
+/// the old copies, which the snapshot keeps in memory, could reach a tenth of the store's size.
 const HURRIED_TIMES: u64 = 16;
 
 /// The minimum write ratio for the `Steady` pace.
@@ -32,11 +32,12 @@ const HEAD_START_BYTES: u64 = 1 << 20;
 /// If the average throughput falls below this rate, the writer switches to large writes.
 const BYTES_PER_SECOND_MIN: f64 = (4 << 20) as f64;
 
-/// When the log has not grown for this long, there are no clients to protect.
+/// If the log has not grown for this long, no clients are writing, so a faster pace does no harm.
 const QUIET_AFTER: Duration = Duration::from_secs(1);
 
-/// The longest pause between two writes. A write that took longer was waiting for the disk, so a
-/// longer pause would not help.
+/// The longest pause between two writes. A pause normally lasts as long as the preceding write. If
+/// a write exceeds this limit, it was mostly waiting for the disk, and an equally long pause would
+/// not help other work.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The write size and pause for the next part of a snapshot.

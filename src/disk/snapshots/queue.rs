@@ -16,8 +16,8 @@ const WANTED_MAX: usize = 64;
 /// amount that a peer sends before it waits for a response.
 const PIECES_MAX: usize = 16;
 
-/// How often the idle thread wakes up to delete old snapshots that peers no longer read, and to see
-/// whether the newest snapshot is due for an integrity check.
+/// How often the idle thread wakes up. It then deletes old snapshots that peers have finished
+/// reading, and checks whether the newest snapshot is due for verification.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -35,8 +35,9 @@ struct SnapshotQueueState {
     needed: Slot,
     /// Whether `needed` has increased, so that older snapshots can be deleted.
     has_risen: bool,
-    /// The steps for rebuilding the store, which take priority. There are at most three, because
-    /// the node waits for each `Begin` to complete.
+    /// The queued steps for rebuilding the store, which run before all other requests. The node
+    /// waits for a rebuild's `Begin` step to complete before it queues more, so this holds at most
+    /// three steps.
     rebuild: VecDeque<RebuildStep>,
     /// The size of the log entries since the newest snapshot.
     logged: u64,
@@ -50,7 +51,8 @@ impl SnapshotQueueState {
         !has_work && !has_news && self.rebuild.is_empty() && !self.is_ending
     }
 
-    /// Returns whether any chunks are waiting to be sent to a peer or written from a peer.
+    /// Returns whether a transfer has work: a peer has requested a chunk, or a received chunk is
+    /// waiting to be written.
     fn has_peers(&self) -> bool {
         !self.wanted.is_empty() || !self.pieces.is_empty()
     }

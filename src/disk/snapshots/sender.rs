@@ -20,8 +20,9 @@ use std::time::Duration;
 /// snapshot before its transfer could finish.
 const PEER_PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// After this time, a peer's request causes a damaged file to be verified again. The error may have
-/// been transient, or writing the replacement snapshot may have failed.
+/// If a peer requests a file that has been marked as damaged for this long, the file is verified
+/// again. A transient read error then cannot block transfers forever, even if the node fails to
+/// write a replacement snapshot.
 const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 /// Reads chunks of snapshots for peers.
@@ -92,7 +93,7 @@ impl SnapshotSender {
         }
     }
 
-    /// Returns whether a scrub is in progress and no other verification is.
+    /// Returns whether the only verification in progress is a periodic scrub.
     pub(crate) fn is_scrubbing(&self) -> bool {
         let mut checked = self.held.iter().filter(|held| held.is_in_doubt());
         self.is_checking() && checked.all(|held| held.is_scrubbed)

@@ -38,8 +38,8 @@ const ORIGINAL: u64 = 1 << 63;
 pub struct StoreNotes {
     /// The slot of the snapshot that was copied, and the peer that it came from.
     pub(crate) copy: Option<(Slot, NodeId)>,
-    /// The peers whose stores differ from this store, each with the slot of the comparison. They
-    /// are recorded as long as no majority agrees with this store.
+    /// The peers whose stores differ from this store, each with the slot of the comparison. The
+    /// entries are kept until a majority agrees with this store.
     pub(crate) differing: BTreeMap<NodeId, Slot>,
     /// The peers in `differing` whose stores were not copies at the time of the comparison.
     pub(crate) originals: BTreeSet<NodeId>,

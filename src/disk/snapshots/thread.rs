@@ -109,9 +109,13 @@ impl DiskSnapshots {
         loaded
     }
 
-    /// Durably removes the snapshots after `chosen`, the last slot of the log's chosen prefix. Such
-    /// snapshots were received from peers, but the log never recorded their installation. After an
-    /// unsafe recovery from a lost quorum, the log could choose different values for their slots.
+    /// Durably removes the snapshots after `chosen`, the slot up to which the log is known to be
+    /// chosen.
+    ///
+    /// Such a snapshot was received from a peer, but the node stopped before its log recorded the
+    /// installation. Keeping it would be dangerous: if an operator forces a recovery from a lost
+    /// quorum, the cluster may choose new values for those slots, which the snapshot would
+    /// contradict.
     ///
     /// # Errors
     /// Fails if the files cannot be removed.

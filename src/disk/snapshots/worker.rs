@@ -27,8 +27,8 @@ use crate::paxos::ballot::Slot;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a partly received snapshot is kept after its last chunk arrived. An active transfer
-/// resumes sooner, so the node has probably caught up by other means.
+/// How long a partly received snapshot is kept after its last chunk arrived. After such a long
+/// pause, the node has probably caught up by other means and abandoned the transfer.
 const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// The delay before a failed snapshot is retried, unless a newer snapshot supersedes it. The likely
@@ -37,7 +37,8 @@ const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(600);
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// A snapshot of at least this size preallocates its disk space, and then releases rows from memory
-/// as they are written. A later failure cannot be retried, so the node waits for the next snapshot.
+/// as they are written. If a write still fails, the released rows are not available for a retry, so
+/// the node waits for the next snapshot.
 const RESERVED_FROM_BYTES: u64 = 64 << 20;
 
 /// Performs the background file I/O for a node's snapshots.
@@ -56,7 +57,8 @@ pub struct SnapshotWorker {
     part_bytes: usize,
     /// Whether the node is rebuilding its store. See [`RebuildStep`].
     is_rebuilding: bool,
-    /// `StoreNotes` that could not be written. Each step retries the write.
+    /// The results of comparing the store with those of peers, if saving them failed. Each step
+    /// retries the write.
     unwritten_notes: Option<StoreNotes>,
 }
 
@@ -115,8 +117,8 @@ impl Writing {
         if let Some(bytes @ RESERVED_FROM_BYTES..) = store.map(bytes_min) {
             file.allocate(bytes)
                 .map_err(failed("make room for", &folder.directory.join(self.name)))?;
-            // Only give up the ability to retry if the space was really allocated. Some file
-            // systems cannot preallocate.
+            // Drop the copy that is kept for a retry, but only if the disk space was really
+            // allocated. Some file systems cannot preallocate.
             self.snapshot.take_if(|_| file.length().is_ok_and(|length| length >= bytes));
         }
         if self.left == 0 {
@@ -289,8 +291,8 @@ impl SnapshotWorker {
         let mut has_work = self.requests.waiting();
         let is_due = |(_, when): &(Snapshot, Duration)| now >= *when + RETRY_AFTER;
         has_work[0] |= self.is_writing() || self.failed.as_ref().is_some_and(is_due);
-        // Postpone verification while a snapshot is being written, because it may replace the
-        // suspect file.
+        // Postpone verification while a new snapshot is being written, because the new snapshot may
+        // replace the file that is to be verified.
         has_work[1] |= self.held.is_checking() && !self.is_writing();
         let turns = (1..=has_work.len()).map(|ahead| (self.turn + ahead) % has_work.len());
         self.turn = turns.into_iter().find(|turn| has_work[*turn])?;
@@ -319,8 +321,8 @@ impl SnapshotWorker {
                 while self.requests.next_piece().is_some() {}
                 self.folder.remove_unfinished(RECEIVED);
                 if was_damaged && let Err(error) = self.drop_rows() {
-                    // This is safe: if the node restarts from that snapshot, it compares the digest
-                    // with its peers again.
+                    // A snapshot of the damaged store remains on disk. If the node restarts from
+                    // it, comparing digests with the peers reveals the damage again.
                     tracing::warn!(%error, "a snapshot of the damaged store stays on the disk");
                 }
                 self.folder.remove_unfinished(WRITTEN);
@@ -333,8 +335,8 @@ impl SnapshotWorker {
                 }
             }
             RebuildStep::LoadOwn { from } => {
-                // Cancel any transfer, because its rows would need as much memory as a second
-                // store.
+                // Cancel any transfer from a peer. Otherwise the received rows and the rows loaded
+                // below would be in memory at the same time.
                 if self.receiving.take().is_some() {
                     self.folder.remove_unfinished(RECEIVED);
                 }

@@ -55,8 +55,8 @@ pub struct ConsensusMetrics {
     pub store_bytes_max: Gauge,
     /// Slots proposed and not yet chosen.
     pub slots_in_flight: Gauge,
-    /// 1 if this node's acceptor has stopped voting because it lost a promise or a vote that it had
-    /// made.
+    /// 1 if this node's acceptor has stopped voting because an earlier promise or vote is missing
+    /// from its log.
     pub fenced: Gauge,
     /// The number of requests in progress.
     pub requests_pending: Gauge,

@@ -13,8 +13,11 @@ use std::sync::atomic::AtomicU64;
 /// The maximum number of quotas that get their own series.
 const QUOTA_SERIES_MAX: usize = 100;
 
-/// The used fraction of the quotas. Unless prefixes may be shown, there is a single series for the
-/// fullest quota. Its label is empty, which Prometheus treats as no label.
+/// The used fraction of each quota (a limit on the bytes stored under a key prefix), labelled by
+/// prefix.
+///
+/// If exporting prefixes is disabled, there is only one series, for the fullest quota. Its `prefix`
+/// label is empty, which Prometheus treats as no label.
 #[derive(Debug, Clone)]
 pub(crate) struct QuotaRatios(Labelled<Gauge<f64, AtomicU64>>);
 
@@ -45,8 +48,9 @@ pub(crate) struct CoordinationMetrics {
     pub(crate) history_bytes_max: Gauge,
     pub(crate) history_seconds: Gauge,
     pub(crate) history_short: Gauge,
-    /// The client that has written the most history. It is set only while the memory limit cuts the
-    /// history to less than half of the `history_keep` period. It is not exported as a metric.
+    /// The client whose writes take up the largest part of the history. It is set only while the
+    /// history is short of memory, meaning that it covers less than half of the period configured
+    /// as `history_keep`. It is not exported as a metric.
     pub(crate) history_crowded_by: Arc<ArcSwapOption<String>>,
     pub(crate) history_oldest_revision: Gauge,
     pub(crate) watchers: Gauge,

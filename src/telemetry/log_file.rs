@@ -15,11 +15,12 @@ use std::path::{Path, PathBuf};
 /// The log file in a node's data directory.
 pub(crate) const OF_NODE: &str = "paxos.log";
 
-/// The log file in a sidecar's working directory. It is not used under systemd.
+/// The log file in the working directory of a sidecar (a proxy that runs next to an application).
+/// The file is not used under systemd.
 pub(crate) const OF_SIDECAR: &str = "sidecar.log";
 
-/// The size at which a sidecar's log file is rotated (about 40,000 lines). The file may be on a
-/// memory-backed file system.
+/// The size at which a sidecar's log file is rotated (about 40,000 lines). The limit is small
+/// because the file may be on a memory-backed file system.
 pub(crate) const SIDECAR_BYTES_MAX: u64 = 8 << 20;
 
 /// How many rotated files are kept.
@@ -106,7 +107,8 @@ impl LogFile {
         // truncate it.
         let length = self.file.metadata().map_or(0, |open| open.len());
         if length > 0 && length + bytes > bytes_max && self.rotate().is_err() {
-            // Losing old log lines is better than filling the node's data disk.
+            // Rotation failed, so empty the file. Losing old log lines is better than filling the
+            // node's data disk.
             let _nowhere_to_report = self.file.set_len(0);
         }
     }

@@ -20,7 +20,7 @@ pub(crate) struct ProgressMetrics {
     pub(crate) acceptors_missing: Gauge,
 }
 
-/// The latest time of each kind of health probe.
+/// The duration of the latest health probe of each kind (read or write).
 #[derive(Debug, Clone)]
 pub(crate) struct ProbeTimes(pub(crate) Labelled<Seconds>);
 

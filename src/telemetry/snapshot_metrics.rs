@@ -32,8 +32,11 @@ pub struct SnapshotMetrics {
     pub stores_differing: Gauge,
     /// How often this node discarded its store because it differed from the majority's.
     pub stores_discarded: Counter,
-    /// 1 on the leader if the data has too few copies. Either some nodes store no data and fewer
-    /// than two learners respond, or a full log had to drop entries that too few learners hold.
+    /// 1 on the leader if too few learners (nodes that store data) have a copy of the data. There
+    /// are two cases:
+    ///
+    /// * Fewer than two learners respond, in a cluster where some nodes store no data.
+    /// * The log reached its size limit, and had to drop entries before enough learners had them.
     pub single_store: Gauge,
 }
 

@@ -1,14 +1,14 @@
 //! Detects stalled loops in this process.
 //!
 //! Each critical loop registers under a name and calls [`Beat::busy`] at the start of every
-//! iteration (a `turn` in the code). The loop is stalled if an iteration exceeds its time limit.
-//! Before waiting indefinitely for work, a loop calls [`Beat::idle`], so that the wait does not
-//! count as a stall. Each call costs one clock read and one atomic store, which is cheap enough for
-//! the node's event loop.
+//! iteration. The loop is stalled if an iteration exceeds its time limit. Before waiting
+//! indefinitely for work, a loop calls [`Beat::idle`], so that the wait does not count as a stall.
+//! Each call costs one clock read and one atomic store, which is cheap enough for the node's event
+//! loop.
 //!
 //! A dedicated thread checks all loops every [`LOOK_EVERY`], so detection works even if the async
-//! runtime or the event loop is blocked. Stalls are published through [`Watchdog::stalls`] before
-//! they are logged, because a blocked standard error may be their cause.
+//! runtime or the event loop is blocked. Logging may be blocked too, so each stall is published
+//! through [`Watchdog::stalls`] before it is logged.
 //!
 //! The watchdog only reports stalls and never exits the process. A stalled loop may recover, for
 //! example after a disk hang, and exiting would turn a slow node into a dead node. An external
@@ -418,9 +418,9 @@ impl Drop for Watcher {
     }
 }
 
-/// The handle through which a loop reports its progress. Dropping the handle unregisters the loop,
-/// except during a panic. A loop that panicked no longer does its work, so it is reported as
-/// stalled until the process exits.
+/// The handle through which a loop reports its progress. Dropping the handle normally unregisters
+/// the loop. If the handle is dropped during a panic, the loop is instead reported as stalled until
+/// the process exits.
 #[derive(Debug)]
 pub struct Beat {
     looped: Arc<Loop>,

@@ -23,7 +23,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
 /// The per-peer limit on outstanding tickets, and on call-backs that are still waiting for a login.
-/// Each of the three links to a peer, gossip and `paxos top` need at most one at a time.
+/// A node normally needs at most five at a time: one for each of its three links to the peer, one
+/// for gossip, and one for `paxos top`.
 pub(super) const PER_PEER_MAX: usize = 8;
 
 /// Sends frames back to a peer over the link that the peer dialled.
@@ -111,8 +112,9 @@ pub(super) struct OfferIntake {
 }
 
 impl OfferIntake {
-    /// Records this link's offer again if a clone of the peer has displaced it. The peer sends an
-    /// offer only when it changes.
+    /// Records this link's offer again if it has been overwritten or removed. That can happen when
+    /// a cloned machine connects with the same node ID. The peer cannot repair this itself, because
+    /// it only sends its offer when the offer changes.
     pub(super) fn restore(&self, offer: &Offer) {
         let is_held = |way: Replies| way.same_channel(&self.replies);
         if offer.calls_back && !self.call_backs.way_to(self.peer).is_some_and(is_held) {
@@ -128,8 +130,9 @@ impl OfferIntake {
 
 impl Drop for OfferIntake {
     fn drop(&mut self) {
-        // Remove the offer only if it came from this link. If a NAT drops its mapping, the old link
-        // may time out long after a new link has replaced it.
+        // Remove the offer only if it came from this link, because the peer may already have sent
+        // an offer on a newer link. For example, after a NAT drops its mapping, the old link may
+        // time out long after the peer has reconnected.
         self.call_backs.offers.send_if_modified(|offers| {
             let newest = offers.get(&self.peer);
             newest.is_some_and(|(_, way)| way.same_channel(&self.replies))

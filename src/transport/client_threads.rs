@@ -1,11 +1,11 @@
 //! A pool of threads that serve client connections on machines with spare CPUs.
 //!
 //! Each thread has its own runtime, so a connection never moves between threads. Connections from
-//! peers stay on the node's main thread, which also runs the consensus driver.
+//! peers stay on the node's main thread, which also runs the consensus protocol.
 //!
 //! Waking another thread costs as much as serving a small request, so requests and responses cross
-//! threads in batches. A thread defers these wake-ups to the end of its *turn*, which is one pass
-//! over the tasks that are ready to run.
+//! threads in batches. A thread first runs all of its tasks that are ready, and only then wakes the
+//! other threads for which it has produced work.
 
 use super::settings::PEER_VERSION_LINE;
 use std::cell::{OnceCell, RefCell};
@@ -39,7 +39,7 @@ pub(crate) struct ClientThreads {
 }
 
 impl ClientThreads {
-    /// Starts `count` threads, at least one. `node` is the single-threaded runtime of the driver.
+    /// Starts `count` threads, at least one. `node` is the runtime of the node's main thread.
     pub(crate) fn start(count: usize, node: &Handle) -> io::Result<ClientThreads> {
         let stop = CancellationToken::new();
         let running = stop.clone().drop_guard();
@@ -77,8 +77,7 @@ impl ClientThreads {
     }
 }
 
-/// The tasks to wake at the end of this thread's turn (`wakers`), and the task that wakes them
-/// (`ender`).
+/// This thread's deferred wake-ups, and the waker of the task that performs them.
 struct Turn {
     wakers: Vec<Waker>,
     ender: Waker,

@@ -1,15 +1,18 @@
-//! Tracks which processes are at the other end of this node's links.
+//! Tracks which processes are at the other end of this node's links (connections to peers).
 //!
 //! A certificate identifies a node, but a cloned machine has the same certificate as its original.
-//! Each process therefore draws a random *incarnation*, and sends it in a [`Presence`] message.
-//! Addresses cannot tell processes apart, because NAT and pods show two addresses for one process.
+//! IP addresses cannot tell the two apart either, because a single process can appear under several
+//! addresses behind a NAT or in Kubernetes. Each process therefore picks a random ID, called its
+//! *incarnation*, and sends it periodically in a [`Presence`] message.
 //!
-//! A restart also produces a second incarnation, and the last messages of the old process may
-//! arrive after the first messages of the new process. Two incarnations count as duplicates only
-//! if each has echoed a clock reading that this node took after it first saw the other. That proves
-//! that their lifetimes overlap, however long messages are delayed.
+//! Two incarnations do not always mean a clone. A restart also produces a new incarnation, and
+//! delayed messages of the old process may arrive after those of the new process. This node
+//! therefore needs proof that both processes ran at the same time. It sends its clock reading in
+//! each presence message, and the peer echoes the reading, which proves that the peer was alive
+//! after that time. Two processes count as duplicates only if each was alive after this node first
+//! saw the other.
 //!
-//! The same messages reveal a peer that is running, but is connected in only one direction.
+//! Presence messages also reveal a peer that is running, but is connected in only one direction.
 
 use crate::paxos::ballot::NodeId;
 use crate::wire::peer::presence::{DialFault, Location, Presence};
@@ -25,11 +28,12 @@ pub(super) const PRESENCE_EVERY: Duration = Duration::from_secs(2);
 /// A process is forgotten after this long without a presence.
 const FORGET_AFTER: Duration = Duration::from_secs(5);
 
-/// A link must be missing for this long, while the opposite link works, before the pair counts as
-/// connected one-way. This leaves time for a login after a restart.
+/// Two nodes count as connected one-way if one direction has been down for this long while the
+/// other direction works. The delay gives a restarted node time to log in.
 const ONE_WAY_AFTER: Duration = Duration::from_millis(3500);
 
-/// The maximum number of tracked processes per node. The one silent for longest is dropped first.
+/// The maximum number of tracked processes per node. At the limit, the process that has been silent
+/// the longest is forgotten.
 const PROCESSES_MAX: usize = 4;
 
 /// The problems that the transport has observed with one node.
@@ -148,7 +152,8 @@ impl Peer {
 pub(super) struct Processes {
     incarnation: NonZeroU64,
     started: Instant,
-    /// Whether this node's acceptor is fenced. `None` until the node has read its log.
+    /// Whether this node's acceptor is fenced (barred from voting). `None` until the node has read
+    /// its log.
     pub(super) is_fenced: watch::Sender<Option<bool>>,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
 }
@@ -209,7 +214,7 @@ impl Processes {
         *outgoing = Some(Outgoing::Down { since, fault });
     }
 
-    /// Forgets a peer that this node no longer dials.
+    /// Forgets a peer that this node has stopped dialling.
     pub(super) fn forget(&self, peer: NodeId) {
         self.peers().remove(&peer);
     }
@@ -223,7 +228,8 @@ impl Processes {
             .is_some_and(|it| it.latest.is_fenced)
     }
 
-    /// Returns whether the consensus link to `peer` leads to a different live process.
+    /// Returns whether `peer` runs as two processes, and the consensus link leads to a process
+    /// other than `incarnation`.
     pub(super) fn is_linked_to_other(&self, peer: NodeId, incarnation: Option<NonZeroU64>) -> bool {
         self.peers().get(&peer).is_some_and(|it| {
             matches!(it.outgoing, Some(Outgoing::Up(linked)) if linked != incarnation)
@@ -268,7 +274,9 @@ mod tests {
         Presence { incarnation, echo, ..Presence::default() }
     }
 
-    /// Process 1 runs until second 20, and process 2 starts at `start`. Each has its own delay.
+    /// Simulates two processes of one peer, and returns whether they are reported as duplicates.
+    /// The first runs until second 20, and the second starts at `start`. `delays` holds the message
+    /// delay of each process in seconds.
     fn reports_duplicate(start: u32, delays: [u32; 2], hosts: [u8; 2]) -> bool {
         let (mut peer, mut is_reported) = (Peer::default(), false);
         for now in 10..50 {

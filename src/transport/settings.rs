@@ -181,8 +181,8 @@ const CIPHERS: &[cipher::Name] =
 /// AEAD ciphers need no MAC, but some clients fail unless both sides have a MAC in common.
 const MACS: &[mac::Name] = &[mac::HMAC_SHA256_ETM, mac::HMAC_SHA512_ETM];
 
-/// Compression is disabled. It has enabled decompression bombs before authentication, and this
-/// traffic barely compresses.
+/// Compression is disabled. In the past, SSH compression has allowed decompression bombs before
+/// authentication. The cluster's traffic would barely compress anyway.
 const COMPRESSION: &[compression::Name] = &[compression::NONE];
 
 fn preferred(key: Vec<Algorithm>, host_key_certificates: Vec<Algorithm>) -> Preferred {
@@ -220,8 +220,8 @@ impl Settings {
         // `connection.rs` enforces `channels_max` and logs refusals. russh's limit is higher,
         // because it also counts channels whose session has finished but that are not yet closed.
         config.max_channels = config.max_channels.max(self.channels_max.saturating_mul(2));
-        // All writers of a connection share this queue. It is small because data in it no longer
-        // counts towards the limit of the queue it came from.
+        // All writers of a connection share this queue. Keep it small, because its contents are not
+        // covered by the byte limits of the writers' own queues.
         config.event_buffer_size = 16;
         config.preferred = preferred(people_keys(), Vec::new());
         config.max_auth_attempts = self.auth_attempts_max + ATTEMPTS_WITHOUT_KEY;

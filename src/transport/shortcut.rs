@@ -97,8 +97,8 @@ impl Shortcut {
         true
     }
 
-    /// Disables the shortcut until the same `amount` has been released. This keeps direct writes
-    /// from overtaking queued data.
+    /// Disables the shortcut until calls to `release` add up to `amount`. Callers do this when they
+    /// queue data for the writer task, so that a direct write cannot overtake that data.
     pub(crate) fn hold(&self, amount: usize) {
         self.lock().holds += amount;
     }

@@ -6,8 +6,9 @@
 //! * russh's session loop does not read while it flushes. If both ends have more to send than the
 //!   kernel's buffers hold, they deadlock. The wrapper therefore buffers the data that the kernel
 //!   does not accept, so the loop can keep reading. Every later read, write or flush also drains
-//!   this buffer, and a write only waits when the buffer is full. To prevent the deadlock, it is
-//!   enough for one end to have a buffer as large as all the SSH windows that the other end grants.
+//!   this buffer, and a write only waits when the buffer is full. A buffer that can hold a full SSH
+//!   window for every channel never fills up. Such a buffer at one end is enough to prevent the
+//!   deadlock.
 //! * russh makes two system calls to read each packet. With read-ahead, one call reads many
 //!   packets.
 //!
@@ -15,8 +16,8 @@
 //! `server/channel.rs`). It can also abort the connection by making the stream fail, which is the
 //! only way to stop russh's tasks from outside.
 //!
-//! Outgoing data is only copied when the network cannot keep up. The read buffer is shared per
-//! thread, and a connection borrows it only until russh has consumed its contents.
+//! Outgoing data is only copied when the network cannot keep up. Each thread has one spare read
+//! buffer, which a connection borrows until russh has consumed the data in it.
 
 use super::counters::Traffic;
 use crate::tenants::holdings::{ConnectionBudget, Holdings, Reservation};
@@ -206,8 +207,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         taken
     }
 
-    /// Polls `work`, or fails if the connection has been aborted. It registers a waker for the
-    /// abort only when necessary, because that costs more than checking the flag.
+    /// Polls `work`, or fails if the connection has been aborted. Checking for an abort is cheap,
+    /// but registering a waker for it is not. The waker is therefore only registered if `work` is
+    /// pending and the same waker is not registered already.
     fn unless_cut<T>(
         &mut self,
         context: &mut Context<'_>,

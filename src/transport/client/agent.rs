@@ -1,8 +1,9 @@
 //! Authenticates with keys that an ssh-agent holds.
 //!
-//! Like `ssh`, the client presents a certificate even if the agent has only the matching key.
-//! Signature requests identify the key by its plain public key, unless the agent lists only the
-//! certificate.
+//! Like `ssh`, the client can present a certificate that the agent does not have, provided that the
+//! agent holds the matching key. The client therefore asks the agent to sign with the plain key. If
+//! the agent lists the certificate but not the plain key, the request refers to the certificate
+//! instead.
 
 use super::callbacks::Callbacks;
 use super::{DialError, USER, judge_outcome};

@@ -20,7 +20,8 @@ pub(in crate::transport) async fn log_in_on(
     let secured = secure(Dialler::Peer, stream, endpoint, identity.into(), settings, &control);
     let mut connection = secured.await?;
     unfinished.disarm();
-    // The connection's source address is not the address on which the peer listens.
+    // `address` is meant to hold the address on which the peer listens. On a call-back, the socket
+    // only shows the address from which the peer connected.
     connection.address = None;
     Ok(connection)
 }

@@ -18,17 +18,18 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// The limit on unread data per channel. Flow control keeps a command's output below this limit.
-/// Any other channel is closed if it exceeds the limit.
+/// The limit on unread data per channel. For an `ExecChannel`, flow control keeps the output below
+/// this limit. A channel without flow control is closed if it exceeds the limit.
 pub const INBOX_BYTES_MAX: usize = 64 << 20;
 
-/// The amount of unread output at which a command's window is no longer extended. It is large
-/// because the caller may send all of its input before it starts to read. It leaves space for two
-/// more windows: one in flight and one that was just granted.
+/// The client stops extending a command's window once this much output is unread. The value is
+/// large because the caller may send all of its input before it starts to read.
+///
+/// Up to two more windows of data can arrive afterwards: one in flight and one that was just
+/// granted. Both must still fit within `INBOX_BYTES_MAX`.
 pub(super) const UNREAD_BYTES_MAX: usize = INBOX_BYTES_MAX - 2 * CLIENT_WINDOW_BYTES as usize;
 
-/// The amount of unread output at which the window is no longer extended, if the caller reads while
-/// it sends.
+/// A lower alternative to `UNREAD_BYTES_MAX`, for callers that read output while they send input.
 pub(super) const STREAMED_BYTES_MAX: usize = 256 << 10;
 
 /// The number of input chunks that can be queued for a channel's writer task.
@@ -194,8 +195,12 @@ impl DirectChannel {
         ChannelReceiver { inbox: Arc::clone(&self.inbox), _open: None }
     }
 
-    /// Sends input. If the caller cancels this future, it must close the channel. If the receiver
-    /// reports that the channel has closed, the caller must cancel this future.
+    /// Sends input. The caller must follow two rules:
+    ///
+    /// * Close the channel after cancelling this future, because a partial write leaks window
+    ///   space.
+    /// * Cancel this future when the receiver reports that the channel has closed, because russh
+    ///   may never complete it.
     pub(crate) async fn send(&self, bytes: Bytes) -> Result<(), ChannelGone> {
         self.write.data_bytes(bytes).await.map_err(|_| ChannelGone)
     }

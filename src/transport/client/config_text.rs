@@ -107,8 +107,9 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// Quotes an argument for a shell. A backslash is never put inside single quotes: `ssh` would treat
-/// it as an escape, and rejects a line whose quotes are unbalanced under its own rules.
+/// Quotes an argument for a shell. An argument with a backslash gets double quotes instead of
+/// single quotes. Unlike a shell, `ssh` treats a backslash in single quotes as an escape, so it
+/// would reject `'a\'` as an unclosed quote.
 fn shell_quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-._:%/@=+,".contains(c);
     if !word.is_empty() && word.chars().all(plain) {

@@ -96,9 +96,9 @@ fn service_of_pod(host: &str) -> Option<String> {
 /// preferred because its address never changes. A recreated pod has a new address, and DNS caches
 /// return the old address for up to 30 seconds.
 ///
-/// A connection attempt keeps being routed to the pod that its first packet was sent to, even if
-/// that pod no longer exists. This function therefore starts new attempts until one of them
-/// succeeds or fails. The dial timeout limits their number.
+/// A Service routes all packets of one connection attempt to the same pod, so an attempt hangs if
+/// that pod has been deleted. This function therefore keeps starting parallel attempts, and returns
+/// the result of the first to finish. The dial timeout limits their number.
 async fn connect_to_pod(
     service: (&str, u16),
     own: impl Future<Output = Result<impl IntoIterator<Item = SocketAddr>, DialError>>,
@@ -122,9 +122,9 @@ async fn connect_to_pod(
     }
 }
 
-/// Waits for the name lookup `answer`, for at most a fraction of the dial timeout `limit`. A
-/// resolver can take much longer than the dial timeout to report an unknown name. Giving up earlier
-/// lets the error identify name resolution as the cause.
+/// Waits for a name lookup, for at most a fraction of the dial timeout `limit`. A resolver can take
+/// much longer than the dial timeout to report an unknown name. Giving up before the whole dial
+/// times out lets the error identify name resolution as the cause.
 ///
 /// A lookup that times out continues in the background, and the next dial uses its result.
 async fn look_up<T>(

@@ -230,8 +230,8 @@ pub fn load_host_check(files: &[PathBuf], host: &str) -> Result<HostCheck, Crede
 /// Describes a rejected certificate for an error message, and mentions if it has expired or is not
 /// yet valid.
 ///
-/// Call this after the node has responded. `asked` is when the request was sent, so the node
-/// checked the certificate between `asked` and now.
+/// Call this after the node has responded, and pass the time at which the login request was sent.
+/// The node checked the certificate at some point between that time and now.
 pub(super) fn describe(certificate: &Certificate, asked: SystemTime) -> String {
     let [asked, now] = [asked, SystemTime::now()]
         .map(|time| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());

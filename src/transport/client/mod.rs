@@ -7,7 +7,7 @@
 //!
 //! russh's callbacks put incoming data into a bounded buffer per channel, so a channel that is not
 //! being read blocks neither the connection nor its other channels. If the reader of a command
-//! falls behind, the SSH window is no longer extended, which applies backpressure to the node.
+//! falls behind, the client stops extending the SSH window, which applies backpressure to the node.
 
 mod agent;
 mod callbacks;
@@ -49,17 +49,19 @@ pub(crate) use connect::{SILENCE, SILENT_AFTER};
 pub use error::{ChannelError, DialError};
 pub(crate) use proxy::{LastWords, NODE_REACHED};
 
-/// The limit on outgoing bytes that a client buffers while the kernel's send buffer is full. It
-/// covers the server's windows on 32 channels, so the client never blocks on a write and keeps
-/// reading. This prevents a deadlock with both ends writing. The memory is allocated on demand.
+/// The limit on outgoing bytes that a client buffers while the kernel's send buffer is full. The
+/// memory is allocated on demand.
+///
+/// russh does not read during a blocked write, so two ends that both write could deadlock. This
+/// buffer can hold a full SSH window for each of 32 channels, so the client's writes never block.
 const CLIENT_WRITE_BEHIND_BYTES: usize = 40 << 20;
 
 /// The write buffer limit for a link between nodes, which has one channel. Without the buffer a
 /// slow link would appear stalled, because russh reads no acknowledgements during a blocked write.
 const PEER_WRITE_BEHIND_BYTES: usize = 2 * WINDOW_BYTES as usize;
 
-/// How long a ProxyCommand may take to reach the node. `kubectl` may run a cloud's login program
-/// first, and `ssh` logs in at a bastion.
+/// How long a ProxyCommand may take to reach the node. The limit is generous because the command
+/// may have to log in first, for example to a cloud provider (`kubectl`) or a bastion (`ssh`).
 const PROGRAM_START_MAX: Duration = Duration::from_secs(15);
 
 /// The SSH user name. Nodes ignore it, because they identify a client by its key.
@@ -118,7 +120,7 @@ pub enum ClientIdentity {
         /// The certificate that identifies the key's owner.
         certificate: Box<Certificate>,
     },
-    /// A plain key that the inventory lists.
+    /// A plain key without a certificate. The cluster's operator must have authorized it.
     Key(Arc<PrivateKey>),
     /// A key that an ssh-agent holds, with the certificate if there is one.
     Agent {
@@ -168,7 +170,7 @@ pub struct Connection {
     pub(super) address: Option<SocketAddr>,
 }
 
-/// Whether a connection is dialled by a client program (`Person`) or by a node (`Peer`).
+/// Whether a connection is dialled by a client program or by a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialler {
     Person,
@@ -318,9 +320,11 @@ async fn offer(
 ) -> Result<(), DialError> {
     match (authenticate(handle, identity, target).await, identity) {
         // Retry with the plain key, as `ssh` does, because the key may be authorized without its
-        // certificate. This also helps a node whose certificate has expired by the remote clock but
-        // not by its own. russh rejects that certificate before the remote node can check it, but
-        // nodes accept the plain key of a member.
+        // certificate.
+        //
+        // This also helps between nodes whose clocks differ. The remote node's russh may reject as
+        // expired a certificate that is still valid here. The remote node then accepts the plain
+        // key instead, because it knows the keys of all members.
         (Err(denied @ DialError::Denied { .. }), ClientIdentity::Certificate { key, .. }) => {
             let plain = ClientIdentity::Key(key.clone());
             let again = authenticate(handle, &plain, target).await;

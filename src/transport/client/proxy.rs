@@ -33,7 +33,8 @@ pub(crate) struct Through {
     /// The process and its output, until `drop` takes them. Dropping the process kills it.
     process: Option<(Child, ChildStdout)>,
     input: ChildStdin,
-    /// The login that may be in progress. It is `None` once the command has printed or exited.
+    /// Set while the command may still be logging in to a bastion. It becomes `None` once the
+    /// command has produced output or exited.
     login: Option<LoginAttempt>,
     pub(super) said: LastWords,
 }

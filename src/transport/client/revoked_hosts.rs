@@ -1,8 +1,9 @@
 //! Implements OpenSSH's `RevokedHostKeys` option.
 //!
 //! A file is either a list of public keys, one on each line, or a binary key revocation list (KRL)
-//! from `ssh-keygen -k`, whose format is specified in OpenSSH's `PROTOCOL.krl`. As in `ssh`, a file
-//! that is missing or only partly understood is an error, because it may revoke any host.
+//! from `ssh-keygen -k`, whose format is specified in OpenSSH's `PROTOCOL.krl`. As in `ssh`, it is
+//! an error if a file is missing or cannot be parsed completely. Ignoring the problem could make
+//! the client accept a revoked host.
 
 use crate::files::{bounded, encoding};
 use arc_swap::ArcSwap;
@@ -32,7 +33,8 @@ const SERIAL_BITMAP: u8 = 0x22;
 const KEY_IDS: u8 = 0x23;
 const CERTIFICATE_EXTENSION: u8 = 0x39;
 
-/// The contents of a host's revocation files, which clones share. The default revokes nothing.
+/// The contents of the revocation files that are configured for a host. Clones of this value share
+/// the contents. The default value revokes nothing.
 #[derive(Clone, Default)]
 pub(crate) struct RevokedHosts(Vec<(PathBuf, Arc<ArcSwap<Revocations>>)>);
 
@@ -90,7 +92,8 @@ struct RevokedCertificates {
     /// The CA's key. An empty key stands for every CA.
     ca: Vec<u8>,
     serials: Vec<RangeInclusive<u64>>,
-    /// Each entry is a serial number and a big-endian bitmap, whose lowest bit is that number.
+    /// Each entry is a base serial number and a big-endian bitmap. If bit `n` is set, the serial
+    /// number `base + n` is revoked.
     bitmaps: Vec<(u64, Vec<u8>)>,
     key_ids: Vec<Vec<u8>>,
 }
@@ -110,7 +113,8 @@ impl Revocations {
 
     fn from_text(text: &str) -> Result<Revocations, RevocationFileError> {
         let mut all = Revocations::default();
-        // A lone carriage return also ends a line. Otherwise a comment would hide all later keys.
+        // Also split at a lone carriage return. Otherwise a file with such line endings would be
+        // read as one line, and only its first key or comment would be seen.
         for (number, line) in (1..).zip(text.lines().flat_map(|line| line.split('\r'))) {
             let line = line.split_whitespace().take(2).collect::<Vec<_>>().join(" ");
             if line.is_empty() || line.starts_with('#') {
@@ -138,7 +142,8 @@ impl Revocations {
                 CERTIFICATES => all.certificates.push(RevokedCertificates::parse(section)?),
                 KEYS => all.keys.extend(section.strings()?),
                 SHA1_HASHES | SHA256_HASHES => all.hashes.extend(section.strings()?),
-                // The signature follows the signer's key. OpenSSH does not verify it either.
+                // This section has two strings: the signer's key, which was read above, and the
+                // signature. Like OpenSSH, skip the signature without verifying it.
                 SIGNATURE => _ = file.string()?,
                 EXTENSION => section.skip_extension()?,
                 _ => return None,
@@ -225,7 +230,8 @@ impl<'a> Fields<'a> {
         Some(all)
     }
 
-    /// Returns `None` if the extension is marked as critical, because none is supported.
+    /// Skips an extension, because this parser supports no extensions. Returns `None` if the
+    /// extension is marked as critical, which forbids skipping it.
     fn skip_extension(mut self) -> Option<()> {
         let (_name, [is_critical]) = (self.string()?, self.array::<1>()?);
         (is_critical == 0).then_some(())

@@ -1,12 +1,14 @@
-//! Lets a proxy command finish logging in after its connection has become unnecessary.
+//! Lets a proxy command finish logging in after its connection has become unnecessary, for example
+//! because another node responded first or a request timed out. This is called an *unused login*.
 //!
-//! Since OpenSSH 9.8, sshd penalises the source address of every connection that closes before
-//! authentication, and eventually blocks that address. A proxy command is usually an `ssh` that
-//! logs in to a bastion, so it must not be killed just because another node responded first or a
-//! request timed out. Its first output comes from the node, which proves that the login is over.
+//! A proxy command is usually an `ssh` that logs in to a bastion. Killing it during the login is
+//! harmful: since OpenSSH 9.8, sshd penalises the source address of every connection that closes
+//! before authentication, and eventually blocks that address. The command is therefore left running
+//! until it produces output, or until a time limit. Any output comes from the node behind the
+//! bastion, so it proves that the login has finished.
 //!
-//! A shell script waits for that output. Unlike a thread, the script keeps enforcing the time limit
-//! after this process exits, so a short command does not have to wait for its unused logins.
+//! A shell script does the waiting, and then kills the command. Unlike a thread, the script can
+//! outlive this process, so a short-lived `paxos` command can exit immediately.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -18,19 +20,21 @@ use std::time::{Duration, Instant};
 /// How long after its start an unused proxy command is killed, even if it has printed nothing.
 const LOGIN_MAX: Duration = Duration::from_secs(20);
 
-/// The number of recent unused logins for one node at which further dials wait. Without this limit,
-/// a caller with a short timeout would exceed the bastion's limit on concurrent logins.
+/// A new dial waits while this many recent unused logins for the same node are still running.
+/// Otherwise a caller that keeps timing out and redialling would exceed the bastion's limit on
+/// concurrent logins.
 const RECENT_MAX: usize = 2;
 
-/// How long a login counts as recent. An older one may be stuck because of an outage, and must not
-/// delay the recovery.
+/// How long a login counts towards `RECENT_MAX`. An older login may be stuck because of a network
+/// outage, and must not block new dials once the network is back.
 const RECENT_FOR: Duration = Duration::from_secs(5);
 
 /// The polling interval of a dial that waits because of [`RECENT_MAX`].
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
-/// Kills process `$1` when a line arrives on standard input, or after `$2` seconds. At the end of
-/// the input, the process has exited and its pid may be reused, so the script sends no signal.
+/// A script that kills process `$1` when that process prints a line, or after `$2` seconds. The
+/// script reads the process's output on its standard input. On EOF the script sends no signal,
+/// because the process has already exited and its PID may have been reused.
 const SUPERVISOR: &str = r#"exec 3<&0
 sleep "$2" & timer=$!
 { read -r line <&3 && kill -9 "$1"; kill -9 $timer; } &
@@ -69,8 +73,9 @@ impl LoginAttempt {
     }
 
     /// Lets process `pid` run until it writes a line to `output`, exits, or reaches [`LOGIN_MAX`].
-    /// `owner` must kill and reap the process when it is dropped. That happens immediately if the
-    /// process cannot be supervised.
+    ///
+    /// Dropping `owner` must kill and reap the process. `owner` is dropped when the supervising
+    /// script exits, or immediately if the script cannot be started.
     pub(crate) fn finish_unused(self, pid: u32, output: OwnedFd, owner: impl Send + 'static) {
         let Some(left) = LOGIN_MAX.checked_sub(self.started.elapsed()) else { return };
         let Ok(mut supervisor) = supervise(pid, output, left) else { return };

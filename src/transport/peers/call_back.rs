@@ -62,7 +62,8 @@ pub(super) async fn race<T, A, B>(
     }
 }
 
-/// Waits until `peer` offers call-backs or, if `stands` is `false`, until it does not.
+/// Waits until `peer` offers call-backs. If the last argument is `false`, waits instead until the
+/// peer has no such offer.
 pub(super) async fn until_offer(call_backs: &CallBacks, peer: NodeId, stands: bool) {
     let mut offers = call_backs.offers.subscribe();
     while call_backs.way_to(peer).is_some() != stands && offers.changed().await.is_ok() {}
@@ -102,9 +103,10 @@ impl Caller {
         Caller { call_backs, unfinished: Arc::new(Semaphore::new(PER_PEER_MAX)) }
     }
 
-    /// Reads from an outgoing link until it closes, and returns the reason. After the hello frame,
-    /// the peer may send only tickets and its presence. If `peer` is set, each ticket triggers a
-    /// call-back to that address, with `limit` as the connect timeout.
+    /// Reads from an outgoing link until it closes, and returns the reason. After the initial hello
+    /// frame, the peer may send only tickets and *presence* messages, which identify its process.
+    /// If `peer` is set, each ticket triggers a call-back to that address, with `limit` as the
+    /// connect timeout.
     pub(super) async fn listen(
         &self,
         channel: &RawChannel,
@@ -150,8 +152,8 @@ impl Caller {
     }
 }
 
-/// Feeds `bytes` to the decoder, passes each presence to `exchange`, and returns all complete
-/// tickets. Returns `None` if the stream contains anything else.
+/// Feeds `bytes` to the decoder, passes each presence message to `exchange`, and returns all
+/// complete tickets. Returns `None` if the stream contains anything else.
 fn read_tickets(
     decoder: &mut FrameDecoder,
     mut bytes: &[u8],

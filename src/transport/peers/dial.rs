@@ -57,12 +57,13 @@ pub(crate) struct OpenLink {
     pub(crate) changes: Changes,
     /// Whether the peer's protocol version supports call-backs.
     pub(super) takes_offers: bool,
-    /// The presence that followed the peer's hello. Older versions send none.
+    /// The *presence* message that followed the peer's hello frame, which identifies the peer's
+    /// process. Older versions do not send it.
     pub(super) presence: Option<Presence>,
 }
 
 impl OpenLink {
-    /// Returns the incarnation of the process at the other end, if it is known.
+    /// Returns the random ID that the peer's process chose at startup, if it is known.
     pub(super) fn incarnation(&self) -> Option<NonZeroU64> {
         self.presence?.incarnation
     }
@@ -149,9 +150,9 @@ impl LinkContext {
         Ok((connection, endpoint))
     }
 
-    /// Races a direct dial against a call-back. The first completed login wins. A TCP connection
-    /// alone is not enough, because the peer's private address may belong to an unrelated host on
-    /// this network.
+    /// Races a direct dial against a call-back. The winner is the first to complete its login, not
+    /// the first to connect. A peer behind a NAT has a private address, so the direct dial may
+    /// connect to an unrelated host that has the same address on this node's network.
     async fn by_either_way(
         &self,
         peer: NodeId,
@@ -199,8 +200,8 @@ impl LinkContext {
         Ok(connection)
     }
 
-    /// Returns the ID and address of each peer that has sent an offer and to which this node has a
-    /// directly dialled link.
+    /// Returns the ID and address of each peer that this node has reached by a direct dial. Only
+    /// peers that have sent a call-back offer are included.
     pub(super) fn dialled(&self) -> Vec<(NodeId, String)> {
         let offering: Vec<NodeId> = self.call_backs.offers.borrow().keys().copied().collect();
         let linked = self.routes.linked.borrow();
@@ -301,7 +302,7 @@ async fn dial(
     dialled.await.map_err(|error| Failure::of_dial(&error))
 }
 
-/// Waits until the peer's host certificate is no longer trusted, and returns the reason.
+/// Waits until this node stops trusting the peer's host certificate, and returns the reason.
 pub(crate) async fn disowned(
     context: &LinkContext,
     connection: &Connection,

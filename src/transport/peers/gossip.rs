@@ -35,7 +35,8 @@ pub const GOSSIP_SUBSYSTEM: &str = "paxos-gossip";
 /// former partners whose connections are still open, and some nodes that do not respond.
 const LINKS_MAX: usize = 8;
 
-/// The idle timeout of a connection. A current gossip partner is contacted every few seconds.
+/// The idle timeout of a connection. It only affects former gossip partners, because a current
+/// partner is contacted every few seconds.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// The keepalive interval. A broken connection is also detected when the next message is sent.
@@ -142,7 +143,8 @@ pub(super) fn start_replies(
         Ok::<(), russh::Error>(())
     };
     tokio::spawn(async move {
-        // russh does not wake a writer that is waiting for window space when the channel closes.
+        // russh does not wake a writer that is waiting for window space when the channel closes, so
+        // also wait for the cancellation token.
         tokio::select! {
             _ended = writing => {}
             () = over.cancelled() => {}

@@ -3,6 +3,12 @@
 //!
 //! Invalid input closes the link and has no other effect. The sender reconnects, and the protocol
 //! tolerates the lost messages.
+//!
+//! Two kinds of messages are handled here instead of being passed on:
+//!
+//! * A *presence* message identifies the sender's process, which reveals cloned machines.
+//! * An *offer* announces that a peer that cannot be dialled will connect to this node on request
+//!   (a *call-back*).
 
 use super::gossip::{GOSSIP_SUBSYSTEM, GossipIntake, objection, start_replies};
 use crate::paxos::ballot::NodeId;
@@ -24,7 +30,8 @@ use tokio_util::sync::DropGuard;
 /// The maximum number of characters of client-supplied text in a log message.
 const LOGGED_CHARS_MAX: usize = 64;
 
-/// The queue towards the dialling node holds all open call-back tickets, and one presence.
+/// The capacity of the queue for messages back to the dialling node. It fits the maximum number of
+/// call-back requests, plus one presence message.
 const REPLIES_MAX: usize = PER_PEER_MAX + 1;
 
 /// Truncates and escapes client-supplied text for logging.
@@ -36,8 +43,9 @@ pub(crate) fn shown(text: &str) -> String {
 pub(crate) struct Link {
     pub(crate) from: NodeId,
     source: IpAddr,
-    /// Whether the sender is a fenced copy of a node that this node reaches in another process. Its
-    /// messages are dropped, because they would be attributed to that other process.
+    /// Whether the sender's messages are dropped. This happens when two processes claim the same
+    /// node ID, the sender is fenced (barred from voting), and this node's outgoing link leads to
+    /// the other process. The sender's messages would be mistaken for those of the other process.
     is_ignored: bool,
     /// The link's traffic class, or `None` for a gossip connection.
     lane: Option<Lane>,
@@ -46,9 +54,8 @@ pub(crate) struct Link {
     /// The channel's write half, which is kept here until this node sends its hello frame.
     write: Option<ChannelWriteHalf<Msg>>,
     gossip: Option<GossipIntake>,
-    /// Records the peer's call-back offers, in which a peer that cannot be dialled offers to
-    /// connect to this node on request. The guard stops the task that sends those requests. Only
-    /// set on the consensus lane.
+    /// Records the peer's call-back offers. The guard stops the task that sends messages back to
+    /// the peer. This is only set on the link that carries consensus traffic.
     offers: Option<(OfferIntake, DropGuard)>,
     last_offer: Option<Offer>,
 }

@@ -15,7 +15,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tracing::warn;
 
 /// The path of the cache file within the data directory. Each line has the form `ID NAME ADDRESS…`.
-/// In this location, older versions ignore the file, and still delete it when the node is removed.
+///
+/// The file is in `store/` for the sake of older versions, which do not know it. They ignore it
+/// there, and delete it together with that directory when the node is removed.
 const FILE: &str = "store/last-addresses";
 
 type Known = BTreeMap<NodeId, BTreeMap<String, Vec<SocketAddr>>>;
@@ -72,7 +74,8 @@ impl LastAddresses {
         }
     }
 
-    /// Removes a peer that is no longer a member. The file is only updated at the next change.
+    /// Removes a peer that has left the cluster. The peer's entry stays in the file until the file
+    /// is next written.
     pub(super) fn forget(&self, peer: NodeId) {
         self.state().known.remove(&peer);
     }

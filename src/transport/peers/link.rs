@@ -81,10 +81,11 @@ pub(crate) struct LinkTask {
     pub(crate) peer: NodeId,
     pub(crate) lane: Lane,
     pub(crate) address: watch::Receiver<PeerAddress>,
-    /// The peer's configured address when the last link was made, and the address that the link
-    /// used.
+    /// Two addresses from when the last link was opened: the peer's configured address, and the
+    /// address that was actually dialled.
     pub(crate) last: Option<(String, String)>,
-    /// A link to the real node, which replaces a link to its clone at the next dial.
+    /// An open link that the next dial returns instead of connecting. It is set when the current
+    /// link turns out to lead to a cloned machine, and the real peer has been reached.
     pub(super) replacement: Option<OpenLink>,
     pub(super) outbox: Arc<Outbox>,
     /// Triggers an immediate redial when another connection shows that the peer is alive.
@@ -422,9 +423,9 @@ impl LinkTask {
     }
 }
 
-/// Sends this node's call-back offer to the peer once the `dials_out` setting is on, and again
-/// whenever the offer changes. Returns when the setting is turned off. The caller then closes the
-/// link, which withdraws the offer.
+/// Waits until the `dials_out` setting, which enables call-backs, is on. Then sends this node's
+/// call-back offer to the peer, and sends it again whenever it changes. Returns when the setting is
+/// turned off. The caller then closes the link, which withdraws the offer.
 async fn keep_offering(context: &LinkContext, outbox: &Outbox, calls_back: bool) -> String {
     let mut dials_out = context.call_backs.dials_out.subscribe();
     let _context_lives = dials_out.wait_for(|is_on| *is_on).await.is_ok();

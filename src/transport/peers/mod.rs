@@ -230,12 +230,14 @@ impl Peers {
         server.share(Arc::clone(&self.context.call_backs), Arc::clone(&self.context.processes));
     }
 
-    /// Sets whether this node's acceptor is fenced, which the links report to the peers.
+    /// Sets whether this node's acceptor is fenced (barred from voting). The links report this to
+    /// the peers.
     pub(crate) fn set_fenced(&self, is_fenced: bool) {
         self.context.processes.is_fenced.send_replace(Some(is_fenced));
     }
 
-    /// Returns the nodes that lack a link or have duplicate processes, possibly including this one.
+    /// Returns each node that has a missing link, or that runs as two processes at once. The result
+    /// may include this node.
     pub(crate) fn findings(&self) -> BTreeMap<NodeId, LinkFindings> {
         self.context.processes.findings(self.context.local.id)
     }
@@ -251,8 +253,8 @@ impl Peers {
         routes::reach(&self.context, &self.runtime, peer)
     }
 
-    /// Returns the nodes with a Paxos role that the controller last listed in the address file.
-    /// Returns an empty list unless `dials_out` is set.
+    /// Returns the nodes with a Paxos role, as `paxos-ctl` last listed them in the address file.
+    /// Returns an empty list if this node does not offer call-backs.
     pub(crate) async fn named_by_controller(&self) -> Vec<PeerAddress> {
         let dials_out = *self.context.call_backs.dials_out.borrow();
         if dials_out { self.context.routes.named().await } else { Vec::new() }
@@ -266,8 +268,11 @@ impl Peers {
         }
     }
 
-    /// Returns the IDs and addresses of the nodes with the `dials_out` setting that `node` has
-    /// dialled directly. Returns `None` unless `node` is known to have that setting itself.
+    /// Returns the ID and address of each peer that `node` has reached by a direct dial.
+    ///
+    /// This is only tracked among the nodes that have call-backs enabled (the `dials_out` setting).
+    /// Other peers are omitted, and the result is `None` if `node` itself is not known to have
+    /// call-backs enabled.
     pub(crate) fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>> {
         let call_backs = &self.context.call_backs;
         if node == self.context.local.id {

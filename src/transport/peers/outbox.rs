@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The target size of a batch of frames. Larger writes are no faster, and each smaller write costs
-/// a packet of its own.
+/// The target size of a batch of frames. Batching saves packets, because each write needs at least
+/// one packet. Batches above this size are no faster.
 const WRITE_BYTES: usize = 64 << 10;
 
 /// The count of broken connections is reset after this long without a break.

@@ -1,5 +1,9 @@
-//! The dialling side of the presence exchange, which identifies the process at each end of a link.
-//! Also moves a link away from a fenced clone once the real node is reachable again.
+//! Exchanges *presence* messages on an outgoing link (a connection to a peer).
+//!
+//! A presence message identifies the sender's process, and states whether the sender is *fenced*
+//! (barred from voting). A cloned machine has the same certificate as the real node, so a link may
+//! lead to a clone by mistake. If the clone is fenced, this module moves the link back to the real
+//! node as soon as that node is reachable.
 
 use super::PeerAddress;
 use super::call_back::Ways;
@@ -18,7 +22,8 @@ pub(super) struct Exchange<'a> {
     processes: &'a Processes,
     peer: NodeId,
     location: Option<Location>,
-    /// The peer's clock in its latest presence on this link.
+    /// The clock reading in the peer's latest presence message. This node echoes the reading in its
+    /// own messages, to prove that it was alive at that time.
     peer_clock: AtomicU64,
 }
 
@@ -46,11 +51,12 @@ impl<'a> Exchange<'a> {
     }
 }
 
-/// Watches a link that reached the process `current` somewhere other than at the peer's configured
-/// address. Returns a replacement link as soon as a different process responds at that address.
+/// Looks for the real node while a link may be leading to a clone. The caller uses this for a link
+/// that was not made to the peer's configured address. `current` identifies the process at the
+/// other end of that link. Returns a replacement link as soon as a different process responds.
 ///
-/// The address is dialled only while `current` is fenced, or while the consensus link leads to
-/// another process. Otherwise the link works, and is kept.
+/// The peer is only dialled if `current` is suspect: either it is fenced, or this node's link for
+/// consensus traffic leads to a different process.
 pub(super) async fn find_replacement(
     context: &LinkContext,
     peer: &PeerAddress,
@@ -65,7 +71,8 @@ pub(super) async fn find_replacement(
         {
             continue;
         }
-        // If the real node is behind NAT, only a call-back can reach it.
+        // If the real node is behind a NAT, it can only be reached by asking it to open the TCP
+        // connection (a call-back).
         let may_call_back =
             processes.has_unfenced(peer.id) && context.call_backs.way_to(peer.id).is_some();
         for ways in [Ways::Direct].into_iter().chain(may_call_back.then_some(Ways::Both)) {

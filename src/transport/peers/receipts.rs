@@ -1,13 +1,16 @@
-//! Tracks a peer's acknowledgements (receipts) on one lane. The `writer` module requests them.
+//! Tracks the acknowledgements (*receipts*) on one connection to a peer. The `writer` module
+//! requests a receipt after sending data, and the receipt confirms that the data has arrived.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A receipt is overdue after this many of the connection's shortest round trips, plus `SLACK`.
+/// A receipt is overdue after `ROUND_TRIPS * rtt + SLACK`, where `rtt` is the shortest round-trip
+/// time measured on the connection.
 const ROUND_TRIPS: u32 = 2;
 
-/// Allows for scheduling delays. It is less than the shortest timeout for resending a proposal.
+/// Extra time that a receipt may take because of scheduling delays. It is less than the leader's
+/// shortest timeout for resending a proposal.
 const SLACK: Duration = Duration::from_millis(40);
 
 #[derive(Debug, Default)]
@@ -37,12 +40,14 @@ impl Receipts {
         *self = Receipts { count: self.count, ..Receipts::default() };
     }
 
-    /// Returns whether a receipt is outstanding, or the current connection has delivered none yet.
+    /// Returns whether a receipt is outstanding. Also returns `true` on a new connection until its
+    /// first receipt arrives.
     pub(super) fn is_waiting(&self) -> bool {
         self.quickest.is_none() || !self.outstanding.is_empty()
     }
 
-    /// Returns whether data has waited for longer than the distance to the peer explains.
+    /// Returns whether the oldest outstanding receipt is taking much longer than a round trip,
+    /// which suggests that data is queued on the way to the peer.
     pub(super) fn is_overdue(&self, now: Instant) -> bool {
         let expected = self.quickest.unwrap_or_default() * ROUND_TRIPS + SLACK;
         self.outstanding.front().is_some_and(|requested| now > *requested + expected)

@@ -37,8 +37,8 @@ pub(crate) const ADDRESSES: &str = "addresses";
 /// default client timeout, so that a waiting client learns why its request failed.
 const TRIAL_LIMIT: Duration = Duration::from_secs(3);
 
-/// How long the result of a trial login is cached. This is short because an operator may be
-/// starting the node at that address.
+/// How long the result of a trial login is cached. The time is short so that a cached failure does
+/// not hide a node that an operator has just started.
 const TRIAL_COUNTS: Duration = Duration::from_secs(1);
 
 /// How long to wait for a dial before the address of the peer's last login is tried in parallel.
@@ -105,7 +105,7 @@ impl Routes {
         self.last_addresses.get().inspect(|last| last.found(me, &listen));
     }
 
-    /// Forgets a peer that is no longer a member.
+    /// Forgets a peer that has left the cluster.
     pub(super) fn forget(&self, peer: NodeId) {
         self.last_addresses.get().inspect(|last| last.forget(peer));
         self.set_called_back(peer, false);

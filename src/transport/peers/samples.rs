@@ -23,8 +23,8 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 /// The timeout for one request, including the dial.
 const ASK_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long to wait before retrying a peer that rejected the subsystem. Versions without the
-/// subsystem log every rejection.
+/// How long to wait before retrying a peer that rejected the subsystem. Such a peer runs an older
+/// version and logs every rejection, so frequent retries would flood its log.
 const AFTER_REFUSAL: Duration = Duration::from_secs(30);
 
 /// How long a response that missed its deadline can still be used for later requests.
@@ -77,7 +77,7 @@ impl SampleLinks {
     }
 }
 
-/// Fetches a sample from one peer for each request on `asked`. Exits when idle.
+/// Fetches a sample from one peer for each queued request. Exits when idle.
 async fn serve(
     context: Arc<LinkContext>,
     mut asked: mpsc::Receiver<PeerAddress>,

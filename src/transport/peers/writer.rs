@@ -4,17 +4,17 @@
 //! The writer is the only task that writes to its channel. Messages that are queued during one
 //! write are batched into the next, so batching needs no timer.
 //!
-//! **Receipts.** A completed write only means that the kernel has the bytes. To confirm delivery on
-//! the bulk lane, the writer follows each SSH data packet with a global request. Every SSH server
-//! responds to global requests in order, even if it rejects them (RFC 4254, section 4). The
-//! response, called a *receipt*, therefore proves that the packet arrived. On a new or idle
-//! connection the writer sends a *probe*, which is a request padded to several full IP packets.
+//! **Receipts.** A completed write only means that the kernel has the bytes. To confirm delivery,
+//! the writer follows the data with an SSH global request. Every SSH server responds to global
+//! requests in order, even if it rejects them (RFC 4254, section 4). The response, called a
+//! *receipt*, therefore proves that the data arrived. All three lanes use receipts:
 //!
-//! The consensus lane uses receipts too, because values of up to 64 KiB can saturate it. For small
-//! writes it requests them at a limited rate, so that they add little to the cost of a request.
-//!
-//! The snapshot lane also uses receipts, because a keepalive queued behind snapshot data would time
-//! out.
+//! * The *bulk* lane, for large values, requests a receipt after each full SSH packet. On a new or
+//!   idle connection it sends a *probe*, which is a request padded to several full IP packets.
+//! * The *consensus* lane carries values of up to 64 KiB, which can saturate a slow link. For small
+//!   writes it requests receipts at a limited rate, to keep the overhead low.
+//! * On the *snapshot* lane, receipts show that the connection is alive. An SSH keepalive could
+//!   time out while it is queued behind snapshot data.
 
 use super::outbox::Outbox;
 use crate::telemetry::watchdog::{Beat, Work};
@@ -32,7 +32,7 @@ use tracing::Dispatch;
 use tracing::instrument::WithSubscriber as _;
 
 /// A snapshot connection is closed after being idle for this long. This is twice the receiver's
-/// timeout for a chunk, so the receiver is no longer waiting for any data in flight.
+/// timeout for a chunk, so the receiver has already given up on any data that is still in flight.
 const UNUSED_MAX: Duration = Duration::from_secs(128);
 
 /// The reason reported when an idle snapshot connection is closed. It does not count as a failure.
@@ -43,12 +43,12 @@ pub(super) const UNUSED: &str = "it is no longer needed";
 /// two.
 const SLICE_BYTES: usize = 128 << 10;
 
-/// The pause between slices. Timer granularity extends it to at most two milliseconds, which still
-/// allows twice the rate at which nodes send snapshots.
+/// The pause between slices. Timer granularity can extend it to two milliseconds. Even then, the
+/// lane is twice as fast as the rate at which nodes send snapshots.
 const SLICE_PAUSE: Duration = Duration::from_millis(1);
 
-/// A receipt is requested each time this many bytes have been written, or three times a second at
-/// 100 KB/s. The channel's window limits the number of outstanding receipts.
+/// A receipt is requested each time this many bytes have been written. On a link of 100 KB/s, that
+/// is three times a second. The channel's window limits the number of outstanding receipts.
 const RECEIPT_AFTER_BYTES: usize = PACKET_BYTES as usize;
 
 /// The size of the first slice of a large write on an idle lane. It fits into one IP packet, so the
@@ -60,12 +60,14 @@ const FIRST_BYTES: usize = 1024;
 /// drops large packets before a large value has to be sent.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
 
-/// On the consensus lane, a receipt is requested at this interval while values are being sent,
-/// which is assumed from [`FIRST_BYTES`] on. It is about one election timeout.
+/// The interval between receipts while the consensus lane carries values, which is about one
+/// election timeout. It applies once [`FIRST_BYTES`] have been written since the last request for a
+/// receipt.
 const BUSY_RECEIPT_EVERY: Duration = Duration::from_millis(250);
 
-/// The interval while several receipts are outstanding, so that the progress of a queue is visible
-/// even on a very slow link. It equals the default interval between heartbeats.
+/// The interval between receipts on a congested consensus lane, where several receipts are already
+/// outstanding. Frequent receipts show that data is still getting through, even on a very slow
+/// link. The value equals the default interval between heartbeats.
 const QUEUED_RECEIPT_EVERY: Duration = Duration::from_millis(50);
 
 /// The interval between receipts while the consensus lane carries little more than heartbeats.
@@ -202,15 +204,18 @@ impl<'a> Writer<'a> {
     fn request_receipt(&mut self, padding: &'static [u8]) {
         self.requested = Instant::now();
         self.outbox.receipts().requested(self.requested);
-        // When a connection closes, russh would log an error for each outstanding request.
+        // Disable logging for this future. Otherwise russh would log an error for each outstanding
+        // request when a connection closes.
         let receipt = self.connection.receipt(padding).with_subscriber(Dispatch::none());
         self.awaited.push(Box::pin(receipt));
         (self.bytes, self.next_probe) = (0, self.requested + PROBE_EVERY);
     }
 
     /// Waits for `write` as long as receipts keep arriving. Returns `None` after `limit` without
-    /// progress. A plain timeout would not work on a low-bandwidth link, where a write may wait
-    /// longer than `limit` for half of the channel's window to drain.
+    /// progress.
+    ///
+    /// A plain timeout would not work on a low-bandwidth link. The peer only extends the SSH window
+    /// after it has received half a window of data, which can take longer than `limit`.
     async fn while_confirmed<T>(
         &mut self,
         write: impl Future<Output = T>,

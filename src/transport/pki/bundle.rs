@@ -1,5 +1,5 @@
-//! The public types of the trust bundle: CAs, signatures and errors. The private module
-//! `trust_bundle` defines them, together with the bundle and its format.
+//! Re-exports the public types of the *trust bundle*, which is a cluster's signed list of CAs and
+//! revocations. The private module `trust_bundle` defines these types and the bundle's format.
 
 use std::sync::OnceLock;
 
@@ -10,6 +10,7 @@ pub use super::trust_bundle::{
 #[doc(hidden)]
 pub use crate::released::v0_4::bundle::{Bundle, Revocation};
 
-/// Storage for a bundle in its version 0.4 form, which released methods return by reference. It
-/// stays empty unless one of those methods is called.
+/// Caches a bundle after converting it to the `Bundle` type of release 0.4. Some public methods
+/// from that release return a reference to this type, so the converted value has to be stored. The
+/// cache is filled when such a method is first called.
 pub(crate) type ReleasedCopy = OnceLock<Box<Bundle>>;

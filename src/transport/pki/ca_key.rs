@@ -206,7 +206,8 @@ fn read_until(agent: &mut UnixStream, mut bytes: &mut [u8], deadline: Instant) -
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
             _ if Instant::now() > deadline => return Err(io::ErrorKind::TimedOut.into()),
             Ok(read) => bytes = &mut bytes[read..],
-            // Retry after a signal, so that the controller can finish its current step.
+            // Retry after a signal such as Ctrl-C, so that `paxos-ctl` can finish its current
+            // deployment step before it exits.
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
@@ -270,7 +271,7 @@ mod tests {
 
     fn list(keys: &[&[u8]]) -> Vec<u8> {
         let count = u32::try_from(keys.len()).unwrap().to_be_bytes();
-        // A comment in Latin-1, as a user may have typed it.
+        // Give each key a Latin-1 comment, which is not valid UTF-8.
         let entries = keys.iter().map(|key| [framed(key), framed(b"caf\xe9")].concat());
         [vec![IDENTITIES_ANSWER], count.to_vec(), entries.collect::<Vec<_>>().concat()].concat()
     }

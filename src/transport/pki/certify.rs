@@ -1,9 +1,10 @@
-//! Generates keys and signs certificates. The controller uses this module with the cluster's CAs.
+//! Generates keys and signs certificates. `paxos-ctl` uses this module with the cluster's CAs.
 //!
-//! Each signing function issues exactly one kind of certificate and builds the principals itself,
-//! and a user name cannot contain a colon. A caller therefore cannot accidentally issue a user
-//! certificate that identifies a node. The caller supplies the validity period, and this module
-//! never reads the clock.
+//! A caller cannot accidentally issue a user certificate that identifies a node. Each signing
+//! function issues exactly one kind of certificate, and builds the principals itself. A user name
+//! cannot imitate a principal such as `node:CLUSTER:ID`, because names cannot contain a colon.
+//!
+//! The caller supplies the validity period, and this module never reads the clock.
 //!
 //! Private key files are readable only by their owner. They are written atomically, through a
 //! temporary file and a rename.
@@ -248,8 +249,9 @@ pub fn person_certificate(
     person_certificate_after(None, ca, subject, grant, cluster, serial, validity)
 }
 
-/// Like [`person_certificate`], for a name that may have been revoked. The revocations of the name
-/// in `revocation_stamps` do not apply to the new certificate.
+/// Like [`person_certificate`], for a name that may have been revoked before. `revocation_stamps`
+/// lists the IDs of those earlier revocations. The new certificate records the IDs, which exempts
+/// it from those revocations.
 pub(crate) fn person_certificate_after(
     revocation_stamps: Option<String>,
     ca: &impl Signing,

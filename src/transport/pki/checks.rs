@@ -68,9 +68,10 @@ pub(crate) fn check_signature<'a>(
         let (ca, cluster) = (print.to_string(), cluster.to_owned());
         return Err(Refusal::UnknownCa { key_id, ca, role, cluster });
     }
-    // Validating at the start of the validity period makes this call check only the signature.
-    // `check_dates` checks the dates and reports a more specific error. A certificate with an empty
-    // validity period fails here, but it is never valid anyway.
+    // `validate_at` checks both the signature and the dates. Pass the start of the validity period,
+    // so that only the signature can fail. `check_dates` checks the dates separately, with a more
+    // specific error. A certificate with an empty validity period also fails here, but such a
+    // certificate is never valid anyway.
     certificate
         .validate_at(certificate.valid_after(), [&print])
         .map_err(|_| Refusal::BadSignature(key_id))

@@ -9,8 +9,8 @@ use crate::wire::client_request::LoginName;
 
 const SUBSYSTEM: &str = "paxos-rpc-2-for ";
 
-/// The size limit of a user's permissions in text form. Every request is checked against the whole
-/// list.
+/// The size limit of a user's permissions in text form. It bounds the cost of authorization,
+/// because every request is checked against the whole list.
 const RIGHTS_BYTES_MAX: usize = 4096;
 
 /// The user on whose behalf a client acts, and the upper bound on that user's permissions.

@@ -176,8 +176,8 @@ fn revoked_by(trust: &Trust, certificate: &Certificate) -> Option<String> {
     line.map(ToString::to_string)
 }
 
-/// Returns the first address in the certificate's `source-address` option, or localhost. Assuming
-/// this address keeps the restriction from hiding other problems.
+/// Returns the first address in the certificate's `source-address` option, or localhost. With this
+/// address the source check passes, so the diagnosis can reveal any other problem.
 fn allowed_source(certificate: &Certificate) -> IpAddr {
     let list = certificate.critical_options().get(SOURCE_ADDRESS);
     let first = list.and_then(|list| list.split([',', '/']).next()?.parse().ok());

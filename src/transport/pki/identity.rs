@@ -68,9 +68,9 @@ pub enum Principal {
 }
 
 impl Principal {
-    /// Returns the name that identifies the principal in the log and owns its sessions. Names
-    /// cannot collide: user names issued by the cluster contain no colon, and external users have
-    /// the prefix `ca:` or `unix:`.
+    /// Returns the name under which the principal appears in the log and owns client sessions.
+    /// Different kinds of principals cannot get the same name: user names issued by the cluster
+    /// contain no colon, and all other names have a prefix such as `node:`, `ca:` or `unix:`.
     pub fn label(&self) -> String {
         match self {
             Principal::Node { id } => format!("node:{}", id.0),
@@ -292,8 +292,9 @@ impl Trust {
         &self.bundle
     }
 
-    /// Returns how long ago a member's certificate expired, according to this node's copy. Returns
-    /// `None` if it has not expired. Callers use this to warn when they admit such a member.
+    /// Returns how long ago a member's certificate expired, according to this node's copy of the
+    /// certificate. Returns `None` if it has not expired. Callers use this to warn when they admit
+    /// such a member.
     pub fn overdue(&self, id: NodeId, now: SystemTime) -> Option<Duration> {
         let principal = node_principal(id, self.cluster());
         let ages = (self.member_certificates.iter())
@@ -302,8 +303,8 @@ impl Trust {
                 Err(Refusal::Expired { since, .. }) => Some(since),
                 _ => None,
             });
-        // If there are several certificates, use the last to expire. `None` (not expired) sorts
-        // first.
+        // If the member has several certificates, use the one that expires last. `None` (not
+        // expired) is less than any duration, so `min` prefers it.
         ages.min().flatten()
     }
 
@@ -564,8 +565,8 @@ impl ListedKey {
         Ok(Some(ListedKey { name: name.to_owned(), rights, key }))
     }
 
-    /// Checks that nodes accept this key's algorithm. An unsupported key should not be listed,
-    /// although a node still loads a list that contains one.
+    /// Checks that nodes accept this key's algorithm. Call this before adding a key to the list,
+    /// because a node loads an unsupported key without an error, and only rejects it at login.
     ///
     /// # Errors
     /// Fails if the algorithm is not supported.

@@ -145,7 +145,7 @@ impl NodeKeys {
             let key = node_key::private_for(directory, &certificate, name)?;
             Ok((Arc::new(key), certificate))
         };
-        // Report a missing node key first, because all other files derive from it.
+        // Report a missing node key first, because the certificates are useless without it.
         private_key_in(directory, NODE_KEY)?;
         let (host_key, host_certificate) = load(HOST_CERTIFICATE)?;
         let (peer_key, peer_certificate) = load(PEER_CERTIFICATE)?;
@@ -181,9 +181,9 @@ pub(super) fn load_bundle(
     Ok((bundle, signed))
 }
 
-/// Like [`load_bundle`], but for a bundle that this node has already accepted and saved. A
-/// signature by a root key listed in the bundle itself is enough, because it only has to show that
-/// the file is intact.
+/// Like [`load_bundle`], but for a bundle that this node has already verified and saved. The
+/// signature now only has to show that the file is intact. It may therefore come from any root key
+/// that the bundle itself lists.
 pub(super) fn load_own_bundle(
     path: &Path,
     root: &PublicKey,

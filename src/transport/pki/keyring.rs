@@ -1,12 +1,13 @@
 //! Holds a running node's own keys and its *trust bundle*, the signed list of CAs and revocations.
-//! They are loaded at startup, and reloaded when the controller delivers new files to the keys
+//! They are loaded at startup, and reloaded when `paxos-ctl` delivers new files to the keys
 //! directory or a newer bundle arrives in the replicated log.
 //!
 //! There are two rules:
 //!
 //! * **A reload is all or nothing.** If any file is damaged, missing or not signed by the root key,
 //!   the reload reports an error and changes nothing. The one exception is a certificate that is
-//!   not yet valid. It is skipped so that it cannot delay a revocation (see `last_valid`).
+//!   not yet valid. The node skips that certificate and loads the other files, because they may
+//!   contain an urgent revocation (see `last_valid`).
 //! * **The bundle is never rolled back.** Its *epoch* (version number) only increases, even across
 //!   restarts. The node saves the newest bundle it has activated as [`KEPT`] in the data directory.
 //!   At startup it uses this saved bundle if the bundle in the keys directory is older.
@@ -16,11 +17,11 @@
 //! The node saves the whole bundle so that it can still start when the keys directory is outdated.
 //! If it saved only the epoch, it would have to refuse to start.
 //!
-//! A bundle is saved before it is activated. After a crash between those steps, both directories
-//! have the new bundle. After an earlier crash, the node finds the new bundle in the keys directory
-//! again. A saved bundle that is damaged or has no valid signature is ignored with a warning. If
-//! the disk is too full to save a bundle, the node logs a warning and activates it anyway, so
-//! revocations still take effect.
+//! A bundle is saved before it is activated, so a crash cannot lose an active bundle. If the node
+//! crashes before saving a delivered bundle, it finds that bundle in the keys directory again. A
+//! saved bundle that is damaged or has no valid signature is ignored with a warning. If the disk is
+//! too full to save a bundle, the node logs a warning and activates it anyway, so revocations still
+//! take effect.
 //!
 //! # Trusted root keys
 //!
@@ -29,8 +30,9 @@
 //! * The bundle in the keys directory is verified with the root key in that directory. That key
 //!   must have been there at startup, or be listed in the active bundle. Switching to any other
 //!   root key requires a restart.
-//! * The saved bundle is verified with the root keys that it lists itself, because the file is as
-//!   well protected as the keys.
+//! * The saved bundle is verified with the root keys that it lists itself. This only proves that
+//!   the file is intact, which is enough: an attacker who could replace the file could also replace
+//!   the node's keys.
 //! * A root key that the newest bundle revokes is never trusted. If such a key reappears, it came
 //!   from an outdated copy of the cluster's keys.
 
@@ -265,8 +267,8 @@ impl Keyring {
         keep(&self.kept, &signed);
         let before = self.keys.load_full();
         let (keys, early) = last_valid::choose(directory, keys, Some(&before), SystemTime::now());
-        // Install the keys first, because connections that the new bundle closes are redialled
-        // immediately.
+        // Install the keys before the bundle. The new bundle may close connections, and their
+        // immediate redials must use the new keys.
         show_expiry(&self.expiry, &keys);
         self.keys.store(Arc::new(keys));
         self.believe(trust, signed);

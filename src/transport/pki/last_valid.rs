@@ -1,8 +1,8 @@
 //! Makes a node keep its previous certificates if the new ones are not yet valid.
 //!
-//! This happens when the clock of the controller that signs them is ahead. No client or peer would
-//! accept such certificates. The last valid certificates are copied within the keys directory, so
-//! that they survive a restart.
+//! New certificates start in the future if they were signed on a machine whose clock is ahead. No
+//! client or peer would accept them yet. The node keeps copies of its last valid certificates in
+//! its keys directory, so that it can fall back to them even after a restart.
 
 use super::certify::{certificate_line, write_file};
 use super::checks::check_dates;

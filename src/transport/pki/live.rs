@@ -6,16 +6,17 @@
 //! [`LiveTrust::replace`] is the only way to change the `Trust`, and it always wakes these tasks.
 //!
 //! A connection stays open if the same login would succeed under the new `Trust`, with the same
-//! principal and permissions. The login may be valid at either of two times:
+//! principal and permissions. The check is made for two points in time, and passing either is
+//! enough:
 //!
-//! * The original login time. The expiry of a certificate issued by the cluster therefore never
-//!   closes a connection.
-//! * The current time. A member that logged in after its certificate had expired therefore stays
-//!   connected when the certificate is renewed, although the new certificate was not yet valid at
-//!   login.
+//! * The original login time. A connection therefore survives the expiry of a certificate that the
+//!   cluster issued.
+//! * The current time. This matters for a member whose certificate had expired, and that logged in
+//!   with its plain key. Such a login is checked against this node's copy of the member's
+//!   certificate. After a renewal, that copy is valid now, but was not yet valid at login.
 //!
-//! In contrast, a connection that uses a certificate from an external CA is closed when the
-//! certificate expires, because companies rely on expiry to remove access.
+//! A connection that uses a certificate from an external CA is closed when the certificate expires,
+//! because companies rely on expiry to remove access.
 //!
 //! Each connection keeps a copy of its key or certificate, and verifies it once or twice per
 //! change. Changes are rare.
@@ -129,8 +130,8 @@ pub(crate) struct Visitor {
 const LOOK_AT_CLOCK_EVERY: Duration = Duration::from_secs(10);
 
 impl Visitor {
-    /// Waits until the client's certificate expires, and returns a message. Never returns unless
-    /// the certificate is from an external CA.
+    /// Waits until the client's certificate from an external CA expires, and returns a message. For
+    /// any other kind of login, this waits forever.
     pub(crate) async fn until_expired(&self) -> String {
         let end = match (&self.proof, &self.principal) {
             (Proof::Certificate(certificate), Principal::Person { name, .. })

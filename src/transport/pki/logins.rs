@@ -20,7 +20,8 @@ pub(crate) const ACCOUNTS: &str = "accounts";
 /// The optional file for external CAs. Each line is `NAME PRINCIPAL RIGHTS KEY`.
 pub(crate) const USER_CAS: &str = "user_cas";
 
-/// The keyword in `all none`, which denies even status queries to accounts without an entry.
+/// The keyword in the line `all none`. By default, an account without an entry may still query the
+/// cluster's status. That line removes this access too.
 pub(crate) const NONE: &str = "none";
 
 /// The prefixes of the principals in certificates that the cluster issues.
@@ -161,8 +162,9 @@ pub(crate) fn certificate_user(ca: &str, key_id: &str) -> String {
     within_limit(name)
 }
 
-/// Truncates a name that is too long, and appends `%%` and a hash. No untruncated name ends in that
-/// way, so names stay distinct.
+/// Truncates a name that is too long, and appends `%%` and a hash of the full name. The hash keeps
+/// truncated names distinct from each other. They cannot collide with other names either, because
+/// percent-encoding never produces `%%`.
 fn within_limit(name: String) -> String {
     if name.len() <= PRINCIPAL_BYTES_MAX {
         return name;

@@ -100,8 +100,10 @@ impl Confined {
     }
 
     /// Returns a path that refers to the open directory even if it has been renamed or replaced.
-    /// macOS has no such paths, so the original path is returned. That is safe because nodes on
-    /// macOS only run as the user who deploys them.
+    ///
+    /// macOS has no such paths, so the original path is returned there. On macOS, a node always
+    /// runs as the user who deploys it, so the node would gain no privileges by replacing the
+    /// directory.
     pub fn held_path(&self) -> PathBuf {
         if !cfg!(target_os = "linux") {
             return self.path.clone();

@@ -149,8 +149,9 @@ pub fn settle(directory: &Confined) -> Result<(), IssueError> {
                 return Err(TrustError::malformed(&directory.path_of(name), reason).into());
             }
         }
-        // Write the public key first. This is safe because readers select the private key by the
-        // certificate.
+        // Replace the `.pub` file before the private key. A crash between the two steps is
+        // harmless, because the node selects its private key by the certificate, and not by the
+        // `.pub` file.
         let public = public_line(key.public_key());
         write(directory, &format!("{NODE_KEY}.pub"), public.as_bytes(), 0o644)?;
         directory.rename(NEXT_NODE_KEY, NODE_KEY).map_err(failed)?;

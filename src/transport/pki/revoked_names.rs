@@ -1,13 +1,18 @@
 //! Revokes every certificate that was issued for a name so far, without listing the certificates.
 //!
-//! The trust bundle line `revoked name alice before-epoch 5-1234` means that bundle 5 revoked the
-//! name `alice`. `5-1234` is the revocation's *stamp*. A certificate that is issued for her
-//! afterwards records the stamp in an extension, and nodes refuse her certificates that lack the
-//! stamp of her newest revocation. No clock is involved, and an outdated copy of the keys directory
-//! cannot undo the revocation by renewing her certificate.
+//! Revocations are listed in the *trust bundle*, a signed file whose version number is called its
+//! *epoch*. The line `revoked name alice before-epoch 5-1234` means that the bundle with epoch 5
+//! revoked the name `alice`. `5-1234` is the revocation's *stamp*. A certificate that is issued for
+//! her afterwards records the stamp in an extension. Nodes accept a certificate for `alice` only if
+//! it has the stamp of her newest revocation.
 //!
-//! The second number of a stamp is random. The epoch alone would not identify a revocation: if a
-//! bundle is never delivered, another copy of the keys directory can use the same epoch later.
+//! This needs no clock. It also protects against an operator who renews her certificate from an
+//! outdated copy of the cluster's keys directory. That copy does not know the stamp, so the renewed
+//! certificate is still rejected.
+//!
+//! The second number of a stamp is random, because the epoch alone is not unique. If bundle 5 never
+//! reaches the nodes, an operator with another copy of the keys directory can create a different
+//! bundle 5.
 
 use super::bundle::CaRole;
 use super::identity::{is_person_name, person_principal};
@@ -78,7 +83,8 @@ impl Bundle {
         (!stamps.is_empty()).then(|| stamps.join(","))
     }
 
-    /// Returns the revocation that covers the certificates of `name` that record `stamps`.
+    /// Returns the newest revocation of `name`, if it applies to a certificate with these `stamps`.
+    /// It applies if its stamp is missing from `stamps`.
     pub(crate) fn revokes_name(&self, name: &str, stamps: Option<&str>) -> Option<&Revocation> {
         let mut lines = self.revocations.iter();
         let newest = lines.rfind(|line| line.as_name().is_some_and(|it| it.name == name))?;

@@ -34,8 +34,9 @@ struct Grant {
 }
 
 impl Grant {
-    /// Returns the intersection of two grants. Their key sets are always either disjoint or nested,
-    /// so the result is `None` or has the narrower prefix.
+    /// Returns the intersection of two grants, or `None` if they have no keys in common. If two
+    /// prefixes overlap at all, one contains the other. The intersection therefore has the narrower
+    /// prefix, and the weaker of the two access levels.
     fn common_with(&self, other: &Grant) -> Option<Grant> {
         let is_within = |inner: &Grant, outer: &Grant| match inner.prefix.as_deref() {
             None => outer.prefix.is_none(),

@@ -159,7 +159,7 @@ pub struct Bundle {
     pub cluster_id: ClusterId,
     /// The CAs, and what each of them may sign.
     pub ca_keys: Vec<Ca>,
-    /// The keys and certificates that are no longer accepted.
+    /// The revoked keys and certificates.
     pub revocations: Vec<Revocation>,
 }
 

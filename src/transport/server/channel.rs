@@ -1,11 +1,13 @@
 //! The state of one channel of an accepted connection, and backpressure on its input.
 //!
 //! The server does not use russh's per-channel queue (see [`super::connection`]), so russh extends
-//! the SSH window as soon as data arrives. However, each time it does so, russh asks the handler
-//! for the window size to use next time. That size applies to the whole connection.
+//! the SSH window as soon as data arrives. The server can only control the size of the window:
+//! after each extension, russh asks the handler which size to use for the next extension. That size
+//! applies to all channels of the connection.
 //!
-//! While any channel has too much unread input, the handler returns [`TRICKLE_WINDOW`]. The client
-//! can then send only two bytes, and their arrival makes russh ask again. Socket reads are also
+//! While any channel has too much unread input, the handler returns [`TRICKLE_WINDOW`], which is
+//! two bytes. Whenever the client has sent those two bytes, russh asks the handler again, so the
+//! handler can restore the full window once the input has been read. Socket reads are also
 //! throttled, which limits this exchange to a few hundred small packets per second. The other
 //! channels keep working, and at most two windows of data are buffered.
 //!
@@ -27,8 +29,8 @@ use tokio::sync::Notify;
 /// `busy` error.
 pub(super) const EXIT_OVERFLOW: u32 = 75;
 
-/// The window size during backpressure. russh extends a window when less than half of it remains,
-/// so this is the smallest size that is ever extended again.
+/// The window size during backpressure. russh extends a window when less than half of it remains.
+/// With a size of 1, half would round down to 0, and the window would never be extended again.
 pub(super) const TRICKLE_WINDOW: u32 = 2;
 
 pub(super) struct GuestChannel {

@@ -22,6 +22,7 @@ pub(crate) struct GuestContext {
     /// The state for call-backs, in which a peer that cannot be dialled connects to this node on
     /// request. If it is not set, a peer's offer to call back is ignored.
     pub(in crate::transport) call_backs: OnceLock<Arc<CallBacks>>,
-    /// The known processes. If it is not set, the server identifies no process to its peers.
+    /// The IDs of this process and of the peers' processes, which nodes exchange to detect cloned
+    /// machines. If this is not set, the server sends no process ID to its peers.
     pub(in crate::transport) processes: OnceLock<Arc<Processes>>,
 }

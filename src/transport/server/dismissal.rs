@@ -1,8 +1,9 @@
-//! Closes the sessions of a client that is no longer trusted.
+//! Closes the sessions of a client that has lost its access, for example through a revocation.
 //!
-//! Simply aborting the connection would leave the terminal of a live view (`paxos top`) on the
-//! alternate screen, with no explanation. Such sessions are therefore sent a terminal reset and an
-//! error message first. No requests are served in the meantime.
+//! A *live view* such as `paxos top` switches the user's terminal to the alternate screen. Simply
+//! aborting the connection would leave the terminal in that state, with no explanation. Such
+//! sessions are therefore sent a terminal reset and an error message first. No requests are served
+//! in the meantime.
 
 use super::session::Life;
 use super::stdin::RawMode;

@@ -14,8 +14,8 @@ use std::time::Duration;
 /// The smallest keepalive interval that kernels accept.
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The largest probe count that Linux accepts. Longer timeouts still work, because Linux ignores
-/// the count when `TCP_USER_TIMEOUT` is set.
+/// The largest number of keepalive probes that Linux accepts. Capping the number does not shorten
+/// the timeout, because Linux uses `TCP_USER_TIMEOUT` instead when that option is set.
 const PROBES_MAX: u32 = 127;
 
 /// Makes the kernel close the connection if the client is unresponsive for

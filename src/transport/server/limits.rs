@@ -1,14 +1,15 @@
 //! Admission control for incoming connections.
 //!
-//! Each unauthenticated connection (a *stranger*) costs memory and a key exchange. Strangers are
-//! therefore limited in total, per source address, and in duration. At a limit, the oldest stranger
-//! is evicted, because a legitimate client authenticates within milliseconds while an attacker's
-//! connections linger. A flood from one address thus only affects that address, and peers can still
-//! connect.
+//! Each unauthenticated connection costs memory and a key exchange. Such connections are therefore
+//! limited in total, per source address, and in duration. At a limit, the oldest of them is
+//! evicted, because a legitimate client authenticates within milliseconds while an attacker's
+//! connections linger. A flood from one address reaches the per-address limit first, so it only
+//! evicts its own connections, and peers can still connect.
 //!
-//! A single user may hold all connections as long as no other user needs one. If the node is full
-//! and some user has several connections, a few extra clients are allowed to authenticate. If such
-//! a client is a different user, a connection of the user who has the most is evicted.
+//! A single user may hold all connections as long as no other user needs one. The node only learns
+//! the user of a new connection through authentication. If the node is full and some user has
+//! several connections, it therefore lets a few extra clients authenticate. If such a client turns
+//! out to be a different user, the node evicts one connection of the user who has the most.
 
 use crate::tenants::activity::Activity;
 use crate::tenants::loans::{Loan, Loans};
@@ -49,8 +50,8 @@ pub(crate) struct Admission {
     /// The number of connections that the open-file limit allows.
     possible: usize,
     state: Mutex<AdmissionState>,
-    /// The connections of each user. This pool has no limit of its own, because peers and strangers
-    /// count towards the same total.
+    /// The connections of each user. This pool has no limit of its own. `Admission` enforces the
+    /// total, which also includes peers and unauthenticated connections.
     users: Arc<Loans>,
 }
 
@@ -85,7 +86,8 @@ pub(crate) struct ConnectionPermit {
 pub(crate) enum Entry {
     /// The connection is rejected, because the node is at its connection limit.
     Full,
-    /// The connection is admitted. `cut` is the number of strangers that were evicted for it.
+    /// The connection is admitted. The number is how many unauthenticated connections were evicted
+    /// to make space for it.
     ConnectionPermit { place: ConnectionPermit, cut: usize },
 }
 
@@ -171,8 +173,8 @@ impl AdmissionState {
 
 impl ConnectionPermit {
     /// Records that the connection has authenticated as `user`, or as a node if `user` is `None`.
-    /// It can then no longer be evicted as a stranger. Fails if the node is full and no other
-    /// connection can be evicted.
+    /// This exempts it from the limits on unauthenticated connections. Fails if the node is full
+    /// and no other connection can be evicted.
     pub(crate) fn authenticated(
         &mut self,
         user: Option<&str>,

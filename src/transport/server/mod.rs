@@ -180,9 +180,9 @@ impl Advise for BindError {
     }
 }
 
-/// The limit on output that a connection buffers while the kernel's send buffer is full. It only
-/// smooths bursts. Clients prevent write deadlocks: OpenSSH reads while it writes, and this crate's
-/// client has a large buffer (see `socket.rs`).
+/// The limit on output that a connection buffers while the kernel's send buffer is full. It can be
+/// small because clients keep reading while they write, so a blocked write cannot deadlock. This
+/// holds for both OpenSSH and this crate's client (see `socket.rs`).
 const WRITE_BEHIND_BYTES: usize = 4 << 20;
 
 /// The initial and maximum backoff after `accept` fails. The usual cause is running out of file
@@ -453,8 +453,8 @@ async fn serve_calls(shared: Arc<Shared>, stop: CancellationToken) {
     while connections.join_next().await.is_some() {}
 }
 
-/// Serves an accepted connection, or passes it to the waiting dial if it is a call-back. A
-/// call-back counts as an unauthenticated connection until its identifying ticket has been read.
+/// Serves an accepted connection. If the connection is a call-back, passes it to the task that
+/// requested it instead. A call-back counts as unauthenticated until its first line has been read.
 async fn serve_accepted(
     mut stream: TcpStream,
     source: SocketAddr,
@@ -585,7 +585,7 @@ async fn stranger_must_go(
     std::future::pending().await
 }
 
-/// Waits until an authenticated client is no longer trusted, and returns the reason.
+/// Waits until this node stops trusting an authenticated client, and returns the reason.
 async fn disowned(context: &GuestContext, visitor: &SetOnce<Visitor>, changes: Changes) -> String {
     let visitor = visitor.wait().await;
     let why = tokio::select! {

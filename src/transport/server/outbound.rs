@@ -22,8 +22,8 @@ const EXIT_UNREAD: u32 = 141;
 const STDERR: u32 = 1;
 
 /// Creates a `Shortcut`, which writes small messages directly instead of through [`write_output`].
-/// If `has_reserve` is set, it does not use the part of the window that a [`WindowReserve`] holds
-/// back.
+/// If `has_reserve` is set, the shortcut leaves the last part of the SSH window unused. A
+/// [`WindowReserve`] needs that part to test whether the client is still reading.
 pub(super) fn shortcut_to(write: &Arc<ChannelWriteHalf<Msg>>, has_reserve: bool) -> Arc<Shortcut> {
     Arc::new(if has_reserve { Shortcut::within_window(write) } else { Shortcut::to(write) })
 }
@@ -77,8 +77,8 @@ pub(super) async fn write_output(
         written = writing => written,
         () = life.closed() => return,
     };
-    // Mark the session as closed before notifying the client, which may open its next channel
-    // immediately.
+    // Mark the session as closed before notifying the client. The client may open its next channel
+    // immediately, and this session must not count towards the channel limit by then.
     life.close();
     if let Err(error) = written.and(write.close().await) {
         debug!(%error, "a connection ended before its answer was sent");

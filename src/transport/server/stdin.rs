@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Backpressure starts when more than this much input is unread. The `batch` command reads far less
-/// at a time, so it is never starved.
+/// Backpressure starts when more than this much input is unread. The `batch` command consumes far
+/// less at a time, so it still has enough buffered input while the client is slowed down.
 pub(super) const STDIN_HIGH_WATER_BYTES: usize = 256 << 10;
 
 /// The hard limit on unread input. It leaves space for all data that a client may still send after
@@ -21,9 +21,9 @@ pub(super) const STDIN_BYTES_MAX: usize = 4 << 20;
 /// The memory overhead of one buffered chunk.
 const STDIN_PIECE_BYTES: usize = 64;
 
-/// If a channel closes within this time after EOF, the client is assumed to have been killed. When
-/// a multiplexed `ssh` process dies, its control master sends EOF and the close in one packet. A
-/// healthy client waits for the response after it sends EOF.
+/// If a channel closes within this time after EOF, the client is assumed to have been killed. A
+/// healthy client keeps the channel open after EOF, to wait for the response. In contrast, when an
+/// `ssh` that uses `ControlMaster` is killed, the master sends EOF and closes the channel at once.
 const CLOSE_BEHIND_END: Duration = Duration::from_millis(3);
 
 #[derive(Debug, Default)]
@@ -202,8 +202,9 @@ impl StdinFeed {
     pub(super) fn end_unless_closed(&self, life: Life) {
         let shared = Arc::clone(&self.0);
         tokio::spawn(async move {
-            // If the channel closes, dropping this feed signals EOF. By then the reader can see
-            // that the session is closed.
+            // If the channel closes in time, do nothing here. EOF is then signalled when the
+            // `StdinFeed` is dropped. The session is already marked as closed by then, so the
+            // reader can tell that its input is incomplete.
             if tokio::time::timeout(CLOSE_BEHIND_END, life.closed()).await.is_err() {
                 shared.end();
             }
@@ -230,7 +231,7 @@ impl StdinFeed {
         self.0.waiting.load(Ordering::Relaxed) > STDIN_HIGH_WATER_BYTES
     }
 
-    /// Waits until backpressure is no longer required.
+    /// Waits until the reader has consumed enough input for backpressure to end.
     pub(super) async fn unclogged(&self) {
         loop {
             let taken = self.0.taken.notified();

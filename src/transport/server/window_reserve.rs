@@ -2,13 +2,18 @@
 //! user quits a pager.
 //!
 //! OpenSSH reports this only to servers that identify themselves as OpenSSH (`chan_send_eow2` in
-//! its `nchan.c`). It discards its buffered output without sending a window adjustment for it, so a
-//! server that has used the whole window would wait forever. For data that arrives later, however,
-//! it adjusts the window immediately (`channel_input_data` in `channels.c`).
+//! its `nchan.c`), so this server has to infer it from the SSH window. After the reader exits, the
+//! client discards output in two ways:
 //!
-//! The server therefore reserves the last half packet of the window, and uses it to send single
-//! bytes of output as *probes*. If the reader has only paused, the client buffers each probe and
-//! the window shrinks. If the reader has exited, the client restores the window after each probe.
+//! * Output that was already buffered is discarded without a window adjustment. A server that has
+//!   used the whole window would therefore wait forever.
+//! * Output that arrives later is discarded, and its window space is returned to the server
+//!   (`channel_input_data` in `channels.c`).
+//!
+//! The server therefore keeps the end of the window (half a packet) in reserve. When only the
+//! reserve is left, the server sends single bytes of output as *probes*. If the reader has only
+//! paused, the client buffers each probe and the window shrinks. If the reader has exited, the
+//! client restores the window after each probe.
 
 use russh::ChannelWriteHalf;
 use russh::server::Msg;
@@ -21,9 +26,10 @@ use tokio::time::{Instant, timeout_at};
 /// the session is closed.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 
-/// How long the writer waits for more window before it sends one byte ahead of the probes. A client
-/// whose reader has exited returns window only when another packet arrives. Without this byte, it
-/// would accept only one window of output per probe.
+/// If only the reserve has been left for this long, the server sends one early byte, before the
+/// regular probes start. A client whose reader has exited only returns window space when another
+/// packet arrives, and the early byte provides that packet. Without it, the output would stall
+/// until the next probe after each full window.
 const PROMPT_AFTER: Duration = Duration::from_millis(10);
 
 /// The number of probes after which the window is compared with its earlier size. An unchanged
@@ -31,8 +37,8 @@ const PROMPT_AFTER: Duration = Duration::from_millis(10);
 /// window by at least one pipe page.
 const PROBES_COMPARED: u32 = 6;
 
-/// The tolerance of the window comparison, in probes. Adjustments can lag, because OpenSSH only
-/// sends them with its next packet.
+/// The window counts as unchanged if it differs by at most this many bytes. The adjustments for the
+/// latest probes may still be missing, because OpenSSH only sends them with its next packet.
 const PROBES_LATE: usize = 2;
 
 /// Returns whether the client is OpenSSH. Other clients get no reserve, because they might not
@@ -48,7 +54,7 @@ pub(super) struct WindowReserve {
     packet: usize,
     /// The window size before the current series of probes, and the number of probes sent since.
     probed: Option<(usize, u32)>,
-    /// Whether the byte of `PROMPT_AFTER` has been sent since the window ran out.
+    /// Whether the early byte (see `PROMPT_AFTER`) has been sent since the window ran out.
     has_prompted: bool,
 }
 

@@ -1,8 +1,9 @@
 //! The gossip state machine of one node.
 //!
-//! Each non-voting node publishes a record of its own status. Every node keeps a table of these
-//! records, divided into buckets, and regularly compares the table with that of another node. The
-//! *age* of a record is the time since its node was last known to be alive.
+//! Each non-voting node publishes a record of its own status, with a *stamp* (a version number).
+//! Every node keeps a table of these records, divided into buckets. To compare its table with that
+//! of another node, its *partner*, a node sends a *digest*: one hash per bucket. The *age* of a
+//! record is the time since the node that published it was last known to be alive.
 
 use super::ROUND_SECONDS;
 use super::message::{
@@ -26,8 +27,9 @@ const SETTLES: u64 = 10;
 /// The minimum interval, in seconds, between reports that only update the applied slot.
 const PROGRESS_EVERY: u64 = 30;
 
-/// In a large cluster, that interval grows so that the whole cluster publishes one update of an
-/// applied slot in this many seconds.
+/// The seconds per data-storing node between reports that only update the applied slot. With 100
+/// such nodes, each reports every 400 seconds, so the cluster sees one report every 4 seconds.
+/// `PROGRESS_EVERY` is the lower bound.
 const PROGRESS_OF_ALL_EVERY: u64 = 4;
 
 /// This node's view of a non-voting node.
@@ -202,10 +204,11 @@ impl Gossip {
         AgedRecord { record: Arc::clone(&known.record), age: self.age(known) }
     }
 
-    /// Converts a received age to the local time at which the node was last alive. Subtracts
-    /// `waited` seconds for the time in transit, and one round for the clock's resolution. Without
-    /// these corrections, each exchange would make a dead node appear to have been alive more
-    /// recently.
+    /// Converts a received age to the local time at which the record's node was last alive.
+    ///
+    /// The age was measured before the message was sent, so the result is moved back by `waited`
+    /// seconds of transit, and by one round for the clock's resolution. Otherwise each exchange
+    /// would move the time forward a little, and a dead node could keep looking alive.
     fn alive(&self, age: u32, waited: u64) -> u64 {
         self.now - u64::from(age) - waited - ROUND_SECONDS
     }
@@ -290,15 +293,16 @@ impl Gossip {
             self.surpass(record.stamp);
         } else if self.keeps(record.id) {
             self.partners.add(record.id);
-            // Ignore the transit time. A record is received only once, so errors do not accumulate.
+            // The transit time is ignored here. Unlike ages, which are exchanged again and again, a
+            // record is received only once, so the small error does not add up.
             let then = self.alive(age, 0);
             self.table.learn(record, then);
         }
     }
 
-    /// Handles the stamp of a record that another node holds about this node. If the stamp is newer
-    /// than this process's own, it comes from an earlier process whose clock was ahead. This node
-    /// then publishes again with a higher incarnation, to replace that record.
+    /// Handles the stamp that another node holds for this node's own record. A stamp that is newer
+    /// than the current one was published before a restart, while the wall clock was ahead. To
+    /// replace that stale record, this node publishes its status again with an even higher stamp.
     fn surpass(&mut self, theirs: Stamp) {
         if theirs <= self.stamp {
             return;

@@ -9,7 +9,8 @@ use super::table::BUCKETS;
 use crate::paxos::ballot::NodeId;
 use std::sync::Arc;
 
-/// The maximum number of versions in a message. This covers two buckets in the largest cluster.
+/// The maximum number of record versions in a message. Even in a cluster of the maximum size, this
+/// is enough for the records of two buckets.
 pub const VERSIONS_MAX: usize = 256;
 
 /// The maximum number of records in a message. This keeps messages small, and still lets a new node
@@ -60,7 +61,7 @@ pub struct Ages {
 pub struct Version {
     /// The node that the record describes.
     pub id: NodeId,
-    /// The record's stamp.
+    /// The version number of the record.
     pub stamp: Stamp,
     /// Seconds since the node was last alive.
     pub age: u32,

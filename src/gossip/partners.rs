@@ -19,15 +19,15 @@ const STAYS: (u64, u32) = (300, 100);
 /// The response timeout in seconds. It allows for opening a new connection over a slow link.
 pub(super) const ANSWER_MAX: u64 = 6;
 
-/// After this many consecutive timeouts, the next partner is chosen among the nodes to which this
-/// node already has a consensus connection, because the network may block other connections.
+/// After this many consecutive timeouts, a firewall may be blocking new connections. The next
+/// partner is then chosen among the nodes to which this node is already connected for Paxos.
 const FAILURES_MAX: u32 = 8;
 
 #[derive(Debug, Clone)]
 struct Partner {
     id: NodeId,
     until: u64,
-    /// When the unanswered digest was sent.
+    /// When the outstanding request to this partner was sent, if there is one.
     asked: Option<u64>,
 }
 

@@ -85,8 +85,9 @@ pub struct Patience {
 /// liveness information takes to spread when no message is lost.
 const ROUNDS: u64 = 30;
 
-/// The timeout grows by one round for this many records. Liveness information spreads more slowly
-/// in a large cluster, because messages have a size limit and so cover only some of the nodes.
+/// The `Suspect` timeout grows by one round for every `RECORDS_PER_ROUND` records. A message has a
+/// size limit, so in a large cluster it covers only some of the nodes, and liveness information
+/// spreads more slowly.
 const RECORDS_PER_ROUND: u64 = 4;
 
 impl Patience {
@@ -106,8 +107,8 @@ impl Patience {
         }
     }
 
-    /// Returns the unit, in seconds, for sending a node's time of silence as a single byte. The
-    /// unit is large enough to represent the `unknown` timeout.
+    /// Returns the unit, in seconds, in which messages express how long a node has been silent.
+    /// That time is sent as a single byte, so the unit is chosen to make the `unknown` timeout fit.
     pub(super) fn unit(self) -> u64 {
         self.unknown / u64::from(u8::MAX - 1) + 1
     }

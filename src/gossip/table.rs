@@ -7,10 +7,12 @@ use crate::paxos::ballot::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The number of buckets in a table. Two nodes compare their tables by exchanging a digest, which
-/// has one hash per bucket. With 32 buckets, a digest takes 128 bytes, and one changed record among
-/// a thousand makes a node send 31 record versions. Both nodes must use the same buckets, so
-/// changing this number requires a new message format.
+/// The number of buckets in a table. Both nodes of an exchange must use the same number, so
+/// changing it requires a new message format.
+///
+/// Two nodes compare their tables by exchanging a digest, which has one hash per bucket and takes
+/// 128 bytes. If a bucket's hashes differ, the versions of all records in that bucket are sent:
+/// about 31 in a table of a thousand records.
 pub const BUCKETS: usize = 32;
 
 /// A record, and when its node was last alive.
@@ -59,8 +61,8 @@ impl Table {
         self.buckets[bucket_of(id)].records.get(&id)
     }
 
-    /// Stores `record` if it is newer than the stored record. Unless `record` is outdated, also
-    /// advances the time at which its node was last alive.
+    /// Stores `record` and advances the time at which its node was last alive. Does nothing if the
+    /// table already holds a newer record of that node.
     pub(super) fn learn(&mut self, record: Arc<Record>, alive: u64) {
         let Bucket { digest, records } = &mut self.buckets[bucket_of(record.id)];
         let added = fingerprint(&record);

@@ -82,9 +82,9 @@ impl CommandLine {
         Some(of_batch(line, TIMEOUT_DEFAULT)?.1.map(CommandLine))
     }
 
-    /// Returns the command line that would be forwarded to a node. Returns `None` for a
-    /// multi-request command, such as a lock or a watch, because these run in the process that
-    /// parsed them.
+    /// Returns the command line that would be forwarded to a node. Returns `None` for a command
+    /// that takes several requests, such as a lock or a watch. Such a command is never forwarded:
+    /// it runs in the process that parsed it.
     #[inline]
     pub fn forwarded(&self) -> Option<Vec<u8>> {
         (!matches!(self.0.verb, Verb::Recipe(..))).then(|| self.0.to_line())

@@ -22,9 +22,9 @@ use super::record::{LogPosition, Record, Recovered};
 use super::slot_map::SlotMap;
 use std::sync::Arc;
 
-/// The maximum number of votes for unchosen slots, in windows. The first window above the chosen
-/// prefix covers normal operation, and the other three allow the acceptor to lag. At the limit, the
-/// acceptor must catch up before it votes for new slots.
+/// The maximum number of votes for unchosen slots, as a multiple of the window. An up-to-date
+/// acceptor needs only one window. The other three let it keep voting while it lags in learning
+/// which slots are chosen. At the limit, it must catch up before it votes for new slots.
 pub(super) const VOTE_WINDOWS_MAX: u64 = 4;
 
 /// The maximum total size of the votes for unchosen slots. This is two seconds of traffic at 1
@@ -86,8 +86,9 @@ impl<V: Value> Acceptor<V> {
         self.generation
     }
 
-    /// Returns the voter generation if it is durable. Peers must not learn of it earlier: after a
-    /// crash, a configuration could otherwise list a generation that no longer exists.
+    /// Returns the voter generation if it is durable. Peers must not learn of it earlier. Otherwise
+    /// the leader could add the generation to a configuration, and a crash could then erase it from
+    /// this node's log.
     pub(super) fn durable_generation(&self, durable: LogPosition) -> Option<VoterGeneration> {
         (self.since <= durable || planted!(VoterToldTooEarly)).then_some(self.generation)
     }
@@ -165,7 +166,8 @@ impl<V: Value> Acceptor<V> {
         let lagging = Slot(chosen.0.saturating_add(window)).next();
         let beyond_max = window * (VOTE_WINDOWS_MAX - 1);
         let mut bytes = self.vote_bytes;
-        // Count the votes beyond the first window only near the limit, which is rare.
+        // Counting the votes beyond the first window takes a search, so skip it unless the limit is
+        // near.
         let is_near = held > beyond_max;
         let mut beyond = if is_near { self.votes.rows_from(lagging).len() as u64 } else { 0 };
         let mut slot = batch.first;
@@ -187,9 +189,9 @@ impl<V: Value> Acceptor<V> {
     /// Handles `Accept` (phase 2b) for a batch of slots. If the acceptor is near its limits, it
     /// accepts only a prefix of the batch.
     ///
-    /// `chosen` is the end of this node's chosen prefix. Votes up to that slot are not logged
-    /// again, because a quorum already holds them and no promise reports them. The `Accepted`
-    /// message goes to `learners`: the proposer and the learners that count votes.
+    /// `chosen` is the end of this node's chosen prefix. Votes for slots up to `chosen` need not be
+    /// logged: their values are already decided, and promises never include them. The `Accepted`
+    /// message goes to `learners`, which lists the proposer and any other nodes that count votes.
     ///
     /// Returns whether any entry was accepted, or an error if the sender violated the protocol.
     pub(super) fn on_accept(

@@ -31,8 +31,9 @@ pub struct Slot(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct ClusterTime(pub u64);
 
-/// A random ID of an acceptor's log, which changes if the log is lost. A vote counts only if its
-/// generation matches the configuration, so a node that lost its disk cannot vote twice.
+/// A random ID of an acceptor's log. A vote counts only if it carries the generation that the
+/// configuration lists for the acceptor. A node that loses its disk gets a new generation, so it
+/// cannot cast votes that contradict those it has forgotten.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct VoterGeneration(pub u64);
 

@@ -1,9 +1,9 @@
 //! Catch-up: a node that is missing chosen slots fetches them from a peer.
 //!
-//! The node first queries the peer that reported the highest chosen slot, and stays with a peer
-//! that responds. It must be able to switch, because a peer (usually the leader) can keep sending
-//! heartbeats while it is unable to read old entries from its disk. Each unresponsive peer costs a
-//! request timeout, which doubles from one peer to the next.
+//! The node first queries the peer that reported the highest chosen slot, and keeps using a peer
+//! for as long as it responds. After a timeout, the node tries the next peer with a doubled
+//! timeout. This is necessary even if the first peer is alive, because a peer can send heartbeats
+//! while it is unable to read old entries from its disk.
 //!
 //! A response consists of several chunks (`Piece`) of one frame each, so that the link is not idle
 //! for a round trip after every chunk. The number of chunks is limited because the peer reads them
@@ -13,9 +13,9 @@
 //!
 //! * The node fetches only after its chosen prefix has not grown for a request timeout. Under load,
 //!   the notification that a slot is chosen often arrives before the slot's value.
-//! * The node does not fetch while data is arriving from the peer that should send the entries,
-//!   unless newer proposals arrive first. On a low-bandwidth link, entries may wait for seconds in
-//!   the sender's queue.
+//! * The node waits while data is arriving from the peer that should send the entries, because on a
+//!   slow link they may be queued for seconds. If newer proposals arrive first, they have
+//!   *overtaken* the missing entries, and the node concludes that those were lost.
 
 use super::ballot::{NodeId, Slot};
 use super::configuration::ConfigurationNumber;
@@ -37,9 +37,8 @@ const DOUBLINGS_MAX: u32 = 3;
 const PIECES_MAX: u32 = 4;
 
 /// A fetch response is considered lost once this many newer large batches have arrived. Large
-/// messages arrive in order, so a single newer batch shows that a proposal was lost. A response
-/// needs this margin because the leader may have sent several batches before it received the
-/// request.
+/// messages arrive in order, but the leader may have sent several batches before it received the
+/// fetch request. Those batches arrive ahead of the response even if nothing is lost.
 const OVERTAKEN_MAX: usize = 2 * BATCHES_IN_FLIGHT_MAX;
 
 /// The state of a node's catch-up.
@@ -61,7 +60,8 @@ pub(super) struct CatchUp {
     known: Slot,
     /// Ticks since the last request was sent or the last chunk arrived.
     age: u32,
-    /// Like `age`, but a request resets it only if the previous response was complete.
+    /// Ticks since the last chunk arrived, or since the first request after a complete response.
+    /// Unlike `age`, this timer keeps running when a request is retried.
     quiet: u32,
     /// The longest time that a recent chunk took to arrive, in ticks.
     pace: u32,
@@ -70,8 +70,8 @@ pub(super) struct CatchUp {
     /// Whether the node has been up to date since its last request. If so, it expects the following
     /// entries from the leader.
     was_level: bool,
-    /// A slot, and the number of large batches above it that have arrived. These batches are newer
-    /// than the entries that the node is waiting for.
+    /// Counts the batches that have overtaken the missing entries. Holds the slot above which a
+    /// batch counts as newer, and the number of such large batches received.
     overtaken: (Slot, usize),
     /// The last peer that reported having truncated the requested entries, and the first slot that
     /// its log still holds.
@@ -88,7 +88,8 @@ const PACE_REQUESTS_MAX: u32 = 16;
 /// Each faster chunk reduces the estimated time per chunk by `1 / PACE_DECAY`.
 const PACE_DECAY: u32 = 8;
 
-/// The node switches from a slow peer to a peer that is untried, or was this many times as fast.
+/// The node leaves a slow peer for one that it has not tried yet, or for one that was measured to
+/// be at least this many times as fast.
 const FASTER_TIMES: u32 = 4;
 
 /// A chunk of chosen entries in a peer's response.
@@ -251,7 +252,8 @@ impl<V: Value> Replica<V> {
         if asked.0 == 0 {
             return request;
         }
-        // Back off, because this node's own link may be slow, with every response still in transit.
+        // Double the timeout for each peer tried. The peers may only seem unresponsive because this
+        // node's own link is slow.
         let doublings = u32::try_from(sources).unwrap_or(u32::MAX).clamp(1, DOUBLINGS_MAX + 1) - 1;
         let pace = if planted!(FetchedTwiceAtOnce) { 0 } else { pace };
         request.saturating_mul(1 << doublings).max(pace.saturating_mul(PACES))
@@ -316,14 +318,15 @@ impl<V: Value> Replica<V> {
         }
         self.learner.on_fetched(first, &entries, self.configurations.window());
         if more && first > self.learner.first_missing() && self.relay() == Some(from) {
-            // The relay pushed these entries after a gap, so they are no response to a fetch. All
-            // chunks use the bulk lane, so even a small one has overtaken the missing entries.
+            // This is not a fetch response. The relay (the peer through which this node reaches the
+            // leader) pushed these entries, and earlier ones are missing. Chunks of any size arrive
+            // in order, so this chunk has overtaken the missing entries.
             let (after, batches) = &mut self.catch_up.overtaken;
             *batches += usize::from(first > *after);
             return Ok(());
         }
-        // A late response from a previous peer is used, but triggers no new request. That would
-        // send the same entries again over a link that is already saturated.
+        // Entries that arrive late from a previously tried peer are stored, but must not trigger a
+        // new request. The request would fetch duplicates over a link that is already saturated.
         let CatchUp { asked, since, ended, .. } = self.catch_up;
         let is_awaited = self.catch_up.from == Some(from) && (asked.0 != 0 || !ended);
         let is_answer = is_awaited && !entries.is_empty();
@@ -368,14 +371,15 @@ impl<V: Value> Replica<V> {
         let known = &self.catch_up.slow_sources;
         let is_faster = |id: &NodeId| known.get(id).is_none_or(|it| *it <= pace / FASTER_TIMES);
         let next = self.holders().find(is_faster).unwrap_or(last);
-        // Mark the new peer as slow for now, so that it is not retried if it does not respond.
+        // Mark the new peer as slow until it is measured. If it never responds, the mark keeps it
+        // from being selected again.
         self.catch_up.slow_sources.entry(next).or_insert(pace);
         next
     }
 
-    /// Switches back to a slow peer after `tried`, which was selected for speed, turned out to have
-    /// truncated the entries. The slow peer may have kept them for this node, which avoids a
-    /// snapshot transfer. Returns whether a request was sent.
+    /// Switches back to a slow peer, because the supposedly faster peer `tried` has already
+    /// truncated the missing entries. The slow peer may still have them, which avoids a snapshot
+    /// transfer. Returns whether a request was sent.
     fn return_to_slow_source(&mut self, tried: NodeId, effects: &mut Effects<V>) -> bool {
         let sources = &mut self.catch_up.slow_sources;
         let Some(pace) = sources.get_mut(&tried) else { return false };
@@ -389,9 +393,8 @@ impl<V: Value> Replica<V> {
     }
 
     /// Handles a chunk that belongs to an earlier request. The response to the latest request is
-    /// queued behind it, so the node keeps waiting. If such chunks triggered new requests, stale
-    /// responses would keep the link saturated. Their information about the peer's log is also out
-    /// of date.
+    /// queued behind this chunk, so the node keeps waiting. Sending another request would only add
+    /// duplicates to a saturated link, and would rely on outdated information about the peer's log.
     fn took_an_earlier_piece(&mut self, missing: Slot) {
         self.took_a_piece(self.catch_up.quiet);
         self.catch_up.asked = self.catch_up.asked.max(missing);

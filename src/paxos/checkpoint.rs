@@ -65,7 +65,7 @@ pub(super) fn drop_past(configurations: &mut Vec<(Slot, Configuration)>, chosen:
 /// A slot above the chosen prefix that may hold a membership change.
 #[derive(Debug, Clone)]
 struct Open {
-    /// `None` if the slot's chosen value has been learned and is not a configuration.
+    /// The configuration in the slot, or `None` if the slot's chosen value is something else.
     configuration: Option<Configuration>,
     is_learned: bool,
 }
@@ -88,8 +88,9 @@ impl Summary {
         self.checkpoint.as_ref()
     }
 
-    /// Returns whether the checkpoint has all the membership information in the records. This is
-    /// false while a record holds a configuration for a slot above the chosen prefix.
+    /// Returns whether the checkpoint includes every configuration in the records so far. A
+    /// checkpoint covers only the chosen prefix, so this is false while a later slot holds a
+    /// configuration.
     pub fn is_complete(&self) -> bool {
         self.open.values().all(|open| open.configuration.is_none())
     }

@@ -3,15 +3,16 @@
 //!
 //! A client neither votes nor keeps a log. It receives no proposals, no `Chosen` messages and none
 //! of the heartbeats that confirm reads. It only needs to know which node is the leader, and that
-//! the leader is alive. The leader sends a client every regular heartbeat until the client confirms
-//! that it follows, and about one per second afterwards.
+//! the leader is alive.
 //!
-//! A client confirms this by putting the leader's ballot in the `hears` field of its
-//! acknowledgement. Older releases never do so, and keep receiving every heartbeat, because they
-//! would consider the leader dead after one election timeout.
+//! At first, the leader sends a client every regular heartbeat. The client then confirms that it
+//! follows this leader, by putting the leader's ballot in the `hears` field of its acknowledgement.
+//! From then on, it gets about one heartbeat per second. Clients of older releases would time out
+//! at that rate, but they never confirm, so they keep receiving every heartbeat.
 //!
-//! The trade-off is that a client which cannot reach a new leader may send its requests to the old
-//! leader for another two seconds. If the old leader is alive, it forwards them.
+//! Fewer heartbeats mean that a client takes longer to notice a lost leader. If it cannot reach the
+//! new leader, it may send its requests to the old leader for another two seconds. If the old
+//! leader is alive, it forwards them.
 
 use super::ballot::{Ballot, NodeId};
 use super::effects::Effects;

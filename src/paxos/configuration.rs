@@ -180,11 +180,11 @@ impl Configuration {
         &self.removed
     }
 
-    /// Returns whether this configuration takes effect if it is chosen after `newest`.
+    /// Returns whether this configuration would take effect if it were chosen after `newest`.
     ///
-    /// A change proposed by a failed leader can be recovered in phase 1 and chosen after another
-    /// change has already used its number. Such a change is ignored, because leaders rely on
-    /// configuration numbers being unique.
+    /// Two changes can have the same number: a leader proposes one and fails, the next leader
+    /// commits another, and a later phase 1 recovers the first. The change that is chosen second is
+    /// ignored, because leaders rely on configuration numbers being unique.
     pub fn succeeds(&self, newest: &Configuration) -> bool {
         self.number > newest.number || planted!(OvertakenChangeCounts)
     }
@@ -219,20 +219,21 @@ impl Configuration {
         self.participants.iter().filter(|(_, roles)| roles.learner).map(|(id, _)| *id)
     }
 
-    /// Returns whether node `id` stores data while this is its newest configuration.
+    /// Returns whether node `id` must store data, assuming that this is the newest configuration
+    /// that the node knows.
     ///
-    /// This is true for a learner, and for a joining node. A joining node knows only the initial
-    /// configuration, so it does not know its own roles yet. The log entries that assign them may
-    /// have been truncated on all nodes, in which case it needs the data in a snapshot.
+    /// A learner stores data. So does a joining node, which knows only the initial configuration
+    /// and may turn out to be a learner. If all peers have truncated their logs, it can find out
+    /// its roles only by installing a snapshot, which includes the data.
     pub fn keeps_store(&self, id: NodeId) -> bool {
         let joins = self.number == ConfigurationNumber(1);
         self.member(id).map_or(joins, |member| member.roles.learner)
     }
 
     /// Returns the learners that are not acceptors. They receive the acceptors' votes and count
-    /// them directly. A learner that is also an acceptor is told by the leader which slots are
-    /// chosen, which takes one message instead of one per acceptor (the distinguished learner of
-    /// "Paxos Made Simple" §2.3).
+    /// them directly. All other learners rely on the leader to announce the chosen slots, which
+    /// takes one message instead of one per acceptor. (The leader acts as the distinguished learner
+    /// of "Paxos Made Simple" §2.3.)
     pub fn counting_learners(&self) -> impl Iterator<Item = NodeId> + '_ {
         let counts = |roles: &Roles| roles.learner && roles.acceptor.is_none();
         self.participants.iter().filter(move |(_, roles)| counts(roles)).map(|(id, _)| *id)

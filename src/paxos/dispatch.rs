@@ -71,7 +71,7 @@ impl<V: Value> Replica<V> {
                 if first > last || first.0 == 0 {
                     return Err(Offence::Malformed);
                 }
-                // Votes with an implausibly high ballot would displace the valid votes.
+                // The learner counts only a slot's highest ballot, so a bogus one would hide votes.
                 self.check_plausible(ballot)?;
                 let voter = (from, generation);
                 self.learner.on_votes(voter, ballot, (first, last), &self.configurations);
@@ -266,13 +266,13 @@ impl<V: Value> Replica<V> {
 
     /// Reacts when acceptors have promised a higher ballot to a candidate that is not leader yet.
     ///
-    /// If the candidate has died, only this leader can end the stalemate. So an established leader
-    /// (whose first no-op is chosen) campaigns at once with a higher ballot. A new leader steps
-    /// down instead, or two rivals could outbid each other forever. A leader that is transferring
-    /// leadership also steps down.
+    /// Those acceptors now reject this leader's proposals, even if the candidate dies. So an
+    /// established leader (one that has committed an entry of its own) campaigns at once with a
+    /// higher ballot. A new leader steps down instead, or two rivals could outbid each other
+    /// forever. A leader that is transferring leadership also steps down.
     ///
-    /// If no phase-1 quorum responds, no campaign can succeed. The leader then keeps its ballot,
-    /// because a smaller phase-2 quorum may still accept its proposals.
+    /// If too few acceptors respond for a campaign to succeed, an established leader keeps its
+    /// ballot. Phase 2 may need fewer acceptors than phase 1, so writes may still succeed.
     fn defend(&mut self, effects: &mut Effects<V>) {
         let chosen = self.learner.chosen();
         let electable = self.is_anybody_electable();
@@ -340,16 +340,16 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
-    /// Returns whether this node's vote may count for slots `first..=last`. It cannot count if the
-    /// slots' configuration is known and does not list this acceptor's generation. Voting would
-    /// then waste a disk sync, and every receiver would reject the vote.
+    /// Returns whether this node's vote may count for slots `first..=last`. The result is false if
+    /// the slots' configuration is known and does not list this acceptor's generation. Such a vote
+    /// would waste a disk sync, because every receiver would reject it.
     fn may_vote_count(&self, first: Slot, last: Slot) -> bool {
         let Some(acceptor) = &self.acceptor else { return false };
         let known = self.learner.chosen();
         let is_governed = first > known && last.0 - known.0 <= self.configurations.window();
         let counts =
             |slot| self.configurations.governing(slot).is_voter(self.id, acceptor.generation());
-        // The planted vote-counting bugs can only be detected if such invalid votes are cast.
+        // Cast invalid votes anyway if a test has planted a bug that would wrongly count them.
         let is_miscounted = planted!(StaleGenerationCounts)
             || planted!(VotesCountedByName)
             || planted!(AnyVoteCounts);
@@ -498,9 +498,9 @@ impl<V: Value> Replica<V> {
         self.outbox(effects).say(from, report);
     }
 
-    /// Returns whether a promise made now is expected to become durable. With a stalled disk, this
-    /// is false only while this node is transferring leadership, because the successor must not
-    /// depend on that disk. Any other candidate may wait for the disk.
+    /// Returns whether a pre-vote may count on this node to write a promise to disk. An ordinary
+    /// candidate may wait for a stalled disk. But if this node is transferring leadership, its
+    /// successor must be able to win without the stalled disk.
     fn can_promise(&self) -> bool {
         let transfers = self.proposer.as_ref().is_some_and(Proposer::is_transferring);
         match self.disk {

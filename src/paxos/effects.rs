@@ -66,8 +66,7 @@ pub struct ConfirmedRead {
     pub index: Slot,
 }
 
-/// Tells the driver to read entries that are no longer in memory from the log, and send them to a
-/// peer.
+/// Tells the driver to read old entries from the log on disk, and to send them to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct LogRead {
     /// The peer that requested the entries.
@@ -100,7 +99,7 @@ pub enum Note {
     },
     /// A round of heartbeats confirmed this node's leadership, so waiting reads can proceed.
     ReadRound,
-    /// This node no longer leads.
+    /// This node stopped leading.
     SteppedDown(Ballot, StepDown),
     /// This node follows a leader.
     Following(NodeId, Ballot),
@@ -233,9 +232,9 @@ impl<V> Effects<V> {
         self.end
     }
 
-    /// Returns the position up to which the log must be synced for the pending pledges. Later
-    /// records only store which values are chosen. They need no sync of their own, and become
-    /// durable with the next pledge.
+    /// Returns the position up to which the log must be synced for the pending pledges. Records
+    /// after that position only store which values are chosen. No message waits for them, so they
+    /// are synced later, together with the next promise or vote.
     pub fn awaited(&self) -> LogPosition {
         self.awaited
     }

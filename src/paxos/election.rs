@@ -1,15 +1,16 @@
 //! Decides when to campaign: detects a missing leader, and runs a pre-vote before phase 1.
 //!
-//! This file affects only liveness, never safety. A node campaigns only after a quorum has
-//! responded to its latest pre-vote that it has no leader either. (See Raft's pre-vote in Ongaro's
-//! thesis, §9.6, and quorum-connected candidates in the OmniPaxos paper, §5.2.) A node with a bad
-//! link therefore cannot depose a leader that others follow, and a node that has never had a leader
-//! need not wait for one. Competing candidates use exponential backoff with full jitter, which is
-//! reset when a leader is elected.
+//! This file affects only liveness, never safety. In a pre-vote, a node queries whether the
+//! acceptors have a leader, and it campaigns only if a quorum has none. (See Raft's pre-vote in
+//! Ongaro's thesis, §9.6, and quorum-connected candidates in the OmniPaxos paper, §5.2.) A node
+//! with a bad link therefore cannot depose a leader that others follow. Since a pre-vote is
+//! harmless, a node that has just started need not wait a full election timeout before sending one.
+//! Competing candidates use exponential backoff with full jitter, which is reset when a leader is
+//! elected.
 //!
-//! In a pre-vote, a candidate that is waiting for slow disks counts as a leader. Its ballot is
-//! reported by the candidate itself, and by each acceptor whose promise is not durable yet. Another
-//! node can therefore campaign only if the remaining acceptors form a quorum.
+//! A campaign that is waiting for slow disks should not be interrupted. So while an acceptor is
+//! writing its promise, it reports the candidate as its leader in pre-votes, and so does the
+//! candidate itself. Another node can then campaign only if the remaining acceptors form a quorum.
 //!
 //! A *client* is a member without a Paxos role. It receives fewer heartbeats, so its timeout is
 //! longer. It never campaigns, but it sends pre-votes when it loses the leader, to find a *relay*:
@@ -65,8 +66,8 @@ pub struct Election {
     leader: Option<Leader>,
     phase: Phase,
     round: u64,
-    /// The relay to use while this node has no leader, the ballot of the relay's leader, and the
-    /// ticks since the relay reported it.
+    /// The relay to use while this node has no leader: the relay's ID, the ballot of the leader
+    /// that it reported, and the ticks since that report.
     relay: Option<(NodeId, Ballot, u32)>,
     taking_over: Option<TakingOver>,
     /// The number of elections that this node has skipped since it last had a leader.
@@ -74,8 +75,8 @@ pub struct Election {
 }
 
 /// How long phase 1 waits for responsive acceptors to write their promises to disk, in request
-/// timeouts (4.3 s on a fast network). On a disk that takes 2 s per sync, this must cover a sync
-/// that has just started plus the sync of the promise. The wait doubles with each failed campaign.
+/// timeouts (4.3 s on a fast network). That is enough for two syncs of 2 s each: one that is
+/// already running, and one for the promise. The wait doubles with each failed campaign.
 const SLOW_PROMISE_REQUESTS: u32 = 36;
 
 /// How often the wait for slow promises may double. The longest wait is a minute on a fast network.
@@ -85,9 +86,9 @@ const SLOW_PROMISE_DOUBLINGS_MAX: u32 = 4;
 /// election timeout plus the response time, so a working relay never expires.
 const RELAY_ELECTIONS: u32 = 2;
 
-/// The number of elections that a node skips if it needs a snapshot, or if its connections for
-/// large messages are stalled. As leader it would make no progress for a long time, and would block
-/// a better candidate. After that it campaigns anyway, because it may be the only candidate.
+/// The number of elections that a node skips if it would be a poor leader, because it needs a
+/// snapshot or cannot send large messages. After skipping this many, it campaigns anyway, in case
+/// there is no better candidate.
 const LEFT_TO_OTHERS_MAX: u32 = 4;
 
 impl Election {
@@ -324,9 +325,9 @@ impl Election {
         }
     }
 
-    /// Records that `other` can reach the leader of `ballot`. It becomes the relay if this node has
-    /// no leader. A relay that responded to the previous pre-vote is replaced only by a better one,
-    /// because each change resends the pending requests.
+    /// Records that node `other` can reach the leader of `ballot`. If this node has no leader,
+    /// `other` becomes its relay. However, a relay that still responds is replaced only by a better
+    /// one, because switching relays means resending all pending requests.
     pub(super) fn heard_by(&mut self, other: NodeId, ballot: Ballot, is_better: bool) {
         let interval = self.timing.election + self.timing.request;
         let stays = self.relay.is_some_and(|(relay, known, silent)| {

@@ -1,18 +1,21 @@
 //! Tracks whether messages are getting through to and from each peer.
 //!
-//! Small messages use a connection called the *consensus lane*. Large messages use a separate
-//! *bulk lane*, so heartbeats do not show whether they arrive. The node's event loop (the driver)
-//! reports the state of both lanes at each tick. This file affects only liveness, never safety.
+//! Small messages, including heartbeats, use a connection called the *consensus lane*. Large
+//! messages use a separate *bulk lane*, which can stall even while heartbeats arrive. The node's
+//! event loop (the driver) reports the state of both lanes at each tick. This file affects only
+//! liveness, never safety.
 //!
 //! A leader hands over leadership in three cases:
 //!
-//! * A batch is *stuck*: it has waited for a long time, and cannot reach a quorum without acceptors
-//!   whose lanes are stalled. A large value that is still moving over a slow link is not stuck.
-//!   Neither is a value that has arrived and is waiting for disks.
-//! * A batch is *blocked*: stalled lanes make the leader's own vote necessary, and its disk hangs
-//!   or is full. Another node may reach the acceptors that the leader does not.
+//! * A batch of proposals is *stuck*: it has waited for a long time, and it needs votes from
+//!   acceptors whose lanes are stalled. A large value that is still moving over a slow link is not
+//!   stuck. Neither is a value that has arrived and is waiting for disks.
+//! * A batch is *blocked*: the leader cannot vote because its disk hangs or is full, and stalled
+//!   lanes keep it from reaching enough other acceptors. Another node may be able to reach them.
 //! * The leader is *outpaced*: its links delay requests, and another node has measured much higher
 //!   bandwidth to a quorum that excludes the leader.
+//!
+//! A follower whose lanes to the leader are stalled sends its requests through a peer, its *relay*.
 
 use super::ballot::NodeId;
 use super::message::{DiskHealth, Value};
@@ -39,14 +42,16 @@ const PACKET_ELECTIONS: u32 = 2;
 const MESSAGE_ELECTIONS: u32 = 32;
 
 /// A batch counts as delayed by the network after this many election timeouts in flight. The
-/// timeout used here is the one for idle links.
+/// election timeout grows under load, so its value for idle links is used here.
 const SLOW_ELECTIONS: u32 = 4;
 
-/// If fewer bytes than this are delayed, the cause is latency or packet loss, and not the load.
+/// The minimum bytes in flight for a delay to be attributed to low bandwidth. With less data, the
+/// cause must be latency or packet loss.
 const SLOW_BYTES_MIN: usize = 8 << 10;
 
-/// Bytes count as moving for this many ticks (four seconds) after a receipt. Unlike the timeout for
-/// a stalled lane, it does not grow with the round trips, because it decides about readiness.
+/// A lane counts as moving for this many ticks (four seconds) after an acknowledgement. The node's
+/// readiness check depends on this time, so it is fixed instead of growing with the round-trip
+/// time.
 const MOVING_TICKS: u32 = 400;
 
 /// How many times as fast another node must be to outpace the leader. The margin is large because
@@ -60,7 +65,7 @@ const STUCK_DOUBLINGS_MAX: u32 = 4;
 const GIVING_WAY_COUNTS: u32 = 6_000;
 
 /// How long a node avoids campaigning after it stepped down because of its lanes, in ticks (ten
-/// seconds). It keeps avoiding campaigns for as long as its lanes are stalled.
+/// seconds). If its lanes are still stalled after that, it waits longer.
 const HOLDS_BACK_FOR: u32 = 1_000;
 
 /// The bulk lanes between this node and one peer, as the driver sees them.
@@ -71,7 +76,8 @@ pub struct BulkLane {
     pub receipts: u64,
     /// Whether the lane is down or has unacknowledged data.
     pub is_waiting: bool,
-    /// Bytes received from the peer, excluding complete messages that are not Paxos messages.
+    /// Bytes of Paxos messages received from the peer. A partly received message of any kind is
+    /// counted until it is complete and its kind is known.
     pub received_bytes: u64,
     /// Whether a message has been only partly received.
     pub is_in_message: bool,
@@ -84,7 +90,8 @@ pub struct BulkLane {
     /// Like `receipts`, for the consensus lane.
     #[doc(hidden)]
     pub consensus_receipts: u64,
-    /// Whether data on the consensus lane has waited for longer than the distance explains.
+    /// Whether data on the consensus lane has been unacknowledged for longer than the link's
+    /// latency would explain.
     #[doc(hidden)]
     pub is_consensus_overdue: bool,
 }
@@ -139,7 +146,8 @@ pub(crate) struct Reported {
     pub(crate) rates: BTreeMap<NodeId, u64>,
     /// An upper bound on this leader's own bandwidth, while its links make the service slow.
     pub(crate) own_rate: Option<u64>,
-    /// Each peer's placement cost as leader; lower is better. Empty in a single-site cluster.
+    /// A score for how well each peer's location suits a leader; lower is better. Empty in a
+    /// single-site cluster.
     pub(crate) costs: BTreeMap<NodeId, u64>,
 }
 
@@ -152,7 +160,7 @@ pub(super) struct Lanes {
     gave_way: Option<(u32, u32)>,
     /// The transfer rate of the last batch that the network delayed, and the ticks since then.
     slow_batch: Option<(u64, u32)>,
-    /// The relay that this node uses although it receives heartbeats.
+    /// The relay that this node uses when heartbeats arrive but a lane to the leader is stalled.
     pub(super) detour: Option<NodeId>,
     pub(super) reported: Reported,
     pub(super) idle_waits: Option<IdleWaits>,
@@ -175,9 +183,9 @@ impl Lanes {
         self.peers.get(&peer).is_some_and(|progress| progress.arriving > 0)
     }
 
-    /// Resets the stall timer after `peer` reconnects, because the outage explains the wait so far.
-    /// A node that uses a relay keeps its timers, because a reconnect does not prove that full
-    /// packets pass.
+    /// Resets the stall timers after `peer` reconnects, so that the outage does not count as a
+    /// stall. The timers keep running while this node uses a relay: a link that drops large packets
+    /// can still reconnect, and the node must not switch back to such a link.
     pub(super) fn linked(&mut self, peer: NodeId) {
         if self.detour.is_none() {
             self.peers.entry(peer).and_modify(|it| (it.bulk.waited, it.consensus.waited) = (0, 0));
@@ -210,8 +218,9 @@ impl<V: Value> Replica<V> {
         self.lanes.slow_batch = self.rate_of_slow_batch().map(|rate| (rate, 0)).or(older);
     }
 
-    /// Returns the peers to which messages are queued or moving. A retransmission would only queue
-    /// behind those messages. A stalled bulk lane does not count, because small messages bypass it.
+    /// Returns the peers to which messages are queued or in transit. A retransmission to such a
+    /// peer would only queue behind those messages. A stalled bulk lane is ignored, because a small
+    /// retransmission can still get through on the consensus lane.
     pub(crate) fn receiving_peers(&self) -> impl Iterator<Item = NodeId> {
         let is_busy = |(peer, it): &(&NodeId, &Progress)| {
             it.consensus.busy > 0 || (it.bulk.busy > 0 && self.stalled_for(**peer).is_none())
@@ -219,7 +228,7 @@ impl<V: Value> Replica<V> {
         self.lanes.peers.iter().filter(is_busy).map(|(peer, _)| *peer)
     }
 
-    /// Returns whether small messages to `peer` have waited for longer than the distance explains.
+    /// Returns whether small messages to `peer` are delayed by more than the link's latency.
     pub(crate) fn has_queue_to(&self, peer: NodeId) -> bool {
         self.lanes.peers.get(&peer).is_some_and(|it| it.consensus.busy > 0)
     }
@@ -255,8 +264,8 @@ impl<V: Value> Replica<V> {
             && self.old_batch_lacks_votes(Some(self.id))
     }
 
-    /// Returns whether the oldest batch has waited for a long time, and cannot get a quorum from
-    /// the acceptors with working lanes, apart from `without`.
+    /// Returns whether the oldest batch has waited for a long time, and too few acceptors have
+    /// working lanes to complete its quorum. No further vote is expected from node `without`.
     fn old_batch_lacks_votes(&self, without: Option<NodeId>) -> bool {
         let Some(proposer) = &self.proposer else { return false };
         let Phase::Leading(leading) = &proposer.phase else { return false };
@@ -272,8 +281,8 @@ impl<V: Value> Replica<V> {
         governing.acceptors().filter(may_vote).count() < governing.quorums().phase2()
     }
 
-    /// Returns whether this node is the leader, its oldest batch waits only for bytes that are
-    /// still moving to a quorum, and no peer is known to be a better leader.
+    /// Returns whether this node is a slow but working leader: its oldest batch is delayed but
+    /// still being transferred to a quorum, and it has no reason to step down.
     pub(crate) fn has_moving_batches(&self) -> bool {
         self.lanes.slow_batch.is_some()
             && !self.lacks_quorum(|id| self.lanes.waited(id) < MOVING_TICKS)
@@ -313,15 +322,16 @@ impl<V: Value> Replica<V> {
         let bytes = Some(batch.bytes_ahead + batch.bytes).filter(|it| *it >= SLOW_BYTES_MIN)?;
         let age = proposer.queue.now() - batch.proposed;
         let bound = self.idle_waits().election.saturating_mul(SLOW_ELECTIONS);
-        // A lane that was idle at some point has delivered the batch, so the delay is the disk's.
+        // Blame the network only if the lane has been busy throughout. A lane that became idle has
+        // delivered the batch, so the vote must be waiting for the peer's disk.
         let has_queue = |it: &Progress| {
             it.consensus.busy >= bound || (bytes >= BULK_BYTES && it.bulk.busy >= bound)
         };
         let is_full = |id| self.lanes.peers.get(&id).is_some_and(has_queue);
         let is_slow =
             age >= u64::from(bound) && self.lacks_quorum(|id| !batch.awaits(id) || !is_full(id));
-        // The peers test their links with at least `BULK_BYTES`. If fewer bytes counted here, the
-        // same latency would give this node a lower rate than them.
+        // Peers measure their rates with at least `BULK_BYTES`. Latency makes a smaller transfer
+        // look slower, so round up to that size for a fair comparison.
         is_slow.then(|| bytes.max(BULK_BYTES) as u64 / age)
     }
 
@@ -354,13 +364,13 @@ impl<V: Value> Replica<V> {
         self.lanes.gave_way.is_some_and(|(_, since)| since < HOLDS_BACK_FOR)
     }
 
-    /// Returns whether this node would probably fail to replicate large values, so that another
-    /// node should lead. Stalled lanes are ignored when the leader requests a takeover, because the
-    /// lanes of all nodes may be stalled.
+    /// Returns whether this node would probably fail to replicate large values, and so should let
+    /// another node lead. Stalled lanes are ignored if the current leader has requested the
+    /// takeover. The lanes of all nodes may be stalled, and then no node would accept.
     pub(super) fn would_be_stuck(&self) -> bool {
         let governing = self.governing();
-        // This is shorter than the stall timeout, whose timer is reset when a peer restarts. A
-        // false positive only delays a campaign.
+        // Use a shorter limit than the stall timeout, which may not be reached because a peer's
+        // restart resets the timer. A false positive is harmless: it only delays a campaign.
         let wait_max = self.election.timing().election.saturating_mul(PACKET_ELECTIONS);
         let reached = governing.acceptors().filter(|id| self.lanes.waited(*id) < wait_max).count();
         let is_cut_off = reached < governing.quorums().phase2() && self.election.leader().is_none();

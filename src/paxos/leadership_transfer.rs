@@ -6,24 +6,26 @@
 //!
 //! A transfer must never depose a leader that cannot be replaced. If phase 1 needs more acceptors
 //! than phase 2, a leader may work normally while too few acceptors remain for an election. Two
-//! checks prevent this:
+//! checks prevent a transfer in that situation:
 //!
 //! * The leader first sends a round of heartbeats, and waits until enough acceptors for an election
 //!   have responded. This takes one round trip, which the proposals in flight need anyway.
-//! * The successor campaigns only if enough acceptors respond to its pre-vote, because the leader
-//!   may be the only node that can reach them all. An acceptor that cannot write a promise to disk
-//!   does not count.
+//! * The successor campaigns only if enough acceptors respond to its pre-vote, because it may reach
+//!   fewer acceptors than the leader does. An acceptor that cannot write a promise to disk does not
+//!   count.
 //!
-//! A leader starts a transfer automatically if its disk is stalled or full, or if its *lanes* (the
-//! connections for large messages) are [stalled or too slow](super::lanes). It retries with
-//! backoff, and remains leader if no other node can take over. If the lanes are the reason, it does
-//! not wait for its proposals in flight: the successor recovers them in phase 1, as after a crash.
-//! If the successor has reported much faster links, the leader also skips the heartbeat round,
-//! which takes seconds on a saturated link. Any successor that reports its bandwidth also performs
-//! the pre-vote check.
+//! A leader starts a transfer automatically if its disk is stalled or full, or if its *lanes* (its
+//! connections to peers) are [stalled or too slow](super::lanes). It retries with backoff, and
+//! remains leader if no other node can take over. If the lanes are the reason, it does not wait for
+//! its proposals in flight: the successor recovers them in phase 1, as after a crash.
 //!
-//! A leader that is blocked by its own disk together with failed links has nothing to lose,
-//! and cannot know which acceptors its successor reaches. It relies on the pre-vote alone.
+//! In two cases, the leader skips the heartbeat round and relies on the successor's pre-vote alone:
+//!
+//! * The leader is *outpaced*: the successor has reported much faster links. The round would take
+//!   seconds on the leader's saturated links. (Every release that reports its bandwidth also runs
+//!   the pre-vote.)
+//! * The leader cannot commit anything, because both its disk and some of its links have failed. A
+//!   transfer cannot make this worse, and the successor may reach more acceptors.
 
 use super::ballot::{NodeId, Slot};
 use super::configuration::{Configuration, Configurations};
@@ -50,24 +52,25 @@ pub enum Stays {
     },
 }
 
-/// A leader hands over after its disk has hung for this many election timeouts. The delay is needed
-/// because, when all disks slow down, they appear hung until their sync times have been measured.
-/// The other acceptors keep voting in the meantime.
+/// A leader hands over after its disk has hung for this many election timeouts. The other acceptors
+/// keep voting in the meantime. The delay avoids a pointless transfer when all disks become slow at
+/// once: each disk then looks hung until the timeouts have adapted to the longer syncs.
 const HANG_ELECTIONS: u32 = 4;
 
 /// The initial wait between automatic transfer attempts, in election timeouts.
 const RELIEF_WAIT_ELECTIONS: u32 = 2;
 
-/// How often the wait between attempts may double. It reaches half a minute on a fast network. New
-/// commands are held during an attempt, and this backoff keeps that below 1% of the time.
+/// How often the wait between attempts may double. The wait reaches half a minute on a fast
+/// network. Each attempt pauses new commands, and the backoff limits those pauses to 1% of the
+/// time.
 const RELIEF_DOUBLINGS_MAX: u32 = 7;
 
 /// The backoff is reset after this many ticks (one minute) without a disk or lane problem.
 const RELIEF_COUNTS: u32 = 6_000;
 
-/// How long an outpaced leader waits for its successor, in ticks (five seconds). Its request queues
-/// behind its proposals on the slow link. If it gave up sooner, it would take the successor's
-/// campaign for a rival's, and outbid it.
+/// How long an outpaced leader waits for its successor, in ticks (five seconds). The transfer
+/// request may arrive late, because it queues behind proposals on the slow link. If the leader had
+/// given up by then, it would treat the successor as a rival and campaign against it.
 const OUTPACED_TRANSFER_TICKS: u32 = 500;
 
 /// The backoff state for automatic leadership transfers.
@@ -104,8 +107,9 @@ pub(super) struct Transfer {
     pub(super) asked: bool,
     /// Ticks since the successor was last told to campaign. Counted only with `repeat_after`.
     since_asked: u32,
-    /// The ticks after which the successor is told again. A transfer over slow links holds commands
-    /// for seconds, while the successor abandons its pre-vote after one request timeout.
+    /// The interval, in ticks, at which the request to campaign is repeated. The successor gives up
+    /// after one failed pre-vote. Without a repeat, the leader would keep commands paused until the
+    /// transfer times out, which can take seconds on slow links.
     repeat_after: Option<u32>,
     /// Whether the transfer was started because of the leader's lanes.
     is_for_lanes: bool,
@@ -243,7 +247,7 @@ impl<V: Value> Replica<V> {
     }
 
     /// Returns the best successor among the followers that responded recently. Ranks them by
-    /// health, then by placement cost, and then by how up to date they are.
+    /// health, then by how well their location suits a leader, and then by how up to date they are.
     pub fn successor(&self) -> Option<NodeId> {
         let Phase::Leading(leading) = &self.proposer.as_ref()?.phase else { return None };
         let election = self.election.timing().election;

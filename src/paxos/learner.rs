@@ -1,14 +1,14 @@
 //! The Paxos learner, which finds out which values are chosen and delivers them in slot order.
 //!
-//! It learns a slot's value in one of three ways:
+//! Votes and `Chosen` messages carry no values, so the learner takes a slot's value from a proposal
+//! that it has received. It learns the chosen value in one of three ways:
 //!
-//! 1. A phase-2 quorum votes for the slot under one ballot, and the learner has the proposal of
-//!    that ballot or a later one. A later proposal is valid because of P2c ("Paxos Made Simple"
-//!    §2.2): once a value is chosen, every higher-numbered proposal for the slot has that value.
-//! 2. A leader reports that the slot is chosen, and the learner has the proposal of exactly that
-//!    leader's ballot. A later proposal is not valid here. The leader may have learned of a value
-//!    chosen under a higher ballot, and a ballot between the two may have proposed a different
-//!    value.
+//! 1. A phase-2 quorum votes for the slot under ballot *b*, and the learner has a proposal of
+//!    ballot *b* or higher. Once a value is chosen, every higher-numbered proposal for the slot has
+//!    that value (P2c in "Paxos Made Simple" §2.2).
+//! 2. The leader of ballot *b* reports that the slot is chosen, and the learner has the proposal of
+//!    exactly ballot *b*. A higher ballot is not enough here. For example, the leader of ballot 1
+//!    may have learned of a value chosen under ballot 3, while ballot 2 proposed a different value.
 //! 3. A peer sends the chosen value.
 //!
 //! The learner must never skip a slot, deliver a slot twice, or change a chosen value. It caches
@@ -43,8 +43,8 @@ const PROPOSAL_BYTES_MAX: usize = 256 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Tally {
     ballot: Ballot,
-    /// The voters, sorted. An acceptor that lost its log has a new generation, and is a separate
-    /// voter.
+    /// The voters, sorted. Each is identified by its node ID and its generation (the ID of its
+    /// log), so an acceptor that has lost its log counts as a different voter.
     voters: Vec<(NodeId, VoterGeneration)>,
 }
 
@@ -106,7 +106,7 @@ pub struct Learner<V> {
 pub(super) enum Tail<V> {
     /// The entries starting at the requested slot. Empty if that slot is not chosen yet.
     Entries(Vec<Arc<Entry<V>>>),
-    /// The entries are no longer cached, and must be read from the log.
+    /// The entries have been evicted from the cache, and must be read from the log.
     InLog,
 }
 
@@ -156,9 +156,9 @@ impl<V: Value> Learner<V> {
         slot > self.chosen && slot.0 - self.chosen.0 <= window * AHEAD_WINDOWS_MAX
     }
 
-    /// Returns whether the configuration of `slot` is known. Beyond the window, an entry that this
-    /// node has not seen yet may change the configuration, so a quorum of the old acceptors proves
-    /// nothing.
+    /// Returns whether the configuration of `slot` is known. A membership change takes effect
+    /// `window` slots after its own slot. So a slot more than `window` above the chosen prefix may
+    /// have acceptors that this node does not know yet.
     fn is_governed(&self, slot: Slot, window: u64) -> bool {
         slot.0.saturating_sub(self.chosen.0) <= window
     }
@@ -216,7 +216,8 @@ impl<V: Value> Learner<V> {
                 if tally.is_quorum(governing) {
                     match is_governed {
                         true => self.decide(slot, ballot, from),
-                        // The configuration is unknown, but the voter may know the chosen value.
+                        // These may be the wrong acceptors for the slot, so fetch it from the
+                        // voter.
                         false => self.hear(from, slot),
                     }
                 }

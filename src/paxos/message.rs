@@ -4,9 +4,10 @@
 //!
 //! * A [`Pledge`] reports a promise or a vote. It may be sent only after its log record is durable.
 //!   If an acceptor forgot a pledge in a crash, two values could be chosen for one slot.
-//! * A [`Statement`] is any other message. A crash cannot invalidate it, so it may be sent
-//!   immediately. This includes `Prepare` and `Accept`, because a restarted proposer never reuses a
-//!   ballot, and a leader's own vote counts only through its own durable pledge.
+//! * A [`Statement`] is any other message. It may be sent immediately, because the sender can
+//!   safely forget it in a crash. This holds even for `Prepare` and `Accept`: a restarted proposer
+//!   never reuses a ballot, so it cannot contradict them. An `Accept` does not imply the leader's
+//!   own vote, which is a separate pledge.
 //!
 //! The names follow "Paxos Made Simple" and "Paxos Made Moderately Complex". These types are not
 //! the wire format; the `wire` module has separate, versioned types.
@@ -47,9 +48,9 @@ pub trait Value: Clone + Eq + Hash + Debug {
         None
     }
 
-    /// Returns the command with a mark that identifies the proposing leader. Without a command,
-    /// returns a value that holds only the mark. Returns `None` if this type does not support
-    /// marks.
+    /// Returns a copy of the command with `mark` attached, which identifies the proposing leader.
+    /// If the command is `None`, returns a no-op that carries the mark. Returns `None` if this type
+    /// does not support marks.
     fn marked(_command: Option<&Self>, _mark: Mark) -> Option<Self> {
         None
     }
@@ -70,7 +71,8 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// The contents of a log slot.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Entry<V> {
-    /// The proposer's replicated time, or zero if the entry has no timestamp.
+    /// The time on the cluster's replicated clock when the entry was proposed, or zero if the entry
+    /// has no timestamp.
     pub stamp: ClusterTime,
     /// The action to apply.
     pub payload: Payload<V>,
@@ -115,8 +117,8 @@ pub enum Pledge<V> {
         /// The first slot that the acceptor does not know to be chosen. The candidate fetches the
         /// earlier slots, and proposes nothing for them.
         first_unchosen: Slot,
-        /// The votes from `first_unchosen` or the first requested slot onwards, whichever is
-        /// higher.
+        /// The acceptor's votes. Slots below `first_unchosen`, or below the first slot of the
+        /// `Prepare` request, are left out.
         votes: Vec<Vote<V>>,
         /// Which part this is, from 0.
         part: u32,
@@ -212,8 +214,8 @@ pub enum Statement<V> {
         generation: Option<VoterGeneration>,
         /// The sender's highest promise, which may not be durable yet.
         promised: Ballot,
-        /// The ballot of a live leader with a higher ballot, if the sender knows one. A member
-        /// without a role echoes the heartbeat's ballot here, to confirm that it follows.
+        /// The ballot of a newer leader, if the sender follows one. Members without a role also use
+        /// this field to confirm that they follow this leader, by echoing the heartbeat's ballot.
         hears: Option<Ballot>,
         /// The health of the sender's disk.
         disk: DiskHealth,

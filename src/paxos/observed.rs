@@ -42,7 +42,8 @@ impl<V: Value> Replica<V> {
         self.lanes.idle_waits = Some(waits);
     }
 
-    /// Returns the timeouts for idle links, or the regular timeouts if the driver has not set any.
+    /// Returns the timeouts that would apply without queueing delays on the links. Falls back to
+    /// the regular timeouts until the driver has reported such values.
     pub(super) fn idle_waits(&self) -> IdleWaits {
         let (election, hung) = (self.election.timing().election, self.stalled_max);
         self.lanes.idle_waits.unwrap_or(IdleWaits { election, hung })

@@ -12,9 +12,9 @@ use super::message::{Message, Pledge, Statement};
 use super::record::{LogPosition, Record};
 use std::collections::VecDeque;
 
-/// The maximum number of local pledges waiting for the disk. This is several times what the longest
-/// promise and all batches in flight need. Further pledges are dropped, and are recovered by
-/// retransmission like any lost message.
+/// The maximum number of local pledges waiting for the disk. Normal operation stays far below it,
+/// with one pledge per batch in flight or per part of a promise. Further pledges are dropped, and
+/// are recovered by retransmission like any lost message.
 const HELD_MAX: usize = 16 * 1024;
 
 /// The messages that a node sends to itself.

@@ -50,8 +50,8 @@ pub enum Record<V> {
     Installed(SnapshotPoint),
     /// Starts a new voter generation: the acceptor has a new ID, and no earlier promises or votes.
     Voter(VoterGeneration),
-    /// The log was found to lack a promise or vote that a peer had received. The acceptor no longer
-    /// promises or votes.
+    /// The log was found to lack a promise or vote that a peer had received. The acceptor stops
+    /// promising and voting.
     Fenced,
 }
 

@@ -132,7 +132,7 @@ impl<V: Value> Replica<V> {
         let first = recovered.chosen.next();
         let proposes = |open: &Configuration| open.member(start.id)?.roles.proposer;
         let proposer = configurations.from(first).find_map(proposes);
-        // The configuration is not checked here. The receivers of a vote decide whether it counts.
+        // Create the acceptor even if no configuration lists it. Receivers validate its votes.
         let generation = recovered.generation.filter(|_| !recovered.fenced);
         let highest = recovered.promised;
         let mut replica = Replica {
@@ -193,7 +193,7 @@ impl<V: Value> Replica<V> {
             }
             let (_, pledge) = self.loopback.held.pop_front().expect("the front is there");
             let (Pledge::Promise { ballot, .. } | Pledge::Accepted { ballot, .. }) = pledge;
-            // A follower also sends its vote to the leader, and the event is recorded then.
+            // Report only pledges for this node's own ballot. The others are reported when sent.
             if self.configurations.is_proposer(self.id, ballot.number.proposer()) {
                 effects.note(Note::of_own(&pledge));
             }
@@ -364,7 +364,7 @@ impl<V: Value> Replica<V> {
         self.election.forget_leader();
         self.reads.restart();
         if proposer.campaign(first, &self.configurations, &mut out).is_err() {
-            // The ballots are exhausted. Given `COUNTER_JUMP_MAX`, that takes 2⁵⁷ elections.
+            // The ballot counter has overflowed, which takes 2⁵⁷ ordinary elections.
             proposer.stop(None, &mut out);
         }
     }
@@ -419,8 +419,8 @@ impl<V: Value> Replica<V> {
         self.heartbeat_to(self.configurations.participants().clone(), effects);
     }
 
-    /// Starts a round of heartbeats. Any member with a role that is not in `to` must already have
-    /// been sent the current end of the chosen prefix.
+    /// Sends a round of heartbeats to `to`, and records the chosen prefix as announced. The caller
+    /// may therefore omit a member with a role only if that member was already sent this prefix.
     pub(super) fn heartbeat_to(&mut self, to: BTreeSet<NodeId>, effects: &mut Effects<V>) {
         let chosen = self.learner.chosen();
         let newest = self.configurations.newest();
@@ -546,8 +546,8 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Reseeds the jitter generator, which never affects safety. After reseeding with the same
-    /// value, replicas that differed only in their future random waits compare equal.
+    /// Reseeds the jitter generator, which never affects safety. Tests use this so that replicas
+    /// which differ only in the generator's state compare equal.
     pub fn reseed(&mut self, seed: u64) {
         self.election.reseed(seed);
     }

@@ -6,20 +6,21 @@
 //! received from every acceptor. It reports that pledge back to the acceptor when they connect, and
 //! when the acceptor pledges under a new ballot.
 //!
-//! Pledges are sent only once they are durable. So a reported pledge must either come from the
-//! acceptor's current process, or have been in the log when that process started. This holds even
-//! if the report is delayed, reordered or duplicated. If neither is true, the log was rolled back,
-//! and the acceptor is durably **fenced**: it never votes again under its current voter generation
-//! (the random ID of its log).
+//! Pledges are sent only once they are durable. So a reported pledge was either made since the
+//! acceptor's process started, or was in the log at startup. Any other pledge proves that the log
+//! was rolled back, even if reports are delayed, reordered or duplicated. The acceptor is then
+//! durably **fenced**: it never votes again under its current voter generation (the random ID of
+//! its log).
 //!
-//! The node's other roles continue, because the slots that its log records as chosen are still
-//! chosen. The node stops campaigning or leading, since that may depend on its own acceptor's
-//! promise. It also discards its own votes from its tallies, but cannot withdraw the votes that
-//! other nodes have counted.
+//! A fenced node keeps its other roles, because a rollback does not invalidate the chosen entries
+//! that remain in its log. It abandons its current campaign or leadership, whose quorum may have
+//! included its own acceptor. It also stops counting its own votes, but cannot withdraw the votes
+//! that other nodes have counted.
 //!
-//! A rollback goes undetected if all nodes that received the pledge are down or have restarted. An
-//! acceptor may also vote before a report reaches it. An acceptor with a complete log must never be
-//! fenced. The check costs one message per new connection, and one per acceptor in each election.
+//! The check must never fence an acceptor whose log is complete, but it can miss a rollback. All
+//! nodes that received the lost pledge may be down or have restarted, or the acceptor may vote
+//! before a report reaches it. The check costs one message per new connection, and one per acceptor
+//! in each election.
 
 use super::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use super::effects::{Effects, Note, Offence, StepDown};

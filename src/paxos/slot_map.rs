@@ -1,11 +1,11 @@
 //! A fast map keyed by log slot, for slots that are in flight. Every write passes through several
 //! of these maps on each node.
 //!
-//! The slots are almost always consecutive, inserted at the back and removed from the front, so a
-//! slot's index can be computed from its number. Gaps use no memory. If there are gaps, a lookup
-//! falls back to binary search, and an insertion into a gap shifts the elements on the shorter
-//! side. That cost is bounded, because a map holds at most a few times the leader's proposal window
-//! (α).
+//! The map is a sorted deque. Slots are almost always consecutive, inserted at the back and removed
+//! from the front, so a slot's index can be computed from its number. If some slots are missing, a
+//! lookup falls back to binary search, and inserting a missing slot shifts other elements. That
+//! cost is bounded, because a leader may have only a limited number of slots in flight, and a map
+//! holds at most a few times that number.
 
 use super::ballot::Slot;
 use std::collections::{BTreeMap, VecDeque};

@@ -15,9 +15,9 @@ pub struct Timing {
     pub request: u32,
 }
 
-/// The timeouts that would apply if the links were idle, in ticks. They are used to assess
-/// saturated links, where queueing delays heartbeats and makes the regular [`Timing`] many times
-/// longer.
+/// The timeouts that would apply if the links were idle, in ticks. The regular [`Timing`] follows
+/// the measured round trips, so it grows many times longer on a saturated link. Detecting such a
+/// link needs timeouts that do not grow with the load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct IdleWaits {
     /// The value of [`Timing::election`] for idle links.
@@ -87,8 +87,9 @@ pub(super) struct Backoff {
 /// The maximum number of doublings, which gives 16 times the base wait.
 const DOUBLINGS_MAX: u32 = 4;
 
-/// The cap on the wait, in ticks. It is about what the shortest request timeout reaches after all
-/// doublings. A longer base wait already covers several round trips, so it needs fewer doublings.
+/// The cap on the wait, in ticks. On a fast network, the wait reaches about this value after
+/// `DOUBLINGS_MAX` doublings. On a slow network, the base wait is already long, and the cap stops
+/// the doubling earlier.
 const WAIT_MAX: u32 = 200;
 
 /// The number of doublings that are allowed even if the wait exceeds `WAIT_MAX`.

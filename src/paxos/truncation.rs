@@ -46,7 +46,8 @@ impl<V: Value> Replica<V> {
             return false;
         }
         if self.is_leading() {
-            // The cluster has chosen entries without this leader, so it must have a newer one.
+            // The snapshot has entries that were chosen without this node, so a newer leader
+            // exists.
             self.step_down(StepDown::Superseded, effects);
         }
         self.learner.install(point.slot);

@@ -1,16 +1,21 @@
 //! Direct reads: linearizable reads at a follower without a round of heartbeats. They require
 //! cluster version 4.
 //!
-//! Normally the leader confirms a read with heartbeats, which check that more than N − Q1 acceptors
-//! have not promised a higher ballot. (N is the number of acceptors, and Q1 is the phase-1 quorum
-//! size.) If two acceptors are enough, the follower and the leader can confirm the read alone. The
-//! follower includes its current promise in a request that it sends after the reads have arrived.
-//! The leader checks its own promise when it receives the request. No clock is involved. If any
-//! condition is not met, the request waits for a round of heartbeats as usual.
+//! Before a read, the leader must confirm that no newer leader exists. Normally it sends
+//! heartbeats, and waits until more than N − Q1 acceptors report that they have promised no higher
+//! ballot. (N is the number of acceptors, and Q1 is the phase-1 quorum size.) In a three-node
+//! cluster, two acceptors are enough, so the follower and the leader can confirm a read alone:
+//!
+//! 1. After a client's read arrives, the follower sends the leader a request that includes the
+//!    follower's highest promise.
+//! 2. The leader checks that neither this promise nor its own is above its ballot, and responds
+//!    with the read index.
+//!
+//! No clock is involved. If a check fails, the request waits for a round of heartbeats as usual.
 //!
 //! The request is an unsolicited `HeartbeatAck`, because that message already carries the promise
 //! and the voter generation (the ID of the acceptor's log). Its `round` field holds the read's
-//! token with the [`QUESTION`] bit set.
+//! token (its request ID) with the [`QUESTION`] bit set.
 
 use crate::paxos::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use crate::paxos::message::{Statement, Value};
@@ -34,8 +39,8 @@ impl<V: Value> Replica<V> {
         self.has_direct_reads = true;
     }
 
-    /// Returns this node's voter generation if the node is a voter and two voters can confirm a
-    /// read.
+    /// Returns this node's voter generation if the node can help to confirm a direct read. The node
+    /// must be a voter, and the quorum sizes must allow two voters to confirm a read.
     fn as_witness(&self) -> Option<VoterGeneration> {
         let generation = self.acceptor.as_ref()?.durable_generation(self.durable)?;
         let governing = self.governing();
@@ -62,8 +67,8 @@ impl<V: Value> Replica<V> {
         })
     }
 
-    /// Returns the read index if this node is the leader and can confirm the read together with the
-    /// requesting acceptor alone.
+    /// Returns the read index for a direct read by acceptor `from`. Returns `None` if this node is
+    /// not the leader, or if the read needs a round of heartbeats.
     pub(in crate::paxos) fn direct_index(
         &self,
         (from, generation): (NodeId, VoterGeneration),

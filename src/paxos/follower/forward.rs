@@ -16,8 +16,8 @@ pub(in crate::paxos) const FORWARD_ENTRIES_MAX: usize = 1024;
 /// far below the largest frame that a peer accepts.
 const FORWARD_BYTES_MAX: usize = 1 << 20;
 
-/// The total command size from which a message may need the bulk lane. It is half of the lane's
-/// threshold, to allow for framing overhead.
+/// If commands total at least this many bytes, their message may be large enough for the bulk lane.
+/// The value is half of the lane's real threshold, to allow for framing overhead.
 const SMALL_BYTES_MAX: usize = BULK_BYTES / 2;
 
 impl<V: Value> Replica<V> {

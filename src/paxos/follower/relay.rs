@@ -1,9 +1,13 @@
-//! Selects the *relay*: a peer that forwards this node's requests while its own connection to the
-//! leader delivers nothing.
+//! Selects the *relay*: a peer that forwards this node's requests while the direct connection
+//! between this node and the leader is not working.
 //!
-//! A node that receives no heartbeats finds its relay by pre-votes (see `election`). A node that
-//! does receive them uses a relay while a lane to or from the leader is stalled. The bulk lane is
-//! probed with full packets, so the node returns to the leader only when such packets pass again.
+//! A node needs a relay in two cases:
+//!
+//! * It receives no heartbeats. It then sends pre-votes, and the responses show which peers can
+//!   still reach the leader (see `election`).
+//! * It receives heartbeats, but other traffic to or from the leader is stalled, for example
+//!   because the network drops large packets. The node keeps probing the connection with full-size
+//!   packets, and stops using the relay once they get through.
 //!
 //! The relay also sends the node each entry as soon as it is chosen, so a request costs one extra
 //! hop each way. Proposals and votes are never relayed, because the relay could forge them.
@@ -25,7 +29,7 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Returns the peer through which this node sends its requests, unless that is the leader.
+    /// Returns the current relay, or `None` if this node is not using one.
     pub(crate) fn relay(&self) -> Option<NodeId> {
         let leader = self.status().leader.or_else(|| self.relayed_leader());
         self.passes_on_to().filter(|next| Some(*next) != leader)
@@ -47,8 +51,8 @@ impl<V: Value> Replica<V> {
             && !self.lanes.reported.poor_relays.contains(&peer)
     }
 
-    /// Selects the relay to use although heartbeats arrive. Keeps the current relay if it works,
-    /// because each change resends the pending requests.
+    /// Selects a relay if heartbeats arrive but other traffic with the leader is stalled. Keeps the
+    /// current relay if it works, because switching relays means resending all pending requests.
     pub(in crate::paxos) fn select_detour(&mut self) {
         let leader = self.election.leader().filter(|(leader, _)| self.is_cut_off_from(*leader));
         self.lanes.detour = leader.and_then(|_| {
@@ -66,7 +70,8 @@ impl<V: Value> Replica<V> {
             && let Tail::Entries(entries) = self.learner.tail(first)
         {
             let next = Slot(first.0 + entries.len() as u64);
-            // With `more`, the receiver does not take this for the end of a response to its fetch.
+            // The receiver may have a fetch in progress. `more: true` keeps it from mistaking this
+            // message for the last chunk of that fetch.
             let fetched =
                 Statement::Fetched { first, entries, chosen, truncation_point, more: true };
             effects.say_to_all(self.lanes.reported.relayed.iter().copied().collect(), fetched);

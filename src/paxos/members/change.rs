@@ -152,7 +152,7 @@ pub enum ChangeError {
     LacksRoles(String, RoleSet),
     /// `Replace` was requested for a member that is not an acceptor.
     NoAcceptor(String),
-    /// The member has no voter generation, or has not reported it yet.
+    /// The member has not reported a voter generation (the ID of its log), which it needs to vote.
     NoVoter(NodeId),
     /// The custom quorum sizes would be invalid for the new number of acceptors.
     Sizes {
@@ -408,8 +408,9 @@ impl MemberChange {
     }
 }
 
-/// Returns quorum sizes that are valid for both `before` and `after` acceptors, changing `phase1`
-/// as little as possible. If there are none, returns majority quorums, which adjust automatically.
+/// Returns quorum sizes that are valid with both `before` and `after` acceptors, changing `phase1`
+/// as little as possible. If no such sizes exist, returns majority quorums, because those adapt
+/// automatically when the number of acceptors changes.
 fn fitting(before: u16, after: u16, phase1: u16) -> (u16, u16) {
     let (fewest, most) = (before.min(after), before.max(after));
     let phase1 = phase1.min(fewest);
@@ -553,7 +554,8 @@ mod tests {
         let roles = next.member(NodeId(4)).unwrap().roles;
         let own = ProposerId::new(4).ok();
         assert_eq!((roles.acceptor, roles.proposer), (Some(VoterGeneration(104)), own));
-        // 103 is too high for a proposer ID, and the ID of the node just removed is not free yet.
+        // Node 103 cannot use its node ID as its proposer ID, because the maximum is 99. It gets
+        // the lowest free ID. The ID of the removed node 1 is not free yet.
         let gone = MemberChange::Remove { name: "n1".to_owned() };
         configurations
             .chosen(Slot(1), made(&configurations, &add("n103", 103, "h:1")).unwrap().unwrap());

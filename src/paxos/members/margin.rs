@@ -1,16 +1,19 @@
-//! Computes how many more nodes a cluster can lose, and whether it can spare a given node.
+//! Computes a cluster's *margin*, which is how many more nodes it can lose, and whether a given
+//! node can be stopped.
 //!
 //! Nodes use this for their status and metrics, and `paxos-ctl` uses it before it stops a node. The
 //! result never affects which values are chosen.
 //!
-//! A cluster serves if it has a working learner, and a working proposer with direct links to enough
-//! working acceptors: a phase 2 quorum for the current leader, and quorums of both phases for any
-//! other proposer. A learner needs no direct link, because other nodes relay for it.
+//! To serve requests, a cluster needs:
+//!
+//! * A working proposer with direct links to enough working acceptors. The current leader needs a
+//!   phase-2 quorum. Any other proposer must be elected first, so it also needs a phase-1 quorum.
+//! * A working learner. It needs no direct link to the leader, because other nodes relay for it.
 
 use super::change::RoleSet;
 
-/// With broken links, the exact margin needs a search of all subsets of the acceptors. For more
-/// acceptors than this, the margin is a lower bound.
+/// The maximum number of acceptors for which the margin is exact even if links are broken. That
+/// takes a search of all subsets of the acceptors, so larger clusters get a lower bound instead.
 const SEARCHED_ACCEPTORS_MAX: usize = 9;
 
 /// The effect of a fault on a member.
@@ -54,8 +57,9 @@ struct Working<'a> {
 }
 
 impl<'a> Availability<'a> {
-    /// Returns how many nodes can fail, whichever they are, while the others can still elect a
-    /// leader and serve. If that is already impossible, returns minus the number of missing nodes.
+    /// Returns how many arbitrary nodes can fail while the rest can still elect a leader and serve.
+    /// A negative result means that too few nodes are working already: -2 means that two are
+    /// missing.
     pub(crate) fn margin(&self) -> i64 {
         let working = self.working(Estimate::Cautious);
         let spare_votes = |proposer: &&str| {
@@ -64,8 +68,9 @@ impl<'a> Availability<'a> {
         let mut spare: Vec<i64> = working.proposers.iter().map(spare_votes).collect();
         spare.sort_unstable_by(|a, b| b.cmp(a));
         let fully_linked = working.acceptors.len() as i64 - self.election_quorum() as i64;
-        // After `k` failures, one of the best `k + 1` proposers is left, and has lost at most `k`
-        // votes. This bound is exact if no link is broken.
+        // `spare` holds each proposer's votes beyond a quorum, highest first. After `k` failures,
+        // one of the first `k + 1` proposers is still alive, and has lost at most `k` votes. So the
+        // cluster survives if `spare[k] >= k`. This bound is exact if no link is broken.
         let bound = spare.iter().zip(0..).map(|(spare, k)| (*spare).min(k)).max();
         let mut margin = bound.unwrap_or(fully_linked.min(-1));
         if margin >= 0
@@ -90,8 +95,9 @@ impl<'a> Availability<'a> {
 
     /// Returns whether `node` can be restarted without causing an avoidable outage.
     ///
-    /// A cluster that does not serve can spare any node. If the configuration has no substitute for
-    /// one of the node's roles, the outage is unavoidable, and only the other roles are checked.
+    /// Returns true if the cluster is already down. Ignores any role for which the configuration
+    /// has no spare node. For example, restarting the only learner always causes an outage, so only
+    /// that node's other roles are checked.
     pub(crate) fn can_spare(&self, node: &str) -> bool {
         let Some(&(node, _)) = self.members.iter().find(|(name, _)| *name == node) else {
             return true;
@@ -100,7 +106,7 @@ impl<'a> Availability<'a> {
         let mut after = self.working(self.estimate_without(node));
         let (mut acceptors, proposers, learners) = self.configured_spares();
         if self.leader.is_some_and(|it| it != node && now.proposers.contains(&it)) {
-            // A leader that stays needs no election.
+            // The current leader keeps running, so a phase-2 quorum is enough.
             acceptors += (self.election_quorum() - self.phase2) as i64;
         }
         let mut has_role = false;
@@ -128,8 +134,9 @@ impl<'a> Availability<'a> {
             || self.serves_with(&after, self.leader.filter(|leader| *leader != node))
     }
 
-    /// Returns how to count the other members when `node` is taken away. Repairing a faulty node
-    /// may rely on other faulty nodes, or else two of them would block each other's repair.
+    /// Returns how to count the other members when `node` is stopped. If `node` is faulty itself,
+    /// unreliable members count as working. Otherwise, with two unreliable nodes, neither could be
+    /// stopped for repair.
     pub(crate) fn estimate_without(&self, node: &str) -> Estimate {
         if self.is_faulty(node) { Estimate::Optimistic } else { Estimate::Cautious }
     }
@@ -193,8 +200,9 @@ impl<'a> Availability<'a> {
         !working.learners.is_empty() && working.proposers.iter().any(can_lead)
     }
 
-    /// Returns the fewest failures after which no proposer can be elected. For each set of failed
-    /// acceptors, every other proposer that still has a quorum must fail too.
+    /// Returns the smallest number of node failures that prevents any election. Tries every set of
+    /// failed acceptors, and adds one failure for each surviving proposer that could still reach a
+    /// quorum.
     fn failures_to_prevent_election(&self, working: &Working<'_>) -> i64 {
         let mask = |includes: &dyn Fn(&str) -> bool| -> u32 {
             let acceptors = working.acceptors.iter().enumerate();
@@ -246,7 +254,8 @@ mod tests {
         })
     }
 
-    /// The definition of service. `failed` has a bit for each member.
+    /// A straightforward reference implementation of whether the cluster serves requests. `failed`
+    /// is a bit mask of the members that are down.
     fn serves(cluster: &Availability<'static>, failed: u32, leader: Option<&str>) -> bool {
         let has = |name, fault| cluster.impairments.contains(&(name, fault));
         let left = cluster.members.iter().enumerate().filter(|(at, _)| (failed >> at) & 1 == 0);

@@ -1,23 +1,23 @@
 //! Changes the membership while the cluster is running.
 //!
 //! A configuration is chosen like any other log entry. If it is chosen at slot *i*, it *governs*
-//! (applies to) the slots from *i* + α onwards, where α is the leader's proposal window.
+//! (applies to) the slots from *i* + α onwards, where α is the number of slots that a leader may
+//! propose beyond the chosen prefix.
 //!
-//! **A ballot is valid in only one configuration**: the one that governed the leader's first
-//! unchosen slot when it campaigned. The leader never uses that ballot for a slot of the next
-//! configuration. Once all slots of the old configuration are chosen, it runs phase 1 again with a
-//! higher ballot among the new acceptors, even if it proposed the change itself. Otherwise two
-//! values could be chosen for one slot, because the new acceptors may have promised a higher ballot
-//! without any old acceptor knowing.
+//! **A ballot is valid only in the configuration that elected the leader.** Once all slots of that
+//! configuration are chosen, the leader runs phase 1 again with a higher ballot among the new
+//! acceptors, even if it proposed the change itself. The new acceptors may have promised a higher
+//! ballot that no old acceptor knows of, so skipping phase 1 could let two values be chosen for one
+//! slot.
 //!
 //! The leader fills the remaining slots of the old configuration with no-ops while commands wait,
-//! so a change takes only a few round trips. It stops confirming reads as soon as it proposes or
-//! learns of a change, because acceptors that its heartbeats do not check could elect another
-//! leader. Reads wait for the next ballot.
+//! so a change takes only a few round trips. Reads also wait, from the moment that the leader
+//! proposes or learns of the change until it is re-elected. The heartbeats that confirm reads count
+//! only the old acceptors, so they would miss a leader elected by the new ones.
 //!
-//! Only one change runs at a time. A leader proposes a change only after its first no-op is chosen
-//! and the previous change has taken effect. If the leader would not be a proposer in the new
-//! configuration, it must transfer leadership first.
+//! Only one change runs at a time. A leader proposes a change only after the no-op that starts its
+//! term is chosen and the previous change has taken effect. If the leader would not be a proposer
+//! in the new configuration, it must transfer leadership first.
 //!
 //! See Lamport, Malkhi, Zhou, "Reconfiguring a State Machine", §3. An exhaustive search of small
 //! cases shows that repeating phase 1 is necessary.
@@ -115,9 +115,9 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
-    /// If this node is the leader, proposes that non-learners truncate their logs up to `slot`.
-    /// Enough snapshots must cover that slot. The proposal may be lost, so the caller retries as
-    /// needed.
+    /// If this node is the leader, proposes that the nodes which store no data truncate their logs
+    /// up to `slot`. The caller must check that enough learners have a snapshot of that slot. The
+    /// proposal may be lost, so the caller retries as needed.
     pub fn propose_truncation(&mut self, slot: Slot, effects: &mut Effects<V>) {
         let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) else { return };
         if leading.own.is_empty() {
@@ -143,8 +143,8 @@ impl<V: Value> Replica<V> {
         leading.generations.get(&id).copied()
     }
 
-    /// Returns the voter generation of this node's acceptor, or `None` if it has no acceptor or is
-    /// fenced.
+    /// Returns the voter generation of this node's acceptor. Returns `None` if the node has no
+    /// acceptor or is fenced (barred from voting because its log was rolled back).
     pub(crate) fn own_generation(&self) -> Option<VoterGeneration> {
         Some(self.acceptor.as_ref()?.generation())
     }
@@ -188,8 +188,8 @@ impl<V: Value> Replica<V> {
         self.proposer = wanted.map(|id| Proposer::new(id, self.incarnation, highest));
     }
 
-    /// Restarts phase 1 among the new acceptors, once all slots are chosen in the configuration for
-    /// which this node leads or campaigns.
+    /// Restarts phase 1 among the new acceptors, if a new configuration has taken effect while this
+    /// node was leading or campaigning.
     pub(crate) fn follow_configuration(&mut self, effects: &mut Effects<V>) {
         let next = self.governing();
         let Some(proposer) = &self.proposer else { return };
@@ -197,14 +197,16 @@ impl<V: Value> Replica<V> {
         if !is_over || planted!(PhaseOneOnce) {
             return;
         }
-        // Announce under the old ballot, because the followers hold the proposals of that ballot.
+        // Announce the chosen slots before the ballot changes. Followers apply an announcement only
+        // to proposals of the same ballot.
         self.announce_chosen(effects);
         let Some(proposer) = &self.proposer else { return };
         if proposer_id(self.governing(), self.id).is_some() {
             self.start_campaign(effects);
             return;
         }
-        // This node recovered the change in phase 1 and is no longer a proposer, so hand over now.
+        // The change removed this node's proposer role, so hand over now. This can happen if an
+        // earlier leader proposed the change, and this node recovered it in phase 1.
         let ballot = proposer.leading();
         let successor = ballot.and_then(|ballot| Some((ballot, self.successor()?)));
         self.step_down(StepDown::Transferred, effects);

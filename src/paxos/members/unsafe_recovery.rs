@@ -34,7 +34,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// An operator's instruction to recover from a permanent loss of quorum.
+/// An operator's instruction to recover from a permanent loss of quorum. The node reads it from the
+/// *recovery file*.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnsafeRecovery<V> {
     /// The cluster to recover.
@@ -54,9 +55,8 @@ fn above_all() -> Ballot {
     Ballot { number: ProposalNumber::from_raw(u64::MAX), incarnation: Incarnation(u64::MAX) }
 }
 
-/// Represents a chosen value as a vote that outranks every real vote. The survivors' reports and
-/// the recovery file therefore need no separate field for chosen values, and releases that know
-/// only votes handle them correctly.
+/// Represents a chosen value as a vote that outranks every real vote. This lets chosen values be
+/// sent and stored in the existing lists of votes, where older releases also handle them correctly.
 pub fn known_chosen<V>(slot: Slot, entry: Arc<Entry<V>>) -> Vote<V> {
     Vote { slot, ballot: above_all(), entry }
 }
@@ -75,7 +75,7 @@ pub enum UnsafeRecoveryError {
     OtherCluster(ClusterId),
     /// The log's node is not a voter in the new configuration.
     NoVoter(NodeId, Option<VoterGeneration>),
-    /// The log's acceptor was fenced, because the log had been rolled back.
+    /// The log's acceptor is barred from voting, because the log has lost a promise or a vote.
     Fenced,
     /// The log holds slots that the recovery file does not cover.
     HoldsMore {

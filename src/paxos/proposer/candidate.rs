@@ -3,10 +3,10 @@
 //! The candidate gives up if no quorum responds within a request timeout. It keeps waiting in two
 //! cases:
 //!
-//! * An acceptor's disk is slow. When polled, the acceptor reports immediately that it has
-//!   promised, and it sends the actual promise once that is durable. The wait therefore adapts to
-//!   the disks without measuring them. It has a limit, which grows with each failed campaign, so
-//!   that another candidate can win without a disk that hangs permanently.
+//! * An acceptor is still writing its promise to a slow disk. The candidate finds this out by
+//!   polling the acceptor, so it needs no estimate of the disk's speed. The wait is limited,
+//!   because the disk may hang forever while another candidate could win without it. The limit
+//!   grows with each failed campaign.
 //! * A link is slow, and the bytes of a promise are still arriving.
 
 use super::flight::FIRST_BYTES_MAX;
@@ -20,11 +20,12 @@ use crate::paxos::outbox::Outbox;
 use crate::paxos::timing::Timing;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Tracks which parts of one acceptor's promise have arrived.
+/// Tracks which parts of one acceptor's promise have arrived. A promise with many votes is sent in
+/// several parts.
 ///
-/// An acceptor may respond twice to a retransmitted `Prepare`. If its first unchosen slot has
-/// advanced in between, it splits its votes differently, so parts of the two responses must not be
-/// mixed. `first_unchosen` distinguishes the responses, and the later one replaces the earlier one.
+/// If `Prepare` is retransmitted, the acceptor may respond twice. More slots may have been chosen
+/// in between, so the second response may split the votes differently. Parts of the two responses
+/// must not be mixed, and the response with the higher `first_unchosen` replaces the other.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 struct Parts {
     first_unchosen: Slot,
@@ -76,7 +77,8 @@ impl<V: Value> Proposer<V> {
         assert!(ballot > self.highest, "a ballot must be new");
         self.highest = ballot;
         self.issued = true;
-        // Proposals of the previous ballot may be lost, so stop treating retries as duplicates.
+        // Commands proposed under the previous ballot may be lost, so the queue must accept their
+        // retries instead of dropping them as duplicates.
         self.queue.restart();
         self.phase = Phase::Preparing(Preparing {
             ballot,
@@ -242,7 +244,8 @@ impl<V: Value> Proposer<V> {
         if !is_quorum(governing, answers) || planted!(SlowPromiseGivenUp) {
             return Some(GivenUp::Unanswered);
         }
-        // Unless its promise is arriving, an acceptor must confirm again: messages may be lost.
+        // A promise that was being written may since have been lost in transit. So each acceptor
+        // must confirm again that it is writing one, unless the promise is arriving right now.
         let missing = preparing.missing(configurations);
         preparing.under_way.retain(|id| missing.contains(id) && is_arriving(*id));
         if !preparing.under_way.is_empty() {
@@ -260,9 +263,9 @@ impl<V: Value> Proposer<V> {
         matches!(&self.phase, Phase::Preparing(p) if p.ticks.is_multiple_of(timing.heartbeat))
     }
 
-    /// Handles the growth of the chosen prefix to `chosen`. If phase 1 is waiting for these slots
-    /// because a promise reported them, its timers are reset. Later slots come from a leader with a
-    /// lower ballot, and do not count as progress of this campaign.
+    /// Handles the growth of the chosen prefix to `chosen`. A candidate must fetch all slots that
+    /// the promises report as chosen, so receiving such slots resets the campaign's timers. Slots
+    /// beyond those come from an older leader that is still active, and do not reset the timers.
     pub(crate) fn progress(&mut self, chosen: Slot) {
         if let Phase::Preparing(preparing) = &mut self.phase
             && chosen < preparing.first_unchosen.0

@@ -1,13 +1,11 @@
 //! Limits the batches and bytes that a leader has in flight.
 //!
-//! A lease renewal takes effect only after all earlier slots, so it must not queue behind too much
-//! data. The bytes in flight are therefore limited to the amount that a quorum's links and disks
-//! were measured to handle in a short time. The pipeline also reserves capacity for urgent
-//! commands, such as renewals.
+//! Slots are applied in order, so a lease could expire while its renewal waits behind large writes.
+//! The leader therefore measures how fast a quorum accepts data, and keeps only about a second's
+//! worth in flight. The pipeline also reserves capacity for urgent commands, such as renewals.
 //!
-//! The limit is several times the amount transferred during a round trip and a disk sync, and
-//! another batch is sent whenever less is in flight. The limit therefore leaves no link or disk
-//! idle.
+//! The limit does not reduce throughput. To keep links and disks busy, the data in flight need only
+//! last for one round trip and one disk sync, and the limit is several times that amount.
 
 use super::{BATCH_BYTES_MAX, BATCHES_IN_FLIGHT_MAX, Leading, Phase, Proposer};
 use crate::paxos::ballot::Slot;
@@ -20,9 +18,9 @@ use crate::paxos::timing::IdleWaits;
 /// earlier batch to finish.
 const LONG_LINE_BATCHES_MAX: usize = 32;
 
-/// The batches that are reserved for urgent commands. While a large value crosses a slow link, each
-/// node may send several lease renewals and health probes. If they used up the reserve, the next
-/// renewal would have to wait for the following large value too.
+/// The number of additional batches that are reserved for urgent commands. This must cover all
+/// lease renewals and health probes that arrive while one large value crosses a slow link. Once the
+/// reserve is used up, a renewal may be delayed by a second large value as well.
 const URGENT_BATCHES_MAX: usize = 16;
 
 /// The maximum number of batches in flight, including those reserved for urgent commands.
@@ -86,7 +84,9 @@ impl<V: Value> Proposer<V> {
                 leading.flight_bytes_max =
                     usize::try_from(bytes).unwrap_or(usize::MAX).max(BULK_BYTES);
             }
-            // Skip commands recovered in phase 1: they bypassed the queue, which may hold a copy.
+            // Remove the chosen commands from the queue's duplicate filter. Skip commands recovered
+            // in phase 1: they never entered the queue, so a matching filter entry belongs to a
+            // retry that is still pending.
             for (slot, entry) in (batch.first.0..).map(Slot).zip(batch.entries) {
                 if let Payload::Command(command) = &entry.payload
                     && slot > leading.first_noop

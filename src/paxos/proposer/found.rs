@@ -8,13 +8,14 @@ use std::sync::Arc;
 /// Returns the entries to propose from slot `start` onwards: the values in `found`, with no-ops in
 /// the gaps, followed by one final no-op.
 ///
-/// Valid votes leave fewer than `window` empty slots in total. A proposer proposes at most `window`
-/// slots beyond its chosen prefix. Every slot in that prefix was accepted by a phase-2 quorum,
-/// which includes an acceptor that has promised. That acceptor reports either its vote or that the
-/// slot is chosen, so the slot is not a gap.
+/// At most `window` empty slots are filled. A vote that would need more is invalid, and is left in
+/// `found`. Without this limit, one vote with a huge slot number could exhaust memory.
 ///
-/// A vote that would need more gaps is therefore invalid, and is left in `found`. Filling the gaps
-/// below it could exhaust memory.
+/// Valid votes never exceed the limit, for two reasons:
+///
+/// * A chosen slot is never a gap. Quorums intersect, so at least one promise comes from an
+///   acceptor that voted for the slot.
+/// * Earlier leaders proposed at most `window` slots beyond the slots that were already chosen.
 pub(super) fn fill_gaps<V: Value>(
     start: Slot,
     found: &mut BTreeMap<Slot, (NodeId, Vote<V>)>,

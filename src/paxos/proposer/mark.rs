@@ -19,7 +19,7 @@ pub struct Leadership {
 pub struct Mark {
     /// The leader's term.
     pub leadership: Leadership,
-    /// A slot that the leader had applied when it proposed the entry. No entry up to this slot is
-    /// marked with a later term.
+    /// A slot that the leader had already applied when it proposed the entry. The leader thereby
+    /// asserts that the log up to this slot contains no entry from a newer leader.
     pub applied: Slot,
 }

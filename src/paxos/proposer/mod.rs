@@ -57,7 +57,8 @@ const BATCH_ENTRIES_MAX: usize = 1024;
 /// The size in bytes at which a batch is full. A single value may exceed it.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
-/// On low-latency links, the number of queued commands or bytes that justifies another disk sync.
+/// On low-latency links, a batch is held back until the previous one is chosen, unless at least
+/// this many commands or bytes are queued.
 const WORTH_A_BATCH: (usize, usize) = (128, 64 << 10);
 
 /// The leader's view of a follower.
@@ -94,8 +95,9 @@ pub(super) struct Leading<V> {
     /// The limit on bytes in flight, at which no further batch is sent. See [`flight`].
     pub(super) flight_bytes_max: usize,
     pub(super) round: u64,
-    /// Ticks since the last regular heartbeat. It starts at the maximum, so that a heartbeat
-    /// follows the first proposals and announces the leader to the members without a role.
+    /// Ticks since the last regular heartbeat. The initial value is the maximum, so that a new
+    /// leader sends one at its first tick. Members without a role receive no proposals, and learn
+    /// of the leader from that heartbeat.
     pub(super) quiet: u32,
     /// The number of regular heartbeats sent so far.
     pub(super) regular: u32,
@@ -129,9 +131,9 @@ pub struct Proposer<V> {
     pub(super) incarnation: Incarnation,
     /// The highest ballot seen anywhere.
     pub(super) highest: Ballot,
-    /// Whether this process has issued a ballot. Until then, a higher ballot with this proposer's
-    /// ID may date from before a restart. Afterwards, it means that another process uses the same
-    /// ID.
+    /// Whether this process has issued a ballot. Used to detect another process with the same
+    /// proposer ID. Before the first campaign, an unknown ballot with this ID is not suspicious,
+    /// because this node may have issued it before a restart.
     pub(super) issued: bool,
     pub(super) phase: Phase<V>,
     pub(super) queue: CommandQueue<V>,
@@ -240,7 +242,8 @@ impl<V: Value> Proposer<V> {
             let end = last.map_or(window_end, |last| last.min(window_end));
             let room = end.0.saturating_sub(leading.next.previous().0);
             let has_own = !leading.recovered.is_empty() || !leading.own.is_empty();
-            // Do not hold small commands behind large values, or they would join a large batch.
+            // While a large value is in flight, send commands without waiting. Otherwise they could
+            // end up in one slow batch with the next large value.
             let is_behind_values = leading.batches.iter().any(Batch::ends_with_large_value);
             let is_due = has_own || is_behind_values || self.queue.holds(WORTH_A_BATCH);
             let may_wait = !is_due && last.is_none();
@@ -285,9 +288,11 @@ impl<V: Value> Proposer<V> {
         }
     }
 
-    /// Builds a batch of up to `room` entries, and returns it with its number of commands. While a
-    /// membership change is pending (`fills`), the slots are filled with no-ops, because reads wait
-    /// for these slots and commands may be large.
+    /// Builds a batch of up to `room` entries, and returns it with its number of commands.
+    ///
+    /// `fills` is true while a membership change is pending. Reads are blocked until the old
+    /// configuration's remaining slots are chosen, so those slots get no-ops, which replicate
+    /// faster than commands.
     fn next_batch(
         &mut self,
         room: usize,
@@ -326,8 +331,8 @@ impl<V: Value> Proposer<V> {
         (entries, commands)
     }
 
-    /// Like `next_batch`, but takes only urgent commands, and keeps the batch small enough to avoid
-    /// the connection for large messages.
+    /// Like `next_batch`, but takes only urgent commands. Keeps the batch small, because large
+    /// messages use a separate connection on which it could queue behind large values.
     fn urgent_batch(
         &mut self,
         room: usize,
@@ -350,10 +355,10 @@ impl<V: Value> Proposer<V> {
         (entries, commands)
     }
 
-    /// Returns whether the entry chosen at `slot` differs from the entry that this leader proposed,
-    /// or is about to propose, for that slot. If so, another node leads with a higher ballot, and
-    /// this leader must step down immediately. Otherwise a follower would interpret this leader's
-    /// `Chosen` message as confirming the wrong value.
+    /// Returns whether the entry chosen at `slot` differs from this leader's proposal for that
+    /// slot. If so, another node leads with a higher ballot, and this leader must step down
+    /// immediately. If it announced the slot as chosen, its followers would apply its own losing
+    /// proposal.
     pub(super) fn is_overruled(&self, slot: Slot, entry: &Entry<V>) -> bool {
         let Phase::Leading(leading) = &self.phase else { return false };
         let proposed = match slot.0.checked_sub(leading.next.0) {

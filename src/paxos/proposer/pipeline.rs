@@ -17,8 +17,8 @@ use crate::paxos::timing::Timing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The cap on the retransmission timeout, in request timeouts. It does not apply to an acceptor
-/// that is known to take longer.
+/// The cap on the doubling of the retransmission timeout, in request timeouts. A slow acceptor's
+/// timeout may start above the cap, and then stays unchanged.
 const RESEND_REQUESTS_MAX: u32 = 16;
 
 /// The retransmission timeout, as a multiple of the acceptor's recent response time.
@@ -30,9 +30,9 @@ const RESEND_HEARTBEATS_MIN: u32 = 2;
 /// Each faster vote reduces an acceptor's estimated response time by `1 / VOTING_DECAY`.
 const VOTING_DECAY: u32 = 8;
 
-/// The interval at which the leader samples the end of the chosen prefix, in election timeouts (one
-/// second on a fast network). A node that has not reached the older of the last two samples is far
-/// behind.
+/// The interval at which the leader samples the end of its chosen prefix, in election timeouts (one
+/// second on a fast network). The leader keeps two samples. A node that has not reached the older
+/// sample lags by at least one interval, and counts as far behind.
 const NOTE_CHOSEN_ELECTIONS: u32 = 4;
 
 /// The last two samples of the end of the chosen prefix.
@@ -75,8 +75,9 @@ struct Unanswered {
     age: u32,
     /// Whether the batch was sent more than once, so that a vote may belong to an earlier copy.
     is_repeated: bool,
-    /// Whether a copy may be in transit. If not, and the vote is needed, the batch is sent even
-    /// while other messages to the acceptor are queued.
+    /// Whether a copy of the batch may be in transit. False if the acceptor was skipped or has
+    /// reconnected. In that case, a backlog of other messages does not postpone sending the batch,
+    /// provided that the quorum needs this acceptor.
     is_under_way: bool,
     /// Ticks until the batch is resent.
     left: u32,
@@ -87,11 +88,11 @@ struct Unanswered {
 impl Unanswered {
     /// Estimates the acceptor's response time for this batch. `voting` is the previous estimate.
     ///
-    /// Measuring from the first transmission would include the timeouts of lost copies, so every
-    /// loss would lengthen the next timeout, without limit. The time is therefore measured from the
-    /// last copy. If the vote arrived too soon to belong to that copy, it belongs to an earlier
-    /// one, and the estimate is raised slightly. A batch that was sent only once gives an exact
-    /// measurement.
+    /// The time is measured from the last transmission. Measuring from the first would count the
+    /// waits for lost copies, so every loss would lengthen the next timeout.
+    ///
+    /// If a vote arrives unusually soon after a retransmission, it probably responds to an earlier
+    /// copy. The acceptor is then slower than estimated, so the estimate is raised slightly.
     fn took(&self, voting: u32) -> u32 {
         if self.is_repeated && self.age < voting && !planted!(LossesTakenForSlowness) {
             voting + voting.div_ceil(VOTING_DECAY)

@@ -4,15 +4,15 @@
 //! *late* if it cannot be chosen before its client's deadline. Late commands are dropped, so that
 //! their slots go to clients that are still waiting.
 //!
-//! After dropping a late command, the queue is *overloaded* until it becomes empty. During
-//! overload, newer commands overtake any command that has used a quarter of its *slack* (its
-//! timeout minus the expected time to complete it). Otherwise, sustained overload would serve every
-//! command just before its deadline, and a slow clock or a slow return path would make every
-//! response late.
+//! After dropping a late command, the queue is *overloaded* until it becomes empty. An overloaded
+//! FIFO queue would serve every command just before its deadline, and any small extra delay would
+//! make them all time out. So during overload, newer commands overtake any command that has waited
+//! for a quarter of its *slack*. The slack is the command's timeout minus the expected time to
+//! complete it.
 //!
 //! [Expensive commands](Value::goes_alone) are proposed one at a time, each after the previous one
-//! has been applied. Other commands overtake them, so that a lease renewal does not wait for them
-//! all.
+//! has been applied. Other commands may go in between, so that a lease renewal does not wait for a
+//! long series of expensive commands.
 
 use crate::paxos::ballot::Slot;
 use crate::paxos::depths::Depth;
@@ -182,9 +182,9 @@ impl<V: Value> CommandQueue<V> {
         Some(command)
     }
 
-    /// Returns whether `next` may overtake the commands in `passed`. An ordinary command must
-    /// really have waited only briefly. A longer timeout is not enough, or clients with long
-    /// timeouts would starve all others.
+    /// Returns whether `next` may overtake the commands in `passed`. For an ordinary command, its
+    /// wait so far is compared with the slack of the overtaken command instead of its own slack.
+    /// Otherwise, clients with long timeouts would starve all others.
     fn goes_before_passed(&self, next: &Waiting<V>) -> bool {
         let Some(ticks) = self.passed.back().and_then(|it| it.ticks) else { return true };
         let wait_max = self.passed_after(ticks);
@@ -203,7 +203,8 @@ impl<V: Value> CommandQueue<V> {
     }
 
     /// Classifies a command by its waiting time. A command that arrived in this tick is always in
-    /// time, or one slow batch would block all further writes.
+    /// time. Without this rule, one very slow batch would make all later commands look late, and no
+    /// new batch would ever correct the estimate.
     fn standing(&self, waiting: &Waiting<V>) -> Standing {
         let ticks = waiting.ticks.filter(|_| !planted!(LateCommandsProposed));
         let Some((came, ends)) = ticks.filter(|(came, _)| *came < self.now) else {

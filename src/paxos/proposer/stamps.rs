@@ -1,9 +1,13 @@
 //! Adds a timestamp and a leader's mark to each new entry.
 //!
-//! Timestamps carry the replicated time, by which leases expire. A leader neither timestamps
-//! entries nor proposes commands until it has applied the no-op that starts its term. Only then has
-//! its clock seen all timestamps of earlier leaders. It also pauses while it applies a large entry,
-//! because it cannot serve lease renewals then, so that time must not count against leases.
+//! Timestamps advance the cluster's replicated clock, which determines when leases expire. An idle
+//! leader advances the clock with *time-only entries*, which hold no command. In two situations, a
+//! leader neither timestamps entries nor proposes commands:
+//!
+//! * Until it has applied the no-op that starts its term. Its clock must first catch up with the
+//!   timestamps of all earlier leaders.
+//! * While it applies a large entry. Leases cannot be renewed during that time, so they must not
+//!   run down either.
 //!
 //! At cluster version 4 and later, commands, time-only entries and the first no-op carry a
 //! [`Mark`], which identifies the leader's term. Phase 1 treats marked entries like any other
@@ -23,7 +27,7 @@ use std::sync::Arc;
 pub(crate) struct Stamps {
     /// The current replicated time.
     pub(crate) now: ClusterTime,
-    /// The last applied slot, whose timestamp the clock has seen.
+    /// The last applied slot. `now` takes the timestamps up to this slot into account.
     pub(crate) applied: Slot,
     /// Whether the cluster version supports marks.
     pub(crate) has_marks: bool,
@@ -50,8 +54,8 @@ impl<V: Value> Leading<V> {
         stamps.has_marks.then(|| V::marked(command, Mark { leadership, applied })).flatten()
     }
 
-    /// Adds the mark to the leader's first no-op. This must happen before the no-op is compared
-    /// with a chosen entry.
+    /// Adds the mark to the leader's first no-op. Call this right after the election: the leader
+    /// detects a rival by comparing its pending entries with chosen ones, so they must be final.
     pub(crate) fn mark_first_noop(&mut self, stamps: Stamps) {
         let Some(mark) = self.marked(None, Slot(0), stamps) else { return };
         if let Some(first_noop) = self.recovered.back_mut() {
@@ -65,8 +69,8 @@ impl<V: Value> Leading<V> {
         let marked = match &payload {
             Payload::Command(command) => self.marked(Some(command), stamps.applied, stamps),
             Payload::Noop => self.marked(None, stamps.applied, stamps),
-            // These payloads cannot carry a mark, and an unmarked timestamp could be a stale
-            // leader's.
+            // These payloads cannot carry a mark, so the state machine could not tell whether their
+            // timestamp comes from a stale leader. Once marks are in use, they get no timestamp.
             Payload::Configuration(_) | Payload::TruncationPoint(_) => {
                 let is_stamped = !stamps.has_marks && self.may_stamp(stamps);
                 let stamp = if is_stamped { stamps.now } else { ClusterTime(0) };

@@ -24,8 +24,8 @@ macro_rules! planted {
     };
 }
 
-/// Returns false. The compiler still removes the guarded code, but unlike a literal `false`, a call
-/// does not make the condition look as if it could be simplified.
+/// Returns false. With a literal `false`, lints would suggest simplifying every condition that uses
+/// `planted!`. The compiler still removes the guarded code.
 #[cfg(not(feature = "planted"))]
 pub(crate) const fn never() -> bool {
     false
@@ -129,7 +129,8 @@ mod switch {
         VotesOfAllBallots = "votes-of-all-ballots",
         /// An acceptor keeps voting after a peer has shown that its log was rolled back.
         RollbackIgnored = "rollback-ignored",
-        /// A fenced acceptor votes again after a restart.
+        /// An acceptor that was barred from voting after a log rollback votes again after a
+        /// restart.
         FenceNotLogged = "fence-not-logged",
         /// Votes with an outdated voter generation (the ID of an acceptor's log) are counted.
         StaleGenerationCounts = "stale-generation-counts",
@@ -225,13 +226,15 @@ mod switch {
         DamagedSnapshotStays = "damaged-snapshot-stays",
         /// A node does not write a snapshot to replace a chosen entry that is unreadable on disk.
         DamagedEntryStays = "damaged-entry-stays",
-        /// Non-learners truncate their logs once the responsive learners alone have a snapshot.
+        /// Non-learners truncate their logs without waiting for snapshots on learners that are
+        /// down.
         OnlyLiveStoresCount = "only-live-stores-count",
         /// A learner is removed although too few other learners hold the truncated data.
         LastCopyLeaves = "last-copy-leaves",
         /// A snapshot is sent and installed although another learner's data differs from it.
         DisputedSnapshotSent = "disputed-snapshot-sent",
-        /// When learners compare their data, a copied store counts separately from its source.
+        /// When learners compare their data, a copy of another learner's store counts as
+        /// independent confirmation.
         CopyIsSecondOpinion = "copy-is-second-opinion",
         /// A node that restarts forgets that its store differs from another.
         DisputeForgotten = "dispute-forgotten",
@@ -277,7 +280,8 @@ mod switch {
         ValuesDelayVotes = "values-delay-votes",
         /// A request ID is dropped as soon as enough newer IDs exist, regardless of its age.
         RequestIdDroppedYoung = "request-id-dropped-young",
-        /// The leader resets its clock to each applied timestamp, and so loses the commit latency.
+        /// The leader resets its clock to each applied timestamp, so the clock falls behind by the
+        /// time that each commit takes.
         TimeStartsAgain = "time-starts-again",
         /// A node's clock is never set back, so it runs ahead of a leader whose clock fell behind.
         ClockNeverSetBack = "clock-never-set-back",

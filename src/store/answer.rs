@@ -28,11 +28,12 @@ use super::txn::{Op, OpResult, Txn, TxnResult};
 use super::versions::{BUDGET_VERSION, HISTORY_VERSION};
 use super::view::{KeyValue, View};
 
-/// The maximum size of the keys and values in a response. A response that exceeds it by one value
-/// still fits in a frame.
+/// The size of keys and values at which a response is full. The last value may overshoot this
+/// limit, and a frame is large enough to allow for that.
 pub(crate) const ANSWER_BYTES_MAX: usize = 4 << 20;
 
-/// The maximum number of leases in a response. They take a quarter of its maximum size.
+/// The maximum number of leases in a response. This many take about a quarter of
+/// `ANSWER_BYTES_MAX`.
 const LEASES_LISTED_MAX: usize = 100_000;
 
 /// The maximum size of the holder details in a list of leases. Further leases are listed without
@@ -58,7 +59,8 @@ pub(crate) enum Purpose {
     Respond,
     /// Return the results of a write that has already been applied.
     Results(TxnOutcome),
-    /// Check whether a write may be proposed. `request_id` is in the form that the store records.
+    /// Check whether a write may be proposed. `request_id` is prefixed with the user's name, as it
+    /// is in the store.
     Check { request_id: Option<String> },
 }
 
@@ -132,9 +134,9 @@ impl<S: ReadEngine> View<S> {
     /// Checks a write's lease permissions and cost limits before it is proposed. At cluster version
     /// 5 and later, the store checks these when it applies the write instead.
     ///
-    /// A retry of an applied write is exempt from the cost limits. It still needs the permissions,
-    /// because its request ID may expire before the retry is applied, and it would then be
-    /// executed.
+    /// A retry of an applied write normally only returns the stored outcome, so it is exempt from
+    /// the cost limits. Its permissions are still checked: if its request ID expires in the
+    /// meantime, the retry is executed as a new write.
     fn check(&self, question: &Question, request_id: Option<&str>) -> Result<(), Refusal> {
         if self.cluster_version() >= BUDGET_VERSION {
             return Ok(());
@@ -261,7 +263,8 @@ impl<S: ReadEngine> View<S> {
         holders::shown(self.rows(), id, self.time(), insight)
     }
 
-    /// Returns whether `lock --at-least` created this lease to keep a lock's key alive.
+    /// Returns whether this lease was created by `paxos lock --at-least`, which keeps a lock held
+    /// for a minimum time even after its holder exits.
     pub(crate) fn is_carried_over(&self, id: LeaseId) -> bool {
         holders::is_carried_over(self.rows(), id)
     }

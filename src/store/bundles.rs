@@ -1,15 +1,15 @@
 //! Stores the published trust bundles, which are signed lists of the keys that the cluster trusts.
+//! Each bundle has an *epoch*, which is its version number.
 //!
-//! To replace a root key, both the old and the new root key sign a bundle. Later bundles may be
-//! signed by the new key alone. A node that installs a snapshot therefore needs the bundles that it
-//! missed, so that it can verify each one against its predecessor, as it would when applying the
-//! log.
+//! Old bundles are kept because they form a chain of trust. When the root key is replaced, one
+//! bundle is signed by both the old and the new key, and later bundles by the new key alone. A node
+//! that still trusts the old key needs that linking bundle to verify the later ones. If the node
+//! catches up from a snapshot instead of the log, it must find the bundle in the store.
 //!
 //! **Older cluster versions.** Before [`BUNDLES_VERSION`], the store's rows hold only the latest
-//! bundle, because they must stay identical to the rows on nodes that run older releases. At those
-//! versions the log is never truncated, and a node replays all of it at startup. The store
-//! therefore keeps the bundles in memory, and writes them to rows when the cluster version is
-//! raised.
+//! bundle, because they must stay identical to the rows on nodes that run older releases. Earlier
+//! bundles are kept in memory, and written to rows when the cluster version is raised. A restart
+//! does not lose them, because at those versions a node replays its whole log at startup.
 
 use super::engine::{Change, Engine, ReadEngine, Space};
 use super::outcome::Outcome;
@@ -29,9 +29,9 @@ pub const BUNDLES_MAX: usize = 256;
 /// The prefix of a line in a bundle that lists a root key.
 const ROOT_LINE: &[u8] = b"authority root ";
 
-/// Returns the index of the bundle to evict from `kept`, which is ordered oldest first. This is the
-/// oldest bundle with at most one root key. Bundles are self-contained, so a node needs an old
-/// bundle only if it links one root key to the next.
+/// Returns the index of the bundle to evict from `kept`, which is ordered oldest first. A bundle
+/// that lists two root keys links the old key to the new one, and should be kept. Any other bundle
+/// is fully replaced by its successors, so the oldest of those is evicted.
 pub fn place_to_drop(mut kept: impl Iterator<Item = Bytes>) -> usize {
     let roots = |signed: &[u8]| {
         signed.split(|byte| *byte == b'\n').filter(|line| line.starts_with(ROOT_LINE)).count()

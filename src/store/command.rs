@@ -18,7 +18,7 @@ pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
 /// Kubernetes stores objects larger than 1 MiB.
 pub(crate) const LARGE_VALUE_BYTES_MAX: usize = 1536 * 1024;
 
-/// The maximum length of a principal's name in bytes, which is ample for a user and a host name.
+/// The maximum length in bytes of a principal's name (the name of an authenticated user or node).
 pub const PRINCIPAL_BYTES_MAX: usize = 256;
 
 /// The maximum length of a request ID in bytes, enough for a UUID or a short sentence. The ID is
@@ -30,11 +30,12 @@ pub const REQUEST_ID_BYTES_MAX: usize = 128;
 /// collide.
 pub const SCOPED_ID_BYTES_MAX: usize = PRINCIPAL_BYTES_MAX + 1 + REQUEST_ID_BYTES_MAX;
 
-/// How far a session's sequence numbers may run ahead of its acknowledgements. This also limits the
-/// number of outcomes stored for the session.
+/// The maximum number of unacknowledged requests in a session. The store keeps the outcome of each
+/// request until it is acknowledged, so a full window takes about 1 MB.
 ///
-/// All plain `ssh` requests to a node share one session. At 33,000 requests per second, the window
-/// lasts a quarter of a second, which is longer than a leader change. It takes about 1 MB.
+/// All plain `ssh` requests to a node share one session, so the window must be large. At 33,000
+/// requests per second, it takes a quarter of a second to fill, which is longer than a leader
+/// change takes.
 pub const SESSION_WINDOW: usize = 8192;
 
 /// The ID of a session, which is the log slot in which the session was opened.

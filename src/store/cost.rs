@@ -21,12 +21,13 @@ use std::cell::Cell;
 pub const COMPARED_ROWS_MAX: u64 = 1 << 20;
 
 /// The maximum number of bytes that a transaction may compare. Each comparison counts the length of
-/// its value once per key. The limit allows about as much time as `COMPARED_ROWS_MAX`.
+/// its value once per key. Comparing this many bytes takes about as long as comparing
+/// `COMPARED_ROWS_MAX` keys.
 pub const COMPARED_BYTES_MAX: u64 = 256 << 20;
 
-/// The maximum total size of a transaction's kept values. Each kept value is copied, and the
-/// history retains the original, so this limits the memory that an entry can add beyond its own
-/// size.
+/// The maximum total size of a transaction's kept values. Each kept value is copied, while the
+/// history retains the original. Without this limit, a small request could therefore allocate a
+/// large amount of memory.
 pub const KEPT_BYTES_MAX: u64 = 64 << 20;
 
 /// Copying this many bytes takes about as long as changing one row.
@@ -100,7 +101,7 @@ pub(super) fn check_budgets(txn: &Txn, rows: &impl ReadEngine) -> Result<(), Ref
 }
 
 impl Txn {
-    /// Returns whether the transaction could exceed a cost limit in any state of the store.
+    /// Returns whether some contents of the store could make the transaction exceed a cost limit.
     pub(crate) fn may_exceed_budgets(&self) -> bool {
         let has_range = self.compares.iter().any(|it| !matches!(it.keys, KeyRange::Key(_)));
         has_range
@@ -119,8 +120,8 @@ impl Txn {
         self.compares.len() as u64 + operations.map(count).sum::<u64>()
     }
 
-    /// Returns the work that depends on the stored data. Without `rows` it is a guess, as in
-    /// [`Request::work`].
+    /// Returns the part of the transaction's work that depends on the stored data. On a node that
+    /// stores no data, `rows` is `None` and the result is a guess, as in [`Request::work`].
     fn work_in<R: ReadEngine>(&self, rows: Option<&R>) -> u64 {
         let compared = self.compares.iter().map(|compare| {
             let bytes = if let Target::Value(value) = &compare.target { value.len() } else { 0 };
@@ -163,8 +164,9 @@ impl Request {
         }
     }
 
-    /// Estimates how much more work this write needs than a plain put. Estimating takes fewer than
-    /// [`LARGE_WORK`] steps. Without `rows`, the result is a guess.
+    /// Estimates how much more work this write needs than a plain put. The estimate itself is
+    /// cheap: it takes fewer than [`LARGE_WORK`] steps. On a node that stores no data, `rows` is
+    /// `None` and the result is a guess.
     pub(crate) fn work<R: ReadEngine>(&self, rows: Option<&R>) -> u64 {
         let parts = self.part_count();
         parts

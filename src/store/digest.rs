@@ -23,7 +23,8 @@ pub(super) struct Digest(pub u64);
 
 impl Digest {
     pub(super) fn word(&mut self, word: u64) {
-        // The product's high bits depend on all input bits, so rotate them to the low end.
+        // Multiplication mixes the high bits best. Rotate them to the low end, so that the next
+        // multiplication spreads them over the whole word.
         self.0 = (self.0 ^ word).wrapping_mul(MULTIPLIER).rotate_left(29);
     }
 
@@ -73,8 +74,9 @@ impl Digest {
         self.bytes(&keys.end().unwrap_or_default());
     }
 
-    /// Hashes everything that determines a transaction's writes. The parameters of its reads are
-    /// omitted, because reads are evaluated again for each retry.
+    /// Hashes everything that determines a transaction's writes. The digest serves to recognize a
+    /// retry. A retry's reads are evaluated again and may safely differ, so their parameters are
+    /// omitted.
     pub(super) fn txn(&mut self, txn: &Txn) {
         self.words([txn.compares.len(), txn.then.len(), txn.otherwise.len()].map(|n| n as u64 + 1));
         for compare in &txn.compares {
@@ -122,21 +124,21 @@ impl Digest {
 }
 
 /// A digest of the store's current rows, independent of the changes that produced them. Nodes
-/// compare it after taking a snapshot, to detect memory corruption in rows that are no longer being
-/// written.
+/// compare it after taking a snapshot. This detects a row that was corrupted in memory after it was
+/// written, which the digest of changes would miss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RowsDigest(Digest);
 
 impl Default for RowsDigest {
     fn default() -> RowsDigest {
-        // Start at 1, because hashing the first space's number (0) would leave a zero state
-        // unchanged.
+        // Start at 1, because a state of 0 ignores leading zero words, and the first word hashed is
+        // 0 (the number of `Space::Meta`).
         RowsDigest(Digest(1))
     }
 }
 
 impl RowsDigest {
-    /// Adds the next row. The encoding of `row` must show where its key ends.
+    /// Adds the next row. `row` holds both key and value, and must encode the key's length.
     pub fn add(&mut self, space: Space, row: &[u8]) {
         self.0.word(space as u64);
         self.0.bytes(row);
@@ -155,8 +157,10 @@ impl RowsDigest {
 }
 
 /// Returns an operation's digest, which detects a request ID that is reused for a different
-/// operation. The digest is stored, so this function and its tags must never change. A leading tag
-/// of 0 has no effect on the digest, so all tags except that of `RefuseId` are non-zero.
+/// operation. The digest is stored, so this function must never change.
+///
+/// The first word hashed is a tag for the kind of operation. Hashing a leading 0 has no effect, so
+/// only `RefuseId`, which has no fields, may use that tag.
 pub(super) fn operation_digest(operation: &Operation) -> u64 {
     let mut digest = Digest(0);
     match operation {

@@ -26,7 +26,7 @@ pub enum Space {
     Sessions = 2,
     /// Maps a session ID and a sequence number to the command's outcome.
     Outcomes = 3,
-    /// Maps a nonce and a principal to the session that was opened with them.
+    /// Maps a session's owner and the random nonce of its opening request to the session ID.
     Nonces = 4,
     /// Indexes the sessions by expiry time. The values are empty.
     Expiries = 5,

@@ -1,6 +1,7 @@
 //! Watch requests and responses, and the code that reads a page of watch events from the history.
 //!
-//! Work is measured in *looks*. One look is the cost of examining one change in the history.
+//! The work for a page is limited. One *work unit* is the cost of examining one change in the
+//! history.
 
 use super::engine::Row;
 use super::history::key_order::{KeyOrder, Search};
@@ -22,21 +23,22 @@ const PAGE_BYTES: usize = 256 << 10;
 /// At this size, a page ends even in the middle of a revision, so that it fits in a frame.
 const PAGE_BYTES_MAX: usize = 2 << 20;
 
-/// The maximum number of looks per page, which take a fraction of a millisecond. A change with a
-/// long key counts as several looks.
+/// The maximum work units per page, which take a fraction of a millisecond. A change with a long
+/// key costs several units.
 const PAGE_CHANGES_MAX: usize = 16 * 1024;
 
-/// Comparing or sending this many bytes counts as one look.
+/// Comparing or sending this many bytes costs one work unit.
 const LOOK_BYTES: usize = 256;
 
-/// The costs of building an event and of a binary search, in looks.
+/// The costs of building an event and of a binary search, in work units.
 const EVENT_WORK: usize = 8;
 const SEARCH_LOOKS: usize = 32;
 
-/// The minimum length of a sorted run. Scanning a shorter run is faster than searching it.
+/// The minimum number of consecutive changes with ascending keys that `SortedRuns` indexes. For
+/// fewer changes, a scan is faster than a binary search.
 const RUN_CHANGES_MIN: u64 = 64;
 
-/// Returns the maximum cost of a comparison with `key`, in looks.
+/// Returns the maximum cost of a comparison with `key`, in work units.
 pub(crate) fn key_work(key: &[u8]) -> usize {
     1 + key.len() / LOOK_BYTES
 }
@@ -166,7 +168,7 @@ impl History {
         Some(Position { revision, offset: (index - self.index_of(revision)) as u64 })
     }
 
-    /// Returns one page of events, and the work that it took in looks.
+    /// Returns one page of events, and the work units spent on it.
     pub(crate) fn events(
         &self,
         reading: &Reading<'_>,
@@ -217,8 +219,8 @@ impl History {
         Ok((Events { events, next }, work))
     }
 
-    /// Returns the next index that may match `keys`, given a sorted run whose first change does
-    /// not.
+    /// Skips ahead within a sorted run whose first change is outside `keys`. Returns the index of
+    /// the next change that may be inside `keys`.
     fn skip_sorted(&self, run: Range<usize>, keys: &KeyRange) -> usize {
         let is_before = |change: &KeyChange| *change.key < **keys.start();
         if !self.get(run.start).is_some_and(is_before) {
@@ -227,8 +229,7 @@ impl History {
         self.partition(|index, change| index <= run.start || (index < run.end && is_before(change)))
     }
 
-    /// Frees part of a history clone that is no longer in use. Returns whether more remains to be
-    /// freed.
+    /// Frees part of a discarded clone of the history. Returns whether more remains to be freed.
     pub(crate) fn free_some(&mut self) -> bool {
         self.compact(u64::MAX - 1, u64::MAX - 1);
         self.free(CHUNKS_FREED_MAX);

@@ -22,8 +22,8 @@ use super::writer::Writer;
 use bytes::Bytes;
 
 /// Adds a write to `digest`, which detects a request ID that is reused for a different write.
-/// Digests are stored, so this encoding must never change. The leading tag is 3, 4, or at least 7,
-/// because `operation_digest` uses the other tags.
+/// Digests are stored, so this encoding must never change. The first word identifies the kind of
+/// write. The values 0, 1, 2, 5 and 6 are taken by `operation_digest`.
 pub(super) fn digest(request: &Request, digest: &mut Digest) {
     match request {
         Request::Put { key, value, condition, lease } => {
@@ -163,7 +163,8 @@ impl<E: Engine> Writer<'_, E> {
         note: &str,
     ) -> Result<TxnOutcome, Refusal> {
         let id = contender.lease();
-        // A key left over from an earlier lease with this ID would be mistaken for the contender's.
+        // The lock key's name contains the lease ID. An existing key of that name is left over from
+        // an earlier lease, and would be mistaken for this client's position in the lock's queue.
         if self.lives(id) || self.peek(Space::Keys, contender.key(), |_| ()).is_some() {
             return Err(Refusal::LeaseExists);
         }
@@ -196,7 +197,8 @@ impl<E: Engine> Writer<'_, E> {
         }
         self.meta.keys += part.items.len() as u64;
         self.meta.revision = part.revision.max(self.meta.revision + 1);
-        // Clear the history, which cannot represent rows that are added with older revisions.
+        // Imported keys keep their old revisions. The history is ordered by revision and cannot
+        // record them, so clear it.
         self.compact(u64::MAX);
         Outcome::Written { revision: self.meta.revision }
     }

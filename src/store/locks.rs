@@ -61,7 +61,7 @@ pub(crate) fn lock_of(key: &[u8]) -> Option<(&[u8], LeaseId)> {
 }
 
 /// Returns how many contenders at the front of the queue hold the lock, given the values of their
-/// keys in creation order.
+/// keys in creation order. For a semaphore, each value is the maximum number of holders.
 pub(crate) fn holder_count<'a>(values: impl IntoIterator<Item = &'a Bytes>) -> usize {
     let mut values = values.into_iter();
     let Some(first) = values.next() else { return 0 };

@@ -236,8 +236,7 @@ impl<E: Engine> Store<E> {
         sessions::is_short_of_sessions(&self.meta)
     }
 
-    /// Returns whether this request ID would open a session, but its client is at the session
-    /// limit.
+    /// Returns whether this request ID would open a session beyond its client's session limit.
     pub(crate) fn denies_session(&self, id: &str) -> bool {
         ClientSequence::of(id, self.meta.cluster_version).is_some_and(|it| it.sequence == 0)
             && !sessions::has_room_for_session(&self.sessions, &self.meta, id)
@@ -259,8 +258,8 @@ impl<E: Engine> Store<E> {
         &self.totals
     }
 
-    /// Returns whether this request ID needs no new row, because it is already stored or belongs to
-    /// a client's session.
+    /// Returns whether this request ID needs no new row. That is the case if the ID is already
+    /// stored, or if a client's own session tracks it by sequence number.
     pub(crate) fn has_request_id(&self, id: &str) -> bool {
         let in_session = ClientSequence::of(id, self.meta.cluster_version);
         in_session.is_some_and(|numbers| numbers.sequence > 0)
@@ -274,8 +273,8 @@ impl<E: Engine> Store<E> {
             && oldest.is_some_and(|(age, _)| is_old_id(&self.engine, &age, now))
     }
 
-    /// Returns whether any session has yet to expire. Request IDs need no separate check, because
-    /// their retention period is much shorter than a session's.
+    /// Returns whether any session is open, and so has yet to expire. Once all sessions have
+    /// expired, all request IDs are past their much shorter retention period too.
     pub(crate) fn has_sessions(&self) -> bool {
         self.meta.sessions > 0
     }
@@ -340,7 +339,7 @@ impl<E: Engine> Store<E> {
         request.work(Some(&self.engine))
     }
 
-    /// Returns whether the next slot may need more than [`LARGE_WORK`]. This check needs less.
+    /// Cheaply estimates whether applying the next slot may need more than [`LARGE_WORK`].
     pub(crate) fn is_large(&self, stamp: ClusterTime, contents: &Contents) -> bool {
         let now = stamp.max(self.meta.time);
         let command = contents.command.as_ref();
@@ -475,7 +474,7 @@ impl<E: Engine> Store<E> {
     ) -> Option<Outcome> {
         let (mark, command, upkeep) = (contents.mark, contents.command.as_ref(), contents.upkeep);
         assert_eq!(slot, self.meta.applied.next(), "slots are applied in order and without gaps");
-        // Compact only now, so that watches and responses could read the previous slot's changes.
+        // Compact before a slot, not after it, so that watches can first read the slot's changes.
         let limit = self.history_limit.filter(|_| !planted!(HistoryUnbounded));
         if let Some(first) = limit.and_then(|limit| self.history.first_within(limit.bytes)) {
             self.history.compact(first, self.meta.revision);
@@ -506,7 +505,8 @@ impl<E: Engine> Store<E> {
         // Time passes before the command runs: a command for a session that has just expired fails.
         writer.expire_sessions();
         writer.expire_request_ids();
-        // Never skip maintenance: recovery entries have no leader, and the rest are safe when late.
+        // Apply maintenance even if the entry looks stale. An entry written by a recovery has no
+        // leader's term and so always looks stale. Other maintenance is safe to apply late.
         if let Some(upkeep) = upkeep {
             writer.keep_up(upkeep);
         }

@@ -60,8 +60,9 @@ pub enum Operation {
         /// The bundle as it is stored on disk.
         signed: Bytes,
     },
-    /// Replaces a forwarded write when there is no space to store its request ID. It consumes the
-    /// write's sequence number, so that no other copy of the write is executed.
+    /// Rejects a forwarded write because there is no space to store its request ID. This operation
+    /// is logged instead of the write, under the same sequence number. Any other copy of the write
+    /// then counts as a duplicate, and is not executed.
     RefuseId,
 }
 
@@ -94,8 +95,9 @@ impl Operation {
 }
 
 impl Command {
-    /// Returns the user to whom the command is attributed. For a plain write from a node that keeps
-    /// no log, the user appears only in the request ID.
+    /// Returns the user to whom the command is attributed. A simple write that was forwarded by a
+    /// node without a log has no `requester`. The user's name is then taken from the prefix of the
+    /// request ID.
     pub(crate) fn tenant(&self) -> Tenant {
         let by_id = || Some(Tenant::named(self.request_id.as_ref()?.split_once('\n')?.0));
         self.requester.as_ref().map(Requester::tenant).or_else(by_id).unwrap_or_default()
@@ -115,8 +117,9 @@ impl Command {
 }
 
 impl Request {
-    /// Returns whether the request may release a lock: it revokes a lease, or only deletes one key
-    /// that has the form of a lock key. The deletion may have one condition on a key's metadata.
+    /// Returns whether the request may release a lock. Such a request either revokes a lease, or
+    /// deletes a single key that is named like a lock key. The deletion may have one condition,
+    /// which must not compare values.
     pub(crate) fn is_release(&self) -> bool {
         match self {
             Request::RevokeLease(_) => true,

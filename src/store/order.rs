@@ -5,13 +5,13 @@
 //! commands, long after their clients have given up.
 //!
 //! At cluster version 4 and later, each entry therefore has a *mark* with the term of the leader
-//! that originally proposed it. An entry is *void* if an earlier slot is marked with a later term.
+//! that originally proposed it. An entry is *void* if it comes after an entry from a newer leader.
 //! The command and the timestamp of a void entry are ignored. An unmarked entry counts as older
 //! than any marked entry.
 //!
-//! Unsafe recovery resets the latest term. Terms are ordered by configuration number first, and
-//! recovered votes may be marked with configurations that no survivor knows. Without the reset, all
-//! future leaders would appear older than those marks.
+//! A forced recovery from quorum loss resets the latest term. Terms are ordered by configuration
+//! number first, and the recovered cluster may continue with a lower configuration number than some
+//! recovered entries carry. Without the reset, all of its new entries would be void.
 
 use super::upkeep::Upkeep;
 use crate::paxos::ballot::Slot;
@@ -40,9 +40,10 @@ impl Order {
         Order { latest, unseen: None }
     }
 
-    /// Creates the tracker for a node that has only the header of the snapshot at `slot`, which
-    /// contains no mark. Results remain unknown until an entry arrives whose leader had applied
-    /// `slot`.
+    /// Creates the tracker for a node that skipped the log up to `slot` without receiving the
+    /// store's data. Such a node does not know the latest term. It finds out from the first entry
+    /// whose leader had already applied `slot`, because that leader is at least as new as any in
+    /// the skipped part.
     pub(crate) fn after_unseen(slot: Slot) -> Order {
         Order { latest: None, unseen: Some(slot) }
     }

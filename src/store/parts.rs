@@ -74,8 +74,8 @@ pub(crate) enum Part<'a> {
     Adds(&'a [u8], &'a [u8]),
     /// The value against which a condition compares a key.
     Compares(&'a [u8]),
-    /// The key after which a read starts, or another string that has the same length limit as a
-    /// key.
+    /// A string that only needs to be checked against the key length limit, such as a pagination
+    /// cursor or a user name.
     After(&'a [u8]),
     /// The store must have reached this revision.
     Revision(u64),

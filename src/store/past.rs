@@ -1,8 +1,9 @@
 //! Reads key ranges as they were at an earlier point in the history.
 //!
-//! The storage engine holds only the newest row of each key. If a key has changed since the
-//! requested point, the read skips that row, and takes the old row from the key's first later
-//! change in the history. A read therefore scans all later changes, but needs no per-key index.
+//! The storage engine holds only the newest row of each key, but every change in the history
+//! records the row that it replaced. So if a key has changed since the requested point, its old row
+//! is found in the first change after that point. A read therefore scans all later changes, but
+//! needs no per-key index.
 
 use super::cost::{Meter, work_of_row};
 use super::engine::{ReadEngine, Row, Space};
@@ -17,8 +18,8 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-/// A [`Selection`] is trimmed again once it has doubled and grown by this many extra items, or has
-/// gained this many bytes of keys.
+/// Trimming a [`Selection`] requires a sort, so it is done rarely. If the last trim left `n` items,
+/// the next one runs at `2 * n + SPARE_ITEMS` items, or after `SPARE_KEY_BYTES` of new keys.
 const SPARE_ITEMS: usize = 64;
 const SPARE_KEY_BYTES: usize = 4 << 20;
 

@@ -120,8 +120,8 @@ pub enum Request {
     History(Box<Lookback>),
     /// Drop the history before this revision.
     Compact(u64),
-    /// Create an empty revision if the newest revision has no history, as in a new store. This
-    /// emulates etcd, which starts at revision 1 and can always watch its newest revision.
+    /// Create an empty revision, unless the newest revision can already be watched. A new store
+    /// needs this to behave like etcd, which starts at revision 1 instead of 0.
     Begin,
     /// Import keys from another store, preserving their revisions.
     Import(Arc<Imported>),
@@ -163,7 +163,7 @@ pub enum Response {
     },
     /// A range of keys was deleted.
     Deleted {
-        /// The number of deleted keys, or `None` if the deletion is no longer in the history.
+        /// The number of deleted keys, or `None` if the deletion's history has been compacted.
         count: Option<u64>,
         /// The store's revision afterwards.
         revision: u64,
@@ -302,7 +302,7 @@ impl Request {
         }
     }
 
-    /// Returns whether only releases with tenant support can decode this, at any cluster version.
+    /// Returns whether this is a per-user or usage query, which older releases cannot decode.
     pub(crate) fn is_about_tenants(&self) -> bool {
         matches!(self, Request::FindLeases(..) | Request::CountLeases | Request::Usage(_))
     }
@@ -355,7 +355,7 @@ impl Request {
             | Request::FindEmptyLeases { .. }
             | Request::FindLeases(..) => (Kind::Lease, NEW, &NO_KEY, Effect::Query(fresh)),
             Request::History(asked) => {
-                // Every node that has reached revision `last` returns the same page.
+                // With a fixed last revision, a local read returns the same page on every node.
                 let consistency = if asked.last.is_some() { Consistency::Local } else { fresh };
                 (Kind::History, NEW, asked.keys.start(), Effect::Query(consistency))
             }
@@ -435,7 +435,8 @@ impl Request {
         is_about
     }
 
-    /// Builds a transaction's response, or returns `None` if the results require the history.
+    /// Builds a transaction's response from its outcome alone. Returns `None` unless the executed
+    /// branch has only plain puts, because other results must be computed from the history.
     pub(crate) fn response_to(&self, outcome: TxnOutcome) -> Option<Response> {
         let TxnOutcome { revision, succeeded, .. } = outcome;
         let Request::Txn { txn, .. } = self else { return None };

@@ -59,7 +59,8 @@ const HAS_LEASE: u64 = 1 << 63;
 /// The size of an encoded outcome: its kind and a number.
 const OUTCOME_BYTES: usize = 1 + 8;
 
-/// A buffer for a row or key that contains a principal's name. Typical names need no allocation.
+/// A buffer for a row or key that contains the name of a *principal*: the node or user that owns a
+/// session. Typical names fit without a heap allocation.
 pub(super) type Named = SmallVec<[u8; 96]>;
 
 const DAMAGED: &str = "the engine returned a row that the store did not write";
@@ -143,7 +144,7 @@ pub fn has_layout(space: Space, key: &[u8], value: &[u8]) -> bool {
             let principal = value.get(2 * 8 + 16..);
             key.len() == 8 && principal.is_some_and(|name| std::str::from_utf8(name).is_ok())
         }
-        // In a client's session, the outcome is followed by the digest of the write.
+        // A session that belongs to a client instead of a node also stores the write's digest.
         Space::Outcomes if value.len() == OUTCOME_BYTES + 8 => {
             key.len() == 2 * 8 && is_outcome(&value[..OUTCOME_BYTES])
         }

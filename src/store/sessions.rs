@@ -54,9 +54,9 @@ use std::ops::Bound;
 /// long a dead client uses memory.
 pub const SESSION_TTL: u64 = 10 * 60 * 1_000_000_000;
 
-/// Using a session extends its expiry only if that adds at least this much time. The expiry is then
-/// accurate to an eighth of the TTL, and a busy session does not rewrite its expiry row for every
-/// command.
+/// A session's expiry is updated only when it would move by at least this much, so that a busy
+/// session does not rewrite its expiry row for every command. A session may therefore expire up to
+/// an eighth of the TTL early.
 const SESSION_RENEW_STEP: u64 = SESSION_TTL / 8;
 
 /// The maximum number of open sessions, far more than a few hundred nodes and their applications
@@ -97,9 +97,9 @@ const CLIENT_SESSIONS_MAX: u64 = SESSIONS_MAX / 4 * 3;
 /// A request ID of the form `session-NONCE-SEQUENCE-ACKNOWLEDGED`, which refers to a client
 /// session.
 ///
-/// Sequence 0 is treated as an ordinary request ID, and its write also opens the session. Before
-/// cluster version 4, all of these IDs are treated as ordinary, so a client need not know the
-/// version.
+/// The write with sequence 0 opens the session, and is itself deduplicated like any ordinary
+/// request ID. Before cluster version 4, every ID of this form is treated as an ordinary ID. A
+/// client can therefore use the form without knowing the cluster version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ClientSequence {
     pub(crate) nonce: u128,
@@ -145,14 +145,15 @@ pub(super) fn was_used(rows: &impl ReadEngine, scoped_id: &str) -> bool {
     rows.peek(Space::Requests, request_key(scoped_id), |_| ()).or_else(in_session).is_some()
 }
 
-/// Returns whether so many sessions are open that some certificate may have reached its fair share.
+/// Returns whether sessions are scarce enough that a client may be denied one for having reached
+/// its fair share.
 pub(super) fn is_short_of_sessions(meta: &Meta) -> bool {
     let free = CLIENT_SESSIONS_MAX.saturating_sub(meta.sessions);
     !Stake::alone(meta.sessions).is_below(Stake::USUAL_TIMES, free)
 }
 
-/// Returns whether the client that owns this request ID may open another session. Its write is
-/// executed either way.
+/// Returns whether the client that owns this request ID may open another session. If it may not,
+/// its write is still executed, but opens no session.
 pub(super) fn has_room_for_session(counts: &SessionCounts, meta: &Meta, scoped_id: &str) -> bool {
     let is_shared = meta.cluster_version >= TENANTS_VERSION;
     let held = if is_shared { counts.held_by(client_of(scoped_id)) } else { 0 };
@@ -160,8 +161,8 @@ pub(super) fn has_room_for_session(counts: &SessionCounts, meta: &Meta, scoped_i
     Stake::alone(held).is_below(Stake::USUAL_TIMES, free)
 }
 
-/// Returns the principal of a client session: the user's name followed by a newline. The newline
-/// keeps it distinct from every node name.
+/// Returns the *principal* (the owner's name) of a client session: the user's name followed by a
+/// newline. The newline keeps it distinct from every node name.
 fn client_of(scoped_id: &str) -> &str {
     &scoped_id[..=scoped_id.find('\n').unwrap_or_default()]
 }
@@ -296,7 +297,8 @@ impl<E: Engine> Writer<'_, E> {
         }
         let digest = operation_digest(&command.operation);
         let Some(id) = self.peek(Space::Nonces, &nonce_key(nonce, client), decode_number) else {
-            // The write may have run with an ordinary request ID before the version was raised.
+            // There is no session, but this may be a retry of a write from before cluster version
+            // 4. Its ID would have been stored as an ordinary request ID.
             let first = self.peek(Space::Requests, request_id.as_bytes(), NamedRequest::decode);
             return match first {
                 Some(first) if first.operation == digest => {
@@ -333,7 +335,8 @@ impl<E: Engine> Writer<'_, E> {
                 Outcome::RequestIdReused
             };
         }
-        // Check before executing, so that the command that raises the version follows the old rule.
+        // Read the version before executing. A command that raises the version must still have its
+        // own ID stored by the rule of version 1.
         let is_timed = self.meta.cluster_version >= TIMED_IDS_VERSION;
         if is_timed && self.meta.requests >= REQUEST_IDS_FULL {
             return Outcome::RequestIdsFull;
@@ -453,9 +456,11 @@ impl<E: Engine> Writer<'_, E> {
         keys.take_while(|key| *key < (id.0, u64::MAX)).map(|(_, sequence)| sequence).collect()
     }
 
-    /// Closes an open session and deletes its rows. `sequences` must list the outcomes that it had
-    /// before the current command. Each of them adds a deletion to the store's digest, which must
-    /// match that of older releases.
+    /// Closes an open session and deletes its rows.
+    ///
+    /// `sequences` must list the outcomes that the session had before the current command, even
+    /// those that the command has already deleted. Older releases delete them all here, and every
+    /// deletion affects the digest by which nodes compare their stores.
     pub(super) fn end_session(&mut self, id: SessionId, sequences: &[u64]) {
         let row = self.get(Space::Sessions, &session_key(id)).expect("only open sessions end");
         let (session, principal) = Session::decode(&row);

@@ -10,14 +10,14 @@ pub(crate) const LOCAL: &str = "local";
 /// The prefix of the user names for other Unix accounts on a node's host.
 const ACCOUNT: &str = "unix:";
 
-/// Returns the tenant name of a person. A person called `local` gets a prefix, to differ from the
-/// built-in local identity. The result is unique, because a person's name cannot contain a colon.
+/// Returns the tenant name of a person. A person called `local` becomes `person:local`, to differ
+/// from `LOCAL`. That cannot collide with another person, because real names contain no colon.
 pub(crate) fn person_name(name: &str) -> &str {
     if name == LOCAL { "person:local" } else { name }
 }
 
-/// An authenticated user, or a user on whose behalf a sidecar sends requests. A sidecar's user is
-/// displayed as `via:CERTIFICATE/NAME`.
+/// An authenticated user, or a user of a *sidecar*: a proxy that serves several users under one
+/// certificate. A sidecar's user is displayed as `via:CERTIFICATE/NAME`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Tenant {
     /// The user that authenticated to the node.
@@ -31,8 +31,8 @@ impl Tenant {
         Tenant { certificate: name.into(), user: None }
     }
 
-    /// Returns a client's tenant. For clients on a node's host, `login` is only informational and
-    /// is ignored.
+    /// Returns a client's tenant. `login` identifies a sidecar's user. It is ignored for clients of
+    /// a node's local socket, which send their Unix login name only for display.
     pub(crate) fn of(user: &Arc<str>, login: Option<&LoginName>) -> Tenant {
         let is_on_host = **user == *LOCAL || user.starts_with(ACCOUNT);
         Tenant { certificate: Arc::clone(user), user: login.filter(|_| !is_on_host).cloned() }
@@ -97,8 +97,8 @@ pub(crate) struct Stake {
 }
 
 impl Stake {
-    /// The usual `times` for `is_below`. It lets one tenant fill 8/9 of a table, or two tenants
-    /// 8/17 each.
+    /// The usual value for the `times` parameter of `is_below`. A tenant may then hold eight times
+    /// as much as remains free: 8/9 of the table if it is alone, or 8/17 each for two tenants.
     pub(crate) const USUAL_TIMES: u64 = 8;
 
     pub(crate) fn alone(own: u64) -> Stake {

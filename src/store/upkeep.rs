@@ -15,12 +15,13 @@ pub enum Upkeep {
     Version(u16),
     /// Frees memory by dropping request IDs that are past their minimum retention period.
     DropRequestIds,
-    /// Raises the revision to at least this value, after an unsafe recovery.
+    /// Raises the revision to at least this value after a recovery from quorum loss, so that the
+    /// revisions of lost writes are not reused.
     RevisionJump(u64),
     /// Drops the changes before this revision, because the history is too old or too large.
     Compact(u64),
-    /// Provides another slot for expiring leases, when more are overdue than earlier slots could
-    /// handle.
+    /// A no-op that lets more leases expire. Applying any log entry expires only a limited number
+    /// of leases, so a backlog needs extra entries.
     EndLeases,
     /// Sets the memory limit to which the history is compacted before each slot. Requires cluster
     /// version 5.
@@ -47,8 +48,9 @@ impl<E: Engine> Writer<'_, E> {
             }
             Upkeep::DropRequestIds => self.drop_old_request_ids(),
             Upkeep::RevisionJump(_) if planted!(RevisionsRepeat) => {}
-            // Older releases skip this command. It can still appear in the log, because a recovery
-            // on a non-learner does not know the cluster version.
+            // At this cluster version, some nodes may run releases that skip the command, so all
+            // nodes must skip it. It can be in the log if the recovery ran on a node that stores no
+            // data, because such a node does not know the cluster version.
             Upkeep::RevisionJump(_) if self.meta.cluster_version < REVISION_JUMP_VERSION => {}
             Upkeep::RevisionJump(to) if to <= self.meta.revision => {}
             Upkeep::RevisionJump(to) => {

@@ -29,7 +29,7 @@ pub(crate) const BUDGET_VERSION: u16 = 5;
 /// The steps of an import are recorded in the log.
 pub(crate) const IMPORT_STEPS_VERSION: u16 = 5;
 
-/// Every node can read sparse segments of the log.
+/// Every node can read sparse segments, the log file layout that is used for large values.
 pub(crate) const SPARSE_SEGMENTS_VERSION: u16 = 5;
 
 /// Nodes measure the links between them, and report the results to the leader.
@@ -44,7 +44,7 @@ pub(crate) const IMPORT_SOURCES_VERSION: u16 = 6;
 /// A single command can grant a lease and use it to join a lock's queue.
 pub(crate) const CONTEND_VERSION: u16 = 6;
 
-/// Every node can read a trust bundle that revokes a name.
+/// Every node can read a trust bundle that revokes certificates by name.
 pub(crate) const REVOKED_NAMES_VERSION: u16 = 7;
 
 /// The highest cluster version that this release supports.

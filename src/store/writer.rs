@@ -48,7 +48,8 @@ pub(super) struct Writer<'a, E> {
     /// The oldest revision that can be read.
     pub oldest: u64,
     edits: HistoryEdits,
-    /// Trust bundles that are kept only in memory until the cluster version allows storing them.
+    /// Trust bundles (signed lists of trusted keys) that are kept only in memory until the cluster
+    /// version allows storing them.
     pub early_bundles: &'a mut EarlyBundles,
     pub sessions: &'a mut SessionCounts,
     pub lease_shares: &'a mut LeaseShares,
@@ -57,8 +58,9 @@ pub(super) struct Writer<'a, E> {
 /// The information, other than the changed keys, that is needed to update the history after a slot.
 #[derive(Debug, Default)]
 pub(super) struct HistoryEdits {
-    /// For each lease that expired in this slot, the length of `changed_keys` after the expiry, and
-    /// the expiry's revision. The remaining changes belong to the command.
+    /// One pair for each lease that expired in this slot: the end of its deletions in
+    /// `changed_keys`, and their revision. The changes after the last pair belong to the client's
+    /// command.
     pub own_revisions: Vec<(usize, u64)>,
     /// The changes before this revision are dropped.
     pub keep_from: u64,

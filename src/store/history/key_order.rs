@@ -4,8 +4,8 @@
 //! Watches build the index lazily, once a block is read more than once. It therefore costs nothing
 //! for writes or for a single watch. It takes two bytes per change, and is not replicated.
 //!
-//! Work is measured in *looks*. One look is the cost of examining one change. A *miss* is an
-//! examined change that does not match the watch.
+//! One *work unit* is the cost of examining one change. A *miss* is an examined change that does
+//! not match the watch.
 
 use super::History;
 use crate::store::range::KeyRange;
@@ -16,13 +16,13 @@ use std::ops::Range;
 /// elements.
 const BLOCK_CHANGES: usize = 32 * 1024;
 
-/// The cost of one binary search in a block, in looks.
+/// The cost of one binary search in a block, in work units.
 const SEARCH_LOOKS: usize = BLOCK_CHANGES.ilog2() as usize + 1;
 
 /// A reader consults the index after this many misses.
 const MISSES_MIN: usize = 64;
 
-/// Scanning this many index entries counts as one look.
+/// Scanning this many index entries costs one work unit.
 const PLACES_PER_LOOK: usize = 16;
 
 const WORD_BITS: usize = u64::BITS as usize;
@@ -33,8 +33,9 @@ const WORD_BITS: usize = u64::BITS as usize;
 pub(crate) struct KeyOrder {
     /// The blocks, keyed by the sequence number of their first change.
     blocks: BTreeMap<usize, Block>,
-    /// A revision and the sequence number of its first change, which tie the numbers to the
-    /// history.
+    /// A recent revision and the sequence number of its first change. Compaction shifts the
+    /// positions in the history, and this pair is used to map sequence numbers to the new
+    /// positions.
     anchor: (u64, usize),
 }
 
@@ -74,8 +75,8 @@ impl Block {
         }
     }
 
-    /// Indexes a few more changes, once the block has been scanned more than once. Spends as much
-    /// work as the reader has just spent on misses, and returns that work in looks.
+    /// Indexes a few more changes, if the block has been scanned more than once. Returns the work
+    /// units spent. They equal the reader's recent misses, so indexing at most doubles its cost.
     fn grow<'a>(&mut self, key_at: impl Fn(u16) -> Option<&'a [u8]>) -> usize {
         self.misses += MISSES_MIN;
         if self.misses <= BLOCK_CHANGES {
@@ -113,7 +114,7 @@ impl<'a> Search<'a> {
         Search { order, history, keys, oldest: None, misses: 0, searched: 0..0, found: Vec::new() }
     }
 
-    /// Handles a miss at `index`. Returns the next index that may match, and the work in looks.
+    /// Handles a miss at `index`. Returns the next index that may match, and the work units spent.
     pub(in crate::store) fn after_miss(&mut self, index: usize) -> (usize, usize) {
         self.misses += 1;
         let is_due = !self.searched.contains(&index) && self.misses.is_multiple_of(MISSES_MIN);
@@ -131,8 +132,9 @@ impl<'a> Search<'a> {
         (self.searched.end, looks)
     }
 
-    /// Searches the block starting at `index`. If that part is not indexed yet, extends the index
-    /// instead. Returns the work in looks.
+    /// Finds the matching changes from history position `index` to the end of the block's indexed
+    /// part. If that position is not indexed yet, indexes more changes instead. Returns the work
+    /// units spent.
     fn search(&mut self, index: usize) -> usize {
         let (history, keys) = (self.history, self.keys);
         let oldest = *self.oldest.get_or_insert_with(|| self.order.follow(history));

@@ -57,7 +57,7 @@ pub struct Change {
     pub age_millis: u64,
     /// The user who made the change. Empty for a lease expiry and for imported keys.
     pub user: Arc<str>,
-    /// The unverified login name reported by a client on a node's host.
+    /// The Unix login name that the client reported. It is not verified.
     pub login: Option<String>,
     /// The key's state after the change, or `None` if it was deleted. The value is empty unless
     /// requested.
@@ -92,8 +92,8 @@ pub struct Changes {
     /// The number of bytes by which the history can grow before the start of this page is
     /// compacted.
     pub room: u64,
-    /// Like `room`, but for the combined growth of history and data. The history is also compacted
-    /// when data needs its memory.
+    /// The number of bytes by which history and data together can grow before the start of this
+    /// page is compacted. Both share the store's memory, so new data can also force a compaction.
     pub store_room: u64,
 }
 

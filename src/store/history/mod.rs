@@ -19,7 +19,8 @@ use bytes::BufMut;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The number of changes in a chunk of the list. A write copies one chunk if a reader shares it.
+/// The number of changes in a chunk of the list. Chunks are copy-on-write, so this bounds how many
+/// changes a write copies while a reader holds a clone.
 const CHUNK_CHANGES: usize = 128;
 
 /// The memory that a change uses in addition to its key and the replaced row: its list element and
@@ -29,8 +30,9 @@ pub(crate) const CHANGE_OVERHEAD: u64 = 128;
 /// The maximum number of chunks freed in one step, which takes less than a millisecond.
 pub(super) const CHUNKS_FREED_MAX: usize = 32;
 
-/// Each time the history grows by this many bytes, twice as much compacted history is freed. This
-/// keeps garbage from accumulating even during log replay, when no periodic cleanup runs.
+/// Each time the history grows by this many bytes, it frees twice that amount of the memory that
+/// compacted changes still hold. This keeps garbage from accumulating during log replay, when no
+/// periodic cleanup runs.
 const FREED_AFTER_BYTES: u64 = 64 << 10;
 
 /// The flag in an encoded change that indicates a login name.
@@ -78,8 +80,8 @@ type Counted = (u64, KeyChange);
 #[derive(Debug, Clone)]
 pub(crate) struct History {
     chunks: Arc<VecDeque<Arc<Vec<Counted>>>>,
-    /// The number of compacted changes at the front. The first `freed` of them no longer hold
-    /// memory.
+    /// The number of compacted changes at the front of `chunks`. Their memory is released lazily,
+    /// and `freed` counts those that have been released.
     compacted: usize,
     freed: usize,
     /// The number of changes in `chunks`, including compacted changes.
@@ -213,8 +215,8 @@ impl History {
         Some(last_dropped + u64::from(over <= newest || !fits))
     }
 
-    /// Returns a copy that is compacted to revision `first`, and so pins little memory of older
-    /// changes. `revision` is the store's current revision.
+    /// Returns a copy without the changes before revision `first`, so that holding the copy does
+    /// not keep those changes in memory. `revision` is the store's current revision.
     pub(super) fn since(&self, first: u64, revision: u64) -> History {
         let mut rest = self.clone();
         rest.compact(first, revision);
@@ -345,8 +347,9 @@ impl HistoryLoader {
         Some(())
     }
 
-    /// Builds the history. A snapshot omits each change's new row, so this takes it from the next
-    /// change to the same key, or from `keys` if there is no later change.
+    /// Builds the history. A snapshot stores only the old row of each change. The new row is the
+    /// old row of the next change to the same key or, for the key's last change, its current row in
+    /// `keys`.
     pub(crate) fn finish(
         mut self,
         keys: &impl ReadEngine,

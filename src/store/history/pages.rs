@@ -10,8 +10,8 @@ use crate::store::tenant::Tenant;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// A page ends once it has this many changes or bytes. A page that exceeds the byte limit by one
-/// change still fits in a frame.
+/// A page ends once it has this many changes or bytes. The last change may overshoot the byte
+/// limit, and a frame is large enough to allow for that.
 const PAGE_CHANGES: usize = 1024;
 const PAGE_BYTES: usize = 256 << 10;
 
@@ -22,8 +22,8 @@ const PAGE_LOOKS: usize = 64 * 1024;
 /// Building a [`Change`] costs as much as examining this many changes.
 const CHANGE_WORK: usize = 8;
 
-/// Free space is reported in steps of `1 / ROOM_STEPS` of the history's limit, so that it does not
-/// reveal the size of other users' changes.
+/// A page reports the history's free space rounded down to `1 / ROOM_STEPS` of its memory limit. An
+/// exact figure would reveal the size of other users' changes.
 const ROOM_STEPS: u64 = 64;
 
 impl Change {
@@ -50,8 +50,9 @@ fn age(change: &KeyChange, now: ClusterTime) -> u64 {
 }
 
 impl History {
-    /// Returns one page of changes. `revision` is the store's current revision. If `allows` returns
-    /// false, the page is incomplete and must be discarded.
+    /// Returns one page of changes. `revision` is the store's current revision. `allows` is called
+    /// with the cost of each step, and returns false to cancel the read. The caller must discard
+    /// the page of a cancelled read.
     pub(crate) fn look_back(
         &self,
         asked: &Lookback,

@@ -62,8 +62,8 @@ pub struct Undo {
     read: Option<Lookback>,
     steps: BTreeMap<Bytes, Step>,
     bytes: usize,
-    /// The first page's `room` and `store_room`: how much may be written before that page is
-    /// compacted.
+    /// How many bytes the history, and the store as a whole, can grow before the changes to undo
+    /// are compacted. Taken from the first page.
     room: Option<(u64, u64)>,
     /// The user and the login name of the first change.
     author: Option<(String, Option<String>)>,
@@ -155,7 +155,8 @@ impl Undo {
         self.steps.iter().filter(|(_, it)| matches!(it.verdict, Verdict::Restore | Verdict::Delete))
     }
 
-    /// Returns whether the undo's own writes could cause the undone changes to be compacted.
+    /// Returns whether the undo's own writes could fill the history, so that compaction discards
+    /// the changes that are being undone.
     pub(crate) fn may_compact_its_source(&self) -> bool {
         let memory = |(key, step): (&Bytes, &Step)| {
             let row = step.present.map_or(0, |(_, bytes)| bytes + ROW_BYTES);
@@ -174,7 +175,8 @@ impl Undo {
     pub fn parts(&self) -> Vec<Part> {
         let (mut parts, mut bytes) = (Vec::<Part>::new(), 0);
         for (key, step) in self.writes() {
-            // The key appears in the comparison and in both branches. A fourth copy is a margin.
+            // The key appears three times: in the comparison and in both branches. Count it four
+            // times for safety.
             let value = step.wanted.as_ref().map_or(0, |it| it.value.len());
             let more = 4 * (PART_BYTES + key.len()) + value;
             let fits = |it: &Part| it.0.len() < TXN_OPERATIONS_MAX && bytes + more <= TXN_BYTES_MAX;

@@ -49,19 +49,22 @@ impl Imported {
 pub enum ImportStep {
     /// Reports how much memory an import of this size needs, and how much is free.
     Check(ImportSize),
-    /// Deletes the completion records of earlier imports under this prefix.
+    /// Starts an import, by deleting the records that `Complete` wrote for earlier imports under
+    /// this prefix.
     Begin(Bytes),
-    /// Raises the revision above the source's revision, and creates the source's leases without a
-    /// holder. The history is kept. Nothing changes if any of the lease IDs is in use.
+    /// Raises this store's revision above the source's revision, and creates the source's leases
+    /// with no owning client. Unlike a batch of keys, this step does not clear the history. It
+    /// changes nothing if any of the lease IDs is in use.
     Adopt {
         /// The source's revision.
         revision: u64,
         /// The lease IDs with their TTLs in seconds.
         leases: Vec<(LeaseId, u64)>,
     },
-    /// Records that all keys under this prefix have been imported. This completion record is
-    /// deleted when the whole prefix is deleted, or when an import into an empty store begins. It
-    /// is ignored while all keys under the prefix are gone.
+    /// Writes a *completion record*, which shows that all keys under this prefix have been
+    /// imported. The record is deleted when the whole prefix is deleted, or when an import into an
+    /// empty store begins. If the keys are deleted one by one instead, the record remains, but is
+    /// ignored while the prefix is empty.
     Complete(Bytes),
     /// Reports whether this prefix has a completion record. `None` matches any prefix.
     Find(Option<Bytes>),

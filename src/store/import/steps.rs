@@ -105,8 +105,8 @@ impl<E: Engine> Writer<'_, E> {
         self.put(Space::Meta, &record_key(prefix), &row);
     }
 
-    /// Deletes the completion records under `prefix`. Otherwise, a trial import whose keys were
-    /// deleted could be mistaken for the real migration.
+    /// Deletes the completion records under `prefix`. If the record of a trial import outlived its
+    /// keys, the real import could later appear complete when it is not.
     pub(in crate::store) fn drop_import_records(&mut self, prefix: &[u8]) {
         let records = KeyRange::Prefix(record_key(prefix));
         self.drain(Space::Meta, &records, |writer, key, _| writer.delete(Space::Meta, key));

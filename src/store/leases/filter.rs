@@ -1,5 +1,7 @@
-//! Types for finding and counting leases by tenant. A tenant is an authenticated user, or a user on
-//! whose behalf a sidecar sends requests.
+//! Types for finding and counting leases by tenant.
+//!
+//! A tenant is usually identified by the name in its certificate. A *sidecar* is a proxy that
+//! serves several users under one certificate, and each of those users is a separate tenant.
 
 /// The criteria for selecting leases.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -37,10 +37,12 @@ use std::ops::Bound;
 /// The memory that a holder's row uses in addition to its names and key ranges.
 const ROW_MEMORY: u64 = 170;
 
-/// The flag that indicates that the holder is a user of a sidecar.
+/// The flag for a holder that connected through a sidecar, a proxy that serves several users under
+/// one certificate.
 const HAS_LOGIN: u8 = 2;
 
-/// The maximum length of a holder's note: enough for a program name, a process ID and a host name.
+/// The maximum length of a holder's *note*, in which the client describes itself. This is enough
+/// for a program name, a process ID and a host name.
 pub(crate) const NOTE_BYTES_MAX: usize = 200;
 
 /// The maximum memory that a holder's note uses.
@@ -57,8 +59,8 @@ pub struct LeaseHolder {
     pub user: Option<String>,
     /// The holder's unverified description of itself. It is shown to the same clients as `user`.
     pub note: Option<String>,
-    /// The sidecar's user, if `user` is a sidecar's certificate. The frame format has no field for
-    /// it.
+    /// If `user` is a sidecar's certificate, the user on whose behalf the sidecar acted. This field
+    /// is not sent in binary responses.
     pub(crate) login: Option<String>,
 }
 
@@ -77,7 +79,7 @@ impl LeaseHolder {
 /// How much a client may see about lease holders.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Insight {
-    /// The client's release does not support holders.
+    /// The client sees nothing, because its release cannot decode holders.
     #[default]
     Nothing,
     /// The client sees a holder's name if it may read all keys of the lease. The scope is the set
@@ -133,7 +135,8 @@ pub(super) fn has_layout(row: &[u8]) -> bool {
     HolderRow::decode(row).is_some()
 }
 
-/// Returns the charge for a lease with this holder row and note, or `None` if the row is malformed.
+/// Returns the memory to charge to a lease's holder, given the holder's row and note. Returns
+/// `None` if the row is malformed.
 pub(super) fn charge(row: &[u8], note: &[u8]) -> Option<Charge> {
     let holder = HolderRow::decode(row)?;
     let of_note = if note.is_empty() { 0 } else { row_memory(note.len()) };
@@ -190,8 +193,9 @@ fn look_at<T>(
     rows.peek(Space::Meta, &row_key(HOLDER, id, &[]), |row| HolderRow::decode(row).map(look))?
 }
 
-/// Returns whether a put created this lease to take over a lock's key from another lease. That is
-/// the only case in which a lease created by a put has a note.
+/// Returns whether this lease was created to keep a lock held after its holder exits. The holder
+/// does that by rewriting the lock's key with a TTL, which copies the old lease's note. No other
+/// lease created by a put has a note.
 pub(crate) fn is_carried_over(rows: &impl ReadEngine, id: LeaseId) -> bool {
     look_at(rows, id, |holder| holder.ends_when_empty) == Some(true)
         && rows.peek(Space::Meta, &row_key(NOTE, id, &[]), |_| ()).is_some()
@@ -254,7 +258,8 @@ pub(crate) fn may_use(rows: &impl ReadEngine, id: LeaseId, client: &Requester, t
     if planted!(LargeLeaseNotRenewed) && to == Use::Renew && key_count(rows, id) > LARGE_WORK {
         return false;
     }
-    // All users of a sidecar share its user name, so their permissions must be compared too.
+    // All users of a sidecar have the same `user`, so the name alone does not identify the holder.
+    // Such a client must also have all of the holder's write permissions.
     let is_holder = look_at(rows, id, |holder| {
         holder.user == client.user.as_bytes() && (client.login.is_none() || holder.is_within(scope))
     }) == Some(true);

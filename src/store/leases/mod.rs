@@ -44,7 +44,8 @@ const SECOND: u64 = 1_000_000_000;
 /// The maximum time that one gap between timestamps counts against a lease, in nanoseconds.
 pub(crate) const GAP_MAX: u64 = 2 * SECOND;
 
-/// The minimum TTL. Shorter TTLs are raised to it, because a single outage could use them up.
+/// The minimum TTL. Shorter TTLs are raised to it, because a single outage can cost a lease up to
+/// `GAP_MAX`.
 pub(crate) const TTL_SECONDS_MIN: u64 = 2;
 
 /// The maximum TTL, as in etcd. In nanoseconds, it fits in 63 bits.
@@ -61,7 +62,7 @@ const NOTE: u8 = 5;
 
 pub(super) const TOTALS_KEY: Bytes = Bytes::from_static(b"leases");
 
-/// The memory used by a lease's rows, and by each attachment in addition to the key's own bytes.
+/// The memory used by a lease's rows. Attaching a key adds `ATTACHED_MEMORY` plus the key's length.
 pub(crate) const LEASE_MEMORY: u64 = 320;
 pub(crate) const ATTACHED_MEMORY: u64 = 150;
 
@@ -222,7 +223,7 @@ pub(super) fn memory(engine: &impl ReadEngine, continues: impl Fn(usize) -> bool
 /// Samples the leases with the lowest IDs, and returns the most common TTL among those without
 /// keys.
 pub(super) fn common_empty_ttl(engine: &impl ReadEngine) -> Option<u64> {
-    // The sample is small, because this runs for each rejected write.
+    // Keep the sample small, because it is taken for the error message of each rejected write.
     const LOOKED_AT_MAX: usize = 64;
     let (mut counts, mut left) = (BTreeMap::<u64, usize>::new(), LOOKED_AT_MAX);
     each_after(engine, None, |id, seconds| {
@@ -290,7 +291,8 @@ impl<E: Engine> Writer<'_, E> {
         self.peek(Space::Meta, &row_key(LEASE, id, &[]), decode_pair)
     }
 
-    /// Expires overdue leases, up to the limit per slot. A lease is never split across slots.
+    /// Expires overdue leases, up to the limit per slot. All keys of one lease are deleted in the
+    /// same slot, even if that exceeds the limit.
     pub(super) fn expire_leases(&mut self) {
         let now = self.lease_time();
         if self.leases.count == 0 || next_due(self).is_none_or(|due| due > now) {
@@ -377,9 +379,9 @@ impl<E: Engine> Writer<'_, E> {
         self.write_holder(id, self.meta.time, note.as_bytes(), false);
     }
 
-    /// Records the holder of a lease that a put created for `key`. `had` is the key's previous
-    /// lease. If a lock's holder is moving the lock's key to the new lease, the previous lease's
-    /// grant time and note are carried over.
+    /// Records the holder of a lease that a put with a TTL created for `key`. `had` is the key's
+    /// previous lease. If the key represents a lock that this client holds, the new lease inherits
+    /// the previous lease's grant time and holder description.
     pub(super) fn record_holder_of_key(&mut self, id: LeaseId, key: &[u8], had: Option<LeaseId>) {
         let of_lock = had.filter(|had| lock_of(key).is_some_and(|(_, named)| named == *had));
         let kept = of_lock.and_then(|had| {
@@ -443,8 +445,9 @@ impl<E: Engine> Writer<'_, E> {
         }
     }
 
-    /// Resets all leases to their full TTL and skips ahead in the lease IDs, after a restore or a
-    /// recovery. The lost writes may have included renewals and grants.
+    /// Adjusts the leases after a restore or a recovery, which may have lost recent writes.
+    /// Renewals may be lost, so every lease is reset to its full TTL. Grants may be lost too, so
+    /// the ID counter skips ahead to avoid reusing their IDs.
     pub(super) fn restart_leases(&mut self) {
         self.leases.last_id = self.leases.last_id.max(self.meta.revision);
         for id in all(self).collect::<Vec<_>>() {

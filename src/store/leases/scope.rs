@@ -66,8 +66,9 @@ pub struct Requester {
 /// services append a domain.
 pub(crate) const LOGIN_BYTES_MAX: usize = 64;
 
-/// The login name that a client on a node's host reports for its user. It is displayed, but never
-/// trusted. The type is a single pointer, because every change in the history has a field for it.
+/// The Unix login name that a client reports for its user. It is displayed, but never trusted.
+/// Every change in the history has a field of this type, so the `Box` keeps the type as small as
+/// one pointer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LoginName(Arc<Box<str>>);
 

@@ -1,7 +1,11 @@
 //! Tracks how much memory the leases of each tenant use, for admission control.
 //!
-//! The totals are derived from the holder rows, and are computed again when a store is loaded. They
-//! are not replicated, and must never affect the outcome of a log entry.
+//! A *tenant* is a client identity: a certificate, or one of several users that share a certificate
+//! through a proxy (a sidecar).
+//!
+//! The totals are derived from the rows that record each lease's holder, and are computed again
+//! when a store is loaded. They are not replicated, and must never affect the outcome of a log
+//! entry.
 
 use super::scope::LoginName;
 use crate::store::tenant::{Stake, Tenant};
@@ -9,8 +13,8 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
-/// Identifies a certificate with all of its users, or one of these users. It is a hash, so that a
-/// client that invents a long user name for each lease cannot make the table large.
+/// The key under which memory is totalled, either for one tenant or for all users of a certificate.
+/// It is a hash of the names, so that long, made-up user names cannot bloat the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Account(u64);
 

@@ -1,5 +1,5 @@
-//! Finds and counts leases by tenant. A tenant is an authenticated user, or a user on whose behalf
-//! a sidecar sends requests.
+//! Finds and counts leases by tenant. A tenant is a client identity: a certificate, or one of
+//! several users that share a certificate through a proxy (a sidecar).
 
 use super::filter::{LeaseCount, LeaseFilter, bytes_of};
 use super::holders::tenant_of;
@@ -11,8 +11,9 @@ use crate::store::range::LeaseId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// The page size. It is small, so that leases found to have no keys are unlikely to gain any before
-/// the caller revokes them.
+/// The maximum number of leases in a page. A caller may revoke the leases that it finds to be
+/// empty. Small pages leave little time for a key to be attached between the search and the
+/// revocation.
 const PAGE_LEASES: usize = 256;
 
 /// Returns the next page of leases that match `filter`. An empty page means that there are no more.

@@ -1,9 +1,9 @@
 //! The compact encoding of a command's outcome, for storage and for messages: a kind and one
 //! number.
 //!
-//! Before cluster version 5, only the kinds of the first release may be used. Transactions and
-//! lease grants are then encoded as `WRITTEN`, and refusals as `BUNDLE_EPOCH`. Decoding these codes
-//! requires the original request.
+//! Before cluster version 5, some nodes may know only the kinds of the first release. Newer
+//! outcomes therefore borrow an old kind: transactions and lease grants use `WRITTEN`, and refusals
+//! use `BUNDLE_EPOCH`. The decoder needs the original request to tell which meaning applies.
 
 use super::{Budget, Outcome, Refusal, TxnOutcome};
 use crate::store::command::SessionId;

@@ -36,10 +36,10 @@ pub enum Outcome {
         /// The revision of the key's last change, or `None` if the key does not exist.
         revision: Option<u64>,
     },
-    /// Not executed: the session does not exist, has expired, or belongs to another principal.
+    /// Not executed: the session does not exist, has expired, or belongs to another node or user.
     SessionUnknown,
-    /// Not executed: the session has already acknowledged this sequence number, so its outcome is
-    /// no longer stored.
+    /// Not executed: the command is a duplicate, and its outcome was deleted after the sender
+    /// acknowledged it.
     SequenceAcknowledged,
     /// Not executed: the sequence number is too far ahead of the session's acknowledgements. The
     /// sender must acknowledge earlier outcomes, and retry with the same sequence number.
@@ -48,7 +48,8 @@ pub enum Outcome {
     RequestIdReused,
     /// The cluster version after a request to raise it.
     ClusterVersion(u16),
-    /// The trust bundle was published with this unverified epoch.
+    /// A trust bundle (a signed list of trusted keys) was published. The field is the version
+    /// number that the bundle claims.
     BundleEpoch(u64),
     /// Not executed: the request ID is new, and the table of request IDs is full.
     RequestIdsFull,
@@ -74,7 +75,7 @@ pub enum Refusal {
     LeaseExists,
     /// A put tried to keep a key's current value or lease, but the key does not exist.
     NoKey,
-    /// The request ID refers to a client session that no longer exists.
+    /// The request ID refers to a client session that has been closed or has expired.
     NoSession,
     /// The request needs a newer cluster version. The field is the current version.
     Version(u16),

@@ -18,8 +18,8 @@ pub(super) fn size(key: &[u8], row: &[u8]) -> u64 {
     (key.len() + split_key_value(row).1.len()) as u64
 }
 
-/// A sorted list of prefixes. Each has the index of its parent, the longest other prefix that it
-/// starts with.
+/// A sorted list of prefixes. Each is stored with the index of its closest enclosing prefix, if
+/// there is one. For example, `app/logs/` points to `app/`.
 #[derive(Debug, Default)]
 pub(crate) struct Prefixes(Vec<(Vec<u8>, Option<usize>)>);
 

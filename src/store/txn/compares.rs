@@ -248,8 +248,8 @@ mod tests {
     use rand::{RngExt, SeedableRng, rngs::StdRng};
     use std::sync::Arc;
 
-    /// A set of keys for tests. A key without a row stands for a key that is created at a later
-    /// revision.
+    /// A set of keys for tests. A `None` row simulates reading at a past revision, when the key did
+    /// not exist yet.
     struct Model(BTreeMap<Vec<u8>, Option<Arc<[u8]>>>);
 
     impl Keys for Model {

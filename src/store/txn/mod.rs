@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 /// The maximum length of a transaction's list of comparisons, and of each branch. As in etcd, a
-/// nested transaction's limit is its parent's limit minus the length of the parent's longest list.
+/// nested transaction gets only the remainder: if its parent's longest list has 100 elements, its
+/// own limit is 28.
 pub(crate) const TXN_OPERATIONS_MAX: usize = 128;
 
 /// The maximum nesting depth of transactions. It bounds the recursion in the decoders and the
@@ -271,7 +272,8 @@ impl<'a> Writes<'a> {
 
 impl Txn {
     /// Builds a transaction that checks the permissions for `writes` without executing them. Its
-    /// condition on `key` (version < 0) is never true, but nodes authorize both branches.
+    /// condition on `key` (version < 0) is never true. Nodes check the permissions for both
+    /// branches in advance, so the transaction is still rejected if a write is forbidden.
     pub(crate) fn permission_check(key: Bytes, writes: Vec<Op>) -> Txn {
         let keys = KeyRange::Key(key);
         let never = Compare { keys, relation: Relation::Less, target: Target::Version(0) };
@@ -361,7 +363,8 @@ mod tests {
         }
     }
 
-    /// The log decoder calls `check`, so the set of transactions that it accepts must never change.
+    /// `check` must always accept the same transactions. It runs when log entries are decoded, so a
+    /// change would make releases disagree about which entries are valid.
     #[test]
     fn merged_ranges_give_the_verdict_of_each_pair() {
         let keys = ["a", "b", "b/", "b/x", "c", "d"];

@@ -19,13 +19,15 @@ pub struct Usage {
     pub(crate) total: UsagePart,
     /// The largest groups, by size.
     pub(crate) parts: Vec<UsagePart>,
-    /// The leases. Only an admin's report of the whole store has them.
+    /// The usage of leases. Included only when an admin requests a report for the whole store.
     pub(crate) leases: Option<LeaseUsage>,
-    /// The quotas that affect the prefix. The client's node adds them from its settings.
+    /// The quotas that affect the prefix. The node that the client is connected to fills them in
+    /// from its settings.
     pub(crate) quotas: Vec<QuotaUsage>,
 }
 
-/// The number of leases, and their approximate memory without the attached keys' own rows.
+/// The number of leases and their approximate memory. The keys attached to them are counted as
+/// ordinary keys instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeaseUsage {
     pub(crate) count: u64,
@@ -60,7 +62,8 @@ impl Usage {
     /// Adds a key to its group. Keys must be added in order, so that each group's keys are
     /// consecutive.
     fn add(&mut self, key: &[u8], bytes: usize) {
-        // Ignore a slash directly after the prefix, or `/a/` and `/b/` would both be in group `/`.
+        // Ignore a slash directly after the prefix. Otherwise, for the prefix `app`, the keys
+        // `app/a/1` and `app/b/1` would both end up in the group `app/`.
         let slash = (self.total.name.len() + 1..key.len()).find(|at| key[*at] == b'/');
         let name = slash.map_or(key, |at| &key[..=at]);
         if self.parts.last().is_none_or(|last| last.name != name) {

@@ -1,9 +1,9 @@
 //! Records each tenant's resource usage and request rates in this process, and logs its rejected
 //! requests.
 //!
-//! A *tenant* is a client identity: either a certificate, or one of the users on whose behalf a
-//! sidecar uses its certificate. These records are only for monitoring, and never affect whether a
-//! request is served.
+//! A *tenant* is a client identity: either a certificate, or one of several users that share a
+//! certificate through a proxy (a *sidecar*). These records are only for monitoring, and never
+//! affect whether a request is served.
 
 use super::shares::Shares;
 use super::{Resource, Tenant, lock};
@@ -44,8 +44,8 @@ static LINES: Mutex<Option<(Instant, u32)>> = Mutex::new(None);
 /// In a sidecar, the name under which the sidecar logs in to the nodes. `None` in a node.
 static SIDECAR_NAME: Mutex<Option<String>> = Mutex::new(None);
 
-/// Sets the name under which this sidecar logs in. A sidecar tracks its users by their bare names,
-/// and needs its own name to log them as `paxos users` shows them.
+/// Sets the name under which this sidecar logs in. The sidecar's log then shows each user as
+/// `via:SIDECAR/USER`, which matches the output of `paxos users`.
 pub(crate) fn set_sidecar_name(name: Option<String>) {
     *lock(&SIDECAR_NAME) = name;
 }

@@ -6,8 +6,8 @@
 //! send data within an SSH window that was already granted. Therefore, above [`HELD_BYTES_MAX`],
 //! the node closes a connection of the tenant that uses the most memory.
 //!
-//! A *tenant* is a client identity: either a certificate, or one of the users on whose behalf a
-//! sidecar uses its certificate.
+//! A *tenant* is a client identity: either a certificate, or one of several users that share a
+//! certificate through a proxy (a *sidecar*).
 
 use super::activity::{Activity, Held, Holding};
 use super::memory::{Account, Charge};
@@ -36,9 +36,9 @@ const USER_RESERVE_BYTES: usize = 8 << 20;
 /// backpressure.
 const CERTIFICATE_RESERVE_BYTES: usize = TIGHT_BYTES + TIGHT_BYTES / 2;
 
-/// Under backpressure, each tenant may still start one large request per interval. This prevents a
-/// client that never frees its buffers from blocking requests forever: its usage grows to the hard
-/// limit, and its connection is closed.
+/// Under backpressure, each tenant may still start one large request per interval. Otherwise a
+/// client that never reads its responses could keep the node under backpressure forever. This way,
+/// that client's usage keeps growing until it reaches the hard limit and its connection is closed.
 const TIGHT_PACE: Duration = Duration::from_millis(250);
 
 /// The initial and maximum polling intervals of a request that waits for memory.
@@ -51,7 +51,8 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 /// factor.
 const STALLED_WEIGHT: usize = 16;
 
-/// Output chunks up to this size are not counted, because a channel buffers at most ten chunks.
+/// Output chunks up to this size are not counted. Their total is negligible, because an SSH channel
+/// buffers at most ten chunks.
 const UNCOUNTED_BYTES_MAX: usize = 1024;
 
 /// The buffer usage of all clients of a node.
@@ -83,8 +84,8 @@ struct User {
 #[derive(Debug)]
 struct Connection {
     node: Arc<Holdings>,
-    /// `None` once the connection has been evicted. Its memory is about to be freed, so it no
-    /// longer counts.
+    /// `None` once the connection has been evicted. Its memory is about to be freed, and is
+    /// excluded from the totals.
     open: Mutex<Option<Open>>,
     cut: CancellationToken,
 }
@@ -211,8 +212,8 @@ impl Connection {
 }
 
 impl ConnectionBudget {
-    /// Moves the connection's current and future usage to `tenant`, the user that a sidecar's
-    /// connection now serves.
+    /// Moves the connection's current and future usage to `tenant`. Called when a sidecar reports
+    /// which of its users the connection serves.
     pub(crate) fn count_for(&self, tenant: &Tenant) {
         let Some(own) = &self.0 else { return };
         let moved = own.node.open(tenant);
@@ -240,8 +241,9 @@ impl ConnectionBudget {
         held
     }
 
-    /// Reserves memory for a large request, waiting first if backpressure applies. There is no
-    /// queue, so a waiting future that is not polled cannot delay other requests.
+    /// Reserves memory for a large request, waiting first if backpressure applies. Each waiter
+    /// checks periodically instead of joining a queue, so a suspended waiter cannot block the
+    /// others.
     pub(crate) async fn reserve(&self, bytes: usize) -> Reservation {
         if let Some(user) = self.0.as_ref().and_then(|own| own.user()) {
             let (since, (mut pause, longest)) = (Instant::now(), LOOK_AGAIN);

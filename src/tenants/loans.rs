@@ -54,8 +54,8 @@ impl Loans {
         lock(&self.state).places.is_empty()
     }
 
-    /// Returns whether some tenant holds enough permits that it would have to give one up to a new
-    /// tenant.
+    /// Returns whether some tenant holds more than one permit, so that a permit could be revoked in
+    /// favour of a new tenant.
     pub(crate) fn is_uneven(&self) -> bool {
         lock(&self.state).shares.yielding_to(&Tenant::default()).is_some()
     }
@@ -75,8 +75,8 @@ impl Loans {
         Some(())
     }
 
-    /// Acquires a permit, which cancels `lost` if it is later revoked. Returns `None` if the pool
-    /// is full and the tenant already has its fair share.
+    /// Acquires a permit. If the pool later revokes the permit, it cancels the token `lost`.
+    /// Returns `None` if the pool is full and the tenant already has its fair share.
     pub(crate) fn try_take(
         self: &Arc<Loans>,
         tenant: &Tenant,

@@ -264,7 +264,8 @@ impl Drop for Charge {
 }
 
 /// Buffers a request body. Once the body exceeds `SMALL_BYTES`, memory is reserved for its maximum
-/// size, so that partially read bodies cannot deadlock waiting for each other's memory.
+/// size in one step. If memory were reserved gradually, several half-read bodies could use all of
+/// it, and none could finish.
 pub(crate) struct Intake<'a> {
     /// The account to charge, or `None` if no memory limit applies.
     account: Option<&'a Arc<Account>>,

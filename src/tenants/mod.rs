@@ -1,9 +1,9 @@
 //! Shares the resources of a node or a sidecar fairly among tenants. The operator's guide is
 //! `docs/repair/tenants.md`.
 //!
-//! A *tenant* is a client identity: either a certificate, or one of the users on whose behalf a
-//! sidecar uses its certificate. Resources are divided first among certificates, and then among the
-//! users of each certificate.
+//! A *tenant* is a client identity: either a certificate, or one of several users that share a
+//! certificate through a proxy (a *sidecar*). Resources are divided first among certificates, and
+//! then among the users of each certificate.
 //!
 //! * [`shares`] tracks each tenant's usage, and decides which tenant to evict.
 //! * [`turns`] is a queue that serves tenants in round-robin order.

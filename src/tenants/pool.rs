@@ -1,10 +1,14 @@
 //! A pool of non-revocable permits that no single tenant (client identity) can exhaust.
 //!
-//! The pool has two parts. The *common* part holds three quarters of `limit`. It is first come,
-//! first served, and is tracked by one atomic counter. The *reserve* holds another half of `limit`,
-//! and a tenant may take at most half of the reserve permits that other tenants are not using. A
-//! single tenant can therefore take exactly `limit` permits, which still leaves a quarter of
-//! `limit` for other tenants.
+//! `limit` is the most that one tenant can take, and the pool holds a quarter more than that. For
+//! example, a pool with a limit of 400 has 500 permits, in two parts:
+//!
+//! * The *common* part has 300 permits. It is first come, first served, and is tracked by one
+//!   atomic counter.
+//! * The *reserve* has 200 permits. A tenant may take at most half of those that other tenants are
+//!   not using.
+//!
+//! A greedy tenant thus gets 300 + 100 permits. A second tenant can still get 50, and a third 25.
 
 use super::activity::Activity;
 use super::shares::Shares;
@@ -132,8 +136,8 @@ impl Pool {
         while self.has_waiters.load(SeqCst)
             && let Some((sender, place)) = self.next_waiter()
         {
-            // The lock must not be held here. If the waiter has just left, this drops the permit,
-            // which may take the lock again.
+            // The lock must not be held here. If the waiter has just given up, `send` fails and the
+            // permit is dropped, and dropping a permit may take the lock.
             drop(sender.send(place));
         }
     }

@@ -1,7 +1,7 @@
 //! Tracks how much of a resource each tenant holds, and decides what is a fair share.
 //!
-//! A *tenant* is a client identity: either a certificate, or one of the users on whose behalf a
-//! sidecar uses its certificate.
+//! A *tenant* is a client identity: either a certificate, or one of several users that share a
+//! certificate through a proxy (a *sidecar*).
 
 use super::Tenant;
 use crate::store::leases::scope::LoginName;
@@ -98,15 +98,14 @@ impl Shares {
 
     /// Returns whether the tenant may take `amount` more units from a reserve of `size` units.
     ///
-    /// The following rules leave capacity both for another certificate and for another user of the
-    /// same certificate. Here, "available" means not held by other certificates.
+    /// The rules leave capacity both for other certificates and for other users of the same
+    /// certificate. Suppose that other certificates leave 200 units unused:
     ///
-    /// * If the tenant is its certificate's only active user, it may hold half of the available
-    ///   units.
-    /// * Otherwise, the certificate's users share a budget of three quarters of the available
-    ///   units. Each user may hold half of the budget that the other users leave.
+    /// * If the tenant is its certificate's only active user, it may hold half of them: 100.
+    /// * Otherwise, the certificate's users share three quarters of them: 150. Each user may hold
+    ///   half of what the others leave. If one user holds 100, a second may hold 25.
     ///
-    /// A tenant that holds nothing yet is not limited to half.
+    /// The limit of one half does not apply to the first request of a tenant that holds nothing.
     pub(crate) fn may_take(&self, tenant: &Tenant, amount: usize, size: usize) -> bool {
         let Some(left) = size.checked_sub(self.total + amount) else { return false };
         let [own, all] = [self.of(tenant), self.of_certificate(tenant)].map(|held| held + amount);

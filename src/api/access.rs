@@ -2,7 +2,8 @@
 //! or returned.
 //!
 //! A client is identified either by its SSH credentials or, on a local socket, by its Unix account.
-//! The permissions of Unix accounts come from `paxos_accounts` in the inventory.
+//! The permissions of Unix accounts come from `paxos_accounts` in the inventory, the YAML file from
+//! which the cluster is deployed.
 
 use crate::node::state::caller::Caller;
 use crate::store::leases::holders::Insight;
@@ -103,22 +104,24 @@ impl Access {
         self.account.is_some() || matches!(self.grant, Grant::Everything)
     }
 
-    /// Checks whether a local Unix account may run a command. An account with no inventory entry is
-    /// limited to the allowlist below, because some other commands do no permission check of their
-    /// own.
+    /// Checks whether a local Unix account may run a command.
+    ///
+    /// An account that is not listed in the inventory may run only the commands allowed below. The
+    /// check is needed because some commands do not check permissions themselves, so every account
+    /// on the host could otherwise run them.
     pub(super) fn allow_verb(&self, verb: &Verb) -> Result<(), Failure> {
         use Verb::{Data, Health, Help, Leader, Members, Probe, Status, Version};
         let Some((_, allowance)) = self.account.as_deref() else { return Ok(()) };
         let may_write = self.may(Rights::may_write_any);
         let right = match (allowance, verb) {
-            // Reject early. Otherwise the import would take a permit and read its input before any
-            // key is checked.
+            // Reject an import early. Its keys are authorized only after its input has been read,
+            // and by then it may hold one of the node's few permits for large imports.
             (_, Verb::Recipe(Recipe::Import { .. }, _)) if !may_write => "write",
             (Allowance::Rights(_), _)
             | (Allowance::Status, Status | Health | Probe(_) | Members | Leader)
             | (Allowance::Status, Version | Help(_))
-            // These commands are checked per request, which gives an error with the exact missing
-            // permission.
+            // Let these commands through. Each of their requests is authorized later, and that
+            // check can report exactly which permission is missing.
             | (_, Data(_) | Verb::Recipe(..)) => return Ok(()),
             (_, Verb::Snapshot(SnapshotCommand::Newest | SnapshotCommand::Check { .. })) => "read",
             (_, Verb::Snapshot(_)) => "backup",
@@ -136,8 +139,8 @@ impl Access {
         user_text(&self.name, login.map(LoginName::as_str))
     }
 
-    /// Returns a hint on how to obtain the permission `right`. A Unix account is given the line to
-    /// add to the inventory, and a client with its own key is given `with_key`.
+    /// Returns a hint on how to obtain the permission `right`. For a Unix account, the hint shows
+    /// the line to add to the inventory. For a client with its own SSH key, the hint is `with_key`.
     fn hint(&self, right: &str, with_key: String) -> String {
         let login = self.caller().requester().login.as_ref().map(LoginName::as_str);
         let Some((number, allowance)) = self.account.as_deref() else {
@@ -153,8 +156,9 @@ impl Access {
         )
     }
 
-    /// Adds a warning to a Unix account's `unknown_outcome` error. The account is a different user
-    /// on each host, so its request id does not deduplicate a retry on another host.
+    /// Warns a Unix account, in an `unknown_outcome` error, that a retry is safe only on this host.
+    /// Request ids are deduplicated per user, and the same account on another host counts as a
+    /// different user.
     pub(super) fn advised(&self, mut failure: Failure) -> Failure {
         if self.account.is_some() && failure.code == Code::UnknownOutcome {
             failure.hint += "; an account's request id holds on this host only";
@@ -199,13 +203,13 @@ impl Access {
         allowed
     }
 
-    /// Checks a usage query. The client must be allowed to read at least one possible key under
-    /// `prefix`; the key need not exist.
+    /// Checks a query for the storage used under `prefix`. The client needs read permission for
+    /// some part of the prefix, even if that part contains no keys.
     fn check_usage(&self, prefix: &[u8]) -> Result<(), Failure> {
         if self.may_read_some(prefix) { Ok(()) } else { self.check_list(prefix) }
     }
 
-    /// Returns whether the client may read at least one possible key under `prefix`.
+    /// Returns whether the client has read permission for any part of `prefix`.
     pub(super) fn may_read_some(&self, prefix: &[u8]) -> bool {
         let is_under = |keys: &KeyRange| keys.start().starts_with(prefix);
         self.may_list(prefix) || self.may(|rights| rights.readable().iter().flatten().any(is_under))
@@ -330,7 +334,7 @@ impl Access {
     }
 
     /// Checks that the client may see protocol events in `paxos top`. A denial is not logged,
-    /// because `top` refreshes every second.
+    /// because `top` repeats this check every second and would flood the log.
     pub(super) fn see_protocol(&self) -> Result<(), Failure> {
         if self.may(Rights::admin) {
             return Ok(());
@@ -343,9 +347,9 @@ impl Access {
         ))
     }
 
-    /// Returns the prefix that `paxos top` should list. This is `wanted` if the client may list it.
-    /// Otherwise, if `wanted` is empty, it is the client's first permitted prefix. A denial is not
-    /// logged.
+    /// Returns the prefix that `paxos top` should list, which is normally `wanted`. A client that
+    /// requests all keys, but may list only some prefixes, gets the first of those prefixes. A
+    /// denial is not logged.
     pub(super) fn prefix_to_see(&self, wanted: &[u8]) -> Result<Vec<u8>, Failure> {
         let allowed = match &self.grant {
             _ if self.may(|rights| rights.may_list(wanted)) => return Ok(wanted.to_vec()),

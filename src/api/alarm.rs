@@ -1,7 +1,8 @@
 //! A single timer for all requests on a client channel. It detects requests that the node's event
 //! loop (the driver) has failed to complete in time.
 //!
-//! The timer is not rescheduled when a request completes, so most requests never touch it.
+//! The timer is set to the earliest deadline, and stays set even if that request completes. A new
+//! request usually has a later deadline, so most requests do not need to update the timer.
 
 use std::pin::Pin;
 use std::time::Instant;

@@ -3,8 +3,8 @@
 //!
 //! At the limit, a new connection evicts the connection that has been idle longest, and waits only
 //! if none is idle. Clients that hold idle connections therefore cannot lock others out. A
-//! connection can be given a grace period before it counts as idle, because a request may already
-//! be in flight.
+//! connection can be given a grace period before it counts as idle, because its client may already
+//! have sent a request that has not arrived yet.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,8 +26,8 @@ pub struct Connections {
 #[derive(Debug)]
 struct OpenConnections {
     max: usize,
-    /// A counter that assigns sequence numbers to new connections and to the starts of idle
-    /// periods.
+    /// A counter for sequence numbers. A connection takes one number when it opens, and another
+    /// each time it becomes idle.
     next: u64,
     /// The open connections, keyed by sequence number.
     open: BTreeMap<u64, Open>,

@@ -242,7 +242,8 @@ async fn serve_one<B: Backend>(
     answer(executor, access, executor.run(access, verb, deadline).await, format, output).await
 }
 
-/// Runs `get -o json`. The permission check and the metrics are those of a plain `get`.
+/// Runs `get -o json`, whose output includes the key's lease. The request is authorized and counted
+/// in the metrics like a plain `get`.
 async fn get_with_lease<B: Backend>(
     node: &ForClient<'_, B>,
     asked: &ClientRequest,

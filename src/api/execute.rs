@@ -70,8 +70,8 @@ impl<B: Backend> Executor<B> {
             }
             verb => {
                 let (name, started) = (verb.name(), Instant::now());
-                // Box this large future, so that it does not increase the size of the future of
-                // every put and get.
+                // Box this large future. Otherwise it would be stored inline in the future of
+                // `run`, and every put and get would pay for its size.
                 let result = Box::pin(self.answer(access, verb, deadline)).await;
                 self.count(name, started, result.as_ref().err());
                 result
@@ -190,8 +190,8 @@ impl<B: Backend> Executor<B> {
         Answer::Text { name: "metrics", text }
     }
 
-    /// Raises the cluster version by one. The caller must give the new version as `to`, so that a
-    /// retry cannot raise the version twice.
+    /// Raises the cluster version, which selects the formats that nodes may write, by one. The
+    /// caller must give the new version as `to`, so that a retry cannot raise the version twice.
     async fn raise_version(
         &self,
         access: &Access,
@@ -234,8 +234,8 @@ impl<B: Backend> Executor<B> {
     }
 
     /// Publishes the node's active trust bundle (trusted CAs and revocations) through the
-    /// replicated log. The client cannot supply a bundle, so only one that this node has validated
-    /// is published.
+    /// replicated log. The client cannot supply a bundle, so every published bundle has been
+    /// validated by a node.
     async fn publish_trust(&self, access: &Access, deadline: Instant) -> Result<Answer, Failure> {
         access.check_admin("publish the trust bundle")?;
         let bundle = self.trusted()?;

@@ -23,17 +23,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
-/// The maximum number of concurrent backups. Each backup keeps the old versions of rows that change
-/// while it runs; `disk::old_views` limits that memory.
+/// The maximum number of concurrent backups. A backup reads the store as it was when the backup
+/// started, so data that is overwritten in the meantime must stay in memory. `disk::old_views`
+/// limits that memory.
 pub(super) const COPIES_MAX: usize = 2;
 
-/// The maximum number of concurrent large imports per tenant. The pool reserves one more permit for
-/// other tenants, so a node runs at most two.
+/// The maximum number of concurrent large imports per tenant (a user of the cluster). The pool has
+/// one extra permit that only another tenant can take, so a node runs at most two large imports.
 const IMPORTS_MAX: usize = 1;
 
 /// How long past a request's deadline the API waits for the node. The node normally enforces
-/// deadlines itself and reports the outcome, so this matters only if, for example, its thread is
-/// stuck.
+/// deadlines itself and reports the outcome, so this limit is only a fallback, for example for when
+/// the node's thread is stuck.
 pub(super) const GRACE: Duration = Duration::from_secs(1);
 
 /// Runs requests.

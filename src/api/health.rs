@@ -6,8 +6,8 @@
 //!   counts as started.
 //! * **Ready**: the node can serve requests. Its disk responds, it is not far behind the other
 //!   nodes, it knows a leader, and its own linearizable reads succeed. An acceptor must also be
-//!   able to vote, because rollouts and disruption budgets assume that ready nodes count towards
-//!   the quorum.
+//!   able to vote. Kubernetes counts the ready nodes to decide whether it may stop another node, so
+//!   every ready acceptor must count towards the quorum.
 //!
 //! Probes read the status that the node's thread last published, and take no long-held lock. They
 //! therefore respond immediately even if the node is overloaded, its disk hangs, or there is no
@@ -22,9 +22,11 @@ use crate::wire::show::probe::{Check, Probe, ProbeReport};
 use arc_swap::ArcSwap;
 use std::sync::Arc;
 
-/// The lag, in log slots, above which a node is not ready. It exceeds the normal lag under full
-/// load: a leader has up to four batches of 1024 slots in flight, and a follower learns that a
-/// batch is chosen only with the next batch.
+/// The lag, in log slots, above which a node is not ready.
+///
+/// The limit is above the lag of a healthy follower under full load. A leader has up to four
+/// batches of 1024 slots in flight, and a follower learns that a batch is committed only when the
+/// next batch arrives.
 const LAG_MAX: u64 = 8 * 1024;
 
 /// The startup stage of a node.
@@ -118,15 +120,15 @@ fn vote(status: &NodeStatus) -> Check {
     Check::new("vote", problem.map(str::to_owned))
 }
 
-/// Reports a full store or disk. The check always passes, because only writes that add data are
-/// rejected.
+/// Reports a full store or disk, but always passes. A full node rejects only writes that add data,
+/// and still serves reads and deletes.
 fn space(status: &NodeStatus) -> Check {
     let why = status.no_space.as_ref().map(|why| format!("no data can be added: {why}"));
     Check { why: why.unwrap_or_default(), ..Check::new("space", None) }
 }
 
-/// Checks that the node is not lagging. Lag matters only for a node that has a store or is building
-/// one; other nodes forward their reads.
+/// Checks that the node is not lagging. Lag matters only for a node that has a copy of the data, or
+/// is still building its copy. Other nodes forward reads, so their lag does not affect clients.
 fn caught_up(status: &NodeStatus) -> Check {
     let is_learner = status.revision.is_some() || status.roles.contains(&RoleName::Learner);
     let lag = if is_learner { status.lag() } else { 0 };

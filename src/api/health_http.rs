@@ -24,8 +24,8 @@ use tracing::{info, warn};
 /// still hold it and be about to exit.
 const BIND_AGAIN: Duration = Duration::from_secs(1);
 
-/// Supervisors and Prometheus need only one or two connections each, and their requests have no
-/// body.
+/// The server's limits. They can be low, because supervisors and Prometheus need only one or two
+/// connections each, and send no request bodies.
 const LIMITS: Limits = Limits { connections_max: 256, body_bytes_max: 0 };
 
 /// The OpenMetrics media type, as Prometheus sends it in `Accept`.

@@ -13,8 +13,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The file's path within the data directory. At this location, older releases ignore the file but
-/// still delete it when the node is removed.
+/// The file's path within the data directory. It is inside `store/` for the sake of older releases:
+/// they ignore the file there, but still delete it when the node is removed.
 const FILE: &str = "store/last-backup";
 
 #[derive(Debug)]

@@ -23,12 +23,12 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The number of keys per page, which is some tens of kilobytes with typical values. It is also the
-/// most that a view on another node returns at once.
+/// The number of keys per page. With typical values, a page has some tens of kilobytes. A node that
+/// stores no data fetches its pages from another node, which also returns at most this many keys.
 const PAGE_KEYS: usize = LISTED_MAX;
 
-/// The size at which a page is cut off, because its values stay in memory until the client has read
-/// them.
+/// The size at which a page is cut off. This limits memory use, because a page's values stay in
+/// memory until the client has read them.
 const PAGE_BYTES: usize = 1 << 20;
 
 /// The maximum number of keys in a single response. With only the byte limit, very short keys could
@@ -73,8 +73,9 @@ impl<B: Backend> Listing<'_, B> {
         })?;
         let found = view.list(&self.prefix, self.after.as_ref(), left, self.keys_only).await;
         let mut found = found.map_err(|error| failure(error, Attempt::Read))?;
-        // Shorten only local pages. A remote node has already limited the page, and releases its
-        // view after the last page.
+        // Shorten the page only if it was read on this node. A remote node limits its pages itself.
+        // It also releases its view after the last page, so keys that were cut from that page could
+        // not be fetched again.
         if view.origin().is_some() {
             shorten(&mut found, self.keys_only);
         }
@@ -210,7 +211,8 @@ impl<B: Backend> Listing<'_, B> {
             for record in page {
                 let bytes = record.value.as_ref().map_or(0, Bytes::len);
                 if bytes > INLINE_ANSWER_BYTES_MAX {
-                    // Only wait for memory here. The `send` below charges the rendered text.
+                    // Wait until memory is available, but do not keep the reservation. The `send`
+                    // below charges the rendered text to the client.
                     drop(output.holder().reserve(bytes).await);
                 }
                 if format == Format::Table {

@@ -49,7 +49,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Self::View, RequestError>> + Send;
 
-    /// Starts a client's write that returns only an `Outcome`, and calls `reply` once.
+    /// Starts a client's write whose only result is an `Outcome`, such as a plain put or delete.
+    /// Calls `reply` once.
     fn start_write(
         &self,
         caller: &Caller,
@@ -139,7 +140,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn settings(&self) -> Option<Arc<LiveSettings>>;
 }
 
-/// An immutable view of the store, held on this node or on another node.
+/// An immutable view of the store. On a node that stores no data, the view reads from another node.
 pub trait Reads: Send + Sync + 'static {
     /// Returns the record stored under `key`.
     fn get(&self, key: &Bytes)
@@ -156,8 +157,8 @@ pub trait Reads: Send + Sync + 'static {
         keys_only: bool,
     ) -> impl Future<Output = Result<Found, RequestError>> + Send;
 
-    /// Identifies the store and the point in time of this view. Returns `None` if the view holds no
-    /// rows in this node's memory.
+    /// Returns which store this view was taken from, and at what point in that store's history.
+    /// Returns `None` if the view's data is not in this node's memory.
     fn origin(&self) -> Option<ViewOrigin> {
         None
     }

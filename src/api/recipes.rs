@@ -45,14 +45,15 @@ pub(super) struct ForClient<'a, B> {
 
 impl<B: Backend> Ask for ForClient<'_, B> {
     async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        // Yield occasionally: requests can complete without blocking, and the node's event loop may
-        // run on this thread.
+        // Yield occasionally. Requests can complete without blocking, so a long recipe could
+        // otherwise starve the node's event loop, which may share this thread.
         tokio::task::coop::consume_budget().await;
         let response =
             self.executor.ask(self.access, request.into(), Instant::now() + timeout).await?;
         let size = Size::of(&response);
         if let Some(output) = self.output.filter(|_| size.is_large()) {
-            // Only wait for memory here. The rendered text is charged when it is printed.
+            // Wait until memory is available, but do not keep the reservation. The rendered text is
+            // charged to the client when it is printed.
             drop(output.holder().reserve(size.total()).await);
         }
         Ok(response)
@@ -86,7 +87,8 @@ impl<B: Backend> Ask for ForClient<'_, B> {
 struct Session<'a> {
     stdin: Mutex<Stdin>,
     output: &'a Output,
-    /// The memory limiter for an import or undo. Other recipes use little memory.
+    /// The memory limiter for `paxos import` and `paxos undo`. `None` for other recipes, which use
+    /// little memory.
     import: Option<Import<'a>>,
 }
 
@@ -118,8 +120,8 @@ impl Import<'_> {
 }
 
 impl Console for Session<'_> {
-    /// This limit is lower than that of the local `paxos` command, because a node serves many
-    /// clients.
+    /// The limit is lower than for an import that runs on the user's own machine, because a node's
+    /// memory is shared by many clients.
     const IMPORT_BYTES_MAX: usize = 32 << 20;
 
     async fn print(&self, bytes: Bytes) -> bool {

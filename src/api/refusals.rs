@@ -116,8 +116,9 @@ impl Subject {
                 );
                 Failure::new(Code::TooLarge, message, format!("split it, or {RAISE}"))
             }
-            // If the node that serves the request runs an older release, it returns this error
-            // regardless of the cluster version.
+            // For these requests, the error has two possible causes: the cluster version is too
+            // low, or the node that served the request runs an older release. The message covers
+            // both.
             kind if kind == Kind::History || self.is_about_tenants => {
                 let what = if self.is_about_tenants {
                     "this request needs"

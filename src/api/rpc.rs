@@ -2,11 +2,15 @@
 //!
 //! A request needs no task, channel or timer of its own. The connection's loop submits it directly
 //! to the node's event loop (the driver). If no other request is in flight, the thread that
-//! completes it queues the response with russh. One task per channel does everything else: it
-//! batches responses, runs lists, resumes input after backpressure, and detects a stuck driver.
+//! completes it hands the response straight to the SSH library. One task per channel does
+//! everything else: it batches responses, runs lists, resumes input after backpressure, and detects
+//! a stuck driver.
 //!
 //! Large messages are decoded and encoded on worker threads. While a large frame is being decoded
 //! or the channel is full, later frames are queued in order. Only lease renewals skip that queue.
+//!
+//! A channel is full when it has too many requests or bytes in flight. To save memory, it may then
+//! drop the large response to a read, and run that read again later.
 
 use super::access::Access;
 use super::alarm::Alarm;
@@ -41,13 +45,15 @@ use tokio::sync::Notify;
 /// wait, which applies backpressure to the client.
 const IN_FLIGHT_MAX: usize = 1024;
 
-/// The limit on pending watch polls per channel. They are idle, so they do not count as in flight.
+/// The maximum number of watch polls (long polls for key changes) per channel. They mostly wait, so
+/// they do not count towards `IN_FLIGHT_MAX`.
 const POLLS_MAX: usize = 32 * 1024;
 
 /// How many lease renewals a channel may have in flight in addition to `IN_FLIGHT_MAX`.
 const RENEWALS_MAX: usize = 1024;
 
-/// How many bytes are read ahead while the channel is full, in order to find lease renewals.
+/// How many bytes are read ahead while the channel is full, so that a lease renewal behind other
+/// requests can still be served.
 const WAITING_BYTES_MAX: usize = 2 << 20;
 
 /// The fixed memory overhead of a queued frame.
@@ -85,7 +91,8 @@ enum Role {
     Plain,
     /// A lease renewal, whose response is sent ahead of the others.
     Renewal,
-    /// A watch poll and its start position. Its events are dropped if the channel is full.
+    /// A watch poll and its start position. If the channel is full, the response omits the events,
+    /// and the client polls again from that position.
     Poll(Position),
     /// A read and its frame. If the channel is full, a large response is dropped and the read is
     /// repeated later.
@@ -119,9 +126,10 @@ struct Turn {
 
 #[derive(Default)]
 struct State {
-    /// The running requests, keyed by an internal number (ticket) because a client may reuse an id.
-    /// They are boxed to save memory: ascending keys leave B-tree nodes half empty, and idle
-    /// watches stay in the tree for a long time.
+    /// The running requests. Each is keyed by an internal number (a ticket), because a client may
+    /// reuse its own ids. With ascending keys, B-tree nodes stay half empty, so the values are
+    /// boxed to keep the empty entries small. This matters because idle watches stay for a long
+    /// time.
     running: BTreeMap<u64, Box<Call>>,
     last_ticket: u64,
     /// The number of watch polls in `running`.
@@ -132,7 +140,7 @@ struct State {
     bytes: usize,
     /// The total size of the responses in `unsent`.
     unsent_bytes: usize,
-    /// Lists for the channel's task to run, a few at a time. It starts `others` immediately.
+    /// Requests for the channel's task. It runs a few `lists` at a time, and all `others` at once.
     lists: VecDeque<Deferred>,
     others: Vec<Deferred>,
     /// Frames queued because the channel is full or a large frame is ahead of them.
@@ -282,7 +290,8 @@ impl<B: Backend> Calls<B> {
     /// Starts queued frames while there is capacity. At a large frame, it stops and returns the
     /// future that decodes the frame.
     fn start_waiting(self: &Arc<Self>) -> Option<BoxFuture<'static, ()>> {
-        // Bound the loop: watch polls never fill the channel, and the driver may need this thread.
+        // Limit the iterations, because the driver may need this thread. The capacity check alone
+        // would not end the loop, because watch polls use no capacity.
         for _ in 0..IN_FLIGHT_MAX {
             let turn = self.lock().next_turn(&self.output)?;
             if is_large(&turn.body) {
@@ -449,8 +458,8 @@ impl<B: Backend> Calls<B> {
         }
     }
 
-    /// Encodes the next small responses. If `large` is empty, it can receive a future that encodes
-    /// one large response.
+    /// Encodes the next small responses. A large response is encoded by a future, which is stored
+    /// in `large`. If `large` is already occupied, this stops at the large response.
     fn next_answers(self: &Arc<Self>, large: &mut Option<BoxFuture<'static, Vec<u8>>>) -> Vec<u8> {
         let mut out = Vec::new();
         while out.len() < OUTPUT_BYTES {

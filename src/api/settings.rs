@@ -74,8 +74,8 @@ async fn alone(
         };
         tokio::task::spawn_blocking(read).await
     };
-    // Use a separate task. A batch stops polling this future while its client is stalled, and must
-    // not hold the lock during that time.
+    // Use a separate task. `paxos batch` stops polling this future while its client reads no
+    // output. If the future held the lock itself, that client would block all other clients.
     let task = tokio::spawn(tokio::time::timeout_at(deadline.into(), reading));
     match task.await.unwrap_or_else(|error| Ok(Err(error))) {
         Ok(Ok(changes)) => Ok(changes),

@@ -77,8 +77,8 @@ pub(super) async fn save<B: Backend>(
     };
     let lost = turn.lost.clone();
     let (parts, mut made) = mpsc::channel(PARTS_WAITING);
-    // Use a blocking thread: encoding a chunk takes a millisecond, and freeing the old rows that
-    // the backup retained takes much longer.
+    // Use a blocking thread, because encoding a chunk takes a millisecond. The backup also keeps
+    // overwritten data in memory, and freeing that data at the end takes much longer.
     let making = tokio::task::spawn_blocking(move || {
         while let Some(part) = stream.with(Iterator::next) {
             if part.is_none_or(|part| parts.blocking_send(part).is_err()) {
@@ -127,8 +127,9 @@ async fn begin<B: Backend>(
         Failure::new(Code::NotFound, message, "ask a learner: \"paxos members\" lists them")
     })?;
     tracing::info!(principal = access.name(), "copies the store");
-    // Use the origin of a current view as an approximation, because the snapshot was taken only a
-    // moment ago.
+    // `OldView` lets the node abort the backup if it keeps too much old data in memory. For that,
+    // it needs the point in the store's history at which the snapshot was taken. The snapshot is
+    // only a moment old, so the current point is close enough.
     let origin = executor.view(Consistency::Local, deadline).await?.origin();
     Ok((OldView::new(stream.taken_at(SystemTime::now()), origin), turn))
 }

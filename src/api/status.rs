@@ -211,7 +211,7 @@ fn seconds(span: Duration) -> f64 {
 }
 
 /// Builds the report on history, watches and leases. Returns `None` if the node stores no data or
-/// the cluster version is below 4.
+/// if the cluster is below version 4, which introduced these features.
 pub(super) fn coordination(
     metrics: &CoordinationMetrics,
     is_admin: bool,

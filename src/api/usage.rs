@@ -1,7 +1,9 @@
-//! `paxos usage`: combines the store's report with the quotas in this node's settings.
+//! `paxos usage`: reports how much data is stored under a key prefix, together with the quotas from
+//! this node's settings. A quota is a limit on the bytes under a prefix.
 //!
-//! The use of a quota comes from ordinary usage queries, so it is also available on a node without
-//! a store, and reveals nothing that the client could not query itself.
+//! To find out how full a quota is, the node runs an ordinary usage query with the client's
+//! permissions. The client therefore learns nothing that it could not query itself. This also works
+//! on a node that stores no data, because such a node forwards the query.
 
 use super::access::Access;
 use super::executor::Executor;
@@ -17,9 +19,10 @@ use std::time::Instant;
 /// The maximum number of quotas that one command queries concurrently.
 const QUERIES_MAX: usize = 8;
 
-/// Returns the bytes under `prefix`, if the report has a row for exactly these keys.
+/// Returns the bytes stored under `prefix`, if the report already has a row for that prefix.
 fn listed_bytes(usage: &Usage, prefix: &Bytes) -> Option<u64> {
-    // A part is a single key unless it has a slash after the first byte below the report's prefix.
+    // A row describes either a group of keys or a single key, and only a group's row can be used.
+    // In a report on `app/`, the row `app/x/` is a group, but `app/x` and `app//` are single keys.
     let is_group = prefix.ends_with(b"/") && prefix.len() > usage.total.name.len() + 1;
     let mut rows = usage.parts.iter().filter(|_| is_group).chain([&usage.total]);
     rows.find(|row| row.name == *prefix).map(|row| row.bytes)
@@ -36,7 +39,8 @@ impl<B: Backend> Executor<B> {
         let request = Request::Usage(prefix);
         let mut response = self.ask(access, request.clone().into(), deadline).await?;
         if let Response::Usage(usage) = &mut response {
-            // Leave time to send the report, even if some quotas cannot be counted.
+            // Spend at most half of the remaining time on quotas, so that the report is still sent
+            // in time if their queries are slow.
             let now = Instant::now();
             let deadline = now + deadline.saturating_duration_since(now) / 2;
             for chunk in quotas.chunks_mut(QUERIES_MAX) {
@@ -48,7 +52,8 @@ impl<B: Backend> Executor<B> {
         Ok(Answer::of(request, response, false))
     }
 
-    /// Returns the quotas above and below `prefix` that cover a key which the client may read.
+    /// Returns the quotas whose prefixes overlap `prefix`. A quota is included only if the client
+    /// has read permission for some part of it.
     fn quotas_affecting(&self, access: &Access, prefix: &[u8]) -> Vec<QuotaUsage> {
         let Some(live) = self.backend().settings() else { return Vec::new() };
         let standing = live.standing();

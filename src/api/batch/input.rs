@@ -13,8 +13,8 @@ use crate::wire::words::request::{LINE_BYTES_MAX, Verb};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// How many lines are started before yielding, because the node's event loop may run on the same
-/// thread.
+/// How many lines the reader starts before it yields. The node's event loop may share this thread,
+/// and a long input must not starve it.
 const TURN_LINES_MAX: usize = 128;
 
 struct Input<B> {

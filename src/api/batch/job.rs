@@ -26,8 +26,8 @@ pub(super) struct Job {
     pub(super) request: Result<Line, Failure>,
     /// Whether the request's limits and permissions have already been checked.
     pub(super) is_admitted: bool,
-    /// The text of a read-only line, kept so that the request can be repeated if its response is
-    /// dropped to save memory.
+    /// The text of the line, if the request is a read. When memory is short, the batch drops the
+    /// response to a read, and later runs the read again from this text.
     pub(super) read: Option<Vec<u8>>,
     /// The approximate memory used by the line and its parsed request.
     pub(super) bytes: usize,

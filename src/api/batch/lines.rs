@@ -15,8 +15,8 @@ pub(super) struct InputLine {
     /// The line without its line feed. For an overlong line (`is_cut`), only the beginning.
     pub(super) bytes: Vec<u8>,
     pub(super) is_cut: bool,
-    /// Whether the input was detected as text, because it is UTF-16 or has a byte-order mark.
-    /// Otherwise a line may contain any bytes, for compatibility with the first release.
+    /// Whether the input was detected as text, because it is UTF-16 or has a byte-order mark. If
+    /// this is false, a line may contain any bytes, for compatibility with the first release.
     pub(super) is_text: bool,
 }
 

@@ -3,15 +3,15 @@
 //! Up to `window` requests run concurrently. Memory is bounded for any input, by limits on the
 //! number of requests, their total size, and the line length. Responses share their values with the
 //! store, and are rendered one at a time as they are written. If unsent responses use too much
-//! memory, the response to a read is dropped, and the read is repeated when it is next in the
-//! output order.
+//! memory, the batch drops the responses to reads. It runs such a read again once all earlier
+//! responses have been written.
 //!
 //! As in [`super::rpc`], a key request needs no task, channel or timer of its own:
 //!
 //! * [`input`] starts the request as soon as its bytes arrive, using [`lines`] to split the input
 //!   and [`job`] to parse it.
-//! * [`window`] tracks the requests in progress. If there is only one, the thread that completes it
-//!   sends the response directly.
+//! * [`window`] tracks the requests in progress. If only one request is in progress, the thread
+//!   that completes the request sends the response directly.
 //! * [`task`] writes all other responses, and runs commands that take several steps.
 
 mod input;

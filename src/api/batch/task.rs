@@ -101,8 +101,8 @@ impl<B: Backend> Batch<B> {
         Ok(Answer::of(words.asked.request, listed?, words.raw))
     }
 
-    /// Appends a large response to `out`. If the response was dropped to save memory, the read is
-    /// repeated first.
+    /// Appends a large response to `out`. When memory is short, the batch drops the responses to
+    /// reads. If that happened to this response, the read is run again first.
     async fn write_large(&self, done: Entry, mut out: Vec<u8>) -> Vec<u8> {
         let Entry { id, mut result, read, mut held, .. } = done;
         if let (None, Some(line)) = (&result, read) {

@@ -24,8 +24,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::{Notify, Semaphore};
 
-/// Lines and responses up to this size are not charged to the client's memory budget, because the
-/// window size already bounds them.
+/// Lines and responses up to this size are not charged to the client's memory budget. The window
+/// holds a limited number of requests, so small ones cannot add up to much memory.
 const SMALL_BYTES: usize = 1024;
 
 /// The approximate size of a response, excluding its value.
@@ -40,8 +40,8 @@ pub(super) struct Entry {
     /// The text of a read-only line, kept so that the request can be repeated if its response is
     /// dropped.
     pub(super) read: Option<Vec<u8>>,
-    /// The memory used by the request. `size` is that of the response, or zero for a small
-    /// response.
+    /// `bytes` is the memory used by the request. `size` is the memory used by the response, or
+    /// zero if the response is small.
     bytes: usize,
     pub(super) size: Size,
     pub(super) held: Reservation,
@@ -78,8 +78,8 @@ pub(super) struct Window {
     pub(super) deferred: Option<Box<Deferred>>,
     /// Whether responses are being rendered or written. No new request starts during that time.
     pub(super) is_writing: bool,
-    /// Whether more input lines are waiting, in which case the next response must wake the batch's
-    /// task.
+    /// Whether more input lines are waiting to start. If so, the next response must go through the
+    /// writer, which then wakes the reader to start those lines.
     has_more: bool,
     has_ended: bool,
     pub(super) alarm: Alarm,
@@ -143,8 +143,8 @@ impl<B: Backend> Batch<B> {
         self.window.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether the next line can start. If not, the reader is woken when that may have
-    /// changed.
+    /// Returns whether the next line can start. After a result of false, the reader is woken when
+    /// it should check again.
     pub(super) fn may_begin(&self) -> bool {
         let window = &mut *self.lock();
         window.has_more = true;

@@ -39,7 +39,8 @@ pub(super) async fn read(
 ) -> Result<Bytes, (StatusCode, String)> {
     let too_large =
         || (StatusCode::PAYLOAD_TOO_LARGE, format!("the body is larger than {bytes_max} bytes"));
-    // Check the headers before the first read, because reading sends "100 Continue".
+    // Check the headers before reading the body. The first read makes hyper send "100 Continue",
+    // which would invite the client to upload a body that is then rejected.
     if let Some((status, why)) = framing::refusal(&head.method, &head.headers) {
         return Err((status, why.to_owned()));
     }
@@ -77,8 +78,8 @@ pub(super) async fn read(
 pub(super) struct Outgoing {
     ready: VecDeque<Bytes>,
     stream: Option<mpsc::Receiver<Vec<Bytes>>>,
-    /// The connection's permit, and the grace period after the last chunk before the connection
-    /// counts as idle.
+    /// The connection's permit, and a grace period. Once the last chunk has been sent and the grace
+    /// period has passed, the connection counts as idle.
     place: Option<(Arc<HttpPermit>, Duration)>,
 }
 

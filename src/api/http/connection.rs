@@ -54,8 +54,8 @@ pub(super) struct Served {
     pub(super) unread: Arc<Account>,
     pub(super) place: Arc<HttpPermit>,
     pub(super) stop: CancellationToken,
-    /// Cloned while a response is being produced or streamed. The maximum age is not enforced while
-    /// a clone exists.
+    /// A reference count of the work in progress. Each response that is being produced or streamed
+    /// holds a clone. While a clone exists, the connection may exceed its maximum age.
     pub(super) busy: Arc<()>,
 }
 
@@ -120,8 +120,8 @@ async fn answer(
 ) -> Result<hyper::Response<Outgoing>, Infallible> {
     let (version, busy) = (request.version(), Arc::clone(&served.busy));
     let mut response = respond(served, request).await;
-    // Another client is waiting to connect. Announce the close in this response, so that the client
-    // does not send a further request that would be lost.
+    // Close this connection if another client is waiting to connect. Announce the close in this
+    // response, so that the current client does not send a further request that would be lost.
     if served.place.is_waited_for() {
         response = with_header(response, CONNECTION, "close");
     }
@@ -170,9 +170,10 @@ async fn respond(served: &Served, request: hyper::Request<Incoming>) -> Response
     }
 }
 
-/// Forwards a stream to the response body from a separate task, which holds `busy`. A task is
-/// needed to time out a stalled client, because the body is not polled while the client reads
-/// nothing.
+/// Forwards a stream to the response body from a separate task, which holds `busy`.
+///
+/// The task also times out a client that has stopped reading. The body could not do this itself,
+/// because hyper does not poll the body while the client reads nothing.
 fn forward(served: &Served, mut messages: mpsc::Receiver<Vec<Bytes>>, busy: Arc<()>) -> Outgoing {
     let (pass, passed) = mpsc::channel(1);
     tokio::spawn(served.stop.clone().run_until_cancelled_owned(async move {

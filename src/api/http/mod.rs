@@ -63,14 +63,16 @@ pub(crate) struct Grace {
 }
 
 impl Grace {
-    /// The grace periods for a service that accepts writes. They are long because a client cannot
-    /// automatically retry a write after its connection closes (RFC 9112, 9.3.1), and a busy client
-    /// can take seconds between `connect` and its request.
+    /// The grace periods for a service that accepts writes.
+    ///
+    /// If a connection is evicted just as its client sends a write, the write fails and may not be
+    /// retried automatically (RFC 9112, 9.3.1). The periods are therefore long enough for a busy
+    /// client, which can take seconds between `connect` and its request.
     pub(crate) const FOR_WRITES: Grace =
         Grace { before_first: Duration::from_secs(3), between: Duration::from_secs(1) };
 
-    /// The grace periods for health endpoints. Idle connections must not delay a probe beyond its
-    /// usual one-second timeout.
+    /// The grace periods for health endpoints. At the connection limit, a probe has to wait for a
+    /// grace period to end, so the periods are shorter than a probe's usual one-second timeout.
     const FOR_PROBES: Grace =
         Grace { before_first: Duration::from_millis(500), between: Duration::from_millis(500) };
 }
@@ -287,8 +289,8 @@ mod tests {
         assert!(answer.ends_with("\r\n\r\n/a%20b 4"), "{answer}");
     }
 
-    /// Covers connections that never sent a request, and connections that are idle between
-    /// requests.
+    /// Both kinds of idle connection are evicted: those that never sent a request, and those that
+    /// are between requests.
     #[tokio::test]
     async fn idle_connections_keep_no_client_out() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -20,12 +20,14 @@ use tokio::time::{sleep, timeout};
 /// How often a half-closed connection is checked.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// The idle time before the first filler byte, which doubles for each further byte. Most responses
-/// are ready sooner and need no filler. When the filler bytes run out, TCP keepalive takes over.
+/// How long the connection must be silent before the first filler byte is sent. The delay doubles
+/// for each further byte. Most responses are ready sooner and need no filler. After the last of the
+/// seven filler bytes, only TCP keepalive can detect a disconnect.
 const FILL_AFTER: Duration = Duration::from_millis(500);
 
-/// How much input is read ahead to detect the end of input, which may follow a stray line ending or
-/// a pipelined request.
+/// How much input is read ahead to detect a half-close. The client may have sent a stray line
+/// ending or a pipelined request, and the end of input becomes visible only after those bytes are
+/// read.
 const AHEAD_BYTES_MAX: usize = 1 << 10;
 
 /// How long input is read and discarded after the last response: the total time, and the timeout
@@ -119,8 +121,10 @@ impl Peer {
         (state.filler, state.filled, state.silent_since) = (filler, 0, Instant::now());
     }
 
-    /// Resolves when a waiting client has disconnected. The task must poll this future after every
-    /// poll of the HTTP connection, because [`Peer::waits`] does not wake it.
+    /// Resolves when a waiting client has disconnected.
+    ///
+    /// The HTTP connection calls [`Peer::waits`], which does not wake this future. The task must
+    /// therefore poll this future each time after it has polled the connection.
     pub(crate) async fn gone(&self) {
         poll_fn(|context| self.state().poll_end_of_input(context)).await;
         loop {
@@ -215,8 +219,8 @@ impl AsyncWrite for Peer {
         Pin::new(&mut state.stream).poll_write_vectored(context, slices)
     }
 
-    /// Returns true, because otherwise hyper would copy responses into its own buffer, which
-    /// escapes memory accounting.
+    /// Returns true, because otherwise hyper would copy responses into its own buffer, where they
+    /// would not count against the memory limits.
     fn is_write_vectored(&self) -> bool {
         true
     }

@@ -12,8 +12,8 @@ pub(super) mod workers;
 
 use crate::tenants::holdings::ConnectionBudget;
 
-/// The total size of a channel's requests and unsent responses at which the channel stops accepting
-/// requests.
+/// A client channel stops accepting requests when its running requests and unsent responses total
+/// this many bytes.
 pub(super) const CHANNEL_BYTES_MAX: usize = 8 << 20;
 
 /// The lower limit that replaces `CHANNEL_BYTES_MAX` while the node is short of memory.

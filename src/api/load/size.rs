@@ -8,8 +8,8 @@ use crate::wire::show::answer::{Answer, Page};
 /// The fixed memory overhead of each element of a request, and of each key in a response.
 pub(in crate::api) const ITEM_BYTES: usize = 192;
 
-/// The largest request that is parsed inline. A larger one would delay heartbeats, so another
-/// thread parses it.
+/// The largest request that is parsed on the connection's thread. That thread may also run the
+/// node's event loop, so parsing a larger request there would delay heartbeats.
 pub(in crate::api) const INLINE_REQUEST_BYTES_MAX: usize = 64 << 10;
 
 /// The largest response that is encoded inline. A larger one waits for a memory reservation and is

@@ -7,9 +7,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// The maximum number of concurrent workers per tenant. The pool reserves one more for other
-/// tenants, so a node runs at most two. The limit is low because parsing can take many times a
-/// request's size in memory.
+/// The maximum number of concurrent workers per tenant (a user of the cluster). The pool has one
+/// extra permit that only another tenant can take, so a node runs at most two workers. The limit is
+/// low because parsing a request can use many times the request's size in memory.
 const WORKERS_MAX: usize = 1;
 
 #[derive(Debug)]
@@ -22,9 +22,9 @@ impl Default for Workers {
 }
 
 impl Workers {
-    /// Runs `work` on another thread once `tenant` gets a permit. The work proceeds even if the
-    /// returned future is not polled, but is skipped if the future is dropped while it waits for
-    /// the permit.
+    /// Runs `work` on another thread once `tenant` gets a permit. The work starts even if the
+    /// returned future is never polled. Dropping the future before the permit is granted cancels
+    /// the work.
     pub(in crate::api) fn run<T: Send + 'static, W: FnOnce() -> T + Send + 'static>(
         &self,
         tenant: &Tenant,

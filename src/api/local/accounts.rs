@@ -1,9 +1,9 @@
 //! A local socket that every Unix account on the host can open. It lets `ssh host paxos status`
 //! work through the host's own sshd.
 //!
-//! The kernel reports the client's UID and groups, and the inventory maps them to permissions.
-//! Nothing that the client sends can add a permission. Ordinary accounts have separate connection
-//! limits, so they cannot lock root out.
+//! The kernel reports the client's UID and groups, and the inventory (the cluster's deployment
+//! file) maps them to permissions. Nothing that the client sends can add a permission. Ordinary
+//! accounts have separate connection limits, so they cannot lock root out.
 
 use super::credentials::Credentials;
 use super::{ACCEPT_PAUSE, CONNECTIONS_MAX, converse};
@@ -44,8 +44,8 @@ const REFUSALS_MAX: usize = 16;
 /// How long an over-limit client may take to send its command and read the error.
 const REFUSAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// How much standard input is buffered before the command consumes it. This is less than on the
-/// node's private socket.
+/// How much standard input is buffered before the command consumes it. The buffer is smaller than
+/// on the node's other socket, which only root and the node's own account can open.
 const READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// A socket that is bound and not yet served.
@@ -80,8 +80,8 @@ impl Login for Guest {
 }
 
 impl AccountSocket {
-    /// Binds the socket. Returns `None` unless root has created the cluster's socket directory and
-    /// made this process's account its owner.
+    /// Binds the socket. Its directory must have been created by root, and must belong to the
+    /// account that runs this process. Returns `None` if there is no such directory.
     pub(crate) fn bind(cluster: &str, host: Host) -> Result<Option<AccountSocket>, SocketError> {
         let (directory, own) = (accounts_directory(cluster), rustix::process::geteuid().as_raw());
         if !directory.symlink_metadata().is_ok_and(|it| it.is_dir() && it.uid() == own) {

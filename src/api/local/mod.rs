@@ -36,8 +36,8 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 /// The default connection limit. Each connection is a terminal or a script on this host.
 pub const CONNECTIONS_MAX: usize = 64;
 
-/// How much standard input is buffered by default before the command consumes it. This is more than
-/// `paxos batch` consumes before yielding.
+/// How much standard input is buffered by default before the command consumes it. `paxos batch`
+/// consumes its input in bursts, and the buffer holds more than one burst.
 const READ_AHEAD_BYTES: usize = 256 << 10;
 
 /// How long a client may take to send its command.
@@ -108,8 +108,8 @@ impl LocalSocket {
         self.serve_with(move |session, _login| sessions.start(session), beat).await;
     }
 
-    /// Like `serve`, but also passes the login name that the client claims to `start`. A node uses
-    /// that name for display.
+    /// Like `serve`, but calls `start` with each session and with the login name that its client
+    /// claims. The name is not verified, and a node uses it only for display.
     pub(crate) async fn serve_with(
         self,
         start: impl Fn(ExecSession, Option<LoginName>) + Clone + Send + 'static,

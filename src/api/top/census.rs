@@ -1,6 +1,7 @@
 //! Aggregates per-tenant usage statistics across nodes, for `paxos users` and `paxos top`. A tenant
-//! is a certificate, or a user on whose behalf a certificate acts. Each node reports its statistics
-//! in a JSON message called a sample, and a census sums the samples.
+//! is either the holder of an SSH certificate, or a user behind a proxy (a sidecar) that logs in
+//! with its own certificate. Each node reports its statistics in a JSON message called a sample,
+//! and a census sums the samples.
 
 use crate::config::tenant_name;
 use crate::config::tenants::Rate;
@@ -16,8 +17,8 @@ use std::collections::BTreeMap;
 /// tenants with typical names.
 const SAMPLE_BYTES_MAX: usize = 768 << 10;
 
-/// The weights for ranking tenants: this many bytes per second, or this many leases, count as one
-/// request per second.
+/// The weights for ranking tenants by load. `BYTES_PER_LOAD` bytes per second count as much as one
+/// request per second, and so do `LEASES_PER_LOAD` leases.
 const BYTES_PER_LOAD: u64 = 1024;
 const LEASES_PER_LOAD: u64 = 100;
 
@@ -113,7 +114,8 @@ impl NodeTenants {
 
 impl Census {
     /// Sums the statistics of all nodes. `nodes` yields each node's name and its statistics, or
-    /// `None` if it did not respond. Each name in `limits` gets a row, even if its tenant is idle.
+    /// `None` if it did not respond. A tenant that has a rate limit in `limits` gets a row even if
+    /// it is idle.
     pub(super) fn new(
         nodes: impl Iterator<Item = (String, Option<NodeTenants>)>,
         leases: Option<Vec<LeaseCount>>,
@@ -159,7 +161,9 @@ impl Census {
             rows.entry(tenant).or_insert_with_key(empty).leases = Some(count);
         }
         for name in limits.keys() {
-            // An escaped or ambiguous name matches several tenants, but needs only one row.
+            // A name can match several tenants, for example if it is unclear which of its slashes
+            // separates the certificate from the user. Add a row only if none of those tenants has
+            // one.
             let tenants = [tenant_name::shown_as(name), tenant_name::exactly(name)].concat();
             let has_row = tenants.iter().any(|tenant| rows.contains_key(tenant));
             if !has_row && let Some(tenant) = tenants.first() {
@@ -171,8 +175,8 @@ impl Census {
         Census { rows, more, silent }
     }
 
-    /// Returns up to `rows_max` of the busiest tenants. `only` restricts the report to that tenant
-    /// and the users for whom it acts.
+    /// Returns up to `rows_max` of the busiest tenants. If `only` is given, the report covers just
+    /// that tenant and, for a sidecar, its users.
     pub(super) fn report(&self, only: Option<&str>, rows_max: usize) -> UsersReport {
         let mut rows =
             self.rows.iter().filter(|(it, _)| only.is_none_or(|name| it.is_covered_by(name)));

@@ -48,8 +48,8 @@ const LEASE_KEYS_MAX: usize = 8;
 /// How many contenders (holders and waiters) of one lock are read to determine their order.
 const CONTENDERS_MAX: usize = 4096;
 
-/// The limit on keys read for all locks together. Lock names can be prefixes of each other, so many
-/// locks may read the same keys.
+/// The limit on keys read for all locks together. A lock's keys are read by prefix, so with nested
+/// names such as `a` and `a/b`, the same keys can be read many times.
 const CONTENDERS_IN_ALL_MAX: usize = 16 * CONTENDERS_MAX;
 
 fn overdue() -> RequestError {
@@ -166,8 +166,8 @@ pub(super) async fn locks<B: Backend>(
     })?;
     let (access, prefix) = (access.clone(), prefix.to_vec());
     let turns = Arc::clone(&executor.views.scan);
-    // Use a separate task, so that a `top` session with a stalled client does not keep the mutex
-    // from other sessions.
+    // Use a separate task. A `top` session stops polling this future while its client reads no
+    // output. If the future held the mutex itself, that client would block all other sessions.
     let scan = tokio::spawn(tokio::time::timeout_at(deadline.into(), async {
         let turn = turns.lock_owned().await;
         let work = move || {
@@ -190,8 +190,8 @@ fn locks_in(store: &StoreView, access: &Access, prefix: &[u8]) -> Locks {
         left = for_keys - keys.len();
         keys.retain(|key| key.starts_with(prefix) && access.may_read(key));
         for (key, (name, id)) in keys.iter().filter_map(|key| Some((key, lock_of(key)?))) {
-            // `paxos lock --at-least` moves the lock's key to a new lease, so the lease id in the
-            // key's name can differ.
+            // A lock's key normally has the id of its lease in its name. The exception is
+            // `paxos lock --at-least`, which moves the key to a new lease without renaming it.
             if id == lease.id || store.is_carried_over(lease.id) {
                 names.insert(name.to_vec());
                 lease_of.insert(key.clone(), lease.id);

@@ -54,8 +54,9 @@ impl<B: Backend> Source for ForClient<'_, B> {
         let ForClient { executor, access } = *self;
         let moment =
             |at: SystemTime| Moment::since_epoch(at.duration_since(UNIX_EPOCH).unwrap_or_default());
-        // Use a separate task. A view with a stalled client stops polling this future, which would
-        // block the other views on the shared lock.
+        // Use a separate task, because collecting takes a lock that all views share. A view stops
+        // polling this future while its client reads no output, and must not hold the lock during
+        // that time.
         let (samples, backend) = (Arc::clone(&executor.samples), executor.backend().clone());
         let gathered = tokio::spawn(async move { samples.of_cluster(&backend).await }).await;
         let (node, peers) = gathered.map_err(|_| stopping())?;
@@ -108,7 +109,7 @@ struct Remote<'a> {
     stdin: Stdin,
     output: &'a Output,
     stopping: &'a CancellationToken,
-    /// Cancelled when this view is evicted in favour of another user.
+    /// Cancelled when the node is at its limit of views, and evicts this view for another user.
     lost: &'a CancellationToken,
 }
 
@@ -129,8 +130,8 @@ impl Screen for Remote<'_> {
     }
 
     async fn write(&mut self, bytes: Bytes) -> bool {
-        // Try the write first, so that an evicted view can still restore the terminal if its client
-        // is reading.
+        // Try the write before checking for eviction. An evicted view still has to send the escape
+        // sequences that restore the client's terminal.
         tokio::select! {
             biased;
             sent = send(self.output, bytes) => sent.is_ok(),

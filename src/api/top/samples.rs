@@ -26,15 +26,16 @@ pub(super) const SHARED_FOR: Duration = Duration::from_millis(500);
 /// late response appears in the next refresh.
 const PEERS_LIMIT: Duration = Duration::from_millis(300);
 
-/// The maximum number of peers queried per refresh. No cluster has this many voters.
+/// The maximum number of peers queried per refresh. It exceeds the number of voters in any cluster.
 const PEERS_MAX: usize = 16;
 
-/// The maximum number of peers queried for per-tenant statistics (a census). It is higher because
-/// nodes without a Paxos role also serve clients.
+/// The maximum number of peers queried for per-user statistics (a census). It is higher than
+/// `PEERS_MAX`, because a census also covers the nodes that only forward client requests.
 const CENSUS_PEERS_MAX: usize = 64;
 
-/// How many times a census waits `PEERS_LIMIT` for a peer. A census has no later refresh to pick up
-/// late responses, and is typically requested under load.
+/// How many times a census waits `PEERS_LIMIT` for a peer. A census waits longer than a refresh
+/// does, because it cannot show a late response afterwards. It is also typically requested when the
+/// cluster is under load, and peers are slow.
 const CENSUS_TRIES: usize = 4;
 
 const READS: [&str; 2] = ["get", "list"];

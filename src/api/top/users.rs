@@ -1,7 +1,8 @@
-//! Collects per-tenant usage statistics from all nodes, for `paxos users` and the users tab of
-//! `paxos top`. The combined result is called a census.
+//! Collects the usage statistics of each tenant (a user of the cluster) from all nodes, for
+//! `paxos users` and the users tab of `paxos top`. The combined result is called a census.
 //!
-//! A client without the admin permission must never see the statistics of another certificate.
+//! A client without the admin permission must never see the statistics of clients that log in with
+//! another certificate.
 
 use super::census::{Census, NodeTenants};
 use super::samples::{SHARED_FOR, Samples};
@@ -33,8 +34,9 @@ impl<B: Backend> Executor<B> {
         rows_max: usize,
         deadline: Instant,
     ) -> Result<UsersReport, Failure> {
-        // Use a separate task, so that a stalled client does not block other clients on the shared
-        // lock.
+        // Use a separate task, because the census takes a lock that all clients share. This future
+        // is not polled while its client reads no output, and must not hold the lock during that
+        // time.
         let (samples, backend) = (Arc::clone(&self.samples), self.backend().clone());
         let gathering = tokio::spawn(async move { shared_census(&samples, &backend).await });
         let late = || Failure::new(Code::Busy, "the users were not counted in time", "try again");
@@ -46,8 +48,9 @@ impl<B: Backend> Executor<B> {
         Ok(self.workers.run(access.tenant(), move || census.report(own.as_deref(), rows_max)).await)
     }
 
-    /// Returns this node's statistics as JSON. Any client may request them, so tenant statistics
-    /// are included only if `asker` is another node.
+    /// Returns this node's statistics as JSON. The per-tenant statistics are included only if
+    /// `asker` is another node, because clients without the admin permission can also make this
+    /// request.
     pub(in crate::api) async fn sample_for(&self, asker: &Principal) -> Vec<u8> {
         #[derive(serde::Serialize)]
         struct ForPeer {
@@ -90,8 +93,8 @@ async fn shared_census(samples: &Samples, backend: &impl Backend) -> Option<Arc<
     Some(census)
 }
 
-/// Counts the leases of each tenant. The request runs under the node's own identity, because
-/// charging its cost to the operator would put the operator at the top of the report.
+/// Counts the leases of each tenant. This request is expensive, so it runs under the node's own
+/// identity. Otherwise the operator who requests the report would appear as its busiest tenant.
 async fn count_leases(backend: &impl Backend) -> Option<Vec<LeaseCount>> {
     let ((sender, answer), deadline) = (oneshot::channel(), Instant::now() + LEASES_LIMIT);
     let reply = |answer| drop(sender.send(answer));

@@ -6,8 +6,8 @@ use std::time::Duration;
 /// The upper bound of the first delay, which is about one round trip to another site.
 const FIRST: Duration = Duration::from_millis(20);
 
-/// The maximum delay. It is longer than a leader election, but short enough that retries continue
-/// until close to a request's deadline.
+/// The maximum delay. It is longer than a leader election. A much longer delay would leave the last
+/// part of a request's timeout unused.
 const LONGEST: Duration = Duration::from_secs(1);
 
 /// The retry delays of one request. Each delay is random between zero and a bound that doubles

@@ -32,7 +32,8 @@ use tokio::task::JoinSet;
 /// election.
 const SHARE_MIN: Duration = Duration::from_millis(500);
 
-/// The maximum number of nodes among which a request's remaining time is divided.
+/// A request's remaining time is divided among the nodes that it may try, into at most this many
+/// shares.
 const SHARES_MAX: usize = 3;
 
 /// The timeout for opening the renewal channel. It equals the longest request timeout.
@@ -137,8 +138,10 @@ pub struct Cluster<N> {
     link: Arc<Link>,
 }
 
-/// The connection that all requests share. A caller's future must never hold either lock across an
-/// await: a future that is not being polled, such as a watch in a `select!`, would block all other
+/// The connection that all requests share.
+///
+/// A caller's future must never hold either lock across an await. The application may stop polling
+/// that future, for example a watch in a `select!`, and the lock would then block all other
 /// callers.
 #[derive(Default)]
 struct Link {
@@ -261,7 +264,7 @@ impl<N: Opens> Cluster<N> {
         self.link.current().cluster_id
     }
 
-    /// Returns whether `holds` is true of a configured or discovered node.
+    /// Returns whether any configured or discovered node satisfies the predicate `holds`.
     pub(super) fn any_node(&self, holds: impl Fn(&N) -> bool) -> bool {
         self.nodes.load().iter().any(|node| holds(node))
     }
@@ -320,7 +323,8 @@ impl<N: Opens> Cluster<N> {
                 // Holding `connection` lets this attempt finish even if other requests fail over.
                 Ok((client, connection, generation)) => {
                     let left = left_until(deadline);
-                    // Leave a renewal time for a second connection, even if there is only one node.
+                    // Divide a renewal's time into at least two shares, so that it can be retried
+                    // on a new connection even if there is only one node.
                     let shares = self.nodes.load().len().max(1 + usize::from(slow.is_some()));
                     let limit = if call.is_repeatable() { share(left, shares) } else { left };
                     let answer = if let Some(slow) = &mut slow {
@@ -351,8 +355,9 @@ impl<N: Opens> Cluster<N> {
                 Err(NoChannel::Failed(reason)) => last = Some(Refusal::Unserved(reason)),
             }
             let wait = backoff.next_wait();
-            // A throttled write that is admitted just before its deadline has no time to complete,
-            // and would end with an unknown outcome instead of `busy`.
+            // Stop retrying a rate-limited write early. If the node admitted it just before the
+            // deadline, it would time out, and the caller would get `unknown_outcome` instead of a
+            // definite `busy`.
             let is_throttled = matches!(&last, Some(Refusal::Busy(it)) if it.is_rate_limited());
             let reserve =
                 if is_throttled && !may_be_applied { timeout / 4 } else { Duration::ZERO };
@@ -429,9 +434,10 @@ impl<N: Opens> Cluster<N> {
     /// Returns the current channel, or connects to the next node. Only one caller connects at a
     /// time, and waiting for other callers counts against `deadline`.
     ///
-    /// A caller with less than `least` remaining does not connect. The oldest callers go first, so
-    /// without this rule each of them would start a handshake and soon abandon it. That would add
-    /// load to busy nodes and delay all other callers.
+    /// A caller connects only if the time until its deadline is `least` or more. Callers connect in
+    /// order of arrival, so those with the least time left come first. Without this rule, each of
+    /// them would start a handshake and abandon it at its deadline. That would add load to busy
+    /// nodes and delay all other callers.
     pub(super) async fn channel(
         &self,
         deadline: Instant,
@@ -462,14 +468,16 @@ impl<N: Opens> Cluster<N> {
 }
 
 /// Returns whether a node running an older release closed the channel because it does not know the
-/// request type. While such a node is a member, the cluster version is below 4.
+/// request type. Such requests need cluster version 4, which cannot be enabled until that node is
+/// upgraded.
 fn is_too_old(call: &ClientRequest, reason: &str) -> bool {
     call.request.facts().cluster_version > 1 && rpc::is_unknown_to_node(reason)
 }
 
-/// Returns the timeout for an attempt on one node. A node that accepts a request and then hangs
-/// must not use up all the remaining time. After two such nodes, at least a third is still left.
-/// Smaller shares would abandon healthy nodes that are only waiting for a leader election.
+/// Returns the timeout for an attempt on one node, which is a share of the remaining time. A node
+/// that hangs therefore cannot use up all the time: with three or more nodes, at least a third
+/// remains even after two nodes have hung. With smaller shares, the client would give up on healthy
+/// nodes that are only waiting for a leader election.
 fn share(left: Duration, nodes: usize) -> Duration {
     let nodes = nodes.clamp(1, SHARES_MAX);
     let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);

@@ -15,12 +15,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long a failed bastion login is not retried. This is twice sshd's default penalty for a
-/// failed login, so that penalties never accumulate.
+/// How long to wait before retrying a failed bastion login. For each failed login, sshd adds a time
+/// penalty to the source address (`PerSourcePenalties`). This delay is twice the default penalty,
+/// so each penalty expires before the next is added.
 const REFUSAL_KEPT: Duration = Duration::from_secs(10);
 
-/// The longest pause after concurrent logins have failed. Each of them adds [`REFUSAL_KEPT`],
-/// because sshd penalises each of them.
+/// The upper limit on that delay. If several concurrent logins fail, sshd adds a penalty for each,
+/// so each failure extends the delay by [`REFUSAL_KEPT`].
 const REFUSAL_KEPT_MAX: Duration = Duration::from_secs(30);
 
 /// Error messages from `ssh` that indicate that a retry would fail too.
@@ -33,8 +34,9 @@ const FINAL_WORDS: [&str; 4] = [
 
 const NO_LOGIN: &str = "the login at the bastion failed";
 
-/// Whether this process has ever logged in. After that, ssh-agent errors are treated as temporary,
-/// so that an agent restart does not cause a lease to be lost.
+/// Whether this process has ever logged in. Once it has, ssh-agent errors are treated as temporary
+/// and retried. Otherwise a restart of the agent could stop a lease's renewals, and the lease would
+/// expire.
 static HAS_LOGGED_IN: AtomicBool = AtomicBool::new(false);
 
 /// The expiry time and reason of each recent failed login, keyed by proxy command.

@@ -104,8 +104,9 @@ impl NodeEndpoint {
     /// the requested command.
     pub(crate) fn forces_command(&self) -> bool {
         let NodeEndpoint::Node(node) = self else { return false };
-        // Skip fallback ssh-agent identities. They offer a force-command certificate only if the
-        // primary identity may have one too.
+        // Ignore fallback entries that use the ssh-agent without naming a certificate. The login
+        // skips their force-command certificates, unless the primary identity may force a command
+        // too. That case is covered by checking the primary identity.
         let is_known =
             |it: &&ClientIdentity| !matches!(it, ClientIdentity::Agent { certificate: None, .. });
         node.others

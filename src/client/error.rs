@@ -4,8 +4,8 @@
 //! After [`Error::UnknownOutcome`], a write may have been applied. After [`Error::Other`], the
 //! message explains what to do. After any other variant, the write was not applied.
 //!
-//! Applications read the fields of the [`Failure`] in each variant, so the variants use that stable
-//! public type instead of the crate's internal failure type.
+//! Each variant contains a [`Failure`], whose fields applications can read. That type is part of
+//! the stable API, and is separate from the crate's internal type of the same name.
 
 use crate::wire::error::{self, Code};
 use crate::wire::failure::Failure;

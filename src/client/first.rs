@@ -4,9 +4,13 @@
 //!
 //! Slow attempts are not cancelled. On a busy machine or through a bastion, every handshake is
 //! slow, and starting over elsewhere would only take longer. The cost is a few unused handshakes.
-//! If a host does not even accept the TCP connection, the next attempt starts sooner: see
-//! [`SILENCE`]. If a proxy command has reached its node, the next attempt starts later, because it
-//! would cost another login at the bastion: see [`NODE_REACHED`].
+//!
+//! Two signals from a running attempt change when the next attempt starts:
+//!
+//! * [`SILENCE`]: the host has not even accepted the TCP connection. It is probably down, so the
+//!   next attempt starts sooner.
+//! * [`NODE_REACHED`]: a proxy command has reached its node. This attempt will probably succeed, so
+//!   the next one starts later, which avoids another login at the bastion.
 
 use crate::transport::client::{NODE_REACHED, SILENCE};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -21,8 +25,8 @@ use tokio::sync::Notify;
 const NEXT_AFTER: Duration = Duration::from_secs(1);
 
 /// The maximum number of concurrent attempts. More could overload a bastion, whose sshd starts
-/// dropping connections at ten concurrent logins. Fewer could all hit dead nodes, because a
-/// nine-node cluster works with four nodes down.
+/// dropping connections at ten concurrent logins. With fewer, all attempts could be stuck on dead
+/// nodes of a working cluster: a cluster of nine nodes can have four nodes down.
 const AT_ONCE: usize = 5;
 
 /// The result of the attempts: the first success, if any, and the failures before it.
@@ -42,9 +46,11 @@ where
     first_preferring(endpoints, usize::MAX).await
 }
 
-/// Like `first`, but only the first `preferred` endpoints start early when a host is slow to accept
-/// the TCP connection. The remaining endpoints failed recently, and must not be chosen just because
-/// the preferred ones have high latency.
+/// Like `first`, for a list that starts with `preferred` good endpoints and ends with endpoints
+/// that failed recently.
+///
+/// The `SILENCE` signal never starts one of the failed endpoints early. Otherwise a failed endpoint
+/// could be chosen just because the good ones have high latency.
 pub(super) async fn first_preferring<T, E, F>(
     endpoints: impl IntoIterator<Item = F>,
     preferred: usize,
@@ -80,7 +86,8 @@ where
     }
 }
 
-/// Waits until no attempt has reached its node for [`NEXT_AFTER`]. Each attempt reports only once.
+/// Waits for [`NEXT_AFTER`], and restarts the wait whenever an attempt reaches its node. The total
+/// wait is bounded, because each attempt sends that signal only once.
 async fn no_progress(reached: &Notify) {
     while tokio::time::timeout(NEXT_AFTER, reached.notified()).await.is_ok() {}
 }

@@ -278,8 +278,8 @@ impl Client {
             let key = holder.place.key().clone();
             let _may_be_dropped = give.send((Arc::clone(&holder.tenure), key, holder.place.token));
             tell.send_replace(stopped.run_until_cancelled(holder.keep(&client)).await);
-            // Even if the lock is lost, release it only when the guard is dropped, because the
-            // holder may still be working.
+            // Wait for the guard to be dropped, even if the lock was reported as lost. The
+            // application may still be working, and a release would let the next holder start.
             stopped.cancelled().await;
             holder.release(&client, Duration::ZERO).await
         });

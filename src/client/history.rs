@@ -1,5 +1,5 @@
 //! Client methods for transactions, prefix operations, export and import, and reading history. They
-//! all require cluster version 4.
+//! all require the cluster to be at version 4 or later.
 
 use super::error::Error;
 use super::kv::{Client, Entry, copy, mismatch};
@@ -48,7 +48,7 @@ impl Client {
     /// Returns the past changes of `keys`, including who made each change and when.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if `from_revision` is no longer in the history.
+    /// [`Error::Compacted`] if `from_revision` has been compacted.
     pub async fn history(&self, keys: KeyRange, options: HistoryOptions) -> Result<History, Error> {
         let HistoryOptions { since, from_revision, user, values, limit } = options;
         let (from, previous_values) = (from_revision.map(Position::at), values);
@@ -108,7 +108,7 @@ impl Client {
     /// Reads a key as it was at a revision.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if the history no longer has that revision.
+    /// [`Error::Compacted`] if that revision has been compacted.
     pub async fn get_at(&self, key: impl AsRef<[u8]>, revision: u64) -> Result<Entry, Error> {
         self.read_key(copy(key), At::Revision(revision)).await
     }

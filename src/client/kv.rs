@@ -28,13 +28,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio_util::sync::DropGuard;
 
-/// The maximum timeout of a call. It ensures that every retry is deduplicated: the cluster
-/// remembers a request id for two minutes, and a node may take up to one minute to propose a retry
-/// that it has received.
+/// The maximum timeout of a call.
+///
+/// The limit ensures that every retry is deduplicated. The client retries for at most one minute,
+/// and a node may take another minute to propose the last retry. The cluster remembers a request id
+/// for those two minutes.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
-/// How long watches and lock waits retry while no node's host key is trusted. This leaves time for
-/// new credential files to arrive.
+/// How long watches and lock waits keep retrying when host key verification fails for every node.
+/// This leaves time for new credential files to be installed.
 const UNTRUSTED_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// An async client for a cluster.
@@ -142,8 +144,9 @@ impl Client {
         Client::through(endpoints.into_iter().map(Login::new).collect())
     }
 
-    /// Creates a client whose connections belong to `group`. If `subsystem` is given, the client
-    /// acts on behalf of the sidecar user whose name and permissions that SSH subsystem encodes.
+    /// Creates a client whose connections belong to `group`. A sidecar (a proxy for applications)
+    /// passes `subsystem` to act on behalf of one of its users. It is an SSH subsystem name that
+    /// encodes the user's name and permissions.
     pub(crate) fn in_group(
         nodes: &[Node],
         group: &Arc<ConnectionGroup>,
@@ -303,6 +306,9 @@ impl Client {
 
     /// Validates a request and sends it to the cluster. A write without a request id is given one,
     /// so that it can be retried after a node failure and is still applied only once.
+    ///
+    /// A client that writes often opens a session in the cluster, and numbers its writes within
+    /// that session. Other writes get random ids.
     pub(crate) async fn ask(
         &self,
         asked: &mut ClientRequest,
@@ -320,14 +326,14 @@ impl Client {
             asked.request_id = Some(numbered.id());
             let answered = self.cluster.ask(asked, timeout).await;
             match answered.as_ref().map_err(|failure| failure.code) {
-                // Nothing was written, so retry below with a random id instead of a session id.
+                // Nothing was written, so retry below with a random request id.
                 Err(Code::SessionExpired) => numbered.end_session(),
                 Err(Code::UnknownOutcome) => {
                     numbered.end_session();
                     return answered;
                 }
-                // These two errors also mean that the store processed the write, so the session is
-                // open.
+                // Like a success, these two errors come from applying the write. They therefore
+                // prove that the cluster has opened the session.
                 Ok(_) | Err(Code::ConditionFailed | Code::NotFound) => {
                     numbered.succeeded();
                     return answered;
@@ -346,8 +352,8 @@ impl Client {
         self.cluster.is_refused()
     }
 
-    /// Returns for how long the host keys of all configured nodes have failed verification. Returns
-    /// `None` if a node that the client has discovered is still trusted.
+    /// Returns how long host key verification has been failing for all configured nodes. Returns
+    /// `None` if any node is still trusted, including one that the client has discovered.
     pub(crate) fn untrusted_for(&self) -> Option<Duration> {
         if self.cluster.any_node(Login::has_logged_in) {
             return None;
@@ -358,7 +364,8 @@ impl Client {
 
 impl Ask for Client {
     async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        // A renewal is retried for as long as its lease may be alive.
+        // Leave the errors of a lease renewal unchanged, so that the caller keeps retrying for as
+        // long as the lease may be alive.
         let is_renewal = matches!(request, Request::RenewLease(_));
         Client::ask(self, &mut request.into(), timeout).await.map_err(|failure| {
             if is_renewal
@@ -367,7 +374,8 @@ impl Ask for Client {
             {
                 return failure;
             }
-            // Recipes would retry `no_quorum` forever, and a library has no other way to report it.
+            // Watches and locks retry `no_quorum` forever, so the application would never learn
+            // that the host keys are untrusted. Return an error that is not retried instead.
             let hint = "if the cluster was restored or deployed again, install its new credentials";
             Failure::new(Code::BadSettings, failure.message, hint)
         })

@@ -13,7 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Part of the message of `DialError::Host`.
+/// The text by which a failed host key verification (`DialError::Host`) is recognised in an error
+/// message.
 const NOT_TRUSTED: &str = " is not trusted: ";
 
 /// A node's endpoint and the result of the last login there.
@@ -22,12 +23,12 @@ pub(super) struct Login {
     name: String,
     refused_key: AtomicBool,
     logged_in: AtomicBool,
-    /// Since when every connection attempt has failed to verify the node's host key.
+    /// When host key verification started to fail. Reset by any attempt that has another result.
     untrusted_since: Mutex<Option<Instant>>,
-    /// If the client acts on behalf of a sidecar's user: the SSH subsystem name that identifies
-    /// that user.
+    /// The SSH subsystem name that identifies a user, if the client is a proxy (a sidecar) that
+    /// acts on that user's behalf.
     delegation: Option<Arc<str>>,
-    /// The group that every SSH connection to the node joins.
+    /// The group to which each new SSH connection is added, so that all can be closed together.
     group: Option<Arc<ConnectionGroup>>,
 }
 

@@ -1,8 +1,9 @@
 //! Discovers the cluster's members, so that a long-running client keeps working when the cluster
 //! moves to other hosts.
 //!
-//! A discovered member must present a certificate from the same host CA, so a wrong address only
-//! causes a failed connection attempt. The nodes from the ssh_config stay first in the list.
+//! A discovered member must present a certificate from the same host CA as the configured nodes, so
+//! a wrong address only causes a failed connection attempt. The nodes from the ssh_config stay
+//! first in the list.
 
 use super::cluster::Cluster;
 use super::endpoint::{ChannelEvent, NodeEndpoint};
@@ -23,8 +24,8 @@ const ASK_LIMIT: Duration = Duration::from_secs(5);
 /// The size limit for the response. It is enough for the largest cluster.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 
-/// The maximum number of discovered members that are used in addition to the configured nodes. No
-/// cluster has this many voters.
+/// The maximum number of discovered members that are used in addition to the configured nodes. It
+/// exceeds the number of voters in any cluster.
 const LEARNED_MAX: usize = 16;
 
 /// The fields that the client needs from the output of `paxos members`.

@@ -2,10 +2,10 @@
 //! responses to calls by id.
 //!
 //! A call needs no task, channel or timer of its own. If it is the only call in flight, it writes
-//! directly to russh's queue. Concurrent calls go through a writer task, which combines them into
-//! packets. Responses are dispatched in the connection's loop, and a single timer enforces all
-//! timeouts. If the channel breaks, every call in flight fails with [`RpcError::Lost`], which means
-//! that the node may have received it.
+//! directly to the SSH library's send queue. Concurrent calls go through a writer task, which
+//! combines them into packets. Responses are dispatched in the connection's loop, and a single
+//! timer enforces all timeouts. If the channel breaks, every call in flight fails with
+//! [`RpcError::Lost`], which means that the node may have received it.
 
 use super::endpoint::{StreamInput, StreamOutput};
 use super::rpc_error::RpcError;
@@ -45,9 +45,10 @@ const WRITE_BYTES: usize = 64 << 10;
 /// The approximate size of a request, excluding its key and values.
 const REQUEST_BYTES: usize = 192;
 
-/// The time added to a call's timeout to allow for the network round trip. A node responds within
-/// the timeout itself, so a node that takes longer is considered unreachable. Giving up too early
-/// is safe, because the outcome is then reported as unknown.
+/// The time added to a call's timeout to allow for the network round trip. The node enforces the
+/// timeout and always responds by then. If no response arrives within this extra time, the node is
+/// considered unreachable. Giving up too early is safe, because the outcome is then reported as
+/// unknown.
 const GRACE: Duration = Duration::from_millis(500);
 
 /// The sending side of a transport for RPC frames.
@@ -117,8 +118,9 @@ impl Waiting {
 struct RpcState {
     next_id: u64,
     waiting: BTreeMap<u64, Waiting>,
-    /// Requests that found the writer's queue full. They are parked here instead of awaiting queue
-    /// capacity, because a future that is not being polled would hold on to its reserved capacity.
+    /// Requests that found the writer's queue full. Their callers do not await the queue, because
+    /// tokio would reserve the next free entry for a waiting caller. If that caller's future were
+    /// not being polled, the entry would stay unusable for other calls.
     overflow: BTreeMap<u64, Framed>,
     /// The next time at which to check for timed-out calls.
     alarm: Option<Instant>,
@@ -248,8 +250,9 @@ impl RpcClient {
         self.delegation.clone()
     }
 
-    /// Like [`RpcClient::open`], but optionally on behalf of a user. If the node rejects the user's
-    /// subsystem, there is no fallback to the ordinary one, which would grant more permissions.
+    /// Like [`RpcClient::open`], but optionally on behalf of a user. `delegation` is a subsystem
+    /// name that restricts the channel to that user's permissions. If the node rejects it, this
+    /// fails, because falling back to the ordinary subsystem would lift the restriction.
     pub(super) async fn open_for(
         connection: &Connection,
         delegation: Option<Arc<str>>,
@@ -419,8 +422,8 @@ async fn write(
 ) {
     let writing = async {
         while let Some(first) = next_queued(&mut requests, shared.shortcut.as_ref()).await {
-            // Yield so that other ready callers can add their requests to this packet. Otherwise
-            // tokio would run this newly woken task ahead of them.
+            // Yield so that other callers can add their requests to this packet. tokio runs a newly
+            // woken task first, so without the yield each request would be sent alone.
             tokio::task::yield_now().await;
             let (mut out, mut next) = (Vec::new(), Some(first));
             while let Some(Framed { id, timeout, asked }) = next.take() {
@@ -455,8 +458,8 @@ async fn write(
     requests.close();
 }
 
-/// Fails all calls if the reader task is dropped at runtime shutdown, because that task also
-/// enforces their timeouts.
+/// Fails all calls when the reader task is dropped, as happens at runtime shutdown. That task
+/// enforces the timeouts, so without it the calls would wait forever.
 struct Reading(Arc<Shared>);
 
 impl Drop for Reading {

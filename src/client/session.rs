@@ -103,8 +103,9 @@ impl Numbered<'_> {
         self.has_succeeded = true;
     }
 
-    /// Abandons the session. No later write then acknowledges this one, so the cluster keeps its
-    /// outcome for a retry.
+    /// Abandons the session. A later write in the same session would acknowledge this write, and
+    /// the cluster would forget its outcome. Without the session, the outcome stays available for a
+    /// retry.
     pub(super) fn end_session(&self) {
         let state = &mut *self.session.lock();
         if state.open.as_ref().is_some_and(|open| open.nonce == self.numbers.nonce) {

@@ -2,8 +2,9 @@
 //!
 //! Like any request, a renewal moves to the next node when the current node has used up its share
 //! of the timeout. But if the whole cluster is slow, the next node will take just as long. Earlier
-//! attempts therefore continue, and the first success is used. This is safe because the holder
-//! measures the lease's TTL from before the first attempt.
+//! attempts therefore continue, and the first success is used. A late response cannot make the
+//! lease's holder overestimate its remaining time, because the holder counts the TTL from before
+//! the first attempt was sent.
 
 use super::rpc::RpcClient;
 use super::rpc_error::RpcError;
@@ -76,8 +77,8 @@ mod tests {
     use std::time::Duration;
     use tokio::sync::watch;
 
-    /// A fake node. If `answers` is set, it responds to its first request only after a retry has
-    /// reached any node. Otherwise it never responds.
+    /// A fake node. If `answers` is false, it never responds. Otherwise it delays its first
+    /// response until the client has sent a retry, to this node or to another.
     #[derive(Clone)]
     struct Node {
         answers: bool,

@@ -51,8 +51,9 @@ impl View {
         self.revision().is_some()
     }
 
-    /// Returns whether the view is disconnected, which means that for eight seconds it has had no
-    /// response from a node that knows a leader. A disconnected view keeps its last contents.
+    /// Returns whether the view is disconnected, which means that it has had no response for eight
+    /// seconds. Only responses from nodes that know a leader count. A disconnected view keeps its
+    /// last contents.
     pub fn is_cut_off(&self) -> bool {
         self.is_cut_off
     }

@@ -3,7 +3,8 @@
 //! The parser supports `Host` and the options for a node's address, host key verification and
 //! client credentials. Other options are ignored, with a warning if they affect trust or the route.
 //! Hosts that are not nodes are ignored too. `Include` and `Match` are errors, because they could
-//! change the connection's destination. The only exception is a `Match` on the alias `any`.
+//! change the connection's destination. The only exception is a `Match` on the host alias `any`,
+//! which lets `ssh` users connect to any available node.
 //!
 //! Quotes, tokens and variables have the same meaning as in OpenSSH; see
 //! [`config_text`](crate::transport::client::config_text).
@@ -75,7 +76,7 @@ impl Node {
         Node { name, endpoint, identity, others: Vec::new(), revoked, files: None }
     }
 
-    /// Pins the current credentials, so that `reread` no longer reloads them.
+    /// Pins the current credentials, so that `reread` does not reload them.
     pub(crate) fn without_files(self) -> Node {
         Node { files: None, ..self }
     }
@@ -135,7 +136,8 @@ impl Files {
         let load = |key: Option<&Path>| load_identities(key, &self.certificates, agent);
         let mut all = if self.keys.is_empty() && agent.is_some() { load(None) } else { Vec::new() };
         match (&self.keys[..], &self.certificates[..]) {
-            // One key and one certificate are meant as a pair, so report an error in either.
+            // A single key with a single certificate is clearly meant as a pair. If either file is
+            // unusable, report the error instead of skipping the file.
             ([key], [certificate]) => all.push(load_identity(Some(key), Some(certificate), agent)),
             _ => all.extend(self.keys().iter().flat_map(|key| load(Some(key.as_path())))),
         }
@@ -299,8 +301,9 @@ impl SshConfig {
         let names = names.filter(|name| !name.contains(['*', '?', '!']) && seen.insert(*name));
         let (mut nodes, mut others): (Vec<&String>, Vec<&String>) =
             names.partition(|name| has_alias_of_node(name, &sections));
-        // If the file has no complete node, treat every host except the bastions as a node, so that
-        // the error names the missing option.
+        // A host counts as a node if it has a node's `HostKeyAlias`. If no host has one, treat all
+        // hosts except the bastions as nodes. The user then gets an error about the missing option,
+        // instead of an empty list of nodes.
         let is_incomplete = nodes.is_empty();
         if is_incomplete {
             nodes = std::mem::take(&mut others);
@@ -427,7 +430,8 @@ fn check_way(name: &str, sections: &[Section<'_>]) -> Result<(), Fault> {
             return Ok(());
         };
         (name, line) = (expand_tokens(&hop.host, |it| host.token(it)), *number);
-        // Token expansion can make the name grow on each iteration.
+        // Treat a very long name as a loop too, because token expansion can make the name grow on
+        // each iteration.
         if name.len() > usize::from(u8::MAX) {
             break;
         }

@@ -23,7 +23,8 @@ pub(super) fn sections(text: &str) -> Result<Vec<Section<'_>>, Fault> {
                 return Err((number, format!("Host {rest:?} is no list of names")));
             }
             "host" => words,
-            // A `Match` on the alias `any` applies to no individual node, so it gets no patterns.
+            // The host alias `any` lets `ssh` users connect to any available node. Its options
+            // apply to no individual node, so its section gets no patterns.
             "match" if is_any_node(&words) => Vec::new(),
             "include" | "match" => {
                 return Err((number, format!("{keyword} is not understood here")));
@@ -57,8 +58,9 @@ pub(super) struct Value<'a> {
 }
 
 impl Value<'_> {
-    /// Parses the arguments. Where `ssh` would reject unbalanced quotes or extra arguments, the
-    /// text is taken literally, because it can only be meant as a single path.
+    /// Parses the arguments, more leniently than `ssh`. If the quotes are unbalanced, or a
+    /// single-argument option has several arguments, the whole text is used as the value. Such a
+    /// text is most likely an unquoted path that contains an apostrophe or a space.
     pub(super) fn of(text: &str) -> Value<'_> {
         let all = arguments(text).unwrap_or_else(|_| vec![text.to_owned()]);
         let one = if let [one] = &all[..] { one.clone() } else { text.to_owned() };

@@ -1,4 +1,8 @@
-//! Finds the lines of an ssh_config that have no effect here, although their author expects one.
+//! Warns about lines of an ssh_config that this client ignores, but that the user probably expects
+//! to have an effect.
+//!
+//! A host in the file counts as a cluster node if its `HostKeyAlias` has the form
+//! `NODE.CLUSTER.paxos`.
 
 use super::sections::{Section, Value, options_of};
 use super::{HostBlock, NODE_ALIAS};
@@ -53,8 +57,12 @@ const OTHER_KEYWORDS: &str = "\
 const TRUST: &str = "a node is trusted if a CA in UserKnownHostsFile has signed its host key";
 const ROUTE: &str = "only HostName, Port, ProxyJump and ProxyCommand determine the route to a node";
 
-/// The ignored options that affect trust or the route. Each has the values with which `ssh` behaves
-/// like this client, and a description of what this client does.
+/// The options that this client ignores, although in `ssh` they affect host verification or the
+/// route. Each entry has:
+///
+/// * the option's name;
+/// * the values that need no warning, because this client behaves that way anyway;
+/// * a description of what this client does instead.
 const IGNORED: [(&str, &[&str], &str); 13] = [
     ("AddressFamily", &["any"], ROUTE),
     ("BindAddress", &[], ROUTE),
@@ -90,7 +98,8 @@ pub(super) fn find(
     all.iter().map(|(line, message)| format!("{path}:{line}: {}", one_line(message))).collect()
 }
 
-/// Checks all sections, as `ssh` does: a misspelling may be the reason why a host is not a node.
+/// Finds unknown keywords. Like `ssh`, this checks all sections, and not only those of nodes. A
+/// misspelled `HostKeyAlias` could be the very reason why a host is not recognised as a node.
 fn unknown_keywords(text: &str, sections: &[Section<'_>]) -> Warnings {
     let known = format!("{KEYWORDS} {OTHER_KEYWORDS}").to_ascii_lowercase();
     let known: BTreeSet<&str> = known.split(' ').collect();
@@ -137,7 +146,8 @@ fn ignored_options(sections: &[Section<'_>], nodes: &[HostBlock]) -> Warnings {
     warnings
 }
 
-/// Finds the hosts that are not nodes, although their own block names the nodes' known-hosts file.
+/// Finds the hosts that were probably meant to be nodes: they use the same known-hosts file as the
+/// nodes, but lack a node's `HostKeyAlias`.
 fn incomplete_nodes(sections: &[Section<'_>], nodes: &[HostBlock], others: &[String]) -> Warnings {
     let is_of_cluster = |rest: &str| {
         let files = Some(Value::of(rest).all);

@@ -1,12 +1,13 @@
-//! Limits and URL parsing for sidecars that present themselves as members of an etcd cluster. The
-//! sidecar and the inventory validation share these definitions.
+//! Limits and URL parsing for sidecars, the proxies that serve etcd's API and present themselves as
+//! members of an etcd cluster. The sidecar enforces these rules at run time, and `paxos-ctl` checks
+//! them before a deployment.
 
 /// The maximum number of users per sidecar. The sidecar keeps one node connection for each user who
 /// has made a request.
 pub(crate) const USERS_MAX: usize = 64;
 
-/// The maximum lengths of a user's name and permission list, in that order. Every request is
-/// checked against the whole list.
+/// The maximum lengths of a user's name and permission list, in that order. The list is limited
+/// because every request is checked against all of it.
 pub(crate) const USER_BYTES_MAX: [usize; 2] = [64, 4096];
 
 /// The maximum length of the member list, which is more than any real etcd cluster needs.

@@ -42,8 +42,9 @@ impl Listen {
         Ok(all)
     }
 
-    /// Returns whether the two addresses cannot both be bound. With such a pair, the sidecar would
-    /// wait forever for a port that it already holds.
+    /// Returns whether the two addresses conflict, as `0.0.0.0:2379` and `127.0.0.1:2379` do. Given
+    /// both, the sidecar would bind the first, and could wait forever for the second to become
+    /// free.
     pub(crate) fn overlaps(self, other: Listen) -> bool {
         let includes = |one: IpAddr, other: IpAddr| {
             one == other || (one.is_unspecified() && (one.is_ipv6() || other.is_ipv4()))
@@ -70,7 +71,8 @@ impl fmt::Display for Listen {
     }
 }
 
-/// A set of IP address ranges. It may not cover all IPv4 addresses or all global IPv6 addresses.
+/// A set of IP address ranges. Parsing rejects a set that would admit everyone, that is, all IPv4
+/// addresses or all global IPv6 addresses.
 ///
 /// IPv4 addresses are stored in IPv4-mapped form, so `10.0.0.1` and `::ffff:10.0.0.1` are
 /// equivalent.

@@ -1,12 +1,13 @@
 //! Decides whether a new TLS file may replace the one in use. The sidecar and `paxos-ctl` apply the
-//! same rule: a file that cannot be used now never replaces one that can.
+//! same rule: a working file is replaced only by another file that works right now.
 
 use super::tls::Pem;
 use super::x509::Facts;
 use sha2::{Digest, Sha256};
 use tokio_rustls::rustls::pki_types::UnixTime;
 
-/// Returns the first 48 bits of a file's SHA-256 digest, which a metric can hold exactly.
+/// Returns the first 48 bits of a file's SHA-256 digest. The checksum is exported as a Prometheus
+/// metric, and a longer one might be rounded when stored as a float.
 pub(crate) fn checksum(file: &Pem) -> i64 {
     Sha256::digest(file.bytes()).iter().take(6).fold(0, |sum, byte| (sum << 8) | i64::from(*byte))
 }
@@ -42,7 +43,8 @@ impl CertificateFile {
 /// Returns the reason why clients would reject this chain, whichever root CA they trust.
 fn server_fault(chain: &[Facts<'_>], now: u64) -> Option<&'static str> {
     let (own, others) = chain.split_first()?;
-    // Only the direct issuer is checked. Further up, a client may have a valid path of its own.
+    // Check only the CA that issued the server's certificate. An expired CA higher in the chain may
+    // be harmless, because a client may know another path to a root that it trusts.
     let issuers: Vec<_> =
         others.iter().filter(|ca| ca.is_issuer_of(own) && !ca.is_self_issued()).collect();
     if now < *own.validity.start() {

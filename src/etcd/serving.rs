@@ -1,12 +1,14 @@
-//! Records the addresses at which the source etcd was still serving when an import finished.
+//! Records the addresses at which etcd was still serving when its keys were imported.
 //!
-//! If a sidecar later takes over one of these addresses, it treats the import as only a rehearsal.
-//! Clients could still write to etcd at that address after the import, so the imported data may be
-//! stale.
+//! In a migration, etcd first leaves the address that its clients use, and the keys are imported
+//! afterwards. A sidecar (a proxy that serves etcd's API) takes over that address. If the sidecar
+//! finds its own address in the record, clients could still write to etcd after the import. The
+//! imported data may then be stale, so the sidecar does not serve it.
 //!
 //! The addresses are stored as a space-separated list. Each entry is `IP:PORT`, an advertised URL,
-//! or `IP:PORT@HOSTNAME` for a loopback or wildcard address. One more entry is a random ID, which
-//! distinguishes imports from the same addresses. Older versions neither write nor use the ID.
+//! or `IP:PORT@HOSTNAME` for a loopback or wildcard address. The list also has an entry with a
+//! random ID, to tell apart two imports that have the same addresses. Older versions neither write
+//! nor use the ID.
 
 use std::net::{SocketAddr, UdpSocket};
 
@@ -31,7 +33,8 @@ pub(crate) fn word(address: SocketAddr) -> String {
     }
 }
 
-/// Returns whether a local listener on `listener` takes over the address in the list entry `text`.
+/// Returns whether a socket bound to `listener` on this machine would receive the connections for
+/// the address in the list entry `text`.
 pub(crate) fn is_replaced_by(text: &str, listener: SocketAddr) -> bool {
     let Some(Ok(address)) = text.split('@').next().map(str::parse::<SocketAddr>) else {
         return false;

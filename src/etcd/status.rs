@@ -74,8 +74,8 @@ impl Status {
     pub(crate) const CANCELLED: Status = Status::fixed(1, "context canceled");
 
     /// The status that closes a stream and makes the client resume it. etcd's Go client resumes
-    /// after `INTERNAL` and `UNAVAILABLE`. `NO_LEADER` is unsuitable, because its text makes that
-    /// client close all its watches.
+    /// after `INTERNAL` and `UNAVAILABLE`. `NO_LEADER` also has the code `UNAVAILABLE`, but cannot
+    /// be used here: the Go client recognises its text, and closes all its watches.
     pub(crate) const NOT_SERVED: Status =
         Status::fixed(UNAVAILABLE, "paxos: the cluster serves no requests at this moment");
 

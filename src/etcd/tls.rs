@@ -111,8 +111,9 @@ impl Pem {
     }
 }
 
-/// Loads the certificate chain and private key that this side presents. Checks here that they
-/// match, because rustls's own check rejects X.509 version 1 certificates.
+/// Loads the certificate chain and private key that this side presents. This function checks that
+/// the key belongs to the certificate. It does not use rustls's check, which rejects X.509 version
+/// 1 certificates.
 pub(crate) fn identity(certificate: &Pem, key: &Pem) -> Result<Arc<SingleCertAndKey>, String> {
     let chain = certificate.certificates()?;
     // Discard the parser's error, which may quote part of the private key.
@@ -246,8 +247,8 @@ impl ExtendedKeyUsageValidator for ForClients {
     }
 }
 
-/// The reason why a client's certificate is refused although its signatures are valid. The text
-/// follows the words "the certificate".
+/// The reason why a client's certificate is refused although its signatures are valid. Each message
+/// completes a sentence that starts with "the certificate".
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
     #[error("{0}")]
@@ -273,9 +274,9 @@ impl Verifier<dyn ClientCertVerifier> {
                 || self.check_chain(|_| true, certificate, chain, since).is_ok())
     }
 
-    /// Checks that a client's chain is valid at `time` and leads to a CA accepted by the `counts`
-    /// predicate. If there are several paths, one without a violated restriction is enough. The
-    /// error is `None` if there is no path at all.
+    /// Checks that a client's chain is valid at `time` and leads to a CA that satisfies the
+    /// predicate `counts`. If there are several paths to such a CA, one valid path is enough. The
+    /// error is the restriction that a path violates, or `None` if there is no path at all.
     fn check_chain(
         &self,
         counts: impl Fn(&Facts<'_>) -> bool,
@@ -291,7 +292,9 @@ impl Verifier<dyn ClientCertVerifier> {
             .unzip();
         let refusal = Cell::new(None);
         let check_path = |path: &VerifiedPath<'_>| -> Result<(), webpki::Error> {
-            // Compare addresses, because anchors with different restrictions can be equal.
+            // Find the CA certificate of this trust anchor by pointer. An anchor omits the key
+            // usages and the path length, so the anchors of two different certificates can compare
+            // equal.
             let root = roots.iter().position(|root| std::ptr::eq(root, path.anchor()));
             let root = signers[root.ok_or(webpki::Error::UnknownIssuer)?];
             let intermediates = Vec::from_iter(path.intermediate_certificates().map(|it| it.der()));
@@ -314,8 +317,9 @@ impl Verifier<dyn ClientCertVerifier> {
 
 impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // Send no hints. With hints, a Go client would not present a certificate that is trusted
-        // directly through the CA file.
+        // Send no list of acceptable CAs. Given such a list, a Go client presents its certificate
+        // only if one of those CAs issued it. That would exclude a client whose own certificate is
+        // in the CA file.
         &[]
     }
 
@@ -335,7 +339,8 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
             return match self.check_chain(is_valid, certificate, chain, now) {
                 Ok(()) => Ok(ClientCertVerified::assertion()),
                 Err(Some(refusal)) => Err(refusal.into()),
-                // rustls provides the error, which also selects the TLS alert.
+                // There is no path to a CA. Run rustls's verifier to get a precise error, which
+                // also determines the TLS alert that the client receives.
                 Err(None) => {
                     self.inner()?.verify_client_cert(certificate, chain, now)?;
                     Err(CertificateError::UnknownIssuer.into())
@@ -421,8 +426,8 @@ fn fault_of_chain(error: &webpki::Error) -> &'static str {
     }
 }
 
-/// Returns the label and restriction of each certificate in a CA file that excludes some or all of
-/// the clients that depend on it.
+/// Finds the certificates in a CA file whose restrictions would cause clients to be rejected.
+/// Returns the label and the restriction of each.
 pub(crate) fn restrictions(pem: &[u8]) -> Vec<(String, Restriction)> {
     let text = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
     let restriction = |certificate: CertificateDer<'_>| {

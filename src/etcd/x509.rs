@@ -47,7 +47,8 @@ struct Extension<'a> {
     value: &'a [u8],
 }
 
-/// A restriction in a certificate that keeps etcd from accepting a client.
+/// A restriction in a certificate that makes etcd reject a client whose chain includes the
+/// certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Restriction {
     #[error("has an extendedKeyUsage without clientAuth")]
@@ -150,7 +151,8 @@ impl<'a> Facts<'a> {
         Ok(())
     }
 
-    /// Checks that this CA may vouch for a client, with `intermediates` other CAs between the two.
+    /// Checks that this CA may be part of a client's chain. `intermediates` is the number of CAs
+    /// between this CA and the client's certificate.
     pub(crate) fn check_as_client_ca(&self, intermediates: usize) -> Result<(), Restriction> {
         self.check_for_clients()?;
         if self.extensions.iter().any(Extension::forbids_signing) {

@@ -39,8 +39,9 @@ const RELAYED_BYTES_MAX: usize = 32 << 20;
 /// starve another.
 const RESERVE_BYTES: usize = 2 << 20;
 
-/// How long a stream, or the response to an applied write, waits for memory. This is long enough
-/// for several stalled clients to be disconnected.
+/// How long to wait for memory for a stream's output, or for the response to a write that was
+/// already applied. The sidecar frees memory by disconnecting clients that have stopped reading,
+/// and this is long enough to disconnect several of them.
 const LONG_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The largest factor by which data grows when rendered as text: JSON writes a zero byte as
@@ -103,8 +104,8 @@ impl Budget {
     }
 
     /// Runs a request like [`keys::ask`], within the memory limits. A large response is returned
-    /// with a `Charge` that reserves the memory to render it. The caller holds that charge until
-    /// the rendered output has been charged separately.
+    /// with a `Charge` that reserves the memory to render it. The caller must keep that reservation
+    /// until it has rendered the response and charged the output to the client's account.
     pub(super) async fn ask(
         &self,
         cluster: &Cluster,
@@ -149,7 +150,8 @@ impl Budget {
     }
 }
 
-/// A client whose requests go through [`Budget::ask`]. It holds the memory of its latest response.
+/// A client whose requests go through [`Budget::ask`]. It keeps the memory reservation for each
+/// response until the next request.
 pub(super) struct Budgeted<'a> {
     budget: &'a Budget,
     cluster: &'a Cluster,
@@ -178,8 +180,8 @@ impl Ask for Budgeted<'_> {
     }
 }
 
-/// A client for a request whose memory is covered by a reservation that the caller already holds.
-/// Waiting for a second reservation could deadlock with other callers.
+/// A client that reserves no memory, for a caller that already holds a reservation. If several
+/// callers each held one reservation while waiting for a second, they could deadlock.
 pub(super) struct Prepaid<'a>(pub(super) &'a Cluster, pub(super) Duration);
 
 impl Ask for Prepaid<'_> {

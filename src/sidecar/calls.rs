@@ -3,9 +3,9 @@
 //! channel to a node.
 //!
 //! A channel stays open for as long as its client runs, so it needs one of the permits for
-//! long-lived connections (see `waits.rs`). A channel that gets no permit is closed after one
-//! response, and may only renew or revoke a lease. The client reconnects for its next request, so
-//! it can keep its lease even when the sidecar is full.
+//! long-lived connections (see `waits.rs`). If no permit is free, the channel serves a single
+//! request, which must renew or revoke a lease, and then closes. By reconnecting for each renewal,
+//! a client can therefore keep its lease even when all permits are taken.
 
 use super::budget::{AS_BYTES, Terms};
 use super::cluster::Cluster;
@@ -83,7 +83,8 @@ pub(super) async fn serve(
         let _gone = send_all(output, unread.hold_in_pieces(&greeting)).await;
     }
     // Responses are written one at a time under the `turn` lock. A response stays charged to the
-    // memory account while it waits for the lock. The lock guards the last announced cluster ID.
+    // memory account while it waits for the lock. The mutex contains the cluster ID that was last
+    // sent to the client, so that a change of the ID can be announced.
     let (turn, budget) = (&Mutex::new(announced), &room.budget);
     let refusal = place.as_ref().err();
     let answer = |(Framed { id, timeout, mut asked }, body): (Framed, Option<Charge>)| async move {

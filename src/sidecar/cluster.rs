@@ -5,8 +5,8 @@
 //! a symlink to a directory, and an operator may copy the files one by one. The sidecar keeps using
 //! the old credentials until the new ones can be read and no node rejects them.
 //!
-//! After a renewal, running requests and commands keep their connections. If the permissions have
-//! changed, the sidecar closes every connection that it opened with any earlier certificate.
+//! If the new certificate has the same permissions, running requests keep their connections.
+//! Otherwise, the sidecar closes every connection that it opened with any earlier certificate.
 //! Requests, including the polls of watches and locks, are then repeated with the new certificate.
 //! Forwarded commands, such as `batch`, fail as they do when a node crashes.
 
@@ -50,12 +50,12 @@ pub use crate::released::sidecar_calls::cluster::*;
 /// every few seconds.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// How often the sidecar queries the cluster version while that version is below 4. The interval is
-/// long because the status response can be large.
+/// How often the sidecar checks whether an older cluster has been upgraded to version 4. The
+/// interval is long because the check uses `paxos status`, whose response can be large.
 const STATUS_EVERY: Duration = Duration::from_secs(30);
 
-/// The interval between queries for the member list, per member. A large cluster has a long list,
-/// and is therefore queried less often.
+/// The interval between queries for the member list is this duration times the number of members. A
+/// large cluster has a long list, and is therefore queried less often.
 const PAUSE_FOR_EACH_MEMBER: Duration = Duration::from_millis(100);
 
 /// The timeout of a health or status query. Nodes serve these queries from memory.
@@ -183,7 +183,7 @@ impl Login {
         })
     }
 
-    /// Determines the tenant name of these credentials, for the log.
+    /// Determines the user name that the cluster gives these credentials, for use in log messages.
     async fn learn_name(&self, is_connected: bool) {
         if self.is_named.load(Ordering::Relaxed) {
             return;
@@ -230,9 +230,10 @@ impl Login {
 /// Decides from each node's login result whether to switch to new credentials. Returns the reason
 /// to wait, or `None` to switch.
 ///
-/// While the old credentials work, one rejection is enough to wait: that node may not have loaded
-/// the new CA yet, and it could become the only reachable node. If the old credentials do not work,
-/// one successful login is enough to switch. An unreachable node does not count as a rejection.
+/// While the old credentials work, the sidecar waits if any node rejects the new ones: that node
+/// may not have loaded the new CA yet, and it could become the only reachable node. If the old
+/// credentials do not work, one successful login is enough to switch. An unreachable node does not
+/// count as a rejection.
 fn refusal(answers: Vec<Result<(), AskError>>, old_keys_serve: bool) -> Option<String> {
     if !old_keys_serve && answers.iter().any(Result::is_ok) {
         return None;
@@ -303,8 +304,8 @@ impl Cluster {
             let (login, had_id) = (self.login.load_full(), asked.request_id.is_some());
             let client = self.client_of(&login, user);
             let outcome = client.ask(asked, left).await;
-            // Other errors may come from a client that has not reached the current cluster.
-            // A renewal does not update the client's cluster ID.
+            // Record the client's cluster ID only if it is known to be current. After other errors,
+            // the client may not have reached the cluster. Lease renewals never update the ID.
             if outcome.as_ref().err().is_none_or(|it| it.code.general() == Code::ConditionFailed)
                 && !matches!(asked.request, Request::RenewLease(_))
             {
@@ -322,9 +323,10 @@ impl Cluster {
             }
             let is_same_user = login.credentials.users == self.login.load().credentials.users;
             match failure.code {
-                // Nothing was applied. A generated id may belong to the old client's session.
+                // Nothing was applied. Drop a request id that the old client generated, because the
+                // id may be valid only within that client's session.
                 Code::Denied => _ = asked.request_id.take_if(|_| !had_id),
-                // The cluster deduplicates a request id only within the requests of one user.
+                // A retry is safe only as the same user, because request ids are scoped to a user.
                 Code::UnknownOutcome if is_same_user => unknown = Some(failure),
                 _ => return Err(failure),
             }
@@ -458,7 +460,8 @@ impl Cluster {
         let logins = new.try_each().await;
         let has_logged_in = logins.iter().any(Result::is_ok);
         refusal(logins, self.state().trouble.is_none()).map_or(Ok(()), Err)?;
-        // The nodes' clocks decide on validity, so ours counts only if no node is reachable.
+        // If a node accepted the certificate, it is valid, whatever the local clock says. Check its
+        // dates against the local clock only if no node was reachable.
         if !has_logged_in && old.is_valid_now() && !new.is_valid_now() {
             return Err("the certificate has expired or is not valid yet".to_owned());
         }
@@ -488,7 +491,7 @@ impl Cluster {
             Ok(_) => None,
             Err(failure) => Some(failure.message.clone()),
         };
-        // etcd's API may need the cluster's id, so it is fetched before `/readyz` succeeds.
+        // Fetch the cluster's id before reporting readiness, because the etcd API may need it.
         if trouble.is_none() && self.floor().cluster.get().is_none() {
             Box::pin(self.learn_cluster()).await;
         }

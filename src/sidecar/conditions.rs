@@ -3,8 +3,9 @@
 //!
 //! The cluster checks the condition atomically with the write. A condition on a single revision
 //! becomes an ordinary conditional put or delete; other conditions, such as `If-Match: *` or a list
-//! of ETags, become a transaction. The same headers always produce the same request, so a client
-//! can retry with the same `Idempotency-Key`.
+//! of ETags, become a transaction. The same headers always produce the same request. This matters
+//! for retries, because the cluster accepts a repeated `Idempotency-Key` only for an identical
+//! request.
 
 use super::key_routes::{Headers, revision_of};
 use crate::api::refusals::condition_failed;
@@ -31,7 +32,7 @@ pub(super) enum Revisions {
 }
 
 /// Parses a header value into a set of revisions. Returns `None` if the value is malformed. An ETag
-/// from a different kind of server is valid, but matches no revision.
+/// that is not a number, such as `"abc"`, is accepted but matches no revision.
 fn named(text: &[u8], takes_weak: bool) -> Option<Revisions> {
     if text.trim_ascii() == b"*" {
         return Some(Revisions::Except(vec![ABSENT]));

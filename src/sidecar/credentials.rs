@@ -1,5 +1,5 @@
-//! Describes the sidecar's SSH credentials, so that a reload can distinguish a renewal from a
-//! change of permissions.
+//! Describes the sidecar's SSH credentials, so that a reload can distinguish a renewed certificate
+//! from a change of permissions.
 
 use crate::client::ssh_config::Node;
 use crate::tenants::person_name;
@@ -22,7 +22,8 @@ impl Credentials {
     pub(super) fn of(nodes: &[Node]) -> Credentials {
         let mut all = Credentials::default();
         let identities = nodes.iter().flat_map(|node| {
-            // Ignore plain fallback keys, because a renewal may replace a certificate's key.
+            // Ignore fallback identities that are plain keys. A renewed certificate may come with a
+            // new key, and that key's new fingerprint would look like a change of permissions.
             let fallbacks = node.others.iter().filter(|other| certificate(other).is_some());
             fallbacks.chain([&node.identity])
         });
@@ -61,8 +62,9 @@ pub(super) fn certificate(identity: &ClientIdentity) -> Option<&Certificate> {
     }
 }
 
-/// Returns the sidecar's tenant name if the cluster has issued its certificate. For a plain key or
-/// a certificate from a company CA, only the nodes know the name.
+/// Returns the user (tenant) name under which the cluster knows the sidecar. The name can be read
+/// only from a certificate that the cluster's own CA issued. Returns `None` for a plain key or a
+/// certificate from an external CA, because then only the nodes know the name.
 pub(super) fn tenant_name(nodes: &[Node]) -> Option<String> {
     let own = certificate(&nodes.first()?.identity).filter(|it| !is_company_user(it))?;
     let mut principals = own.valid_principals().iter();

@@ -64,9 +64,9 @@ impl Port {
     /// Returns the networks from which `listen` accepts clients, or `None` if there is no
     /// restriction.
     ///
-    /// Only plaintext ports are restricted. If there is both an external plaintext port and a
-    /// loopback port, the restriction applies to the loopback port only if it lists a loopback
-    /// network.
+    /// Only plaintext ports are restricted. If the sidecar has an external plaintext port, the
+    /// trusted networks are assumed to be meant for that port. An additional loopback port is then
+    /// unrestricted, unless the trusted networks include a loopback range.
     pub(super) fn networks_of(&self, listen: Listen) -> Option<Networks> {
         let is_further =
             !listen.is_wide() && self.listens.iter().any(|it| it.is_wide() && !it.is_tls);
@@ -132,8 +132,9 @@ impl Values {
             })
         })?;
         let members = self.members(advertised.as_ref())?;
-        // The Unix sockets grant all of the sidecar's permissions. If per-user permissions are
-        // configured, only the sockets' owner may open them.
+        // The Unix sockets need no login, and grant all of the sidecar's permissions. If per-user
+        // permissions are configured, restrict the sockets to their owner, so that users cannot
+        // bypass their own limits there.
         let access = if matches!(login, Login::Users(_)) { Access::Owner } else { settings.access };
         let port = Port { listens, networks, trusts_names, tls, login, advertised, members };
         let etcd_port = Some(port).filter(|port| !port.listens.is_empty());

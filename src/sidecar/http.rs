@@ -228,8 +228,8 @@ impl Http {
         let is_events =
             has_events && prefers(request.headers(), EVENT_STREAM, "application/x-ndjson");
         if let (Recipe::Watch(plan), true) = (&mut recipe, is_events) {
-            // A reconnecting browser sends the last revision that it received completely in
-            // `Last-Event-ID`.
+            // When a browser reconnects, its `Last-Event-ID` header has the last revision for which
+            // it received all events. Resume after that revision.
             plan.progress = true;
             if let Some(id) = text_of(request.headers(), &LAST_EVENT_ID) {
                 let last = number(id, "Last-Event-ID", 0, u64::MAX >> 1)?;
@@ -264,8 +264,8 @@ impl Http {
         let terms = Terms::of_call(timeout, if is_raw { AS_BYTES } else { AS_TEXT });
         let (response, _reserved) =
             match self.room.budget.ask(&self.pages.cluster, &mut asked, terms).await {
-                // Transactions are excluded, because they report a failed condition in their result
-                // instead of as an error.
+                // A failed `If-Match` or `If-None-Match` gets status 412. A transaction reports a
+                // failed condition in its result and not as an error, so it is handled below.
                 Err(failure)
                     if has_precondition && !matches!(asked.request, data::Request::Txn { .. }) =>
                 {

@@ -19,9 +19,9 @@ use std::time::{Duration, Instant};
 /// Returns whether a command from the local socket can run as a single RPC call. A list cannot,
 /// because it needs one call per page.
 ///
-/// A command with a timeout above `TIMEOUT_MAX` is forwarded to a node instead. Calls are retried
-/// until their deadline, and the cluster remembers request ids only long enough to deduplicate
-/// retries within `TIMEOUT_MAX`.
+/// A command with a timeout above `TIMEOUT_MAX` cannot either, and is forwarded to a node as text.
+/// An RPC call is retried until its deadline. After `TIMEOUT_MAX`, the cluster may have forgotten
+/// the request id, and a retry could apply a write twice.
 pub(super) fn is_call(line: &Line) -> bool {
     let Verb::Data(words) = &line.verb else { return false };
     words.listing().is_none() && line.timeout <= TIMEOUT_MAX
@@ -52,8 +52,9 @@ pub(super) async fn ask_for(
     let (least, started) = (floor.revision(), Instant::now());
     floor.apply_to(&mut asked.request);
     let mut answer = cluster.request(user, asked, timeout).await;
-    // A transaction cannot specify a minimum revision. If a local read-only transaction returned
-    // older data than the sidecar has already served, repeat it as linearizable.
+    // A local read may come from a lagging node. Gets and lists prevent this by requiring a minimum
+    // revision, but a transaction cannot. If a read-only transaction returned older data than the
+    // sidecar has already served, repeat it as a linearizable read.
     if matches!(&answer, Ok(Response::Txn(result)) if result.revision < least)
         && !asked.writes()
         && let Request::Txn { consistency: level @ Consistency::Local, .. } = &mut asked.request
@@ -64,9 +65,11 @@ pub(super) async fn ask_for(
     answer.inspect(|response| floor.raise(response))
 }
 
-/// Waits until the connected node has reached the highest revision that the sidecar has served, and
-/// then records the node's revision as served. This keeps reads monotonic for commands whose output
-/// the sidecar relays without parsing.
+/// Keeps reads monotonic for commands that the sidecar forwards as text. The sidecar does not parse
+/// their output, so it cannot see which revision they return.
+///
+/// Before such a command, this function waits until the node has reached the highest revision that
+/// the sidecar has served. After the command, it records the node's revision as served.
 pub(super) async fn level_with_node(cluster: &Cluster, timeout: Duration) -> Result<(), Failure> {
     if !cluster.floor().is_understood.load(Ordering::Relaxed) {
         return Ok(());

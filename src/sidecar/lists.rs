@@ -20,8 +20,8 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of keys per page. A byte limit alone is not enough, because a small key
-/// occupies much more memory than its length.
+/// The maximum number of keys per page. A byte limit alone is not enough, because each key has a
+/// fixed memory overhead that can far exceed its length.
 const PAGE_KEYS: u64 = 8192;
 
 /// A `list` command in progress.

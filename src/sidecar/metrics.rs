@@ -186,9 +186,9 @@ impl Metrics {
         self.certificate_serial.set(i64::try_from(serial).unwrap_or_default());
     }
 
-    /// Returns a callback that records each reload of one of the etcd port's files. The callback
-    /// takes the reload's error, if any, and updates the metric. It logs each new error together
-    /// with `consequence`.
+    /// Returns a callback that records each reload of a file of the etcd API, such as its
+    /// certificate. The callback takes the reload's error, if any, and updates the metric. It logs
+    /// each new error, followed by the text `consequence`, such as "the old users stay in force".
     pub(super) fn reloads(
         &self,
         file: &'static str,

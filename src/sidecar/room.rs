@@ -1,8 +1,9 @@
 //! Limits the number of concurrent requests across all of the sidecar's interfaces. Each request
-//! holds a permit (`Place`).
+//! holds a permit.
 //!
-//! Lease renewals are exempt, and releases have a separate pool of permits. Other traffic therefore
-//! cannot make a client lose its lease or prevent it from releasing a lock.
+//! Lease renewals need no permit. Requests that release a lock or a lease have a separate pool of
+//! permits. Other traffic therefore cannot make a client lose its lease or prevent it from
+//! releasing a lock.
 
 use super::budget::Budget;
 use crate::tenants::pool::{Place, Pool};
@@ -54,7 +55,8 @@ impl Room {
         self.or_busy(self.places.take(&Tenant::default(), 1))
     }
 
-    /// Like `enter`, but exempts renewals and tries the reserved permits for releases.
+    /// Like `enter`, but a lease renewal always succeeds, and a release first tries the permits
+    /// that are reserved for releases.
     pub(super) fn enter_for(&self, request: &Request) -> Result<RoomPermit<'_>, Failure> {
         self.for_holder(&Tenant::default(), request).map_or_else(|| self.enter(), Ok)
     }

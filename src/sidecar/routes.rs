@@ -1,8 +1,8 @@
 //! Maps HTTP methods and paths to the data commands of `paxos`.
 //!
-//! The routes added in cluster version 4, such as watches and locks, reuse the command-line parser.
-//! The rest of the path becomes an operand, and query parameters become flags: for example,
-//! `from_revision` becomes `--from-revision`.
+//! Except for the basic key operations, the routes reuse the command-line parser. The end of the
+//! path becomes an operand, and query parameters become flags. For example,
+//! `GET /v1/watch/k?from_revision=5` is parsed as `paxos watch k --from-revision 5`.
 
 use super::key_routes::{
     HttpCall, Parts, limit, read_delete, read_get, read_list, read_put, request_id,
@@ -90,8 +90,8 @@ fn routes_of(kind: Kind) -> Vec<Route> {
                 words(Kind::History, &[Prefix], &["--prefix"], HISTORY, parts)
             }),
         ],
-        // `undo` has no route: it is meant for interactive use, and planning it would use up the
-        // sidecar's memory.
+        // `undo` has no route. It is meant for interactive use, and collecting the changes to
+        // revert could use up the sidecar's memory.
         Kind::Undo => Vec::new(),
         Kind::Lease => vec![
             at("POST", LEASES, |parts| {

@@ -279,8 +279,9 @@ impl Values {
         })
     }
 
-    /// Returns whether to open `socket`. A sidecar that serves the etcd API skips a default socket
-    /// whose directory does not exist.
+    /// Returns whether to open `socket`. A sidecar that serves the etcd API may not need the other
+    /// sockets. It therefore skips a socket that was left at its default path, if that path's
+    /// directory does not exist.
     fn is_wanted(&self, flag: &str, socket: &Path) -> bool {
         let is_for_etcd = ["etcd-socket", "etcd-listen"].iter().any(|it| self.is_on(it));
         !is_for_etcd || self.0.contains_key(flag) || socket.parent().is_some_and(Path::exists)

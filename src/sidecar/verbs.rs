@@ -47,8 +47,9 @@ use tokio::sync::mpsc;
 /// same time.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
 
-/// The timeout for fetching the node's revision after a forwarded list or batch. The exit status is
-/// delayed until then, to keep later reads monotonic.
+/// The timeout for fetching the node's revision after a forwarded list or batch. The sidecar needs
+/// that revision to ensure that the client's next read returns no older data, so it withholds the
+/// exit status until it has the revision.
 const LEVEL_MAX: Duration = Duration::from_secs(1);
 
 /// The capacity of the queue of output chunks relayed from a node to a client. The memory limit is
@@ -304,8 +305,8 @@ async fn converse(
     let interrupted = async {
         tokio::select! {
             () = output.gone() => {}
-            // `feed` forwards the end of input to the node. It is not an interrupt, because the
-            // client is still waiting for its response.
+            // When the input ends, keep waiting instead of interrupting the command. The client
+            // still expects its response.
             _ended = feed(stdin, &sender) => output.gone().await,
         }
         let _nobody_listens = sender.interrupt().await;

@@ -1,5 +1,5 @@
 //! Limits long-lived requests, such as lock waits and streams, which occupy a connection for as
-//! long as the client wants. Each needs a wait permit (`place` in the code).
+//! long as the client wants. Each needs a wait permit.
 //!
 //! There are fewer permits than the listener has connections. Otherwise the clients waiting for a
 //! lock could use up all connections, and the lock's holder could not renew or release it.
@@ -15,12 +15,13 @@ use tokio_util::sync::CancellationToken;
 /// One in this many connections is reserved for renewals, releases and other short requests.
 const KEPT_ONE_IN: usize = 8;
 
-/// The minimum number of reserved connections. It is two because a request that is waiting for a
-/// permit may occupy one.
+/// The minimum number of reserved connections. One of them may be occupied by a request that is
+/// waiting for a permit, so a second is needed for short requests.
 const KEPT_MIN: usize = 2;
 
-/// How long a request waits for a permit. Detecting a closed TCP stream takes about a second, so a
-/// reconnecting client may have to wait for its own previous permit.
+/// How long a request waits for a permit. The sidecar takes about a second to notice a closed TCP
+/// connection. A client that reconnects may therefore find that its old connection still holds the
+/// last permit.
 const STAND_BY_MAX: Duration = Duration::from_secs(2);
 
 /// The wait permits of one listener.
@@ -46,14 +47,15 @@ impl Waits {
         }
     }
 
-    /// Returns the listener's connection limit. It exceeds the configured limit only if that limit
-    /// is too low for even one wait permit.
+    /// Returns the listener's connection limit. This is the configured limit, raised if necessary
+    /// to fit the reserved connections and one long-lived request.
     pub(super) fn connections_max(&self) -> usize {
         self.count + self.kept
     }
 
-    /// Returns how many connections logged-in users may keep open while a new client is waiting to
-    /// connect. This is more than the number of wait permits.
+    /// Returns how many connections logged-in users may hold in total. Connections beyond this
+    /// number are closed when a new client is waiting to connect. The number includes half of the
+    /// reserved connections, so these users can still send short requests.
     pub(super) fn connections_of_users(&self) -> usize {
         self.count + self.kept / 2
     }

@@ -2,9 +2,10 @@
 //!
 //! Early releases of etcd's Go client 3.5 send `#initially=[…]` as the authority, and other gRPC
 //! libraries send the path of a Unix socket. etcd ignores the header, but the h2 crate resets the
-//! stream. This filter therefore replaces every character of a literal authority with `x` before h2
-//! sees it. The length must not change, because both peers use it to compute the size of their
-//! HPACK dynamic table (RFC 7541 §4.1).
+//! stream. This filter therefore replaces every character of the authority with `x` before h2 sees
+//! it. Only a literal authority needs this, that is, one that is sent as a string and not as an
+//! HPACK table index. The length must not change, because both peers use it to compute the size of
+//! their HPACK dynamic table (RFC 7541 §4.1).
 
 use bytes::{Buf, BufMut, BytesMut};
 use std::io;
@@ -26,14 +27,17 @@ const FRAME_BYTES_MAX: usize = 16 << 10;
 /// The index of `:authority` in the HPACK static table.
 const AUTHORITY: usize = 1;
 
-/// How many Huffman codes have 1, 2, 3… bits (RFC 7541 Appendix B). The code is canonical.
+/// How many Huffman codes have 1, 2, 3… bits (RFC 7541 Appendix B). HPACK's Huffman code is
+/// canonical, so these counts are enough to find where each symbol ends.
 const CODES_BY_LENGTH: [u64; 30] = [
     0, 0, 0, 0, 10, 26, 32, 6, 0, 5, 3, 2, 6, 2, 3, 0, 0, 0, 3, 8, 13, 26, 29, 12, 4, 15, 19, 29,
     0, 4,
 ];
 
 fn huffman_length(coded: &[u8]) -> usize {
-    // `beyond` is the offset of the current code prefix from the first code of the same length.
+    // Count the symbols without decoding them. Codes of the same length are consecutive numbers.
+    // `beyond` is the value of the current symbol's bits so far, minus the first code of that
+    // length. The symbol is complete if `beyond` is less than the number of such codes.
     let (mut symbols, mut bits, mut beyond) = (0, 0, 0);
     for bit in coded.iter().flat_map(|byte| (0..8).rev().map(move |at| byte >> at & 1)) {
         beyond = 2 * beyond + u64::from(bit);

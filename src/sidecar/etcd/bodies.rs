@@ -25,8 +25,8 @@ use tokio::sync::mpsc;
 const GRPC_BYTES_MAX: usize = 2 << 20;
 const JSON_BYTES_MAX: usize = 3 << 20;
 
-/// The maximum size of a request that needs no login, and of a request on a stream (which contains
-/// at most two keys).
+/// The lower size limit for two kinds of request: those that need no login, and those on a stream.
+/// A request on a stream contains at most two keys, so it is always small.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
 /// How long a client may take to send the body of a unary request.
@@ -35,8 +35,8 @@ const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The chunk size for large responses. Chunks allow memory to be freed as the client reads.
 const PIECE_BYTES_MAX: usize = 1 << 20;
 
-/// The capacity of a stream's response queue. The stream reaches its memory limit before the queue
-/// is half full.
+/// The capacity of a stream's response queue. The queue should never fill up, because the stream's
+/// memory limit stops the producer before the queue is half full.
 const QUEUED_MAX: usize = 2 * STREAM_BYTES / PIECE_BYTES;
 
 /// The memory guaranteed to a lease keep-alive stream, regardless of what other streams use. It is
@@ -109,8 +109,8 @@ impl Input {
 
     async fn whole(&mut self) -> Result<Raw, Status> {
         if self.format == Format::Json {
-            // Check the declared length before the first read, because reading sends "100
-            // Continue".
+            // Check the declared length before reading the body. The first read makes hyper send
+            // "100 Continue", which would invite the client to upload a body that is too large.
             let announced = usize::try_from(self.body.size_hint().lower());
             self.splitter.check_length(announced.unwrap_or(usize::MAX))?;
         }
@@ -194,7 +194,8 @@ pub(super) struct Answer {
 }
 
 fn error_in_stream(status: &Status) -> Value {
-    // `grpc_code` and `http_code` are the field names of older etcd gateways, which Patroni reads.
+    // `grpc_code` and `http_code` are the field names that older versions of etcd use. Patroni, a
+    // PostgreSQL failover manager, still reads them.
     let (code, http_code) = (status.code, status.http().as_u16());
     json!({"error": {
         "code": code, "grpc_code": code, "http_code": http_code, "message": status.message,

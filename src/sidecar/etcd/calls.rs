@@ -1,8 +1,9 @@
 //! Handles one call to the etcd API: finds the method, authenticates the client, applies resource
 //! limits, and dispatches to the handler.
 //!
-//! Long-lived calls, such as watches and lock requests, need a wait permit (`place` in the code).
-//! When permits run out, a user who holds many can lose one to another user.
+//! Long-lived calls, such as watches and lock requests, need one of a limited number of wait
+//! permits. When the permits run out, the sidecar can take one from a user who holds many, and give
+//! it to another user.
 
 use super::bodies::{Answer, Input, Sink};
 use super::memory::{Account, CALL_BYTES, Charge};
@@ -100,9 +101,11 @@ pub(super) async fn answer(
     }
 }
 
-/// Runs a unary call. A call that holds a wait permit is aborted if it loses the permit, its login
-/// is revoked, or its connection is closing. Other calls run to completion, because they are short
-/// and because a write that may have been applied must not be reported as rejected.
+/// Runs a unary call.
+///
+/// A call that holds a wait permit is aborted if it loses the permit, its login is revoked, or its
+/// connection is closing. Other calls are short, and always run to completion. Aborting them could
+/// report a write as rejected although it was applied.
 async fn while_admitted(
     serving: impl Future<Output = Result<Vec<u8>, Status>>,
     connection: &Connection,
@@ -179,8 +182,8 @@ fn method_at(format: Format, path: &str) -> Result<Method, Status> {
     })
 }
 
-/// Returns whether `method` can be called without a login. `MemberList` is included because Patroni
-/// calls it before logging in.
+/// Returns whether `method` can be called without a login. `MemberList` is included because
+/// Patroni, a PostgreSQL failover manager, calls it before logging in.
 fn is_open(method: Method) -> bool {
     use Method::{AuthStatus, Authenticate, HealthCheck, MemberList};
     matches!(method, Authenticate | AuthStatus | MemberList | HealthCheck)
@@ -250,8 +253,9 @@ async fn until_served(etcd: &Etcd, method: Method, needs_leader: bool) -> Result
     if needs_leader && !*etcd.has_leader.borrow() { Err(Status::NO_LEADER) } else { Ok(()) }
 }
 
-/// Replaces etcd's "too many requests" error with `Unavailable` on calls that watches depend on.
-/// Overload is temporary, but the Go client would close its watches after the original error.
+/// Replaces etcd's "too many requests" error with `Unavailable` for `Watch`, and for the
+/// `Authenticate` call that precedes a watch. etcd's Go client retries after `Unavailable`. After
+/// the original error, it would close its watches for good, although overload is temporary.
 fn passing(status: Status, method: Method, format: Format) -> Status {
     const OVERLOADED: Status = Status::fixed(UNAVAILABLE, "paxos: too many requests");
     let ends_watches =

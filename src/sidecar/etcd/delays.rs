@@ -1,8 +1,9 @@
 //! Rate-limits failed logins per source address.
 //!
 //! Each failed attempt adds to the source's debt, a duration that drains in real time. While the
-//! debt is too high, all attempts from that source are delayed. This includes correct attempts,
-//! because a fast response would reveal that a guess was right.
+//! debt is too high, all attempts from that source are delayed. Correct attempts are delayed too.
+//! Otherwise an attacker could take any delay as a sign of a wrong guess, and try the next password
+//! without waiting.
 
 use crate::etcd::status::Status;
 use sha2::{Digest, Sha256};

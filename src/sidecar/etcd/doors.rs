@@ -1,5 +1,4 @@
-//! Opens the configured listeners for the etcd API: a Unix socket and TCP ports. The code calls a
-//! listener a `Door`.
+//! Opens the configured listeners for the etcd API: a Unix socket and TCP ports.
 
 use super::gate::{Guard, Proof, Token};
 use super::import::StaleImports;

@@ -2,7 +2,8 @@
 //!
 //! A client calls `Authenticate` to exchange its password for a login token (`login` in the code),
 //! and sends that token with each call. A client that sends no token can be identified by the
-//! common name in its TLS certificate. An invalid token must never fall back to the certificate.
+//! common name in its TLS certificate. A call with an invalid token is always rejected, even if the
+//! client has a valid certificate.
 
 use super::Etcd;
 use super::delays::Delays;
@@ -166,8 +167,8 @@ pub(super) async fn authenticate(
         Proof::Users(users) => users.login_for(&name, password.as_bytes()),
     };
     if guard.user(at, token.as_bytes()).await?.is_none() {
-        // All unknown user names share one log rate limit, because a client can invent any number
-        // of them.
+        // Log messages are rate-limited per user. Count all unknown names as one user, because a
+        // client could otherwise flood the log by inventing names.
         let (tenant, why) = match &guard.proof {
             Proof::Users(users) if users.named(&name).is_some() => (&*name, "has another password"),
             Proof::Users(_) => ("", "is not among the users"),

@@ -1,12 +1,17 @@
 //! Implements `--etcd-await-import`: during a migration from etcd, the sidecar serves no calls
 //! until etcd's keys have been imported.
 //!
-//! Otherwise a client could see the empty store and act on it. For example, Patroni would bootstrap
-//! a new database.
+//! Otherwise a client could see the empty store and act on it. For example, Patroni (a PostgreSQL
+//! failover manager) would bootstrap a new database.
 //!
-//! An import is stale if clients could write to etcd after it, and a stale import is never served.
-//! The sidecar detects this in two ways: the import recorded that etcd was still at the sidecar's
-//! address, or the sidecar saw etcd on its port when the import was already complete.
+//! The sidecar takes over the port on which clients reached etcd, and etcd must leave that port
+//! before the import. If etcd stays, clients can make writes that the import misses. Such an import
+//! is called stale, and is never served. The sidecar detects it in two ways:
+//!
+//! * Each import records the addresses on which etcd was serving. It is stale if they include the
+//!   sidecar's own address.
+//! * The sidecar polls its port. If etcd is still listening there, every import that is already
+//!   complete is stale.
 
 use super::tcp_port::{Holder, TcpPort};
 use super::{Etcd, TIMEOUT, member};
@@ -39,8 +44,8 @@ const STALE: &str = "the import in the store was complete while etcd had this po
 /// The imports that were complete when the sidecar last saw etcd on one of its ports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum Stale {
-    /// The sidecar saw etcd, but no node has responded yet. All imports in the first response count
-    /// as stale.
+    /// The sidecar saw etcd, but has not yet received the list of imports from the cluster. Every
+    /// import in the first list that it receives counts as stale.
     Unknown,
     /// The imports, each identified by its [list of addresses](serving).
     Known(Vec<String>),
@@ -49,12 +54,13 @@ enum Stale {
 impl Stale {
     const NONE: Stale = Stale::Known(Vec::new());
 
-    /// Returns the next state, given the `complete` imports, and whether etcd had a port after they
-    /// were read.
+    /// Returns the state after a poll. `complete` lists the completed imports. `sees_etcd` is true
+    /// if etcd was still listening on one of the ports after that list was fetched.
     fn after(&self, complete: &[String], sees_etcd: bool) -> Stale {
         match self {
             Stale::Known(stale) if !sees_etcd => {
-                // Forget a deleted import that has no ID, because the next one may look the same.
+                // Imports by older versions have no unique ID. Forget such an import once it is
+                // deleted, or a new import from the same addresses would also count as stale.
                 let kept = stale.iter().filter(|it| serving::has_id(it) || complete.contains(it));
                 Stale::Known(kept.cloned().collect())
             }
@@ -84,10 +90,11 @@ pub(super) struct StaleImports {
 }
 
 impl StaleImports {
-    /// Reads the file. Deletes it if the sidecar no longer waits for an import.
+    /// Reads the file. Deletes it if the sidecar was started without `--etcd-await-import`.
     pub(super) fn open(settings: &SidecarSettings, ports: &[TcpPort]) -> StaleImports {
         let sockets = [&settings.etcd_socket, &settings.socket, &settings.api_socket];
-        // `paxos-ctl` deletes files with such a name together with the socket.
+        // Name the file after the socket, so that `paxos-ctl` deletes it when it deletes the
+        // socket.
         let file = sockets.into_iter().flatten().find_map(|socket| {
             let name = format!(".{}.stale-imports", socket.file_name()?.display());
             match state_directory() {
@@ -123,8 +130,9 @@ impl StaleImports {
         }
     }
 
-    /// Updates the state after the `complete` imports were read. Returns whether this sidecar has
-    /// all of its ports.
+    /// Checks which process listens on each port, and updates the stale imports accordingly.
+    /// `complete` lists the completed imports. Returns whether this sidecar has bound all its
+    /// ports.
     async fn observe(&mut self, complete: &[String], ports: &[TcpPort]) -> bool {
         let holders = join_all(ports.iter().map(TcpPort::holder)).await;
         let sees_etcd = holders.contains(&Holder::Etcd);
@@ -165,9 +173,11 @@ impl Etcd {
         })
     }
 
-    /// Polls until the import is complete or the sidecar stops. The response raises the minimum
-    /// revision of the sidecar's reads, so even a stale read cannot return the state from before
-    /// the import.
+    /// Polls until the import is complete or the sidecar stops.
+    ///
+    /// The sidecar never serves a revision older than one that it has seen, and the last poll
+    /// returns a revision that includes the import. Even a read from a lagging node therefore
+    /// cannot return the state from before the import.
     pub(super) async fn await_import(
         self: Arc<Etcd>,
         AwaitedImport { prefix }: AwaitedImport,
@@ -216,7 +226,8 @@ impl Etcd {
 mod tests {
     use super::*;
 
-    /// Tries every sequence in which each poll finds a new import or the same one as before.
+    /// etcd holds the port for the first few polls, and each poll finds either a new import or the
+    /// previous one. The test tries every combination.
     #[test]
     fn an_import_is_stale_exactly_if_etcd_was_seen_after_it() {
         const POLLS: u32 = 6;

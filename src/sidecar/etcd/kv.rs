@@ -113,8 +113,8 @@ impl Etcd {
                 turn = Some(self.turn().await?);
             }
             let result = self.run(Arc::clone(&txn), consistency).await?;
-            // Missing results mean that the transaction was applied, but the history needed to
-            // compute them has been compacted.
+            // A node computes the results from the store's history. If they are missing, the
+            // transaction was applied, but that part of the history has already been compacted.
             let mut results = result.results.ok_or(Status::TIMED_OUT)?;
             let (bytes, last) = (bytes_of_results(&results), result.revision);
             let mut before = last - u64::from(wrote(&results));
@@ -145,8 +145,8 @@ impl Etcd {
         }
     }
 
-    /// Waits for a permit to assemble a response of unbounded size, and then for free response
-    /// memory.
+    /// Waits for a permit to assemble a very large response, which a node sends in several pages.
+    /// Then waits until there is free memory for responses.
     pub(super) async fn turn(&self) -> Result<Place, Status> {
         let turn = self.large_answers.wait_for(&self.tenant, ROOM_WAIT_MAX).await;
         let turn = turn.ok_or(Status::TOO_MANY_REQUESTS)?;

@@ -18,8 +18,8 @@ use futures::stream::{FuturesOrdered, StreamExt};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The maximum number of concurrent renewals on one stream. It equals the number that fit in one
-/// log entry.
+/// The maximum number of concurrent renewals on one stream. This many renewals fit into one entry
+/// of the replicated log.
 const RENEWALS_MAX: usize = 1024;
 
 /// The memory that each pending renewal is charged against its connection's limit for requests.
@@ -36,8 +36,9 @@ fn lease_in(answer: Result<Response, Failure>) -> Result<Option<LeaseInfo>, Fail
 }
 
 impl Etcd {
-    /// Builds the response to a grant or renewal. Clients count the TTL from the arrival of the
-    /// response, so the time that the request took is subtracted.
+    /// Builds the response to a grant or renewal. The lease's TTL starts while the request is in
+    /// progress, but clients count it from the arrival of the response. The reported TTL is
+    /// therefore reduced by the time that the request took.
     fn renewed(&self, lease: &LeaseInfo, asked: Instant) -> Result<Renewed, Status> {
         match lease.ttl_seconds.saturating_sub(asked.elapsed().as_secs()) {
             0 => Err(Status::TIMED_OUT),
@@ -54,8 +55,10 @@ impl Etcd {
         match lease_in(self.ask(Request::GrantLease { id, ttl_seconds, note: String::new() }).await)
         {
             Ok(lease) => self.renewed(&lease.ok_or_else(mismatch)?, asked),
-            // A cluster below version 4 also fails with `ConditionFailed`. A known revision rules
-            // that case out, so the lease id must be in use.
+            // `ConditionFailed` means either that the lease id is in use, or that the cluster is
+            // below version 4 and has no leases. Such an old cluster also rejects the transaction
+            // with which the etcd API first learns the revision. If the revision is known, assume
+            // that the id is in use.
             Err(failure) if failure.code == Code::ConditionFailed && self.revision() > 0 => {
                 Err(Status::LEASE_EXISTS)
             }
@@ -112,8 +115,9 @@ impl Etcd {
         let unknown =
             TimeToLiveResponse { header: self.header(), id, ttl: -1, ..Default::default() };
         let Some(lease) = lease else { return Ok(unknown) };
-        // Report at most the granted TTL minus one, as etcd does by rounding down. The cluster's
-        // clock advances only with log entries, so it may still show the full TTL.
+        // etcd rounds the remaining time down, so it reports at most the granted TTL minus one.
+        // Apply the same cap here. The cluster may still report the full TTL, because its clock
+        // advances only when a log entry is written.
         let ttl = lease.remaining_seconds.min(lease.ttl_seconds - 1).cast_signed();
         let (granted_ttl, keys) = (lease.ttl_seconds.cast_signed(), lease.keys);
         Ok(TimeToLiveResponse { ttl, granted_ttl, keys, ..unknown })

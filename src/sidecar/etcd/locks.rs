@@ -31,8 +31,9 @@ const NO_LEADER: Status = Status::fixed(UNKNOWN, "election: no leader");
 const NOT_LEADER: Status = Status::fixed(UNKNOWN, "election: not leader");
 const NO_LEADER_KEY: Status = Status::fixed(UNKNOWN, "\"leader\" field must be provided");
 
-/// Converts a failure into the status that etcd would return. etcd's Lock and Election services are
-/// themselves etcd clients, and forward errors with the code `Unknown`.
+/// Converts a failure into the status that etcd would return. Inside etcd, the Lock and Election
+/// services are built on etcd's client library. They pass on that library's errors with the gRPC
+/// code `Unknown`, instead of the original code.
 fn refusal(failure: Failure) -> Status {
     match failure.code {
         Code::Lost => EXPIRED,
@@ -50,9 +51,10 @@ impl Etcd {
         self.run(Arc::new(txn), Consistency::Linearizable).await.map_err(refusal)
     }
 
-    /// Joins the queue of a lock or election, and waits to become first. The memory `charge` is
-    /// held until the wait has succeeded or the queue entry is removed, so clients that cancel
-    /// cannot accumulate unlimited entries.
+    /// Joins the queue of a lock or election, and waits to become first.
+    ///
+    /// If the client cancels, the call's memory `charge` is held until its queue entry has been
+    /// removed. The memory limit therefore also bounds the number of entries that await removal.
     async fn contend(
         &self,
         Contend { name, mut lease, value }: Contend,

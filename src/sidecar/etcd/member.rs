@@ -37,8 +37,8 @@ pub(super) fn id_of(url: &str) -> u64 {
     digest[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte)) >> 1 | 1
 }
 
-/// Returns the URL that the client used to connect. Returns `None` unless the port is bound to a
-/// wildcard address and has no advertised URL.
+/// Returns the URL that the client connected to. It is needed only for a port that is bound to a
+/// wildcard address such as `0.0.0.0` and has no advertised URL. Returns `None` for other ports.
 fn reached_url(
     Connection { door, visitor, .. }: &Connection,
     headers: &HeaderMap,

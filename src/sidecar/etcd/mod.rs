@@ -86,7 +86,8 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(3);
 /// reached a quorum.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// The maximum number of watches per sidecar. It is below a node's limit for one channel.
+/// The maximum number of watches per sidecar. They may all share one channel to a node, so this
+/// must be below the node's limit on watches per channel.
 const WATCHES_MAX: usize = 30_000;
 
 /// How many oversized results may be assembled concurrently. A result is oversized if it takes
@@ -194,8 +195,9 @@ impl Etcd {
             loop {
                 let before = self.served.load(Ordering::Relaxed);
                 tokio::time::sleep(LOOK_EVERY).await;
-                // Skip the probe while requests succeed. Under load its short timeout could expire,
-                // which would make all requests fail over to another node.
+                // Skip the probe while client requests succeed. Under load, the probe could exceed
+                // its short timeout. The sidecar would then take a healthy node for dead, and move
+                // all requests to another node.
                 if self.served.load(Ordering::Relaxed) != before {
                     continue;
                 }
@@ -204,8 +206,8 @@ impl Etcd {
                 let code = failure.as_ref().map(|failure| failure.code);
                 if code != Some(Code::NoQuorum) {
                     self.served.fetch_add(1, Ordering::Relaxed);
-                    // Log the failure, because the errors that clients receive do not include its
-                    // hint.
+                    // Log the failure with its advice on what to do. etcd clients get only etcd's
+                    // fixed error texts.
                     if let Some(Failure { message, hint, .. }) = failure.filter(|_| said != code) {
                         warn!("etcd's API cannot be served: {message}; {hint}");
                     }
@@ -330,8 +332,8 @@ impl Etcd {
     }
 
     fn header(&self) -> Option<Header> {
-        // Report at least revision 1, but do not record it as seen, because the store may still be
-        // at revision 0.
+        // Clients expect at least revision 1, but an empty store may still be at revision 0. Adjust
+        // only the header: `header_at(1)` would record that the store has reached revision 1.
         let header = self.header_at(self.revision())?;
         Some(Header { revision: header.revision.max(1), ..header })
     }

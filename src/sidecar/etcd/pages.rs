@@ -15,8 +15,9 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use std::sync::Arc;
 
-/// The limit on the bytes read for a transaction, not counting its largest operation. A single
-/// range may be of any size, but a transaction must not read such a range thousands of times.
+/// The limit on the bytes read for a transaction, not counting its largest operation. The exception
+/// allows a single range of any size, while the limit keeps a transaction from reading such a range
+/// thousands of times.
 const FURTHER_BYTES_MAX: usize = 128 << 20;
 
 /// A position within a transaction: the revisions before and after the transaction, and the keys
@@ -32,8 +33,8 @@ impl Point {
     /// Keeps only the items that earlier operations wrote (if `written` is true) or did not write
     /// (if it is false). `items` must be sorted by key.
     fn retain(&self, items: &mut Vec<Item>, written: bool) {
-        // For each item: the number of written ranges that start there, minus the number that end
-        // there.
+        // `steps[i]` is the number of written ranges that start at item `i`, minus the number that
+        // end just before it. The running sum is therefore positive exactly for the written items.
         let mut steps = vec![0_i32; items.len() + 1];
         for keys in &self.written {
             let first = items.partition_point(|item| item.key < *keys.start());

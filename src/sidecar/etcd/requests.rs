@@ -37,8 +37,9 @@ pub(super) fn key_range(key: Bytes, end: Bytes) -> Result<KeyRange, Status> {
 }
 
 pub(super) fn read(mut request: RangeRequest) -> Result<RangeRead, Status> {
-    // A paginating client appends a byte to the last key to get the next start key, which can
-    // exceed the maximum key length. Treat that as "start after the truncated key".
+    // To fetch the next page, a client appends a byte to the last key that it received, and starts
+    // there. If that key already had the maximum length, the start key is too long. In that case,
+    // truncate it and start just after the truncated key, which selects the same keys.
     let is_beyond = request.key.len() > KEY_BYTES_MAX && !request.range_end.is_empty();
     if is_beyond {
         request.key.truncate(KEY_BYTES_MAX);

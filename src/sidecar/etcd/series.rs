@@ -47,7 +47,8 @@ pub(super) struct Series {
 
 #[derive(Default)]
 struct Seen {
-    /// The most recently seen leader and its ballot. `leaders` counts the changes of this value.
+    /// The most recently seen leader and its ballot, which corresponds to a Raft term. `leaders`
+    /// counts how often this pair has changed.
     leadership: Option<[Value; 2]>,
     leaders: u64,
     /// The size of the store and its limit, in bytes.

@@ -33,7 +33,8 @@ const STREAMS_MAX: u32 = 16_384;
 ///
 /// The connection window is much larger because of a check in h2. It charges up to 256 bytes for
 /// each unread frame, and closes the connection if the total exceeds half of the connection window.
-/// One call's window can hold 13,107 of the smallest messages.
+/// One call's window can hold 13,107 messages of five bytes each, for which h2 would charge over 3
+/// MiB.
 const STREAM_WINDOW: u32 = 65_535;
 const CONNECTION_WINDOW: u32 = 8 << 20;
 
@@ -97,15 +98,15 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Returns whether the client has presented a certificate or a valid login, or the listener
-    /// requires neither.
+    /// Returns whether the client is authenticated, by a certificate or a valid login. Always true
+    /// on a listener that requires no login.
     fn is_proven(&self) -> bool {
         let Visitor { has_certificate, login, .. } = &self.visitor;
         self.door.guard.is_none() || *has_certificate || login.load().is_some()
     }
 
-    /// Charges memory for an unauthenticated call that may have to wait, assuming headers of the
-    /// maximum size.
+    /// Charges memory for an unauthenticated call. The call keeps its headers in memory while it
+    /// waits, so the charge includes headers of the maximum size.
     pub(super) fn charge_stranger(&self) -> Result<Charge, Status> {
         let charge = || self.of_strangers.charge(CALL_BYTES + HEAD_BYTES_MAX as usize);
         self.of_strangers.has_room().then(charge).ok_or(Status::TOO_MANY_REQUESTS)
@@ -256,12 +257,13 @@ async fn converse(peer: &Peer, connection: &Arc<Connection>) {
     builder.http1().half_close(connection.may_half_close);
     builder.http2().timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX);
     builder.http2().max_header_list_size(HEAD_BYTES_MAX);
-    // gRPC does not need the `Date` header, and each distinct date would stay in the HPACK table
-    // that is searched for every later header.
+    // Omit the `Date` header, which gRPC does not need. Each new date would add an entry to the
+    // header compression (HPACK) table, and slow down the lookups for all later headers.
     builder.http2().auto_date_header(false);
     builder.http2().initial_stream_window_size(STREAM_WINDOW);
     builder.http2().initial_connection_window_size(CONNECTION_WINDOW);
-    // A client that exits may cancel all of its calls at once.
+    // h2 closes a connection that resets too many streams. Raise that limit, because a client that
+    // exits may cancel all of its calls at once.
     builder.http2().max_pending_accept_reset_streams(STREAMS_MAX as usize);
     let service =
         service_fn(|request| Box::pin(answer(peer.clone(), Arc::clone(connection), request)));

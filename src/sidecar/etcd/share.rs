@@ -2,8 +2,7 @@
 //! connections have a single user, but a proxy's connection can have many.
 //!
 //! A wait permit allows long-lived calls, such as watches and lock requests. A connection permit
-//! protects the connection from eviction. Both kinds are shared fairly among users, and the code
-//! calls them places.
+//! protects the connection from eviction. Both kinds are shared fairly among users.
 
 use super::Etcd;
 use super::memory::{ANSWERS, Account, HOLDER_RESERVES, REQUESTS, reserve_bytes};
@@ -17,8 +16,9 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// While the sidecar is out of response memory, a client that uses more than its guaranteed reserve
-/// must read 1 MiB within this time, or it is disconnected.
+/// A client counts as stalled if it reads less than 1 MiB in this time. When the sidecar runs out
+/// of response memory, it disconnects the stalled clients that use more than their guaranteed
+/// reserve.
 const STALL_MAX: Duration = Duration::from_secs(2);
 
 /// The status for a stream that is evicted in favour of another user. Clients retry after this
@@ -34,7 +34,8 @@ pub(super) struct Share {
     pub(super) answers: Arc<Account>,
     /// The single wait permit that all of the user's long-lived calls on this connection share.
     waiting: Mutex<Weak<Loan>>,
-    /// Cancelled once the user has renewed a lease or requested a lock on this connection.
+    /// Signals that the user has renewed a lease or requested a lock on this connection. Cancelling
+    /// this token only sends the signal, and aborts nothing.
     protected: CancellationToken,
     _watched: DropGuard,
 }

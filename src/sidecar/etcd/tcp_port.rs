@@ -20,8 +20,8 @@ use tracing::{info, warn};
 /// closed for at most this long.
 const BIND_EVERY: Duration = Duration::from_millis(50);
 
-/// The default connection limit of a port. The watches of this many connections fit into one
-/// channel to a node.
+/// The default connection limit of a port. The sidecar forwards its clients' watches over one
+/// channel to a node, and that channel can carry the watches of this many clients.
 const CONNECTIONS_MAX: u64 = 8192;
 
 /// The file descriptors reserved for handshakes, the other listeners, and connections to nodes.
@@ -58,7 +58,8 @@ pub(super) struct TcpPort {
 #[derive(Default)]
 struct Sockets {
     listener: OnceLock<TcpListener>,
-    /// See [`TcpPort::mark_as_serving`]. It is closed after the listener.
+    /// The marker socket of [`TcpPort::mark_as_serving`]. It is declared after `listener`, so that
+    /// the marker stays until the port is closed.
     marker: OnceLock<UnixDatagram>,
     /// Held while binding, so that one task does not mistake another task's listener for etcd.
     binding: Mutex<()>,
@@ -68,14 +69,15 @@ struct Sockets {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Holder {
     ThisSidecar,
-    /// Another sidecar that has waited for an import, and now serves it.
+    /// Another sidecar, which already serves the data that was imported from etcd.
     ServingSidecar,
-    /// Any other process is assumed to be etcd. It cannot be asked, because it may require a client
-    /// certificate.
+    /// Any other process is assumed to be etcd. The sidecar cannot verify this with a request,
+    /// because etcd may require a client certificate.
     Etcd,
 }
 
-/// Returns the name of a port's marker socket. Like the port, an abstract name belongs to a network
+/// Returns the name of the Unix socket that marks a port as held by a sidecar. The name is in
+/// Linux's abstract namespace, so it behaves like the port itself: it is local to a network
 /// namespace, and is released when its process exits.
 #[cfg(target_os = "linux")]
 fn marker_name(port: SocketAddr) -> io::Result<unix::SocketAddr> {
@@ -108,8 +110,9 @@ impl TcpPort {
         Ok(port)
     }
 
-    /// Shows other sidecars on this machine that the port serves the imported data. A successor
-    /// that starts before this sidecar has exited then does not mistake it for etcd.
+    /// Binds the marker socket, which shows that a sidecar serves the imported data on this port.
+    /// During a restart, the new sidecar may start before the old one has exited. Without the
+    /// marker, it would mistake the old sidecar for etcd.
     pub(super) fn mark_as_serving(&self) {
         if let Ok(marker) = marker_name(self.address).and_then(|it| UnixDatagram::bind_addr(&it)) {
             self.sockets.marker.get_or_init(|| marker);
@@ -120,13 +123,14 @@ impl TcpPort {
         marker_name(self.address).and_then(|it| UnixDatagram::unbound()?.connect_addr(&it)).is_ok()
     }
 
-    /// Takes the port if it is free, and returns who has it now.
+    /// Binds the port if it is free, and returns which process listens on it now.
     pub(super) async fn holder(&self) -> Holder {
         let holder = self.probe().await;
         if holder != Holder::Etcd {
             return holder;
         }
-        // Check again, because a sidecar that is killed may close its marker just before its port.
+        // Check again. A sidecar that is being killed may close its marker just before its port,
+        // and looks like etcd for that moment.
         tokio::time::sleep(BIND_EVERY).await;
         self.probe().await
     }

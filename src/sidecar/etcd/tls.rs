@@ -32,8 +32,9 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// A listener that yields connections after their TLS handshake has completed.
 pub(super) struct TlsListener {
     finished: Mutex<mpsc::Receiver<TlsStream<TcpStream>>>,
-    /// The current TLS configuration. This receiver never marks an update as seen, so the clone
-    /// made for a new connection also notices updates that happened during the handshake.
+    /// The current TLS configuration. Each connection clones this receiver, and rechecks its
+    /// client's certificate on every update. The original never marks an update as seen, so a clone
+    /// also reports updates from before it was made, such as a revocation during the handshake.
     trust: watch::Receiver<Trust>,
     _tasks: JoinSet<()>,
 }
@@ -123,6 +124,7 @@ impl Entrance for TlsListener {
         let certificate = session.peer_certificates().and_then(<[_]>::first);
         let name = certificate.and_then(|it| Facts::of(it)?.common_name).map(str::to_owned);
         let mut plain = TcpPort::visitor(socket);
+        // Record the host that the client connected to, which the member list may report back.
         // Prefer the SNI name to the IP address, because the server's certificate may be valid only
         // for the name.
         if let Some(((host, _), asked)) = plain.reached.as_mut().zip(session.server_name()) {
@@ -132,8 +134,8 @@ impl Entrance for TlsListener {
     }
 }
 
-/// The maximum number of concurrent handshakes. Together with `connections_max`, it fits within the
-/// usual limit of 1,024 file descriptors.
+/// The maximum number of concurrent handshakes. These sockets and the established connections
+/// (`connections_max`) together fit within the usual limit of 1,024 file descriptors.
 const HANDSHAKES_MAX: usize = 256;
 
 /// The maximum number of concurrent handshakes per source address. Kubernetes' API server opens

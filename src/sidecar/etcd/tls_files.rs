@@ -74,8 +74,9 @@ impl Contents {
         })
     }
 
-    /// Reloads the files. Returns the new configuration if anything changed, and an optional error
-    /// each for the certificate and key, the client CAs, and the revocation list.
+    /// Reloads the files. Returns the new configuration if anything changed. Also returns three
+    /// optional errors: for the certificate with its key, for the client CAs, and for the
+    /// revocation list.
     fn read_again(&mut self) -> (Option<Trust>, [Option<String>; 3]) {
         let Contents { files, authorities, revocations, .. } = self;
         let [cas, list] = [&files.client_ca, &files.client_crl].map(|it| optional(it.as_deref()));
@@ -97,7 +98,8 @@ impl Contents {
         (has_changed.then(|| self.trust().ok()).flatten(), results.map(Result::err))
     }
 
-    /// Exports the checksums from which `paxos-ctl` learns that these contents are being served.
+    /// Exports the checksums of the loaded files as metrics. After `paxos-ctl` has installed new
+    /// files, it reads these metrics to confirm that the sidecar uses them.
     fn publish(&self, checksums: &FileChecksums) {
         let files = [Some(&self.identity.0), self.authorities.as_ref(), self.revocations.as_ref()];
         for (label, file) in LABELS.into_iter().zip(files) {

@@ -37,8 +37,8 @@ use tokio_util::sync::CancellationToken;
 /// The watch id in a message that does not refer to a particular watch.
 const NO_WATCH: i64 = -1;
 
-/// How many dropped pages are fetched again concurrently. More pages would not fit into memory
-/// either.
+/// How many dropped pages are fetched again concurrently. The limit is low because the stream has
+/// memory for only a few pages, and would have to drop any others again.
 const RETRIES_MAX: usize = 4;
 
 /// The polling interval while a progress notification waits for a lagging node, or for a watch that
@@ -113,8 +113,8 @@ pub(super) async fn serve(
             next = async { sink.account.room().await; input.next().await }, if is_open => {
                 match next? {
                     Some(request) => Box::pin(stream.request(request, input)).await?,
-                    // The client has closed its sending side. The watches continue, which the JSON
-                    // gateway depends on.
+                    // The client has closed its sending side, but its watches continue. A JSON
+                    // client typically does this right after it has sent its request.
                     None => is_open = false,
                 }
             }
@@ -244,8 +244,9 @@ impl Stream<'_> {
             let is_behind = |(_, watcher): &(&i64, &Watcher)| watcher.reached() < revision;
             let behind: BTreeSet<i64> =
                 self.watchers.iter().filter(is_behind).map(|(id, _)| *id).collect();
-            // Skip the watches that were already catching up. A new poll would discard their
-            // in-flight response.
+            // Restart the polls of the watches that are behind the target. Skip those that were
+            // already restarted for an earlier target, because another restart would discard a
+            // response that may be about to arrive.
             again.extend(behind.difference(&hurried));
             self.progress = Progress::At { revision, behind, held: BTreeSet::new() };
         }
@@ -271,10 +272,11 @@ impl Stream<'_> {
 
     async fn failed(&mut self, id: i64, failure: Failure) -> Result<(), Status> {
         if failure.code == Code::Denied {
-            // The user had permission when the watch was created, so the cause must be a change of
-            // the sidecar's own certificate.
+            // The user had permission when the watch was created. A user's permissions are limited
+            // by the sidecar's own certificate, so that certificate must have changed.
             let ranges = self.watchers.values().map(Watcher::keys).collect();
-            // Drop the other polls, so that the checks do not wait for anything that they hold.
+            // Cancel the other polls first. They make no progress during the permission checks
+            // below, and could hold resources that those checks need.
             self.polls.clear();
             return Err(status_after_denial(self.etcd, ranges).await);
         } else if failure.code != Code::Compacted {
@@ -288,12 +290,13 @@ impl Stream<'_> {
         let ended = WatchResponse { header, watch_id: id, canceled: true, ..Default::default() };
         self.sink.send(&WatchResponse { compact_revision, ..ended })?;
         if compact_revision.cast_unsigned() > self.etcd.revision() {
-            // Even the current revision, at which Patroni starts its watch, counts as compacted.
-            // Advance the store to a revision that can be watched.
+            // The store has no history even for its current revision. A client that restarts its
+            // watch at that revision, as Patroni does, would fail again. Create a new, empty
+            // revision that can be watched.
             Box::pin(self.etcd.ask(Request::Begin)).await?;
         }
-        // Patroni ignores the cancellation message, and rereads its keys only when the stream
-        // closes.
+        // Patroni, a JSON client, ignores the cancellation message. Close the stream too, which
+        // makes Patroni read its keys again.
         if self.sink.format == Format::Json && self.watchers.is_empty() {
             return Err(Status::COMPACTED);
         }
@@ -349,20 +352,24 @@ impl Stream<'_> {
     }
 }
 
-/// Checks that the user may read `keys`, and returns the current revision. Nothing is read: the
-/// node also authorizes the branch of a transaction that is not executed.
+/// Checks that the user may read `keys`, and returns the current revision. The check is a
+/// transaction with a read in the branch that never runs. The node authorizes both branches, so the
+/// permission is checked without reading any keys.
 async fn check_permission(etcd: &Etcd, keys: KeyRange) -> Result<u64, Failure> {
     let read = RangeRead { detail: Detail::Count, ..RangeRead::new(keys) };
     let check = Txn { otherwise: vec![Op::Get(read)], ..Txn::default() };
     Ok(etcd.run(Arc::new(check), Consistency::Local).await?.revision)
 }
 
-/// Returns the status that closes a stream with watches on `ranges`, after a poll was denied.
+/// Returns the status with which to close a stream after one of its polls was denied. `ranges` has
+/// the keys of all watches on the stream.
 ///
-/// The permission error is final for all watches of a stream, so it is used only if all have lost
-/// their permission. Otherwise the client must reopen the stream, and then gets the error for just
-/// the affected watches. Cancelling those instead would hide the cause, because etcd's Go client
-/// drops the reason for which a running watch is cancelled.
+/// If the stream closes with "permission denied", the client gives up all of its watches. That
+/// status is therefore used only if every watch has lost its permission. Otherwise the status is
+/// retryable: the client creates its watches again, and only the affected ones are rejected.
+///
+/// Cancelling the affected watches directly would hide the cause from the application, because
+/// etcd's Go client discards the reason when a running watch is cancelled.
 async fn status_after_denial(etcd: &Etcd, ranges: Vec<KeyRange>) -> Status {
     for keys in ranges {
         let is_denied = !etcd.is_cut_off()

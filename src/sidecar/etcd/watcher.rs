@@ -1,5 +1,8 @@
 //! A single etcd watch. It tracks its position in the store's history, long-polls the cluster for
 //! pages of events, and converts the events to etcd's format.
+//!
+//! A revision with many events can span several pages. The watch collects all of those pages in
+//! memory before it sends the events, and needs a permit to do so.
 
 use super::memory::Charge;
 use super::requests::key_value;
@@ -22,8 +25,8 @@ use std::time::{Duration, Instant};
 /// How long a poll waits for an event. If a node hangs, the watch fails over after about this time.
 pub(super) const POLL_WAIT: Duration = Duration::from_secs(4);
 
-/// The timeout of a poll. It is three times the wait, because the client gives each node a third of
-/// a request's timeout.
+/// The timeout of a poll. The cluster client fails over if a node has not responded within a third
+/// of the timeout, so a third must be long enough for `POLL_WAIT`.
 const POLL_TIMEOUT: Duration = POLL_WAIT.saturating_mul(3);
 
 /// How long a watch with `progress_notify` stays idle before it gets a progress notification.
@@ -73,8 +76,8 @@ impl Watcher {
         mut plan: WatchCreate,
         place: (Loan, Charge),
     ) -> Watcher {
-        // Keep each known filter only once, because the client's list can be as large as a whole
-        // request.
+        // Remove duplicate and unknown filters. The list stays in memory for the life of the watch,
+        // and a client could send a very long one.
         plan.filters =
             [NO_PUT, NO_DELETE].into_iter().filter(|it| plan.filters.contains(it)).collect();
         let (watcher, from, previous) = (rand::random(), Position::at(start), plan.prev_kv);

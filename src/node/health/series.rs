@@ -47,6 +47,11 @@ impl Series {
         now.saturating_sub(self.leader_changed.or(self.started).unwrap_or(now))
     }
 
+    /// Returns whether the probe in flight or a recent one has taken [`FAILS_AFTER`] or longer.
+    pub(super) fn has_failure(&self, now: Duration) -> bool {
+        self.slow.into_iter().chain([self.in_flight(now)]).flatten().max() >= Some(FAILS_AFTER)
+    }
+
     /// Completes the probe in flight, and returns whether it was fast.
     pub(super) fn finish(&mut self, now: Duration, bound: Duration) -> bool {
         let took = self.waited(now);

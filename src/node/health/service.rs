@@ -68,7 +68,11 @@ impl Service {
         let (Some(replica), now) = (node.replica(), node.now()) else { return };
         let status = replica.status();
         if status.leader.is_some() && self.ballot.replace(status.ballot) != Some(status.ballot) {
-            self.reads.series.change_leader(now);
+            // After an outage, the new leader has to serve several fast reads in a row. This takes
+            // only a fraction of a second if it works.
+            if !self.reads.series.has_failure(now) {
+                self.reads.series.change_leader(now);
+            }
             self.writes.change_leader(now);
         }
         self.relayed_since = replica.relay().map(|_| self.relayed_since.unwrap_or(now));
@@ -81,7 +85,8 @@ impl Service {
             self.requested(now);
         }
         self.reads.collect(now, self.slow_after);
-        self.awaits_leader = self.outage(now).is_some() && requests.is_probe_unconfirmed();
+        self.awaits_leader =
+            self.outage(now).is_some() && (self.awaits_leader || requests.is_probe_unconfirmed());
         let Some(member) = replica.configurations().newest().member(node.id()) else { return };
         let decides = member.roles.acceptor.is_some() || member.roles.proposer.is_some();
         if !decides && now >= self.interest_until {
@@ -129,7 +134,8 @@ impl Service {
         self.reads.late_result().filter(|_| was_failing || is_slow_again)
     }
 
-    /// Returns whether the read probe is still waiting for the leader to confirm its read index.
+    /// Returns whether the read probe failed before the leader had confirmed its read index. Such an
+    /// outage is not explained by load, even if the confirmation arrives later.
     pub(super) fn awaits_leader(&self) -> bool {
         self.awaits_leader
     }

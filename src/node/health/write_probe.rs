@@ -64,8 +64,9 @@ impl WriteProbe {
             self.timeout = Some((now, took));
         }
         self.timeout.take_if(|(when, _)| now >= *when + CLIENT_RESULT_COUNTS);
-        self.unserved
-            .take_if(|when| clients.write.is_some() || now >= *when + CLIENT_RESULT_COUNTS);
+        // `clients.write` also includes the time of a write that timed out.
+        let has_succeeded = clients.write.is_some() && clients.write_timeout.is_none();
+        self.unserved.take_if(|when| has_succeeded || now >= *when + CLIENT_RESULT_COUNTS);
         if replica.is_client() || !node.applied.has_marks() {
             return self.time_clients(clients, bound, now);
         }

@@ -38,6 +38,9 @@ pub fn borderline_outages_are_reported() {
         (30_195, "the clients' reads take just over the timeout"),
         (30_302, "a probe completes late, while values are still moving"),
         (30_515, "each leader fails at once, at a cluster version without no-ops"),
+        (50_237, "a write times out soon after it was sent, which must not count as a success"),
+        (50_510, "the leader's confirmation and its reports of load arrive many seconds late"),
+        (50_844, "a new leader serves one probe, and then nothing"),
     ];
     for (seed, why) in plans {
         assert!(run_seed(seed, false).violations.is_empty(), "{why}");

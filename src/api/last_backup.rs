@@ -13,8 +13,9 @@ use prometheus_client::metrics::gauge::Gauge;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The file's path within the data directory. It is inside `store/` for the sake of older releases:
-/// they ignore the file there, but still delete it when the node is removed.
+/// The file's path within the data directory. The file is inside `store/` in case the node is
+/// downgraded. An older release does not know the file, but still deletes it, with the rest of
+/// `store/`, when the node is removed.
 const FILE: &str = "store/last-backup";
 
 #[derive(Debug)]

@@ -71,8 +71,8 @@ impl<'a, B: Backend> Tape<'a, B> {
         let mut until = None;
         loop {
             let stretch = self.read(deadline).await?;
-            // Stop at the end reported by the first page. Otherwise new events could keep this loop
-            // running for ever.
+            // Read only the events that existed when the first page was read. Otherwise new events
+            // could keep this loop running for ever.
             let until = *until.get_or_insert(stretch.end);
             for recorded in stretch.events.into_iter().filter(&wanted) {
                 last.push_back(recorded);

@@ -1,16 +1,16 @@
 //! The binary RPC subsystem: concurrent framed requests on one SSH channel, completed in any order.
 //!
-//! A request needs no task, channel or timer of its own. The connection's loop submits it directly
-//! to the node's event loop (the driver). If no other request is in flight, the thread that
-//! completes it hands the response straight to the SSH library. One task per channel does
-//! everything else: it batches responses, runs lists, resumes input after backpressure, and detects
-//! a stuck driver.
+//! A request needs no task, channel or timer of its own. The loop that reads the SSH connection
+//! submits the request directly to the node's event loop (the driver). If no other request is in
+//! flight, the thread that completes the request hands the response straight to the SSH library.
+//! One task per channel does everything else: it batches responses, runs list requests, resumes
+//! input after backpressure, and detects a stuck driver.
+//!
+//! A channel is *full* when it has too many requests or bytes in flight. To save memory, a full
+//! channel may discard a read's response if it is large, and run that read again later.
 //!
 //! Large messages are decoded and encoded on worker threads. While a large frame is being decoded
 //! or the channel is full, later frames are queued in order. Only lease renewals skip that queue.
-//!
-//! A channel is full when it has too many requests or bytes in flight. To save memory, it may then
-//! drop the large response to a read, and run that read again later.
 
 use super::access::Access;
 use super::alarm::Alarm;
@@ -52,8 +52,8 @@ const POLLS_MAX: usize = 32 * 1024;
 /// How many lease renewals a channel may have in flight in addition to `IN_FLIGHT_MAX`.
 const RENEWALS_MAX: usize = 1024;
 
-/// How many bytes are read ahead while the channel is full, so that a lease renewal behind other
-/// requests can still be served.
+/// How many bytes of requests are still read and queued while the channel is full. Reading ahead
+/// lets the node find and serve a lease renewal that was sent after those requests.
 const WAITING_BYTES_MAX: usize = 2 << 20;
 
 /// The fixed memory overhead of a queued frame.
@@ -62,7 +62,7 @@ const WAITING_FRAME_BYTES: usize = 64;
 /// How many reads may be repeated concurrently after their responses were dropped to save memory.
 const REPEATS_MAX: usize = 4;
 
-/// Responses up to this size are never dropped, because `IN_FLIGHT_MAX` bounds their memory.
+/// Responses up to this size are never dropped: even `IN_FLIGHT_MAX` of them take little memory.
 const SMALL_ANSWER_BYTES: usize = 1024;
 
 /// Completed responses are combined into writes of about this many bytes.
@@ -78,7 +78,8 @@ struct Call {
     name: &'static str,
     writes: bool,
     started: Instant,
-    /// When to assume that the driver is stuck. `None` for a list, which has its own timers.
+    /// If the request is still running at this time, the driver is assumed to be stuck and the
+    /// request fails. `None` for a list request, which has its own timers.
     overdue: Option<Instant>,
     role: Role,
     /// The size of the response, set when the request completes.
@@ -109,7 +110,7 @@ enum Decoded {
     Refused(u64, Failure),
 }
 
-/// A request that needs the channel's task.
+/// A request that the channel's task must run, because it cannot go directly to the driver.
 struct Deferred {
     ticket: u64,
     asked: Box<ClientRequest>,
@@ -126,21 +127,21 @@ struct Turn {
 
 #[derive(Default)]
 struct State {
-    /// The running requests. Each is keyed by an internal number (a ticket), because a client may
-    /// reuse its own ids. With ascending keys, B-tree nodes stay half empty, so the values are
-    /// boxed to keep the empty entries small. This matters because idle watches stay for a long
-    /// time.
+    /// The running requests, keyed by an internal number (a ticket) because a client may reuse its
+    /// own ids. Tickets ascend, which leaves about half of the B-tree's entries unused. Boxing the
+    /// values keeps those entries small, which matters because watch polls stay for a long time.
     running: BTreeMap<u64, Box<Call>>,
     last_ticket: u64,
     /// The number of watch polls in `running`.
     polls: usize,
-    /// Responses waiting to be encoded. Until then, their values are shared with the store.
+    /// Responses waiting to be encoded. They refer to the store's values instead of copying them.
     unsent: VecDeque<(Box<Call>, Result<Response, Failure>)>,
     /// The total size of all requests in flight and of the responses in `unsent`.
     bytes: usize,
     /// The total size of the responses in `unsent`.
     unsent_bytes: usize,
-    /// Requests for the channel's task. It runs a few `lists` at a time, and all `others` at once.
+    /// Requests that wait to be run by the channel's task. The task runs only a few of the requests
+    /// in `lists` at a time, but starts all those in `others` immediately.
     lists: VecDeque<Deferred>,
     others: Vec<Deferred>,
     /// Frames queued because the channel is full or a large frame is ahead of them.
@@ -151,7 +152,8 @@ struct State {
     repeats: usize,
     /// Whether a frame taken from the queue is being decoded.
     is_decoding: bool,
-    /// The memory charged for queued frames and for the overhead of unsent responses.
+    /// The memory charged to the connection's budget. It covers the queued frames and the unsent
+    /// responses, except for the keys and values that those responses share with the store.
     held: Reservation,
     /// Whether more input is being processed, which means that more responses will follow.
     has_more: bool,
@@ -290,8 +292,8 @@ impl<B: Backend> Calls<B> {
     /// Starts queued frames while there is capacity. At a large frame, it stops and returns the
     /// future that decodes the frame.
     fn start_waiting(self: &Arc<Self>) -> Option<BoxFuture<'static, ()>> {
-        // Limit the iterations, because the driver may need this thread. The capacity check alone
-        // would not end the loop, because watch polls use no capacity.
+        // Limit the frames started per call, because the driver may be waiting to run on this
+        // thread. The capacity check is not enough, because watch polls never fill the channel.
         for _ in 0..IN_FLIGHT_MAX {
             let turn = self.lock().next_turn(&self.output)?;
             if is_large(&turn.body) {
@@ -369,7 +371,7 @@ impl<B: Backend> Calls<B> {
             self.access.caller().activity().refused(Resource::Buffers);
             return self.end(ticket, Err(Failure::new(Code::Busy, message, hint)));
         }
-        // A weak reference keeps the driver from holding a disconnected client's channel alive.
+        // The driver holds `done`. A weak reference lets the channel be freed on a disconnect.
         let calls = Arc::downgrade(self);
         let done = move |result| calls.upgrade().map_or((), |calls| calls.answer(ticket, result));
         if let Some(asked) = self.executor.start(&self.access, asked, deadline, done) {
@@ -502,7 +504,7 @@ impl<B: Backend> Calls<B> {
         self.executor.workers.run(self.access.tenant(), encode).await
     }
 
-    /// Runs a request that needs a task.
+    /// Runs a deferred request on the channel's task, and completes it.
     async fn finish(&self, Deferred { ticket, asked, deadline }: Deferred) {
         let (executor, access) = (&self.executor, &self.access);
         let result = match asked.request.facts().scan() {
@@ -549,7 +551,8 @@ pub(super) async fn serve<B: Backend>(
     let mut gone = std::pin::pin!(calls.output.gone());
     let mut timer = std::pin::pin!(tokio::time::sleep(GRACE));
     loop {
-        // Yield occasionally: local reads never block, and the driver may need this thread.
+        // Yield occasionally, because the driver may be waiting to run on this thread. Reads that
+        // are served locally complete immediately, so this loop might otherwise never yield.
         tokio::task::coop::consume_budget().await;
         decoding = decoding.or_else(|| calls.start_waiting());
         let has_ended = stdin.resume();
@@ -560,7 +563,8 @@ pub(super) async fn serve<B: Backend>(
         }
         let (failure, is_idle, alarm) = {
             let state = &mut *calls.lock();
-            // After the end of input, responses must wake this task so that it can exit.
+            // Once the input has ended, this task must see the last response in order to exit. With
+            // `is_held` set, `end` queues every response for this task instead of sending it.
             state.is_held |= has_ended;
             let may_begin = LISTS_MAX.saturating_sub(lists.len()).min(state.lists.len());
             let begun = state.lists.drain(..may_begin).chain(state.others.drain(..));

@@ -17,7 +17,7 @@ use crate::wire::show::trace::TraceReport;
 use bytes::Bytes;
 use std::time::Instant;
 
-/// The description of this command in the error for a client without the admin permission.
+/// The action that the error message names if the client lacks the admin permission.
 const ACTION: &str = "read what the nodes recorded";
 
 impl<B: Backend> Executor<B> {

@@ -66,8 +66,9 @@ impl Nodes {
             let name = self.endpoints[*index].name();
             let mut report = report_of(&name, open, query).await;
             if query.key.is_some() && report.as_ref().is_err_and(|it| it.code == TOO_OLD) {
-                // The node is too old to report the details of the selected key. Request a plain
-                // report instead. The view then shows that key's entry from the key list.
+                // The node's version is too old to report the details of the selected key. Request
+                // the report again without those details. The view then shows only what the
+                // report's key list contains about that key.
                 let without_key = TopQuery { key: None, ..query.clone() };
                 if open.is_none() {
                     (*index, *open) =

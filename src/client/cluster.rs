@@ -32,8 +32,9 @@ use tokio::task::JoinSet;
 /// election.
 const SHARE_MIN: Duration = Duration::from_millis(500);
 
-/// A request's remaining time is divided among the nodes that it may try, into at most this many
-/// shares.
+/// A request's remaining time is divided among the nodes that it may try, so that one unresponsive
+/// node cannot use up all of that time. This is the maximum number of shares, even if there are
+/// more nodes.
 const SHARES_MAX: usize = 3;
 
 /// The timeout for opening the renewal channel. It equals the longest request timeout.
@@ -140,9 +141,9 @@ pub struct Cluster<N> {
 
 /// The connection that all requests share.
 ///
-/// A caller's future must never hold either lock across an await. The application may stop polling
-/// that future, for example a watch in a `select!`, and the lock would then block all other
-/// callers.
+/// The future that is returned to the application must never hold the `current` lock or the `turn`
+/// lock across an await. The application may stop polling that future without dropping it, as can
+/// happen to a watch in a `select!`. The lock would then stay held and block all other requests.
 #[derive(Default)]
 struct Link {
     current: Mutex<Current>,
@@ -229,7 +230,8 @@ impl Link {
             (0..count).map(|at| (current.index + at) % count).collect()
         };
         let ways: Vec<_> = in_turn.iter().map(|at| nodes[*at].open(left)).collect();
-        // On a reconnect, the last node in the rotation is the one that just failed.
+        // On a reconnect, the last node in `in_turn` is the node that just failed, so prefer all
+        // the others.
         let preferred = count - usize::from(self.current().generation > 1);
         let First { opened, closed } = Box::pin(first_preferring(ways, preferred)).await;
         let mut current = self.current();
@@ -259,7 +261,8 @@ impl<N: Opens> Cluster<N> {
         Cluster { nodes, given, link: Arc::default() }
     }
 
-    /// Returns the ID of the cluster that sent the latest response, if its node has reported one.
+    /// Returns the cluster ID reported by the node that sent the latest response, or `None` if that
+    /// node has not reported an ID.
     pub(super) fn id(&self) -> Option<ClusterId> {
         self.link.current().cluster_id
     }
@@ -306,7 +309,8 @@ impl<N: Opens> Cluster<N> {
         tokio::time::timeout_at(deadline.into(), renewed.recv()).await.ok().flatten().ok_or(failure)
     }
 
-    /// Tries one node after another. For a lease renewal, `slow` keeps timed-out attempts running.
+    /// Tries one node after another. `slow` is given only for a lease renewal. It keeps an attempt
+    /// running while the next node is tried, so that a late response can still be used.
     async fn ask_in_turn(
         &self,
         call: &ClientRequest,
@@ -320,7 +324,8 @@ impl<N: Opens> Cluster<N> {
         loop {
             let least = if last.is_none() { Duration::ZERO } else { SHARE_MIN.min(timeout / 4) };
             match self.channel(deadline, least).await {
-                // Holding `connection` lets this attempt finish even if other requests fail over.
+                // Another request may fail over and drop the shared connection. The reference in
+                // `connection` keeps it open until this attempt has finished.
                 Ok((client, connection, generation)) => {
                     let left = left_until(deadline);
                     // Divide a renewal's time into at least two shares, so that it can be retried
@@ -355,9 +360,10 @@ impl<N: Opens> Cluster<N> {
                 Err(NoChannel::Failed(reason)) => last = Some(Refusal::Unserved(reason)),
             }
             let wait = backoff.next_wait();
-            // Stop retrying a rate-limited write early. If the node admitted it just before the
-            // deadline, it would time out, and the caller would get `unknown_outcome` instead of a
-            // definite `busy`.
+            // Do not retry a rate-limited write in the last quarter of its timeout. If the node
+            // admitted the write just before the deadline, the response would arrive too late. The
+            // caller would then get `unknown_outcome` instead of `busy`, which guarantees that
+            // nothing was applied.
             let is_throttled = matches!(&last, Some(Refusal::Busy(it)) if it.is_rate_limited());
             let reserve =
                 if is_throttled && !may_be_applied { timeout / 4 } else { Duration::ZERO };
@@ -432,12 +438,12 @@ impl<N: Opens> Cluster<N> {
     }
 
     /// Returns the current channel, or connects to the next node. Only one caller connects at a
-    /// time, and waiting for other callers counts against `deadline`.
+    /// time, and the others wait, each until its own `deadline` at most.
     ///
-    /// A caller connects only if the time until its deadline is `least` or more. Callers connect in
-    /// order of arrival, so those with the least time left come first. Without this rule, each of
-    /// them would start a handshake and abandon it at its deadline. That would add load to busy
-    /// nodes and delay all other callers.
+    /// When its turn comes, a caller gives up if less time than `least` remains until its deadline.
+    /// Callers get their turns in order of arrival, so the next caller is usually close to its
+    /// deadline. Without the minimum, one caller after another would start a handshake and then
+    /// abandon it. That would add load to busy nodes and delay all other callers.
     pub(super) async fn channel(
         &self,
         deadline: Instant,
@@ -474,10 +480,12 @@ fn is_too_old(call: &ClientRequest, reason: &str) -> bool {
     call.request.facts().cluster_version > 1 && rpc::is_unknown_to_node(reason)
 }
 
-/// Returns the timeout for an attempt on one node, which is a share of the remaining time. A node
-/// that hangs therefore cannot use up all the time: with three or more nodes, at least a third
-/// remains even after two nodes have hung. With smaller shares, the client would give up on healthy
-/// nodes that are only waiting for a leader election.
+/// Returns the timeout for an attempt on one node, which is a share of the remaining time `left`. A
+/// node that hangs therefore cannot use up all the time: with three or more nodes, at least a third
+/// remains even after two nodes have hung.
+///
+/// `SHARES_MAX` and `SHARE_MIN` keep the share from becoming too short. Otherwise the client would
+/// give up on healthy nodes that are only waiting for a leader election.
 fn share(left: Duration, nodes: usize) -> Duration {
     let nodes = nodes.clamp(1, SHARES_MAX);
     let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
@@ -551,7 +559,8 @@ mod tests {
         assert!(!is_too_old(&Request::List(Scan::default()).into(), said));
     }
 
-    /// The error must tell the caller to retry later, and must not suggest a lost quorum.
+    /// If the nodes were only overloaded, the error must tell the caller to retry later. It must
+    /// not suggest that the cluster has lost its quorum.
     #[test]
     fn a_call_to_busy_nodes_ends_as_busy_unless_it_may_have_been_applied() {
         let busy = || Some(Refusal::Busy(Failure::new(Code::Busy, "too many ids", "come again")));

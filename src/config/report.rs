@@ -95,8 +95,9 @@ pub(crate) fn explain(key: &str) -> Result<SettingHelp, Failure> {
     })
 }
 
-/// Validates a settings file offline, with the overrides from this process's environment. Returns a
-/// message that lists the nodes that the file configures.
+/// Validates a settings file without contacting a node. Environment variables of this process
+/// override the file's values. Returns a success message with the names of the nodes that the file
+/// is for.
 ///
 /// # Errors
 /// Fails if the file is unreadable or invalid. The error lists each problem with its location.

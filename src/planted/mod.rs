@@ -2,16 +2,16 @@
 //! detect. They test the tests.
 //!
 //! Production code uses `planted!(Bug)` as a condition that switches to the faulty behaviour while
-//! that bug is enabled. Without the `planted` feature, the macro is always `false`. Both binaries
-//! require the `programs` feature, which cannot be combined with `planted`, so a binary never
-//! contains a planted bug.
+//! that bug is enabled. Without the `planted` feature, the macro is always `false`. The `paxos` and
+//! `paxos-ctl` binaries require the `programs` feature, which cannot be combined with `planted`, so
+//! they never contain a planted bug.
 //!
-//! The simulator must find each bug with its ordinary seeds. Bugs that affect only progress or
-//! performance must be found by its liveness and performance checks. `scripts/sim --hunt all`
-//! reports which bugs are found.
+//! The simulator must find each bug with the same random seeds as in a normal test run. Bugs that
+//! affect only progress or performance must be found by its liveness and performance checks.
+//! `scripts/sim --hunt all` reports which bugs are found.
 //!
-//! This puts a little test code into production code. In return, anyone who edits such a line can
-//! see which mistake the tests are known to catch.
+//! This puts a little test code into production code. In return, anyone who edits a line with
+//! `planted!` can see which mistake the tests are known to catch.
 
 #[cfg(all(feature = "planted", feature = "programs"))]
 compile_error!("planted bugs never go into programs; build with --no-default-features");
@@ -24,8 +24,9 @@ macro_rules! planted {
     };
 }
 
-/// Returns false. With a literal `false`, lints would suggest simplifying every condition that uses
-/// `planted!`. The compiler still removes the guarded code.
+/// Returns false. `planted!` calls this function because, if it expanded to a literal `false`,
+/// lints would suggest simplifying every condition that uses it. The compiler still removes the
+/// faulty code.
 #[cfg(not(feature = "planted"))]
 pub(crate) const fn never() -> bool {
     false
@@ -97,7 +98,8 @@ mod switch {
         FirstUnchosenTooHigh = "first-unchosen-too-high",
         /// A node counts its own promises and votes before they are durable.
         OwnVoteBeforeDurable = "own-vote-before-durable",
-        /// A follower counts its own vote, together with the leader's, before its vote is durable.
+        /// A follower counts its own vote before that vote is durable. With the leader's vote, it
+        /// then considers the value chosen.
         FollowerVoteBeforeDurable = "follower-vote-before-durable",
         /// A promise or vote is sent before its log record is durable.
         SaidBeforeDurable = "said-before-durable",
@@ -117,17 +119,20 @@ mod switch {
         NoopOverVote = "noop-over-vote",
         /// A candidate becomes leader without fetching the slots that acceptors report as chosen.
         FirstUnchosenIgnored = "first-unchosen-ignored",
-        /// A restarted process reuses its incarnation, so its ballots are not unique.
+        /// A restarted process reuses its incarnation (the part of a ballot that distinguishes
+        /// successive processes of one node), so its ballots are not unique.
         IncarnationReused = "incarnation-reused",
         /// A leader never retransmits a proposal.
         NeverSentAgain = "never-sent-again",
         /// A node treats a value as chosen as soon as it accepts it, and acknowledges the write.
         AcceptedIsChosen = "accepted-is-chosen",
-        /// A leader's `Chosen` message is applied to proposals of any ballot.
+        /// On a `Chosen` message, a follower treats its stored proposals as chosen even if their
+        /// ballot differs from the ballot in the message.
         ChosenUnderAnyBallot = "chosen-under-any-ballot",
         /// Votes under different ballots are counted together.
         VotesOfAllBallots = "votes-of-all-ballots",
-        /// An acceptor keeps voting after a peer has shown that its log was rolled back.
+        /// An acceptor keeps voting although a peer has shown that the acceptor's log was rolled
+        /// back to an older state.
         RollbackIgnored = "rollback-ignored",
         /// An acceptor that was barred from voting after a log rollback votes again after a
         /// restart.
@@ -140,7 +145,9 @@ mod switch {
         NeverCatchesUp = "never-catches-up",
         /// A leader serves reads without confirming that it still leads.
         ReadUnconfirmed = "read-unconfirmed",
-        /// A direct read (a follower read without heartbeats) ignores the follower's promise.
+        /// A leader confirms a direct read although the follower has promised a higher ballot. In a
+        /// direct read, the follower's own request replaces the round of heartbeats that confirms
+        /// the leadership.
         ReadIgnoresPromise = "read-ignores-promise",
         /// A leader serves reads before its first no-op is chosen.
         ReadBeforeFirstNoop = "read-before-first-noop",
@@ -160,7 +167,8 @@ mod switch {
         NoJitter = "no-jitter",
         /// A new leader outbids every rival candidate instead of stepping down.
         RivalsNeverYield = "rivals-never-yield",
-        /// A node campaigns only when all acceptors have lost the leader.
+        /// A node campaigns only when all acceptors have lost contact with the leader, although a
+        /// quorum should be enough.
         LeaderNeverReplaced = "leader-never-replaced",
         /// Slots that were chosen together are applied in reverse order.
         AppliedOutOfOrder = "applied-out-of-order",
@@ -240,8 +248,8 @@ mod switch {
         DisputeForgotten = "dispute-forgotten",
         /// Logs are truncated up to a snapshot on which the learners disagree.
         DisputedEntriesDropped = "disputed-entries-dropped",
-        /// While learners disagree, a lagging learner is denied the last snapshot that they agreed
-        /// on.
+        /// While the learners' data differs, a lagging learner is not even sent the last snapshot
+        /// on which they all agreed.
         AgreedSnapshotWithheld = "agreed-snapshot-withheld",
         /// A lagging node requests a snapshot only from the members listed in its own log.
         OnlyKnownStoresAsked = "only-known-stores-asked",
@@ -261,7 +269,8 @@ mod switch {
         VoterToldTooEarly = "voter-told-too-early",
         /// A candidate abandons phase 1 before a slow disk can make a promise durable.
         SlowPromiseGivenUp = "slow-promise-given-up",
-        /// An acceptor that holds many votes refuses slots that it has voted for already.
+        /// An acceptor that has reached its limit on stored votes refuses a proposal even for a
+        /// slot in which it already has a vote.
         OldVotesRefused = "old-votes-refused",
         /// A leader sends a proposal again while the first copy waits to be sent.
         SentTwiceAtOnce = "sent-twice-at-once",
@@ -280,8 +289,9 @@ mod switch {
         ValuesDelayVotes = "values-delay-votes",
         /// A request ID is dropped as soon as enough newer IDs exist, regardless of its age.
         RequestIdDroppedYoung = "request-id-dropped-young",
-        /// The leader resets its clock to each applied timestamp, so the clock falls behind by the
-        /// time that each commit takes.
+        /// When the leader applies its own entry, it resets its clock to the entry's timestamp.
+        /// That timestamp is from when the entry was proposed, so the clock loses time with every
+        /// commit.
         TimeStartsAgain = "time-starts-again",
         /// A node's clock is never set back, so it runs ahead of a leader whose clock fell behind.
         ClockNeverSetBack = "clock-never-set-back",
@@ -289,7 +299,8 @@ mod switch {
         StampsBeforeApplied = "stamps-before-applied",
         /// Replicated time advances only when clients write.
         NoTicks = "no-ticks",
-        /// An earlier leader's proposal takes effect even after a later leader's entries.
+        /// An earlier leader's proposal takes effect even if it follows a later leader's entry in
+        /// the log. Such a proposal should be skipped.
         OldEntriesCount = "old-entries-count",
         /// A recovered cluster reuses the revisions of lost writes.
         RevisionsRepeat = "revisions-repeat",
@@ -309,7 +320,8 @@ mod switch {
         TransfersInVain = "transfers-in-vain",
         /// A read is not retried when the slot that it waits for is lost in a leader change.
         LostReadWaits = "lost-read-waits",
-        /// Unsafe recovery uses the other survivors' votes, but not their known chosen values.
+        /// Recovery from quorum loss merges the votes of the surviving nodes, but omits the values
+        /// that those nodes know to be chosen.
         LearnedNotCarried = "learned-not-carried",
         /// A transaction executes only its first operation.
         TxnTorn = "txn-torn",
@@ -337,7 +349,7 @@ mod switch {
         LeasesNeverEnd = "leases-never-end",
         /// Each new leader resets all leases to their full TTL.
         ElectionResetsLeases = "election-resets-leases",
-        /// The whole duration of an outage counts against leases.
+        /// The whole duration of a cluster outage is deducted from the remaining TTL of leases.
         OutageUsesLeases = "outage-uses-leases",
         /// A renewal is acknowledged but has no effect.
         RenewalIgnored = "renewal-ignored",
@@ -345,7 +357,8 @@ mod switch {
         RenewalFromMemory = "renewal-from-memory",
         /// An overwritten key stays attached to its old lease.
         KeyStaysAttached = "key-stays-attached",
-        /// A client whose lock key was deleted still acquires the lock once no one is ahead of it.
+        /// A client waiting for a lock acquires it once no other client is ahead, even though its
+        /// own key in the lock's queue was deleted.
         LockWithoutOwnKey = "lock-without-own-key",
         /// A lock or semaphore admits one holder too many.
         OneHolderTooMany = "one-holder-too-many",
@@ -355,7 +368,8 @@ mod switch {
         BudgetIgnored = "budget-ignored",
         /// The thread that serves peers also applies large entries, which blocks it.
         LargeSlotBlocks = "large-slot-blocks",
-        /// A leader timestamps entries while it applies a large entry, so leases keep running down.
+        /// A leader keeps timestamping new entries while it is busy applying a large entry, so that
+        /// the delay uses up the TTL of leases.
         StampsDuringPause = "stamps-during-pause",
         /// The limit on writes in flight counts only their bytes, and not the work to apply them.
         WindowIgnoresWork = "window-ignores-work",
@@ -365,7 +379,8 @@ mod switch {
         EmptyLeaseIsAnybodys = "empty-lease-is-anybodys",
         /// A renewal of a lease with many keys is refused.
         LargeLeaseNotRenewed = "large-lease-not-renewed",
-        /// A client's write permissions are written to the log before cluster version 5.
+        /// A log entry includes the client's write permissions although the cluster version is
+        /// below 5, which introduced that field.
         ScopeLoggedEarly = "scope-logged-early",
         /// A leader does not step down although its batch cannot reach a quorum.
         StuckLeaderStays = "stuck-leader-stays",

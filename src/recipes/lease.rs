@@ -21,14 +21,14 @@ use tokio::sync::watch;
 /// The number of renewals per TTL, chosen so that the lease survives one failed renewal.
 const RENEWALS_PER_TTL: u32 = 3;
 
-/// Renewals are sent slightly early, at aligned times, so that renewals from one machine coincide
-/// and can share a log entry and a disk sync. The alignment step is the renewal interval divided by
-/// `EARLY_PART`, but at most `EARLY_MAX`.
+/// The time of each renewal is rounded down to a multiple of a fixed step. Renewals from one
+/// machine then coincide, and can share a log entry and a disk sync. The step is the renewal
+/// interval divided by `EARLY_PART`, but at most `EARLY_MAX`.
 const EARLY_PART: u32 = 8;
 const EARLY_MAX: Duration = Duration::from_millis(500);
 
-/// A holder gets a fifth of the TTL to stop its work before the lease expires, but at most this
-/// long.
+/// The maximum time that a holder reserves for stopping its work before the lease expires. The
+/// holder reserves a fifth of the TTL if that is shorter.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The range for client-chosen lease IDs. It is far above the IDs that the cluster assigns, which
@@ -134,9 +134,10 @@ impl Tenure {
         let every = self.ttl() / RENEWALS_PER_TTL;
         loop {
             Moment::reach(|| self.next_renewal()).await;
-            // When renewing on behalf of a remote client, first check that the client is alive.
-            // Take the timestamp before that check, so that a slow check cannot extend our
-            // deadline.
+            // When renewing on behalf of a remote client, `holder_answers` waits for a sign that
+            // the client is still alive. The TTL is counted from `sent`, so read the clock before
+            // that wait. Otherwise a slow response from the client would make this process trust
+            // the lease for longer.
             let sent = Moment::now();
             cluster.holder_answers().await;
             // A slow renewal is still useful, so let it run until the holder would have to stop.
@@ -230,7 +231,7 @@ mod tests {
         let (tenure, cluster) =
             (Tenure { id: LeaseId(1), ttl_seconds: 2, sent }, Deadline(Mutex::default()));
         tenure.renew(&cluster).await;
-        // Allow for a small drift between the two clocks in a `Moment`.
+        // A `Moment` holds the readings of two system clocks. Allow for a small drift between them.
         let deadline = cluster.0.into_inner().unwrap().unwrap().plus(Duration::from_millis(50));
         assert!(tenure.stops().left() <= deadline.left());
     }

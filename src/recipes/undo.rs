@@ -82,8 +82,9 @@ pub(super) async fn run(
         try_rights(cluster, part).await?;
     }
     if let Some(path) = &plan.save {
-        // Save the values that the undo restores. Include keys that already have the target value,
-        // so that rerunning an interrupted undo produces the same file.
+        // Write the values that the undo restores to the `--save` file. Include the keys that
+        // already have the wanted value: an interrupted undo may have restored them, and running it
+        // again must produce the same file.
         let is_kept = |step: &&Step| matches!(step.verdict, Verdict::Restore | Verdict::Done);
         let wanted = undo.steps().values().filter(is_kept).filter_map(|step| step.wanted.clone());
         console.save(path, export_lines(&wanted.collect::<Vec<_>>())).await?;

@@ -1,5 +1,5 @@
-//! The backward-compatible interface for sending messages to peers. It uses the released
-//! `PeerMessage` type.
+//! The backward-compatible interface for sending messages to peers. It uses the `PeerMessage` type
+//! of earlier releases.
 
 use super::wire_peer::PeerMessage;
 use crate::node::runtime::links;

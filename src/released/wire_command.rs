@@ -1,4 +1,4 @@
-//! Backward-compatible functions that encode and decode the released `Command` type.
+//! Backward-compatible functions that encode and decode the `Command` type of earlier releases.
 
 use super::store_command::Command;
 use crate::wire::DecodeError;
@@ -15,8 +15,8 @@ pub fn encode_command(command: &Command) -> Bytes {
 /// Decodes a command. Its key and value are slices of `input` and are not copied.
 ///
 /// # Errors
-/// Fails if the input is malformed, has an unknown version, exceeds a limit, or contains a request
-/// that the released type cannot represent.
+/// Fails if the input is malformed, has an unknown version, exceeds a limit, or contains a newer
+/// kind of request that this `Command` type cannot represent.
 pub fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
     let newer = || DecodeError::invalid("command", "its request is newer than this type");
     Command::of(command::decode_command(input)?).ok_or_else(newer)

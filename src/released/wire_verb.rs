@@ -221,8 +221,9 @@ impl Verb {
     }
 }
 
-/// Generates the conversions for the verbs that are identical in the released and current types.
-/// These exclude the key-value verbs.
+/// Generates the conversions between this `Verb` and the current `verb::Verb`, for the variants
+/// that are identical in both. `Put`, `Get`, `Delete` and `List` differ, and are not converted
+/// here.
 macro_rules! convert {
     ($($variant:ident $(($one:ident))? $({ $($field:ident),* })?),*) => {
         impl Verb {

@@ -1,13 +1,14 @@
 //! Serves `paxos` commands (verbs) on the sidecar's local socket. Output, exit status and
 //! interrupts behave as they do on a node's own socket.
 //!
-//! Reads and writes are sent as RPC calls, unless their timeout exceeds the limit for a call.
-//! Probes report on the sidecar itself, and `config` commands are rejected. All other commands are
-//! forwarded to a node unchanged.
+//! - Reads and writes are sent to a node as RPC calls, if their timeout is at most `TIMEOUT_MAX`.
+//! - Health probes report on the sidecar itself.
+//! - `config` commands are rejected.
+//! - Everything else is forwarded to a node unchanged, as a command line.
 //!
-//! If the node connection breaks during a forwarded command, the socket closes without an exit
-//! status, as it would if a local node crashed. The `paxos` command then retries if that is safe,
-//! or reports that the outcome is unknown.
+//! If the connection to the node breaks during a forwarded command, the socket closes without an
+//! exit status, as it would if a local node crashed. The `paxos` command then retries if that is
+//! safe, or reports that the outcome is unknown.
 
 use super::budget::{self, AS_TEXT, Budgeted, Terms};
 use super::cluster::{Cluster, not_taken};
@@ -47,13 +48,15 @@ use tokio::sync::mpsc;
 /// same time.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
 
-/// The timeout for fetching the node's revision after a forwarded list or batch. The sidecar needs
-/// that revision to ensure that the client's next read returns no older data, so it withholds the
-/// exit status until it has the revision.
+/// The timeout for fetching the node's revision after a forwarded list or batch.
+///
+/// The client's next read must not return older data than the forwarded command did. The sidecar
+/// does not parse that command's output, so it asks the node for the current revision. It sends the
+/// exit status to the client only after that query.
 const LEVEL_MAX: Duration = Duration::from_secs(1);
 
-/// The capacity of the queue of output chunks relayed from a node to a client. The memory limit is
-/// reached before the queue is full.
+/// The maximum number of output chunks that are queued on their way from a node to a client. It is
+/// so high that the memory limit on these chunks is normally reached first.
 const RELAYED_PIECES_MAX: usize = (64 << 20) / PIECE_BYTES;
 
 /// Handles the clients of the local socket.
@@ -132,8 +135,8 @@ impl Verbs {
         let place = request.as_ref().map_err(Failure::clone).and_then(|it| self.enter(&it.verb));
         let answered = match (request, &place) {
             (Err(failure), _) => Err(failure),
-            // Serve probes even without a permit, because a supervisor may restart a sidecar that
-            // fails them.
+            // Serve health probes even if no permit is available. Otherwise a busy sidecar would
+            // fail its probes, and a supervisor might restart it.
             (Ok(Line { verb: Verb::Probe(probe), .. }), _) => {
                 let report = self.cluster.state().report(probe);
                 let answer = Answer::Probed(report);
@@ -254,14 +257,15 @@ impl Verbs {
         }
     }
 
-    /// Starts the command on a node. If no node is reachable, a data command retries until its
-    /// timeout. Other commands, such as `status`, fail immediately, because the outage is what the
-    /// user wants to find out about.
+    /// Starts the command on a node. If no node is reachable, a command that reads or writes data
+    /// is retried until its timeout. Other commands, such as `status`, fail immediately, because a
+    /// user who checks the cluster's state should learn of the outage without delay.
     async fn start_at_node(&self, mut request: Line) -> Result<Command, AskError> {
         let deadline = Instant::now() + request.timeout;
         let is_patient = request.verb.wants_keys();
-        // The timeout of a batch applies to each line, so the time spent connecting is not
-        // subtracted from it.
+        // The time spent connecting is subtracted from the command's timeout below. Batches are an
+        // exception, because their timeout applies to each line separately. So are commands that
+        // stream indefinitely.
         let lasts = request.verb.is_batch() || request.verb.is_endless();
         let mut backoff = Backoff::default();
         loop {

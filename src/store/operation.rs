@@ -19,7 +19,8 @@ pub struct Command {
     pub session: SessionId,
     /// The request's number within its session. Numbers are unique, and issued in increasing order.
     pub sequence: u64,
-    /// The session's owner has received the outcomes of all lower sequence numbers.
+    /// The session's owner has received the outcomes of all requests whose `sequence` is below this
+    /// number.
     pub acknowledged_below: u64,
     /// The owner of the session, which is usually the node that received the request.
     pub principal: String,
@@ -52,23 +53,24 @@ pub enum Operation {
         to: u16,
     },
     /// Publishes a trust bundle (a signed list of trusted keys). The bundle may be outdated or
-    /// forged, so each node verifies it separately. The store keeps the most recent bundles rather
-    /// than those with the highest epoch, because a forged bundle could claim any epoch.
+    /// forged, so each node verifies it separately. The store keeps the most recently published
+    /// bundles. It does not select them by epoch (version number), because a forged bundle could
+    /// claim any epoch.
     PublishBundle {
         /// The epoch that the bundle claims.
         epoch: u64,
         /// The bundle as it is stored on disk.
         signed: Bytes,
     },
-    /// Rejects a forwarded write because there is no space to store its request ID. This operation
-    /// is logged instead of the write, under the same sequence number. Any other copy of the write
-    /// then counts as a duplicate, and is not executed.
+    /// Rejects a write that another node forwarded, because there is no space to store the write's
+    /// request ID. This operation is logged instead of the write, under the same sequence number.
+    /// If a retry of the write reaches the log later, it counts as a duplicate and is not executed.
     RefuseId,
 }
 
 impl Operation {
-    /// Returns the properties of a client request, or `None` for other operations, which are exempt
-    /// from load and space limits.
+    /// Returns the properties of a client request, such as whether it writes. Returns `None` for
+    /// all other operations, because load and space limits do not apply to them.
     pub(crate) fn facts(&self) -> Option<Facts<'_>> {
         self.request().map(Request::facts)
     }
@@ -95,15 +97,16 @@ impl Operation {
 }
 
 impl Command {
-    /// Returns the user to whom the command is attributed. A simple write that was forwarded by a
-    /// node without a log has no `requester`. The user's name is then taken from the prefix of the
-    /// request ID.
+    /// Returns the user to whom the command is attributed, normally the `requester`. That field is
+    /// missing if a node without a log forwarded a simple write. The user's name is then taken from
+    /// the request ID, which starts with the name and a newline.
     pub(crate) fn tenant(&self) -> Tenant {
         let by_id = || Some(Tenant::named(self.request_id.as_ref()?.split_once('\n')?.0));
         self.requester.as_ref().map(Requester::tenant).or_else(by_id).unwrap_or_default()
     }
 
-    /// Checks every length. The decoder calls this, and the store relies on it.
+    /// Checks the length of each field against its limit. The decoder calls this, so the store can
+    /// assume that every command is within the limits.
     pub(crate) fn check_limits(&self, value_bytes_max: usize) -> Result<(), LimitError> {
         limit("principal's name", self.principal.len(), PRINCIPAL_BYTES_MAX)?;
         limit(
@@ -117,9 +120,9 @@ impl Command {
 }
 
 impl Request {
-    /// Returns whether the request may release a lock. Such a request either revokes a lease, or
-    /// deletes a single key that is named like a lock key. The deletion may have one condition,
-    /// which must not compare values.
+    /// Returns whether the request could be the release of a lock. Such a request either revokes a
+    /// lease, or deletes a single key that is named like a lock key. A deletion qualifies only if
+    /// it has at most one condition, and that condition does not compare values.
     pub(crate) fn is_release(&self) -> bool {
         match self {
             Request::RevokeLease(_) => true,

@@ -23,15 +23,16 @@ pub enum Upkeep {
     /// A no-op that lets more leases expire. Applying any log entry expires only a limited number
     /// of leases, so a backlog needs extra entries.
     EndLeases,
-    /// Sets the memory limit to which the history is compacted before each slot. Requires cluster
-    /// version 5.
+    /// Sets the history's memory limit. Before the store applies a slot, it compacts the history if
+    /// the history exceeds this limit. Requires cluster version 5.
     HistoryLimit(HistoryLimit),
 }
 
 /// The history's memory limit, which is the lowest limit configured on any learner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct HistoryLimit {
-    /// The node that set the limit. While it remains a learner, only it may raise the limit.
+    /// The node that set the limit. While this node remains a learner, no other node may raise the
+    /// limit.
     pub(crate) node: NodeId,
     /// The limit in bytes.
     pub bytes: u64,
@@ -48,9 +49,11 @@ impl<E: Engine> Writer<'_, E> {
             }
             Upkeep::DropRequestIds => self.drop_old_request_ids(),
             Upkeep::RevisionJump(_) if planted!(RevisionsRepeat) => {}
-            // At this cluster version, some nodes may run releases that skip the command, so all
-            // nodes must skip it. It can be in the log if the recovery ran on a node that stores no
-            // data, because such a node does not know the cluster version.
+            // Below `REVISION_JUMP_VERSION`, some nodes may run an older release that ignores this
+            // command. All other nodes must then ignore it too, or the stores would diverge.
+            //
+            // The command can be in the log at such a version if the recovery ran on a node that
+            // stores no data, because that node does not know the cluster version.
             Upkeep::RevisionJump(_) if self.meta.cluster_version < REVISION_JUMP_VERSION => {}
             Upkeep::RevisionJump(to) if to <= self.meta.revision => {}
             Upkeep::RevisionJump(to) => {

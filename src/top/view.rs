@@ -7,8 +7,8 @@ use crate::wire::error::Failure;
 use crate::wire::show::event::Moment;
 use crate::wire::words::top::{Tab, TopQuery};
 
-/// The maximum length of a typed prefix. It is longer than a screen line and shorter than the key
-/// size limit.
+/// The maximum length of the key prefix that the user can type to filter a list. It is more than
+/// fits on a screen line, and less than the maximum size of a key.
 const TYPED_BYTES_MAX: usize = 512;
 
 /// The number of rows that Page Up and Page Down scroll.

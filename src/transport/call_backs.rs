@@ -1,17 +1,19 @@
-//! The state that a node's SSH server and its outgoing links share to implement call-backs.
+//! The state that a node's SSH server and its outgoing connections (links) share to implement
+//! call-backs.
 //!
-//! A *call-back* reaches a node that cannot be dialled, for example because it is behind a NAT:
+//! A *call-back* lets node A connect to a node B that cannot be dialled, for example because B is
+//! behind a NAT:
 //!
-//! 1. The unreachable node sends an *offer* on its own link to a peer, announcing that it can call
-//!    back.
-//! 2. When the peer needs a connection, it sends a random one-time *ticket* back over that link.
-//! 3. The unreachable node opens a TCP connection to the peer, sends the ticket, and then acts as
-//!    the SSH server on that connection.
+//! 1. B sends an *offer* on its own link to A, announcing that it can call back.
+//! 2. When A needs a connection, it sends a random one-time *ticket* back over that link.
+//! 3. B opens a TCP connection to A, sends the ticket, and then acts as the SSH server on that
+//!    connection.
 //!
-//! On the requesting node, the server receives the offers and the connections, and passes them to
-//! the links through this module. On the unreachable node, a link opens the connection and passes
-//! it to the server. Tickets do not authenticate a peer. The SSH handshake does, as on any other
-//! connection.
+//! On A, the offer and the TCP connection arrive at the SSH server, which passes them to A's
+//! outgoing link through this module. On B, the outgoing link opens the TCP connection and passes
+//! it to B's SSH server.
+//!
+//! Tickets do not authenticate a peer. The SSH handshake does, as on any other connection.
 
 use crate::paxos::ballot::NodeId;
 use crate::wire::peer::call_back::{Offer, Ticket};
@@ -113,8 +115,8 @@ pub(super) struct OfferIntake {
 
 impl OfferIntake {
     /// Records this link's offer again if it has been overwritten or removed. That can happen when
-    /// a cloned machine connects with the same node ID. The peer cannot repair this itself, because
-    /// it only sends its offer when the offer changes.
+    /// a clone of the peer's machine connects with the same node ID. The real peer would not send
+    /// its offer again, because it does so only when the offer changes.
     pub(super) fn restore(&self, offer: &Offer) {
         let is_held = |way: Replies| way.same_channel(&self.replies);
         if offer.calls_back && !self.call_backs.way_to(self.peer).is_some_and(is_held) {

@@ -23,8 +23,8 @@ use thiserror::Error;
 pub const SOCKET_NAME: &str = "paxos.sock";
 
 /// The parent directory of the sockets that are open to all Unix accounts. A node that was
-/// installed by root has such a socket, in a subdirectory named after its cluster. The simpler name
-/// `/run/paxos` is already used by the sidecar proxy.
+/// installed by root has such a socket, in a subdirectory named after its cluster. The directory is
+/// not called `/run/paxos`, because the sidecar proxy already uses that path.
 pub(crate) const ACCOUNTS_ROOT: &str = "/run/paxos.accounts";
 
 /// Returns the cluster's subdirectory of `ACCOUNTS_ROOT`. The socket in it is named
@@ -33,7 +33,8 @@ pub(crate) fn accounts_directory(cluster: &str) -> PathBuf {
     Path::new(ACCOUNTS_ROOT).join(cluster)
 }
 
-/// The kind byte of a claim frame. `PieceKind` covers only the frames from the command onwards.
+/// The kind byte of a claim frame. A claim is sent before the command, so it is not a `PieceKind`.
+/// That enum covers only the command frame and the frames that follow it.
 const CLAIM: u8 = 5;
 
 /// Returns the header of a claim whose login name is `bytes` long.
@@ -153,7 +154,8 @@ impl SocketPath {
     /// Fails if the path is too long and its directory cannot be opened.
     pub fn new(path: &Path) -> std::io::Result<SocketPath> {
         const ADDRESS_BYTES_MAX: usize = 107;
-        // macOS has no such workaround, so there `bind` or `connect` fails for a long path.
+        // macOS has no `/proc/self/fd`. A long path is used unchanged there, so `bind` or `connect`
+        // fails.
         if path.as_os_str().len() <= ADDRESS_BYTES_MAX || !cfg!(target_os = "linux") {
             return Ok(SocketPath { path: path.to_owned(), _directory: None });
         }

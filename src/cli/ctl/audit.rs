@@ -31,7 +31,8 @@ pub(crate) fn journaled<T>(
         Failure::new(Code::Internal, message, "mend its permissions, or make room on its disk")
     };
     let mut journal = Journal::begin(&cluster.keys_dir, verb, words).map_err(unable)?;
-    // A journal write error must not abort half-finished work, so it is reported at the end.
+    // Failing to write the journal must not abort half-finished work. Remember the error, and
+    // report it at the end.
     let mut lost = None;
     let run = journal.id.clone();
     let go_on = how_to_go_on(verb, &run, &cluster.file);

@@ -33,8 +33,8 @@ impl Instruments {
         counters.show_in(&metrics);
         health_http::show_in(&metrics, &http);
         api::show_in(&metrics);
-        // Label the metrics with the configured peers until the membership has been read from the
-        // log.
+        // The membership is unknown until the log has been read. Until then, export the per-peer
+        // metrics for the peers that are listed in the settings.
         let peers: Vec<&str> = settings.peers.iter().map(|peer| peer.name.as_str()).collect();
         counters.show_peers(peers.iter().copied());
         metrics.peers.show(&peers);

@@ -20,10 +20,11 @@ use tracing::error;
 /// The number of CPUs reserved for the node's thread and the log writer.
 const BUSY_PROCESSORS: usize = 2;
 
-/// The minimum and maximum number of client threads. If there are too few spare CPUs for the
-/// minimum, no client threads are started, because handing work to a single extra thread costs more
-/// than it saves. More than the maximum would not help, because the protocol driver becomes the
-/// bottleneck.
+/// The minimum and maximum number of client threads. One thread is started per spare CPU, or none
+/// if that would be fewer than the minimum.
+///
+/// With a single client thread, handing work to it would cost more than it saves. More threads than
+/// the maximum would not help, because the protocol driver becomes the bottleneck.
 const CLIENT_THREADS: (usize, usize) = (2, 16);
 
 /// The threads of a node's process.
@@ -73,7 +74,8 @@ impl Threads {
 }
 
 tokio::task_local! {
-    /// Set while a task of [`spawn_vital`] runs.
+    /// Set only inside tasks that were spawned by [`spawn_vital`], so that the panic hook can
+    /// recognize them.
     static VITAL: ();
 }
 

@@ -170,8 +170,8 @@ pub(super) struct Issue {
     force_command: Option<String>,
 }
 
-/// The `keys rotate` options that conflict with `--until`, because their rotations have only one
-/// stage.
+/// The `keys rotate` options that conflict with `--until`. `--until` stops a rotation at an
+/// intermediate stage, but these options select rotations that have only one stage.
 const NOT_STAGED: [&str; 4] = ["node", "hosts", "peers", "operators"];
 
 impl KeysVerb {
@@ -377,7 +377,8 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
     Ok(Reply { exit: exit::DONE, text, json })
 }
 
-/// Warns that an older certificate still allows more than the one that was just issued.
+/// Returns the warning that the certificate `older` is still valid, and allows more than the
+/// certificate that was just issued.
 fn wider_certificate_warning(older: &Issued) -> String {
     let (key_id, until) = (&older.key_id, time(older.valid_before));
     let rights = older.rights.as_ref().map_or_else(|| "unknown".to_owned(), Rights::to_string);
@@ -474,8 +475,9 @@ fn target(what: &str, cluster: &str) -> Target {
     }
 }
 
-/// Returns a warning if the revocation may fail to lock the user out, for example because the name
-/// is misspelled or the inventory also lists a plain key for that user.
+/// Returns a warning if the revocation may fail to lock the user out. For example, the name may be
+/// misspelled, or the inventory may list a public key with which the user can log in without a
+/// certificate.
 fn target_warning(
     cluster: &Cluster,
     listed: &[PlainKey],

@@ -1,10 +1,12 @@
 //! The changes that each stage of a CA rotation makes to the keys directory.
 //!
-//! The trust bundle (the signed list of CAs and revocations) alone determines which CAs nodes
-//! accept and which CA signs. Throughout a rotation, the new key is stored next to the old key as
-//! `ROLE-authority.new` (or `root.new`), and its `.pub` file marks the rotation as unfinished.
-//! Switching the signer therefore changes only the bundle. After a crash, the key that the bundle
-//! lists is always in one of the two files.
+//! The trust bundle is the signed list of CAs and revocations. Only the bundle determines which CAs
+//! the nodes accept and which CA signs; the names of the key files do not.
+//!
+//! Throughout a rotation, the new key is stored next to the old key as `ROLE-authority.new` (or
+//! `root.new`). The rotation is unfinished for as long as the matching `.new.pub` file exists.
+//! Making the new CA the signer changes only the bundle, and renames no file. So after a crash,
+//! every key that the bundle lists is still in either the old key's file or the `.new` file.
 //!
 //! A key must never be deleted while the bundle lists it.
 
@@ -135,7 +137,8 @@ impl Issuer {
     /// Makes the new CA the signer. Fails if its private key cannot be found.
     pub(crate) fn switch(&mut self, role: CaRole) -> Result<(), KeysError> {
         self.must_be_able_to_sign(role, CaStage::Next)?;
-        // The operator may have added a passphrase to the old key since the new key was created.
+        // The operator may have added a passphrase to the old key after the new key was created. If
+        // so, encrypt the new key with the same passphrase.
         self.signers.protect_successor(role, self.keys.signing_key(role)?)?;
         self.advance(|bundle| {
             restage(bundle, role, |stage| match stage {
@@ -146,8 +149,8 @@ impl Issuer {
         })
     }
 
-    /// Fails if the CA's private key is unavailable. Root keys need no check, because signing the
-    /// next bundle fails without them.
+    /// Fails if the CA's private key is unavailable. A root key is not checked here: the caller
+    /// signs a bundle next, and that step fails if the root key is unavailable.
     fn must_be_able_to_sign(&self, role: CaRole, stage: CaStage) -> Result<(), KeysError> {
         match (role, self.keys.at(role, stage)) {
             (CaRole::Root, _) => Ok(()),
@@ -156,9 +159,11 @@ impl Issuer {
         }
     }
 
-    /// Removes the non-signing CA from the bundle. A removed root key is also revoked. Otherwise an
-    /// operator with an outdated keys directory could reinstall it, and the node would accept it as
-    /// a new root key.
+    /// Removes from the bundle whichever CA of `role` is not the signer.
+    ///
+    /// If that CA is a root key, it is also revoked. Otherwise an operator with an outdated copy of
+    /// the keys directory could install the removed key on a node again, and the node would accept
+    /// it as a new root key.
     pub(crate) fn drop_ca(&mut self, role: CaRole) -> Result<(), KeysError> {
         self.advance(|bundle| {
             if role == CaRole::Root {
@@ -171,7 +176,8 @@ impl Issuer {
         })
     }
 
-    /// Makes the old CA the signer again if the new one signs; otherwise drops the new one.
+    /// Undoes one stage of a rotation. If the new CA is already the signer, the old CA becomes the
+    /// signer again. Otherwise the new CA is removed from the bundle.
     pub(crate) fn go_back(&mut self, role: CaRole) -> Result<(), KeysError> {
         let has_switched = self.keys.at(role, CaStage::Retiring).is_some();
         if has_switched {
@@ -193,8 +199,10 @@ impl Issuer {
         let phase = self.keys.phase(role)?;
         let (old, new) = (ca_file(role), new_ca_file(role));
         if phase == Phase::DroppingOld && !exists(&directory.join(&new))? {
-            // No `.new` private key will overwrite the old key below, so delete the old key here.
-            // The new key is stored elsewhere, or an interrupted run has already renamed it.
+            // Normally the loop below disposes of the old private key by renaming the `.new` file
+            // over it. Here that file is missing, because the new key is stored elsewhere or an
+            // interrupted command has already renamed it. So delete the old key explicitly, if it
+            // is still there.
             self.put_away_retired(role, &directory.join(&old))?;
         }
         // Handle the `.pub` file last, because it marks the rotation as unfinished.
@@ -242,7 +250,7 @@ mod tests {
         let phase = |issuer: &Issuer| issuer.keys().phase(ROLE).unwrap();
         assert_eq!((phase(&stages), stages.keys().rotating().unwrap()), (Phase::Settled, None));
         let signs = |stages: &Issuer| {
-            // Issuing a certificate shows that the private key is found.
+            // Issuing a certificate succeeds only if the signer's private key can be found.
             issue(stages, "alice", HOUR, now);
             stages.keys().signing_key(ROLE).unwrap().clone()
         };

@@ -24,7 +24,8 @@ pub(super) fn take_lock(directory: &Path) -> Result<FileLock, KeysError> {
         let pid = read_optional(&path)?.and_then(|text| text.trim().parse().ok());
         return Err(KeysError::Busy { directory: directory.to_owned(), pid });
     };
-    // The pid is only used in other processes' error messages, so a failed write is ignored.
+    // Write this process's pid to the file, so that a process that finds the lock taken can show
+    // the pid in its error message. The lock works without the pid, so a failed write is ignored.
     let pid = std::process::id().to_string();
     let mut file = lock.file();
     let _untold = file.set_len(0).and_then(|()| file.write_all(pid.as_bytes()));

@@ -1,8 +1,10 @@
 //! Warns about quotas and rate limits that will probably never apply.
 //!
-//! Examples are a quota whose key prefix uses `*` as a wildcard, and a rate limit for an unknown
-//! tenant (user). Both are still deployed: a key may really contain `*`, and the tenant may get a
-//! certificate later or from another operator.
+//! Such settings are still deployed, because they may be intentional. For example:
+//!
+//! - A quota's key prefix contains `*`, which is not a wildcard. But a key may really contain `*`.
+//! - A rate limit is for an unknown tenant (user). But the tenant may get a certificate later, or
+//!   may have one from another operator.
 
 use crate::config::tenant_name::{company_user, exactly, shown_as};
 use crate::controller::desired::sidecars::{SidecarSpec, key_name};
@@ -55,8 +57,9 @@ impl<'a> KnownTenants<'a> {
         KnownTenants { desired, logins }
     }
 
-    /// Returns a warning if `name` matches no known tenant. A name can be parsed in several ways,
-    /// and one match is enough.
+    /// Returns a warning if `name` matches no known tenant. The name may be ambiguous: for example,
+    /// a backslash may be literal or start an escape sequence. There is no warning if any of the
+    /// interpretations matches.
     fn warning(&self, name: &str) -> Option<String> {
         let mut reason = "the user's name is too long";
         for tenant in shown_as(name).into_iter().chain(exactly(name)) {
@@ -95,7 +98,8 @@ impl<'a> KnownTenants<'a> {
         if !self.logins.contains(login) {
             return Some("neither the inventory nor the keys directory has such a certificate");
         }
-        // The users of a sidecar that is not in the inventory are unknown, so any name may exist.
+        // Only the inventory lists a sidecar's users. If `login` is not a sidecar in the inventory,
+        // the user cannot be checked, so report no problem.
         let sidecar = self.desired.sidecars.iter().find(|it| key_name(&it.host.name) == login)?;
         let user = tenant.user.as_ref()?.as_str();
         users_of(sidecar).all(|it| it != user).then_some("paxos_sidecar_users has no such user")

@@ -3,8 +3,12 @@
 //! The writer uses group commit. It writes all queued records to the current segment file as one
 //! *block*, syncs the file, and reports the result. A batch that exceeds the block size or the rest
 //! of the segment is split into several blocks. Each block is synced before the next is written, so
-//! a crash can tear only the last block. In a sparse segment, a block may also need a commit *mark*
-//! and a second sync (see `sparse`).
+//! a crash can tear only the last block.
+//!
+//! A regular segment is filled in advance with a pattern, which lets recovery recognize a torn
+//! block. A *sparse* segment is only partly filled, so a block in it may need a commit *mark*
+//! instead. The mark is written after the block has been synced, and takes a second sync (see
+//! `sparse`).
 //!
 //! The writer never sleeps, reads a clock or starts a thread. It is driven through
 //! [`Writer::step`], by the log's thread in production and by the simulator in tests. The simulator
@@ -13,8 +17,9 @@
 //! on any thread.
 //!
 //! A segment can only be deleted if a later segment starts with a *checkpoint*, a summary of the
-//! earlier state. If a damaged segment has no such successor, the writer starts a new segment
-//! early, so that the damaged segment can be deleted after the next snapshot.
+//! earlier state. If a segment is damaged and no checkpoint follows it yet, the writer starts a new
+//! segment before the current segment is full. The damaged segment can then be deleted after the
+//! next snapshot.
 //!
 //! If the disk is full, the caller must retry the step. Any other error is a [`Failure`], after
 //! which the writer must not be used. The state on disk is then unknown, and an acceptor that may
@@ -41,10 +46,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The next segment is prepared once `1 / PREPARED_AT_PART` of the current segment is used. If the
-/// disk is full at that point, the node rejects new data. The rest of the segment (8 MiB by
-/// default) can still hold about fifty thousand delete commands. Clients can thus free disk space
-/// by deleting keys, which makes the next snapshot smaller.
+/// The next segment is prepared once `1 / PREPARED_AT_PART` of the current segment is used.
+///
+/// Preparing it this early detects a full disk while the log can still be written. The node then
+/// rejects new data, but the rest of the current segment (8 MiB by default) can hold about fifty
+/// thousand delete commands. Clients can thus free disk space by deleting keys, which makes the
+/// next snapshot smaller.
 const PREPARED_AT_PART: u64 = 2;
 
 /// The result of one step.
@@ -92,11 +99,11 @@ pub struct Writer {
     batch: VecDeque<Record<Bytes>>,
     /// The records in the block, kept until it is durable.
     written: Vec<Written>,
-    /// Set only if the current block needs a commit mark. Such a block is followed by a fill
-    /// pattern, which lets recovery detect torn writes. This is the offset at which that pattern
-    /// ends.
+    /// `None` unless the current block needs a commit mark. After such a block, the writer extends
+    /// the segment's fill pattern, which lets recovery detect torn writes. The value is the file
+    /// offset at which the extended pattern ends.
     next_horizon: Option<u64>,
-    /// The duration of the first of a marked block's two syncs.
+    /// A block with a commit mark is synced twice. This is how long the first sync took.
     first_sync: Duration,
     state: WriterState,
     spare: Option<Spare>,
@@ -169,8 +176,11 @@ impl Writer {
         self.shared.set_extent(*self.extent.insert(extent));
     }
 
-    /// If a segment is damaged, publishes the slot that a snapshot must cover before the segment
-    /// can be deleted. Returns `true` if a new segment with a checkpoint must be started first.
+    /// Handles a report of a damaged segment, and returns whether a new segment must be started.
+    /// That is necessary if no checkpoint follows the damaged segment yet.
+    ///
+    /// If a checkpoint does follow, this records in `shared` which slot a snapshot must cover
+    /// before the damaged segment can be deleted.
     fn must_leave_segment(&mut self) -> bool {
         let Some(damaged) = self.shared.take_damaged_segment() else { return false };
         if let Some(last) = self.retention.last_needed_for(damaged) {
@@ -214,7 +224,8 @@ impl Writer {
         self.state == WriterState::Between && self.batch.is_empty()
     }
 
-    /// Returns whether a sync has been requested for queued records, or new damage needs handling.
+    /// Returns whether the writer has work to do: a sync has been requested for queued records, or
+    /// a damaged segment has been reported.
     pub fn is_wanted(&self) -> bool {
         self.shared.is_wanted()
     }

@@ -1,15 +1,17 @@
 //! Decides which nodes this node stays connected to, and announces the membership to them.
 //!
 //! A node connects to all members of the newest configuration in its log. It also connects to the
-//! members of the previous configuration, so that they learn of their removal. Nodes without a role
-//! do not connect to each other, because there may be thousands of them. They learn each other's
-//! state through [gossip](crate::node::runtime::gossip).
+//! members of the previous configuration, so that removed members learn of their removal. Nodes
+//! without a role (proposer, acceptor or learner) do not connect to each other, because there may
+//! be thousands of them. They learn each other's state through
+//! [gossip](crate::node::runtime::gossip).
 //!
-//! A node that was down during membership changes may know none of the current proposers. They can
-//! dial it, but it has no address to respond to. So on each new connection, a node announces its
-//! newest configuration, with the addresses of the members that have a role. A peer with an older
-//! configuration connects to those members too, and fetches the entries that it is missing.
-//! Announcements never affect roles or votes, which come only from the log.
+//! A node that was down during membership changes may know none of the current proposers. The
+//! proposers can connect to that node, but it cannot respond, because it does not know their
+//! addresses. So on each new connection, a node announces its newest configuration, with the
+//! addresses of the members that have a role. A peer with an older configuration connects to those
+//! members too, and fetches the entries that it is missing. Announcements never affect roles or
+//! votes, which come only from the log.
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -32,8 +34,9 @@ use tokio::sync::watch;
 /// no log.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// How often a learner reports whether it has a store. The leader needs this report before it
-/// removes another learner, so a lost report can delay a removal by this long.
+/// How often a learner reports to the other members whether it has a store. Before the leader
+/// removes a learner, it needs these reports from the remaining learners. A lost report can
+/// therefore delay a removal by this interval.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// The nodes to stay connected to. Empty on a node that never joined a cluster.
@@ -63,8 +66,8 @@ pub(crate) struct ContactList {
     /// When this node last reported whether it has a store, and its newest configuration at the
     /// time.
     reported: (Duration, Option<ConfigurationNumber>),
-    /// Whether a peer has sent a message that implies cluster version 3 or later. A node without a
-    /// store cannot look up the version itself.
+    /// Whether a peer has sent a membership message, which proves that the cluster version is 3 or
+    /// later. The version is recorded in the store, so a node without a store cannot look it up.
     is_told_of_version: bool,
 }
 

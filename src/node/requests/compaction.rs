@@ -1,12 +1,13 @@
 //! Decides when to propose a compaction of the store's history of past revisions.
 //!
 //! Changes are compacted once they are older than `history_keep`, or sooner if the history exceeds
-//! its memory limit. Every node with a store proposes compactions, so the strictest setting applies
-//! to the whole cluster.
+//! its memory budget. Every node with a store proposes compactions according to its own settings. A
+//! compaction applies to all nodes, so the strictest settings in the cluster prevail.
 //!
-//! A compaction has to go through the log, and a burst of writes can add a lot of history in the
-//! meantime. So from cluster version 5 on, a memory limit is also replicated through the log, and
-//! the store enforces it at every slot.
+//! A compaction takes effect only once it has been chosen and applied, and a burst of writes can
+//! add a lot of history in the meantime. So from cluster version 5 on, the nodes also agree on a
+//! memory limit through the log, called the *replicated limit*. Each store enforces that limit
+//! itself whenever it applies a slot.
 
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::node::Node;
@@ -22,15 +23,17 @@ use crate::tenants::Tenant;
 use crate::tenants::shares::Shares;
 use std::time::Duration;
 
-/// The default of `history_keep`. It is longer than the interval at which Kubernetes requests its
-/// own compactions.
+/// The default of `history_keep`. It is longer than the interval between the compactions that a
+/// Kubernetes API server requests when it uses this cluster in place of etcd.
 pub(crate) const HISTORY_KEEP_DEFAULT: Duration = Duration::from_secs(15 * 60);
 
-/// How far the history's age may exceed `history_keep`, so that compactions are infrequent.
+/// A compaction by age is proposed only when the oldest change is this much older than
+/// `history_keep`. The margin keeps compactions infrequent.
 const AGE_STEP: Duration = Duration::from_secs(30);
 
-/// The status warns if the memory limit leaves the history covering less than this time. A watcher
-/// may be disconnected for this long, and needs the history in order to resume.
+/// The node's status shows a warning if the history has reached its memory limit and goes back less
+/// than this duration. A watcher may be disconnected for this long, and can resume only if the
+/// history still has the changes that it missed.
 const SHORT_BELOW: Duration = Duration::from_secs(5 * 60);
 
 /// The history may use at most the store limit divided by this number.
@@ -39,8 +42,8 @@ const STORE_PART: u64 = 4;
 /// Even when the store is full, the history may use an extra `1 / RESERVE_PART` of the store limit.
 const RESERVE_PART: u64 = 16;
 
-/// How many changes are sampled to find the tenant that wrote the most history. The samples are
-/// taken at equal byte intervals, so that large changes count more.
+/// How many changes are sampled to find the tenant (user) that wrote the most history. The samples
+/// are spread evenly over the history's bytes, so that a large change is more likely to be sampled.
 const SAMPLES: u64 = 61;
 
 /// Expensive writes must wait while the history exceeds its budget by this many bytes. This applies
@@ -49,8 +52,9 @@ const EXCESS_BYTES_MAX: u64 = 16 << 20;
 
 /// When the history exceeds its budget by this many bytes, compactions run back to back.
 ///
-/// This is well below `EXCESS_BYTES_MAX`, because delaying writes does not stop all growth. Writes
-/// that are already in flight, or that come from nodes without a store, are not delayed.
+/// This threshold is well below `EXCESS_BYTES_MAX`, at which writes are delayed. Compactions must
+/// speed up earlier, because the delay does not stop all growth: it affects neither writes that are
+/// already in flight, nor writes from nodes without a store.
 const PRESSING_BYTES: u64 = EXCESS_BYTES_MAX / 4;
 
 /// The default of `history_bytes_max`.
@@ -66,8 +70,9 @@ pub(crate) struct HistoryBudget<'a> {
 }
 
 impl<'a> HistoryBudget<'a> {
-    /// Computes the budget. `memory` holds the store's usage and its limit. Data has priority over
-    /// history, except for a small reserve.
+    /// Computes the budget. `setting` is `history_bytes_max`, and `memory` holds the store's usage
+    /// and its limit. The history may use only the part of that limit that the current data leaves
+    /// free, or a small reserve if the store is nearly full.
     pub(crate) fn new(
         store: &'a Store<MemoryEngine>,
         setting: u64,
@@ -88,8 +93,9 @@ impl<'a> HistoryBudget<'a> {
         self.store.history().memory_from(0)
     }
 
-    /// Returns the current time and memory limits, for requests that need them. The history limit
-    /// is the lower of the local limit and the replicated limit.
+    /// Collects the values that requests about the history need, but that are not part of the
+    /// store: the current time and the memory limits. The reported history limit is the lower of
+    /// this node's budget and the replicated limit.
     pub(crate) fn present(&self, time: ClusterTime) -> Present {
         let named = self.store.history_limit().map_or(u64::MAX, |named| named.bytes);
         Present {
@@ -144,12 +150,12 @@ impl<'a> HistoryBudget<'a> {
         limit.or_else(|| self.first_to_keep(keep, node.time()).map(Upkeep::Compact))
     }
 
-    /// Returns this node's limit if it should replace the replicated limit. It should in these
-    /// cases:
+    /// Returns this node's history limit if the node should propose it as the new replicated limit.
+    /// The node should do so in any of these cases:
     ///
     /// - There is no replicated limit, or this node's limit is lower.
     /// - This node set the replicated limit, and its setting has changed since.
-    /// - The node that set the replicated limit is no longer a learner.
+    /// - The node that set the replicated limit has lost the learner role.
     fn limit_to_name(&self, node: &Node<impl World>) -> Option<HistoryLimit> {
         let own = HistoryLimit { node: node.id(), bytes: self.fixed_bytes_max };
         let newest = node.newest().filter(|newest| newest.keeps_store(own.node))?;

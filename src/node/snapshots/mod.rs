@@ -68,7 +68,8 @@ pub(crate) struct NodeSnapshots {
     release: Release,
     repair: LogRepair,
     /// Identifies the store that this node had at the last tick. If the store has been replaced
-    /// since, the views of the old store must be closed.
+    /// since, the old store's views (copy-on-write snapshots that readers hold in memory) must be
+    /// closed.
     viewed: Option<ViewOrigin>,
     /// Why the last snapshot could not be written or installed, if it failed.
     problem: Option<String>,
@@ -112,7 +113,8 @@ impl NodeSnapshots {
         self.problem.as_deref()
     }
 
-    /// Returns whether a dispute has lasted long enough that writes are refused.
+    /// Returns whether writes are refused because a dispute has lasted too long. In a dispute, the
+    /// nodes' stores differ and no majority shows which is correct.
     pub(crate) fn stops_writes(&self) -> bool {
         self.comparison.dispute().stops_writes()
     }
@@ -128,13 +130,13 @@ impl NodeSnapshots {
     }
 
     /// Sets the size at which a store counts as large. A node drops a large store before it loads a
-    /// peer's snapshot.
+    /// peer's snapshot, so that it does not hold both in memory.
     pub(crate) fn set_large_store(&mut self, bytes: u64) {
         self.changes.set_large_store(bytes);
     }
 
-    /// Returns the problems with stores and files other than [`NodeSnapshots::problem`], each with
-    /// a hint.
+    /// Returns the current problems with stores and files, as pairs of a description and a hint for
+    /// the operator. The list does not include [`NodeSnapshots::problem`].
     pub(crate) fn ailments(&self, node: &Node<impl World>) -> Vec<(String, String)> {
         let dispute = self.comparison.dispute().ailment(node);
         [dispute, self.repair.ailment(), self.release.ailment()].into_iter().flatten().collect()
@@ -154,8 +156,8 @@ impl NodeSnapshots {
         [self.readers.depth(), self.own.depth()]
     }
 
-    /// Writes a snapshot that is due. It is skipped during a rebuild, which needs the entries that
-    /// the snapshot would truncate.
+    /// Writes a snapshot that is due, unless the store is being rebuilt. The log would be truncated
+    /// after the snapshot, but the rebuild still needs those entries.
     pub(crate) fn take(&mut self, due: Due, node: &Node<impl World>) {
         let is_read = self.readers.oldest(node.now()).is_some();
         if self.changes.rebuild().is_none() && self.own.admits(&due, is_read) {
@@ -245,8 +247,8 @@ impl NodeSnapshots {
         }
     }
 
-    /// If this node needs the stores to take a new snapshot, returns the slot that the snapshot
-    /// must cover.
+    /// If this node needs its peers to take a new snapshot, to rebuild its store or to repair its
+    /// log, returns the slot that the snapshot must cover.
     fn wanted(&self, node: &Node<impl World>) -> Option<Slot> {
         match self.changes.rebuild() {
             Some(StoreRebuild::Fetching(from)) => {
@@ -264,9 +266,9 @@ impl NodeSnapshots {
         }
     }
 
-    /// Writes an unscheduled snapshot at the last applied slot, to replace a damaged file. Peers
-    /// may need it to catch up, and this node needs it to restart. It is skipped during a rebuild,
-    /// because the new store comes with its own snapshot.
+    /// Writes an unscheduled snapshot at the last applied slot, to replace a damaged snapshot or
+    /// log file. Without the replacement, this node could not restart, and peers might be unable to
+    /// catch up. Does nothing during a rebuild, because the new store comes with its own snapshot.
     fn write_from_memory(&mut self, node: &Node<impl World>) {
         if self.changes.rebuild().is_none()
             && self.own.is_extra(node.applied.slot()) != Some(false)
@@ -335,7 +337,8 @@ impl NodeSnapshots {
         }
     }
 
-    /// Handles the result of a snapshot operation on disk. The driver handles `Loaded` itself.
+    /// Handles the result of a snapshot operation on disk. `Loaded` is ignored here, because the
+    /// node's event loop (the driver) handles it.
     pub(crate) fn on_event(
         &mut self,
         event: SnapshotEvent,
@@ -408,8 +411,8 @@ impl NodeSnapshots {
         bytes
     }
 
-    /// Returns whether a snapshot became disputed while it was being downloaded, and if so deletes
-    /// it.
+    /// Checks a downloaded snapshot before it is installed. If another node's store has turned out
+    /// to differ from the snapshot during the download, deletes the snapshot and returns `true`.
     pub(crate) fn rejects(&mut self, loaded: &Loaded, node: &Node<impl World>) -> bool {
         let is_rejected = self.comparison.contests(loaded, node);
         if is_rejected {
@@ -432,8 +435,8 @@ impl NodeSnapshots {
         self.problem = None;
     }
 
-    /// Compares this node's digest at `slot` with the peers' digests, and discards the store if it
-    /// is outvoted.
+    /// Compares the digest of this node's store at `slot` with the peers' digests. Discards the
+    /// store if a majority agrees on a different digest.
     pub(crate) fn compare(&mut self, slot: Slot, digest: u64, node: &mut Node<impl World>) {
         self.comparison.compare(slot, digest, node, &mut *self.disk);
         self.discard_if_outvoted(node);

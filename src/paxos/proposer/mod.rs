@@ -9,16 +9,21 @@
 //! ```
 //!
 //! A new leader first proposes the values recovered in phase 1, taking the vote with the highest
-//! ballot for each slot (P2c of "Paxos Made Simple" §2.2). It fills the gaps with no-ops and adds
-//! one more, its *first no-op*. Only then does it propose client commands. It never proposes for a
-//! slot that a promise reported as chosen, never proposes two values for a slot under one ballot,
-//! and stays within a window of α slots beyond the chosen prefix.
+//! ballot for each slot (P2c of "Paxos Made Simple" §2.2). It fills any gaps between those slots
+//! with no-ops. After the recovered slots it proposes another no-op, which is called the leader's
+//! *first no-op*. Only then does it propose client commands.
+//!
+//! A leader never proposes for a slot that a promise reported as chosen, never proposes two values
+//! for a slot under one ballot, and stays within a window of α slots beyond the chosen prefix.
 //!
 //! Batching needs no timer. While [`BATCHES_IN_FLIGHT_MAX`] batches are waiting for votes, new
 //! commands queue up and form the next batch. A command may therefore wait for one extra round
-//! trip. If a round trip is faster than a disk sync, a second batch would only queue at the disks,
-//! so a small batch is held back while another is in flight. On high-latency links, more batches
-//! may be in flight.
+//! trip. The number of batches in flight also depends on the network:
+//!
+//! - If a round trip is faster than a disk sync, a small batch is held back while another batch is
+//!   in flight. Sending it would gain nothing, because it would have to wait until the acceptors
+//!   have synced the earlier batch.
+//! - On high-latency links, more batches than usual may be in flight.
 
 pub(crate) mod candidate;
 pub(super) mod flight;
@@ -87,7 +92,8 @@ pub(super) struct Leading<V> {
     pub(super) first_noop: Slot,
     /// The entries recovered in phase 1, with gaps filled. They are proposed before anything else.
     pub(super) recovered: VecDeque<Arc<Entry<V>>>,
-    /// The leader's own pending entries, such as a new configuration. There are at most two.
+    /// Entries that the leader created itself and has not proposed yet, such as a new
+    /// configuration. There are at most two.
     pub(super) own: VecDeque<Payload<V>>,
     /// Whether this leader has proposed a configuration.
     pub(super) proposes_change: bool,
@@ -95,9 +101,9 @@ pub(super) struct Leading<V> {
     /// The limit on bytes in flight, at which no further batch is sent. See [`flight`].
     pub(super) flight_bytes_max: usize,
     pub(super) round: u64,
-    /// Ticks since the last regular heartbeat. The initial value is the maximum, so that a new
-    /// leader sends one at its first tick. Members without a role receive no proposals, and learn
-    /// of the leader from that heartbeat.
+    /// Ticks since the last regular heartbeat. The counter starts at its maximum, so that a new
+    /// leader sends a heartbeat at its first tick. Members without a role need that heartbeat to
+    /// learn of the new leader, because they receive no proposals.
     pub(super) quiet: u32,
     /// The number of regular heartbeats sent so far.
     pub(super) regular: u32,
@@ -110,8 +116,8 @@ pub(super) struct Leading<V> {
     /// their log and cannot vote.
     pub(super) positions: BTreeMap<NodeId, Slot>,
     pub(super) earlier: EarlierChosen,
-    /// The voter generation (the ID of its log) that each node reported, even if it does not vote
-    /// yet.
+    /// The voter generation that each node reported, including nodes that do not vote yet. A voter
+    /// generation is the ID of a node's log.
     pub(super) generations: BTreeMap<NodeId, VoterGeneration>,
     pub(super) transfer: Option<Transfer>,
 }
@@ -131,9 +137,9 @@ pub struct Proposer<V> {
     pub(super) incarnation: Incarnation,
     /// The highest ballot seen anywhere.
     pub(super) highest: Ballot,
-    /// Whether this process has issued a ballot. Used to detect another process with the same
-    /// proposer ID. Before the first campaign, an unknown ballot with this ID is not suspicious,
-    /// because this node may have issued it before a restart.
+    /// Whether this process has issued a ballot since it started. If it has, a higher ballot with
+    /// the same proposer ID shows that another process is using the ID. If it has not, such a
+    /// ballot proves nothing, because this node may have issued it before a restart.
     pub(super) issued: bool,
     pub(super) phase: Phase<V>,
     pub(super) queue: CommandQueue<V>,
@@ -242,8 +248,9 @@ impl<V: Value> Proposer<V> {
             let end = last.map_or(window_end, |last| last.min(window_end));
             let room = end.0.saturating_sub(leading.next.previous().0);
             let has_own = !leading.recovered.is_empty() || !leading.own.is_empty();
-            // While a large value is in flight, send commands without waiting. Otherwise they could
-            // end up in one slow batch with the next large value.
+            // While a large value is in flight, do not hold small batches back. Otherwise another
+            // large value could arrive in the meantime, join the same batch, and slow down the
+            // small commands in it.
             let is_behind_values = leading.batches.iter().any(Batch::ends_with_large_value);
             let is_due = has_own || is_behind_values || self.queue.holds(WORTH_A_BATCH);
             let may_wait = !is_due && last.is_none();
@@ -274,7 +281,8 @@ impl<V: Value> Proposer<V> {
                     *acceptor == out.me || !behind.contains(acceptor),
                 );
             }
-            // Include the members of the next configuration, so that they need not fetch later.
+            // Also send the batch to the members of the next configuration, so that they do not
+            // have to fetch these entries later.
             let newest = configurations.newest();
             let peers = governing.participants().chain(newest.participants());
             let peers = peers.filter(|id| !behind.contains(id));
@@ -290,9 +298,9 @@ impl<V: Value> Proposer<V> {
 
     /// Builds a batch of up to `room` entries, and returns it with its number of commands.
     ///
-    /// `fills` is true while a membership change is pending. Reads are blocked until the old
-    /// configuration's remaining slots are chosen, so those slots get no-ops, which replicate
-    /// faster than commands.
+    /// `fills` is true while a membership change is pending. The change takes effect only after the
+    /// remaining slots of the old configuration are chosen, and reads are blocked until then. To
+    /// shorten that wait, those slots are filled with no-ops, which replicate faster than commands.
     fn next_batch(
         &mut self,
         room: usize,
@@ -331,8 +339,9 @@ impl<V: Value> Proposer<V> {
         (entries, commands)
     }
 
-    /// Like `next_batch`, but takes only urgent commands. Keeps the batch small, because large
-    /// messages use a separate connection on which it could queue behind large values.
+    /// Like `next_batch`, but takes only urgent commands. The batch is kept small. A large batch
+    /// would be sent over the separate connection for large messages, where it could queue behind
+    /// large values.
     fn urgent_batch(
         &mut self,
         room: usize,
@@ -355,10 +364,10 @@ impl<V: Value> Proposer<V> {
         (entries, commands)
     }
 
-    /// Returns whether the entry chosen at `slot` differs from this leader's proposal for that
-    /// slot. If so, another node leads with a higher ballot, and this leader must step down
-    /// immediately. If it announced the slot as chosen, its followers would apply its own losing
-    /// proposal.
+    /// Returns whether `entry`, which was chosen at `slot`, differs from this leader's proposal for
+    /// that slot. If so, another node leads with a higher ballot, and this leader must step down
+    /// immediately. Otherwise this leader would announce the slot as chosen, and its followers
+    /// would apply the proposal that they received from it instead of `entry`.
     pub(super) fn is_overruled(&self, slot: Slot, entry: &Entry<V>) -> bool {
         let Phase::Leading(leading) = &self.phase else { return false };
         let proposed = match slot.0.checked_sub(leading.next.0) {

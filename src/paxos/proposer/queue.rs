@@ -21,8 +21,8 @@ use crate::paxos::message::{RequestNumber, Value};
 use crate::paxos::outbox::Outbox;
 use std::collections::{BTreeSet, VecDeque};
 
-/// The maximum number of queued commands. Further commands are rejected, and the node that holds
-/// the request retries.
+/// The maximum number of queued commands. A further command is rejected, and is then retried by the
+/// node that received it from the client.
 const ENTRIES_MAX: usize = 16 * 1024;
 
 /// The maximum total size of the queued commands.
@@ -32,13 +32,17 @@ const BYTES_MAX: usize = 32 << 20;
 const URGENT_ENTRIES_MAX: usize = 256;
 const URGENT_BYTES_MAX: usize = 4 << 20;
 
-/// A command is expected to take as long as the last batch, plus `1 / RETURN_PART` of that time for
-/// the response to reach the client.
+/// Used to estimate the time from proposing a command until its client has the response. The
+/// estimate is the time that the last batch took to be chosen, plus `1 / RETURN_PART` of that time
+/// for delivering the response.
 const RETURN_PART: u64 = 4;
 
-/// During overload, a command is overtaken after `1 / PASSED_AFTER_PART` of its slack. Responses
-/// then arrive in time even if this node overestimates the client's remaining time by a factor of
-/// two.
+/// During overload, a command is overtaken once it has waited for `1 / PASSED_AFTER_PART` of its
+/// slack. The commands that are proposed first therefore still have most of their slack left.
+///
+/// That margin is needed because this node may overestimate how long a client will wait, for
+/// example if the node's clock is slow. The margin is chosen so that the response still arrives in
+/// time if the client waits only half as long as estimated.
 const PASSED_AFTER_PART: u64 = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -81,7 +85,8 @@ pub(crate) struct CommandQueue<V> {
     held: BTreeSet<RequestNumber>,
     /// Ticks since the queue was made.
     now: u64,
-    /// The ticks that the last batch took to be chosen.
+    /// How many ticks passed between proposing the last chosen batch and learning that it was
+    /// chosen.
     choosing: u64,
     /// Set when a late command is dropped. Cleared when the queue is empty or has nothing to
     /// propose.
@@ -121,8 +126,8 @@ impl<V: Value> CommandQueue<V> {
         self.now += 1;
     }
 
-    /// Adds a command. If the queue is full, a local command is rejected. A forwarded command,
-    /// which has no token, is dropped silently, and its origin retries.
+    /// Adds a command. If the queue is full, a command from this node is rejected. A command that a
+    /// peer forwarded (`token` is `None`) is dropped silently instead, and that peer retries it.
     ///
     /// Duplicates of queued or in-flight requests are ignored. Nodes resend requests after a
     /// timeout, and on a slow link the duplicates would displace new commands.
@@ -182,9 +187,13 @@ impl<V: Value> CommandQueue<V> {
         Some(command)
     }
 
-    /// Returns whether `next` may overtake the commands in `passed`. For an ordinary command, its
-    /// wait so far is compared with the slack of the overtaken command instead of its own slack.
-    /// Otherwise, clients with long timeouts would starve all others.
+    /// Returns whether `next` may overtake the commands in `passed`. Urgent and expensive commands
+    /// always may.
+    ///
+    /// An ordinary command may overtake only if it has a deadline and has waited for no more than
+    /// `wait_max`. That limit is computed from the last command in `passed`. If it were computed
+    /// from `next`, a long timeout would give `next` a high limit, and clients with long timeouts
+    /// would starve all others.
     fn goes_before_passed(&self, next: &Waiting<V>) -> bool {
         let Some(ticks) = self.passed.back().and_then(|it| it.ticks) else { return true };
         let wait_max = self.passed_after(ticks);
@@ -202,9 +211,11 @@ impl<V: Value> CommandQueue<V> {
         self.choosing + self.choosing / RETURN_PART
     }
 
-    /// Classifies a command by its waiting time. A command that arrived in this tick is always in
-    /// time. Without this rule, one very slow batch would make all later commands look late, and no
-    /// new batch would ever correct the estimate.
+    /// Classifies a command by its waiting time.
+    ///
+    /// A command that arrived in this tick always counts as in time. Otherwise one very slow batch
+    /// could raise `time_needed` above every client's timeout. All later commands would be dropped
+    /// as late, so there would never be another batch to lower `time_needed` again.
     fn standing(&self, waiting: &Waiting<V>) -> Standing {
         let ticks = waiting.ticks.filter(|_| !planted!(LateCommandsProposed));
         let Some((came, ends)) = ticks.filter(|(came, _)| *came < self.now) else {
@@ -246,7 +257,8 @@ impl<V: Value> CommandQueue<V> {
     }
 
     fn refuse(&mut self, late: Waiting<V>, out: &mut Outbox<'_, V>) {
-        // Expensive commands wait for each other, so a late one does not indicate overload.
+        // A late expensive command does not indicate overload. It may only have been waiting for
+        // earlier expensive commands, which are proposed one at a time.
         self.is_overloaded |= !late.goes_alone;
         self.bytes -= late.command.weight();
         self.release(&late.command);
@@ -274,7 +286,7 @@ impl<V: Value> CommandQueue<V> {
         (self.choosing, self.is_overloaded, self.alone) = (0, false, Slot(0));
     }
 
-    /// Drops all commands. The nodes that hold the requests retry them.
+    /// Drops all commands. Each is retried by the node that received it from the client.
     pub(crate) fn clear(&mut self, out: &mut Outbox<'_, V>) {
         self.bytes = 0;
         self.held.clear();

@@ -1,5 +1,6 @@
 //! The backward-compatible version of the `Host` trait, through which the controller (`paxos-ctl`)
-//! manages nodes on their hosts. It uses the released [`Call`] type.
+//! manages nodes on their hosts. The trait and its [`Call`] type keep the form that they had in
+//! earlier releases.
 
 use super::agent_call::{Answer, Call};
 use super::host_error::HostError;
@@ -35,8 +36,8 @@ pub trait Host: Send + Sync {
     /// Fails if the file cannot be read locally or written on the host.
     fn receive_executable(&self, paths: &NodePaths, source: &Path) -> Result<(), HostError>;
 
-    /// Downloads the executable of the process with pid `running` to a local file. Without a pid,
-    /// downloads the installed executable.
+    /// Downloads an executable from the host to a local file. If `running` is a pid, this is the
+    /// executable of that process. If it is `None`, this is the installed executable.
     ///
     /// # Errors
     /// Fails if the file cannot be read on the host or written locally.
@@ -56,8 +57,8 @@ pub trait Host: Send + Sync {
         None
     }
 
-    /// Returns the node's configured listen addresses that its host does not have. The running node
-    /// would be unable to bind them after a restart.
+    /// Returns the listen addresses in the node's settings that are not assigned to its host. Even
+    /// if the node is running now, it could not bind these addresses after a restart.
     ///
     /// # Errors
     /// Fails if the host cannot be queried.
@@ -79,9 +80,9 @@ pub trait Host: Send + Sync {
     }
 }
 
-/// The connections used to manage sidecars (the proxies next to applications). The released
-/// [`Host`] trait has no sidecar operations, so they use this pool instead, even if the caller
-/// supplies its own `Host`.
+/// The connections used to manage sidecars (the proxies next to applications). The [`Host`] trait
+/// in this module has no sidecar operations. Those operations therefore always use this pool, even
+/// if the caller supplies its own `Host`.
 static SIDECAR_HOSTS: LazyLock<HostPool> = LazyLock::new(|| HostPool::watched(Watched::default()));
 
 fn ask(
@@ -271,14 +272,14 @@ impl dyn Host + '_ {
     }
 
     /// Locks the node's host against other controllers until the lock is released or this process
-    /// exits. If another controller holds the lock, returns that holder. A host on which nothing
-    /// has been installed yet is not locked.
+    /// exits. If another controller holds the lock, returns a description of that controller. If
+    /// nothing has been installed on the host yet, no lock is taken.
     pub fn acquire(&self, paths: &NodePaths, holder: &Holder) -> Result<Option<Busy>, HostError> {
         <dyn interface::Host>::acquire(&Current(self), paths, holder).map_err(HostError::of)
     }
 
-    /// Renews the host's lock. Does nothing while a call is in progress, because the host then
-    /// renews the lock itself.
+    /// Renews the lock taken by `acquire`. Does nothing while another operation is running on the
+    /// host, because the process that runs the operation there renews the lock itself.
     pub fn renew(&self, paths: &NodePaths) -> Result<(), HostError> {
         <dyn interface::Host>::renew(&Current(self), paths).map_err(HostError::of)
     }

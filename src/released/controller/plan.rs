@@ -108,8 +108,8 @@ impl fmt::Display for Step {
 pub enum Action {
     /// Creates the root key, the CAs and the trust bundle.
     CreateKeys,
-    /// Uploads the executable. On hosts managed over SSH, this executable then performs all other
-    /// operations.
+    /// Uploads the executable. On a host that is managed over SSH, the controller then runs this
+    /// executable to perform all later steps.
     SendProgram,
     /// Creates each node's key on its host, and certifies these keys.
     Certify,
@@ -217,7 +217,7 @@ impl Action {
 pub struct NodeFacts {
     /// Whether the node has a write-ahead log.
     pub log: bool,
-    /// Whether the node has a genesis file that it has not consumed yet.
+    /// Whether the node has a genesis file from which it has not yet created its log.
     pub genesis_waiting: bool,
     /// The node's pid, if it is running.
     pub running: Option<u32>,
@@ -263,8 +263,9 @@ impl From<&HostState> for NodeFacts {
 }
 
 impl NodeFacts {
-    /// Converts from the current type. This type has no field for listen addresses that are missing
-    /// from the host, so they are added to `held` with the placeholder pid 0.
+    /// Converts from the current `facts::NodeFacts`. Its field `missing_addresses` (listen
+    /// addresses that the host does not have) has no counterpart here. Those addresses are added to
+    /// `held` instead, as if a process with pid 0 were using them.
     fn of(found: facts::NodeFacts) -> NodeFacts {
         let process = || Some((0, "no such address".to_owned()));
         let missing = found.missing_addresses.into_iter();

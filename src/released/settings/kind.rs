@@ -61,8 +61,9 @@ impl Kind {
         kind.show(&mut holder)
     }
 
-    /// Converts to the current `Kind`, which can only read values from a `config::Settings`. This
-    /// method therefore also returns a temporary `config::Settings` with a copy of the value.
+    /// Converts to the current `Kind`. The result cannot read its value from `settings`, because it
+    /// expects the current type `config::Settings`. This method therefore also returns a temporary
+    /// `config::Settings` that contains a copy of the value.
     fn today(&self, settings: &mut Settings) -> (config::kind::Kind, config::Settings) {
         let mut holder = config::Settings::default();
         macro_rules! convert {

@@ -1,5 +1,5 @@
-//! The backward-compatible `settings` module. It omits the settings that were added after its
-//! release. The current implementation is in `config`.
+//! The backward-compatible `settings` module. It contains only the settings that existed when this
+//! API was released. The current implementation is in `config`.
 
 pub mod definitions;
 pub mod kind;

@@ -1,9 +1,9 @@
 //! Handles one call to the etcd API: finds the method, authenticates the client, applies resource
 //! limits, and dispatches to the handler.
 //!
-//! Long-lived calls, such as watches and lock requests, need one of a limited number of wait
-//! permits. When the permits run out, the sidecar can take one from a user who holds many, and give
-//! it to another user.
+//! Long-lived calls, such as watches and lock requests, need a *wait permit*. All such calls of one
+//! user on one connection share a permit. The number of permits is limited. When they run out, the
+//! sidecar can take a permit from a user who holds many, and give it to another user.
 
 use super::bodies::{Answer, Input, Sink};
 use super::memory::{Account, CALL_BYTES, Charge};
@@ -39,8 +39,9 @@ const ELSEWHERE: [(&str, &str); 3] = [
 
 const LATE: Status = Status::fixed(DEADLINE_EXCEEDED, "context deadline exceeded");
 
-/// Closes a stream when its user's entry in the users file changes. The status makes the client
-/// reopen the stream, which checks its login again.
+/// The status with which a user's streams are closed when that user's entry in the `--etcd-users`
+/// file changes. The client reacts by reopening the streams, and the sidecar then checks its login
+/// again.
 const USER_CHANGED: Status =
     Status::fixed(UNAVAILABLE, "paxos: the entry of this user has changed");
 
@@ -104,8 +105,8 @@ pub(super) async fn answer(
 /// Runs a unary call.
 ///
 /// A call that holds a wait permit is aborted if it loses the permit, its login is revoked, or its
-/// connection is closing. Other calls are short, and always run to completion. Aborting them could
-/// report a write as rejected although it was applied.
+/// connection is closing. Other calls are short, and always run to completion. If a write were
+/// aborted, the client could receive a rejection although the write was applied.
 async fn while_admitted(
     serving: impl Future<Output = Result<Vec<u8>, Status>>,
     connection: &Connection,
@@ -232,11 +233,11 @@ async fn admit(
 }
 
 /// Rejects a call if the sidecar is not ready yet, or if the call requires a leader and there is
-/// none. A streaming call first waits a while for readiness, because its client would otherwise
-/// retry immediately.
+/// none. Before a streaming call is rejected, it waits a while for the sidecar to become ready,
+/// because its client would react to the rejection by retrying immediately.
 async fn until_served(etcd: &Etcd, method: Method, needs_leader: bool) -> Result<(), Status> {
-    // `Authenticate` is exempt because etcd's Go client logs in before resuming a stream, and
-    // abandons the stream if the login fails.
+    // Serve `Authenticate` even if the sidecar is not ready. etcd's Go client logs in before
+    // resuming a stream, and abandons the stream if the login fails.
     let needs_keys =
         !matches!(method, Method::HealthCheck | Method::HealthWatch | Method::Authenticate);
     let mut since = None;
@@ -254,8 +255,8 @@ async fn until_served(etcd: &Etcd, method: Method, needs_leader: bool) -> Result
 }
 
 /// Replaces etcd's "too many requests" error with `Unavailable` for `Watch`, and for the
-/// `Authenticate` call that precedes a watch. etcd's Go client retries after `Unavailable`. After
-/// the original error, it would close its watches for good, although overload is temporary.
+/// `Authenticate` call that precedes a watch. On "too many requests", etcd's Go client would close
+/// its watches permanently, although the overload is temporary. On `Unavailable`, it retries.
 fn passing(status: Status, method: Method, format: Format) -> Status {
     const OVERLOADED: Status = Status::fixed(UNAVAILABLE, "paxos: too many requests");
     let ends_watches =

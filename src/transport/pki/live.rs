@@ -11,15 +11,16 @@
 //!
 //! * The original login time. A connection therefore survives the expiry of a certificate that the
 //!   cluster issued.
-//! * The current time. This matters for a member whose certificate had expired, and that logged in
-//!   with its plain key. Such a login is checked against this node's copy of the member's
-//!   certificate. After a renewal, that copy is valid now, but was not yet valid at login.
+//! * The current time. This is needed because a cluster member whose certificate has expired can
+//!   log in with its plain key. This node checks such a login against its own copy of the member's
+//!   certificate. If that certificate is renewed later, the new copy is valid now, but fails the
+//!   check for the original login time.
 //!
 //! A connection that uses a certificate from an external CA is closed when the certificate expires,
 //! because companies rely on expiry to remove access.
 //!
-//! Each connection keeps a copy of its key or certificate, and verifies it once or twice per
-//! change. Changes are rare.
+//! Each connection keeps a copy of its key or certificate for these checks. They cost little,
+//! because the `Trust` rarely changes and each change needs at most two checks per connection.
 
 use super::identity::{Principal, Refusal, Trust, is_person_name};
 use arc_swap::ArcSwap;

@@ -236,8 +236,9 @@ impl Rights {
         self.has_all(Access::Write, keys)
     }
 
-    /// Returns whether `access` is granted for all of `keys`. A range may span adjacent grants,
-    /// such as the grants for the prefixes `a` and `b`.
+    /// Returns whether `access` is granted for all of `keys`. Several grants may cover a range
+    /// together. For example, grants for the prefixes `a` and `b` cover the range from `a` up to,
+    /// but excluding, `c`.
     fn has_all(&self, access: Access, keys: KeyRange<&[u8]>) -> bool {
         self.has(access, |grant| grant.covers(keys))
             || matches!(keys, KeyRange::Between(start, end) if start < end

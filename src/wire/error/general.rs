@@ -15,8 +15,9 @@ const STARTS: [(Code, &str); 4] = [
     (Code::NoLease, "there is no lease"),
 ];
 
-/// Returns the message to send with the failure's general code. The prefix that identifies the
-/// exact code is added if the message does not already have it.
+/// Returns the message to send to an old release, together with the failure's general code. If the
+/// failure has an exact code, the returned message always starts with that code's prefix from
+/// `STARTS`.
 pub(crate) fn message(Failure { code, message, .. }: &Failure) -> Cow<'_, str> {
     match STARTS.iter().find(|(exact, _)| exact == code) {
         Some((_, start)) if !message.starts_with(start) => format!("{start}: {message}").into(),

@@ -13,8 +13,8 @@ pub struct MarginReport {
     pub nodes: i64,
     /// The margin without any faults.
     pub configured: i64,
-    /// Whether this node can reach a quorum of voting acceptors. Unlike `nodes`, this also counts
-    /// acceptors that are lagging or have a damaged log.
+    /// Whether this node can reach a quorum of voting acceptors. Acceptors that are lagging or have
+    /// a damaged log count towards this quorum, although `nodes` treats them as failed.
     pub has_quorum: bool,
     /// The faults from which the margin was computed.
     pub(crate) faults: Vec<MemberFault>,
@@ -58,7 +58,8 @@ pub(crate) enum Cause {
     LinkStalled {
         peer: String,
     },
-    /// The node's state is not known, or a newer version has reported a new kind of fault.
+    /// The node's state is not known, or the report comes from a newer release and has a kind of
+    /// fault that this release does not know.
     #[serde(other)]
     Unknown,
 }

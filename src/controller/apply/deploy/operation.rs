@@ -1,8 +1,10 @@
-//! The operations that `paxos-ctl resume` can continue, and their encoding in the journal of a run.
+//! The operations that `paxos-ctl resume` can continue, and their encoding in a journal. A journal
+//! is the file that records one run (one invocation) of a `paxos-ctl` command.
 //!
 //! A journal stores an operation as a verb and a list of arguments. Journals of earlier releases
-//! must stay readable, so the order and spelling of the arguments must not change. Key operations
-//! are in [`rotation::operation`](crate::controller::apply::rotation::operation).
+//! must stay readable, so the order and spelling of the arguments must not change. The operations
+//! of `paxos-ctl keys` are in
+//! [`rotation::operation`](crate::controller::apply::rotation::operation).
 
 use super::revisions::{from_words, to_word};
 use crate::controller::facts::journal::Run;
@@ -58,7 +60,8 @@ impl Operation {
     pub(super) const VERBS: [&str; 8] =
         ["deploy", "upgrade", "rollback", "raise", "scale", "restart", "restore", "recover"];
 
-    /// Returns the operation's name, as shown in the journal and in host locks.
+    /// Returns the operation's name. The name is written to the journal, and to the lock that the
+    /// operation takes on each host.
     pub(crate) fn verb(&self) -> &'static str {
         match self {
             Operation::Deploy(_) => "deploy",

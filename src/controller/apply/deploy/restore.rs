@@ -38,8 +38,9 @@ pub(crate) fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Fai
                 "cluster {name} exists, and a backup is restored into a new one; nothing was \
                  changed"
             );
-            // Suggest `destroy` only if the inventory describes the existing cluster. Someone who
-            // copied the inventory for a restore drill must not be advised to destroy the original.
+            // Suggest `destroy` only if the inventory describes the existing cluster. An operator
+            // may have copied the inventory to practise a restore elsewhere, and kept the cluster's
+            // name. That operator must not be advised to destroy the original cluster.
             let hint = match must_be_meant(cluster, "") {
                 Ok(_) => ctl_hint!(
                     "use an inventory with another paxos_cluster, or end this cluster with all its \
@@ -58,8 +59,9 @@ pub(crate) fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Fai
     Ok(())
 }
 
-/// Predicts the smallest `store_bytes_max` among the nodes that will store data. The default
-/// depends on the host's memory, so remote nodes count only if the inventory sets the value.
+/// Predicts the smallest `store_bytes_max` among the nodes that will store data. The setting's
+/// default depends on the host's memory, which is known here only for the local host. A remote node
+/// is therefore ignored unless the inventory sets its value explicitly.
 pub(crate) fn planned_limit(cluster: &Cluster) -> Option<u64> {
     let limit = |node: &NodeSpec| {
         let is_here = node.connection == Connection::Local;

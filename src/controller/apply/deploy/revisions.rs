@@ -1,10 +1,13 @@
 //! Picks the revision at which a cluster continues after a restore or a recovery.
 //!
-//! The lost nodes may have issued revisions that are in no backup and on no surviving node. If
-//! those revisions were reused, a stale `--if-revision` could succeed. The new revision is
-//! therefore the number of microseconds since the start of 2026, which grows faster than any
-//! cluster can write. Adding a fixed offset instead would reuse revisions when a backup is restored
-//! twice.
+//! The lost nodes may have issued revisions that are in no backup and on no surviving node. Clients
+//! may still hold those revisions. If the cluster issued one of them again, a client's
+//! `--if-revision` condition could match a write that the client has never seen.
+//!
+//! The new revision is therefore the number of microseconds since the start of 2026. That number is
+//! above every earlier revision, because no cluster sustains one write per microsecond. Adding a
+//! fixed offset to the stored revision would not be enough: two restores of the same backup would
+//! then issue the same revisions.
 
 use crate::wire::error::{Code, Failure};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

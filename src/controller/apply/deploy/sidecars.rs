@@ -24,8 +24,8 @@ use crate::wire::error::{Code, Failure};
 use std::time::Duration;
 
 /// Pause between restarts of sidecars that serve remote clients. A gRPC client tries to reconnect
-/// about 1 s and 2.6 s after losing its connection. It must be back on the restarted sidecar before
-/// the next sidecar goes down.
+/// about 1 s and 2.6 s after losing its connection. The pause covers both attempts, so that the
+/// client has reconnected to the restarted sidecar before the next sidecar goes down.
 pub(super) const RECONNECT_PAUSE: Duration = Duration::from_secs(4);
 
 /// How long a sidecar may take to log in with its new certificate.
@@ -80,8 +80,8 @@ impl Deployer<'_> {
                 }
             }
             if faults == self.faults.len() && matches!(steps[0].of_sidecar(), Some((_, Remove))) {
-                // Delete the revoked certificate, so that a new sidecar can be deployed to this
-                // host.
+                // Delete the revoked certificate from the keys directory. As long as it is there,
+                // the planner refuses to deploy a new sidecar to this host.
                 let here = self.issuer.keys().config_files(&sidecar.key_name());
                 for path in [here.certificate, format!("{}.pub", here.key.display()).into()] {
                     let _never_issued = std::fs::remove_file(path);
@@ -92,7 +92,9 @@ impl Deployer<'_> {
         Ok(())
     }
 
-    /// Saves a local record of each sidecar. This must happen before anything is sent to its host.
+    /// Saves a record of each sidecar in the keys directory, so that the sidecar can still be found
+    /// after it is deleted from the inventory. This must happen before anything is sent to the
+    /// sidecar's host.
     pub(super) fn record_sidecars(&self) -> Result<(), Failure> {
         for one in self.facts.sidecars.iter().flatten() {
             let SidecarFacts { sidecar, found: Ok(found), .. } = one else { continue };
@@ -107,8 +109,10 @@ impl Deployer<'_> {
     }
 
     /// Revokes the certificate with the key ID `id`, after the sidecar has switched to a
-    /// certificate with fewer permissions. A node that was unreachable during planning misses the
-    /// revocation. That is only a warning, because the sidecar has stopped using the old
+    /// certificate with fewer permissions.
+    ///
+    /// The revocation is not delivered to nodes that were unreachable during planning. Each such
+    /// node causes a warning rather than an error, because the sidecar has stopped using the old
     /// certificate.
     fn revoke_old_certificate(&mut self, id: &str, say: Say<'_>) -> Result<(), Failure> {
         let unreachable = self.facts.nodes.iter().filter(|(_, node)| node.out_of_reach.is_some());

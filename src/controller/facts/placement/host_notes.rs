@@ -1,5 +1,6 @@
-//! Records each node's host and data directory in the keys directory. The controller needs this
-//! record to stop a node after it has been removed from the inventory.
+//! Keeps a record of each node's host and data directory. The records are stored in the
+//! controller's keys directory. The controller needs them to find and stop a node that has been
+//! removed from the inventory.
 
 use super::homes::noted_directory;
 use super::whereabouts::{Owner, owner};
@@ -19,8 +20,9 @@ const NOTE: &str = "host.yaml";
 #[derive(Serialize, Deserialize)]
 struct HostNote {
     connection: Connection,
-    /// The data directory exactly as in the inventory. It is stored separately because
-    /// deserialising `paths` expands `~` with the controller's home directory.
+    /// The data directory exactly as written in the inventory. `paths` contains it too, but
+    /// deserialising `paths` replaces `~` with the home directory on the controller's machine,
+    /// which is wrong for a remote host.
     directory: PathBuf,
     paths: NodePaths,
 }
@@ -75,7 +77,7 @@ pub(crate) fn noted_paths(cluster: &Cluster, node: &str) -> Option<NodePaths> {
     Some(NodePaths::local(node, &noted_directory(cluster, node)?))
 }
 
-/// Returns the host state of a node that is being removed.
+/// Inspects the data directory and the process of a node, typically one that is being removed.
 ///
 /// Returns `None` if the directory now belongs to a different node, of this or another cluster.
 /// That node's process and data must not be touched.

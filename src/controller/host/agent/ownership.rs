@@ -33,14 +33,16 @@ fn owner_of(directory: &Path) -> Option<Account> {
     (above.uid() == found.uid()).then_some(account)
 }
 
-/// Returns the account that root should run the node as, which is the owner of the data directory.
-/// Returns `None` if the node listens on a port below 1024, because that requires root.
+/// Returns the account under which to start the node when `paxos-ctl` runs as root. This is the
+/// owner of the data directory. Returns `None` if the node listens on a port below 1024, because
+/// the node must then run as root.
 pub(super) fn runs_as(paths: &NodePaths) -> Option<Account> {
     let low = paths.listen.iter().any(|address| is_low_port(address));
     owner_of(&paths.directory).filter(|_| !low)
 }
 
-/// Recursively transfers the root-owned entries among `names` to the owner of `directory`.
+/// Makes the owner of `directory` also the owner of the entries `names` in it, and of their
+/// contents. Only files and directories that belong to root are changed.
 pub(crate) fn give_back(directory: &Path, names: &[&str]) {
     let Some(owner) = owner_of(directory) else { return };
     let Ok(folder) = Confined::open_own(directory) else { return };

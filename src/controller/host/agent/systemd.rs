@@ -28,8 +28,9 @@ const UNITS: &str = "/etc/systemd/system";
 
 const SYSTEMCTL: &str = "systemctl";
 
-/// The timeout for one `systemctl` command. `daemon-reload` takes seconds on a large host, but a
-/// hung systemd would otherwise block the controller for minutes.
+/// The timeout for one `systemctl` command. It is long enough for `daemon-reload`, which takes
+/// seconds on a large host. Without a timeout, a hung systemd would block the controller for
+/// minutes.
 const ASK_LIMIT: Duration = Duration::from_secs(30);
 
 /// How long systemd may take to spawn a process. This excludes the process's own initialisation.
@@ -93,7 +94,8 @@ impl Systemd {
     }
 
     /// Creates a handle that uses the given `systemctl` binary. Unit files go in the directory
-    /// `units`, and each cluster's symlink to its binary goes in `links`.
+    /// `units`. The directory `links` holds one symlink per cluster, which points to the binary
+    /// that the cluster's node runs.
     pub fn new(
         systemctl: impl Into<PathBuf>,
         units: impl Into<PathBuf>,
@@ -192,7 +194,8 @@ impl Systemd {
         }
         let folder = self.units.join(unit::drop_in_folder(cluster));
         if remove_ours(&folder.join(unit::DROP_IN))? {
-            // The directory may still contain the operator's own drop-ins.
+            // Ignore a failure to remove the directory, which may still contain the operator's own
+            // drop-ins.
             let _not_empty = fs::remove_dir(&folder);
             self.ask(&["daemon-reload"])?;
         }

@@ -23,7 +23,8 @@ pub fn run(port: u16, input: impl Read + Send + 'static, output: impl Write) -> 
     stream.set_nodelay(true)?;
     let to_node = stream.try_clone()?;
     std::thread::spawn(move || {
-        // Ignore errors in this direction. The other end of the stream detects the failure.
+        // Ignore errors while copying from the client to the node. The shutdown below tells the
+        // node that the input has ended.
         let _broken = pass(input, &to_node);
         let _closed_already = to_node.shutdown(Shutdown::Write);
     });

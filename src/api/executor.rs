@@ -28,13 +28,15 @@ use tokio::sync::Mutex;
 /// limits that memory.
 pub(super) const COPIES_MAX: usize = 2;
 
-/// The maximum number of concurrent large imports per tenant (a user of the cluster). The pool has
-/// one extra permit that only another tenant can take, so a node runs at most two large imports.
+/// The maximum number of concurrent large imports per tenant (a user of the cluster).
+///
+/// The pool of import permits holds one permit more than this limit, so that one tenant cannot
+/// block all others. A node therefore runs at most two large imports, for two different tenants.
 const IMPORTS_MAX: usize = 1;
 
-/// How long past a request's deadline the API waits for the node. The node normally enforces
-/// deadlines itself and reports the outcome, so this limit is only a fallback, for example for when
-/// the node's thread is stuck.
+/// How long the API keeps waiting for the node's response after a request's deadline has passed.
+/// Normally the node itself responds at the deadline. This extra timeout matters only if the node
+/// fails to do so, for example because its thread is stuck.
 pub(super) const GRACE: Duration = Duration::from_secs(1);
 
 /// Runs requests.
@@ -123,7 +125,7 @@ pub(super) async fn in_time<T, E>(
 /// The kind of operation that failed, which determines the hint in the error.
 #[derive(Clone, Copy)]
 pub(super) enum Attempt {
-    /// A read that `--consistency local` would serve without a quorum.
+    /// A read. The hint suggests `--consistency local`, which needs no quorum.
     Read,
     LeadershipTransfer,
     MemberChange,

@@ -175,7 +175,7 @@ pub(super) struct ReadPosition {
     offset: u64,
 }
 
-/// The node's log file. It is written and rotated elsewhere.
+/// A reader of the node's log file. The `telemetry` module writes and rotates the file.
 pub(super) struct LogFile {
     path: PathBuf,
 }
@@ -185,8 +185,8 @@ impl LogFile {
         LogFile { path }
     }
 
-    /// Returns the last lines that match `query`, and the position from which to follow. An
-    /// incomplete final line is included only without `--follow`.
+    /// Returns the last lines that match `query`, and the position at which `--follow` continues
+    /// reading. With `--follow`, a final line that has no newline yet is left for a later read.
     pub(super) async fn last(
         &self,
         query: &LogQuery,
@@ -256,7 +256,8 @@ fn read_end(path: &Path) -> std::io::Result<(Vec<u8>, ReadPosition)> {
     Ok((bytes, ReadPosition { file, offset }))
 }
 
-/// Returns the file and offset at which reading continues. A rotated file is read to its end first.
+/// Returns the file and offset at which reading continues after `place`. If the log has been
+/// rotated in the meantime, the old file is read to its end before the next file is started.
 /// Returns `None` during a rotation, when the new file does not exist yet.
 fn continuation(path: &Path, place: ReadPosition) -> std::io::Result<Option<(File, u64)>> {
     let current = match File::open(path) {

@@ -13,8 +13,8 @@ use crate::wire::show::answer::not_found;
 use crate::wire::show::escape::printable;
 use bytes::Bytes;
 
-/// The details of a request that error messages need. They are copied in advance, because the
-/// request itself is moved to the node.
+/// The details of a request that are needed to build an error message. They are copied before the
+/// request is submitted, because the node takes ownership of the request.
 pub(super) struct Subject {
     pub(super) key: Bytes,
     kind: Kind,

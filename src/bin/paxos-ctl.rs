@@ -1,5 +1,6 @@
-//! The `paxos-ctl` binary, which deploys and operates clusters. It contains the same code as
-//! `paxos`, so it can also run a node without a separate build of `paxos`.
+//! The `paxos-ctl` binary, which deploys and operates clusters. It contains the same code as the
+//! `paxos` binary. It can therefore also run as a node, so deploying a cluster does not require a
+//! separate `paxos` binary.
 
 use std::process::ExitCode;
 

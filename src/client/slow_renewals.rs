@@ -1,10 +1,13 @@
 //! Keeps a slow lease renewal running while the client retries it on another node.
 //!
-//! Like any request, a renewal moves to the next node when the current node has used up its share
-//! of the timeout. But if the whole cluster is slow, the next node will take just as long. Earlier
-//! attempts therefore continue, and the first success is used. A late response cannot make the
-//! lease's holder overestimate its remaining time, because the holder counts the TTL from before
-//! the first attempt was sent.
+//! The client divides a request's timeout among the nodes. If a node does not respond within its
+//! part of the timeout, the client retries on the next node. But if the whole cluster is slow,
+//! every attempt would be abandoned in this way. For a renewal, the earlier attempts therefore keep
+//! running, and the first successful response is used.
+//!
+//! Accepting a late response is safe. The lease's holder computes the expiry time by adding the TTL
+//! to a timestamp taken before the first attempt. Whichever attempt succeeded, the cluster renewed
+//! the lease after that timestamp, so the lease lasts at least as long as the holder assumes.
 
 use super::rpc::RpcClient;
 use super::rpc_error::RpcError;
@@ -35,8 +38,9 @@ impl SlowRenewals {
         !self.attempts.is_empty() && matches!(failure.code, Code::NoQuorum | Code::Busy)
     }
 
-    /// Sends the renewal, and waits for the response until the time `until`. After that, it returns
-    /// an error and lets the attempt continue in the background until `deadline`.
+    /// Sends the renewal, and waits for the response. If no response has arrived by the time
+    /// `until`, returns an error so that the caller can retry. The attempt then keeps running in
+    /// the background, and times out at `deadline`.
     pub(super) async fn attempt(
         &mut self,
         client: RpcClient,

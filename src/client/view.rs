@@ -14,8 +14,10 @@ use tokio::time::{Instant, timeout};
 const SILENCE_MAX: Duration = POLL_WAIT.saturating_mul(4);
 
 /// A local copy of the keys under a prefix. It always reflects a single revision, so it never shows
-/// part of a transaction. It is updated only during [`View::changed`], and recovers automatically
-/// from outages, compactions, restores and new deployments.
+/// part of a transaction. It is updated only during calls to [`View::changed`].
+///
+/// The view recovers automatically after an outage or a compaction. It also recovers if the cluster
+/// is restored from a backup, or is replaced by a newly deployed cluster.
 #[derive(Debug)]
 pub struct View {
     client: Client,
@@ -25,7 +27,8 @@ pub struct View {
     is_cut_off: bool,
 }
 
-/// Adds the elapsed time to a total when dropped, so that cancelled calls are counted too.
+/// Adds the elapsed time to `View::waited` when dropped. The time spent in `View::changed` is thus
+/// recorded even if the caller cancels that future.
 struct Stopwatch<'a>(&'a mut Duration, Instant);
 
 impl Drop for Stopwatch<'_> {
@@ -51,9 +54,9 @@ impl View {
         self.revision().is_some()
     }
 
-    /// Returns whether the view is disconnected, which means that it has had no response for eight
-    /// seconds. Only responses from nodes that know a leader count. A disconnected view keeps its
-    /// last contents.
+    /// Returns whether the view is disconnected. This is the case once it has waited eight seconds
+    /// without a response from any node that knows the current leader. A disconnected view keeps
+    /// its last contents.
     pub fn is_cut_off(&self) -> bool {
         self.is_cut_off
     }

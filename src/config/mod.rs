@@ -43,7 +43,8 @@ pub use crate::released::renamed::Place;
 /// The maximum size of a settings file. It equals the size limit of a Kubernetes ConfigMap.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// A node as listed in the settings. Its address is used until the replicated log provides one.
+/// A node as listed in the settings. The listed address is used only until the node's address is
+/// known from the replicated log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerHint {
     /// The node's name. Together with the cluster's name, it forms the principal of the node's host
@@ -86,8 +87,8 @@ pub struct Timeouts {
     pub request: TimeoutBounds,
 }
 
-/// The default number of heartbeat intervals in the shortest election timeout. If three heartbeats
-/// are lost or late, the fourth still arrives in time.
+/// By default, the heartbeat interval is the minimum election timeout divided by this number. Even
+/// if three heartbeats in a row are lost or late, the fourth arrives before an election starts.
 const HEARTBEATS_PER_ELECTION: u32 = 5;
 
 impl From<TimeoutBounds> for Timeouts {
@@ -130,7 +131,7 @@ pub struct SshSettings {
     pub logins_per_source_max: usize,
     /// The maximum number of keys that a client may try in one login.
     pub keys_per_login_max: usize,
-    /// The delay before a key is refused.
+    /// How long the server waits before it tells a client that the offered key was rejected.
     pub refusal_delay: Duration,
     /// The maximum number of concurrent sessions on a connection.
     pub sessions_max: usize,
@@ -146,7 +147,7 @@ pub struct SshSettings {
     pub dial_timeout: Duration,
     /// The range of the backoff between attempts to reconnect to a peer.
     pub redial_pause: TimeoutBounds,
-    /// The time limit for a peer to accept sent data.
+    /// How long a write to a peer may make no progress before the node reconnects to that peer.
     pub send_timeout: Duration,
     /// The capacity of a peer's send queue, in bytes.
     pub send_queue: usize,
@@ -162,8 +163,8 @@ pub struct Settings {
     pub node: String,
     /// This node's id.
     pub id: u64,
-    /// All nodes of the cluster, including this node. Empty if the file is written for only one
-    /// node, instead of being shared by all nodes.
+    /// All nodes of the cluster, including this node. They are listed only in a settings file that
+    /// all nodes share. If the file is specific to this node, the list is empty.
     pub members: Vec<PeerHint>,
     /// The other nodes. Their addresses are used until the replicated log provides addresses.
     pub peers: Vec<PeerHint>,
@@ -206,13 +207,13 @@ pub struct Settings {
     pub history_bytes_max: usize,
     /// How long changes stay in the history.
     pub history_keep: Duration,
-    /// The time after which a health probe counts as slow.
+    /// A health probe that takes longer than this is considered slow.
     pub(crate) probe_slow_after: Duration,
     /// Storage quotas and rate limits.
     pub tenants: tenants::TenantLimits,
     /// Settings for the automatic replacement of dead acceptors.
     pub autopilot: AutopilotSettings,
-    /// Settings for leader placement.
+    /// Settings that control which node should be the leader.
     pub leader: leader::LeaderSettings,
     /// Settings of the SSH server and of the connections to peers.
     pub ssh: SshSettings,

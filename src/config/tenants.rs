@@ -20,7 +20,8 @@ type Misfit<'a> = &'a dyn Fn(&str) -> String;
 pub struct TenantLimits {
     /// The quota of each key prefix, in bytes.
     pub(crate) quotas: BTreeMap<String, u64>,
-    /// Whether metrics may reveal the prefixes of quotas.
+    /// Whether the metrics show each quota with its key prefix. This is optional because anyone who
+    /// can reach the metrics can read them, without any permission.
     pub(crate) metrics_by_prefix: bool,
     /// The rate limit of each tenant, by tenant name.
     pub(crate) rates: BTreeMap<String, Rate>,
@@ -36,8 +37,9 @@ pub(crate) struct Rate {
 impl Rate {
     /// Resolves the names in the setting `limits` to tenants.
     ///
-    /// A name with special characters can be written literally, or escaped as in the table of
-    /// `paxos users`. If both spellings are listed, the literal one takes precedence.
+    /// A name that contains special characters has two valid spellings: the exact name, and the
+    /// escaped form that `paxos users` prints. If the setting lists both spellings of one name, the
+    /// limit given for the exact name is used.
     pub(crate) fn by_tenant(rates: &BTreeMap<String, Rate>) -> BTreeMap<Tenant, Rate> {
         let mut found = BTreeMap::new();
         for resolve in [tenant_name::shown_as, tenant_name::exactly] {

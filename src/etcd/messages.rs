@@ -1,7 +1,8 @@
 //! The messages of etcd's API, with the field numbers and JSON names of etcd 3.5.
 //!
-//! Messages with equal fields share one type: a request without fields is [`Empty`], and a response
-//! with only a header is [`Done`].
+//! If several etcd messages have the same fields, one Rust type represents all of them. For
+//! example, every request without fields is [`Empty`], and every response with only a header is
+//! [`Done`].
 
 use super::json::{Json, Names, read_field, write_field};
 use bytes::Bytes;

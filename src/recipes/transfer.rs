@@ -1,5 +1,5 @@
-//! Produces the output of `export`, which is one JSON object per line, and validates and applies
-//! such data for `import`.
+//! Implements the data format of `paxos export` and `paxos import`, which is one JSON object per
+//! line. For an import, this module also validates the lines and writes the keys to the cluster.
 
 use super::paced::Paced;
 use super::{Ask, txn};
@@ -123,8 +123,8 @@ impl Import {
             format!("{} ({written} of {} keys written)", failure.message, self.keys.len());
         let hint = "run the same import again; it does no harm twice".to_owned();
         match failure.code {
-            // These two codes tell the caller that nothing was changed. Some keys have already been
-            // written, so report `UnknownOutcome` instead.
+            // `NoQuorum` and `Busy` would tell the caller that nothing was changed. But earlier
+            // transactions of this import have written keys, so report `UnknownOutcome` instead.
             Code::NoQuorum | Code::Busy if written > 0 => {
                 Failure::new(Code::UnknownOutcome, message, hint)
             }

@@ -2,10 +2,12 @@
 //! its revision.
 //!
 //! The cluster checks the condition atomically with the write. A condition on a single revision
-//! becomes an ordinary conditional put or delete; other conditions, such as `If-Match: *` or a list
-//! of ETags, become a transaction. The same headers always produce the same request. This matters
-//! for retries, because the cluster accepts a repeated `Idempotency-Key` only for an identical
-//! request.
+//! becomes an ordinary conditional put or delete. Other conditions, such as `If-Match: *` or a list
+//! of ETags, become a transaction.
+//!
+//! This translation does not depend on the key's current state, so a retried HTTP request produces
+//! exactly the same request to the cluster. Otherwise the cluster would reject the retry for
+//! reusing an `Idempotency-Key` with a different request.
 
 use super::key_routes::{Headers, revision_of};
 use crate::api::refusals::condition_failed;
@@ -89,7 +91,8 @@ impl Revisions {
         }
     }
 
-    /// Returns the revisions at which the headers allow a write, or `None` if the request has no
+    /// Returns the set of revisions that satisfy the conditional headers. The write may proceed
+    /// only if the key's current revision is in this set. Returns `None` if the request has no
     /// conditional header.
     pub(super) fn for_write(headers: Headers<'_>) -> Result<Option<Revisions>, Failure> {
         let allowed = matching(headers)?;

@@ -14,7 +14,8 @@ pub(super) struct Delegate {
     kept: Mutex<Option<Kept>>,
 }
 
-/// A cached client, with the node configuration and the member list that it currently uses.
+/// A cached client. `nodes` and `members` are the values that the client was last given, and are
+/// kept to detect when either changes.
 struct Kept {
     client: Client,
     nodes: Arc<[Node]>,

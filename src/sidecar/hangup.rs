@@ -8,8 +8,8 @@ use std::path::Path;
 use tokio::signal::unix::Signal;
 use tracing::{info, warn};
 
-/// Handles each SIGHUP, and never returns. The etcd API caches the token file for one second in
-/// `guard`, so each signal also clears that cache.
+/// Handles each SIGHUP, and never returns. `guard` is the etcd API's cached copy of the token,
+/// which normally expires after one second. Each signal clears this cache immediately.
 pub(super) async fn follow(
     mut hangups: Option<Signal>,
     cluster: &Cluster,

@@ -1,8 +1,9 @@
 //! Serves `paxos list` on the sidecar's local socket, with the same output as a node.
 //!
 //! The sidecar reads the keys page by page at a fixed revision, and fetches a page only after the
-//! client has read the previous one. Forwarding the command would provide no backpressure, because
-//! the node would send the whole list regardless of how fast the client reads.
+//! client has read the previous one. It does not simply forward the command to a node, because that
+//! would provide no backpressure: the node would send the whole list to the sidecar regardless of
+//! how fast the client reads.
 
 use super::budget::{AS_TEXT, Budget, Prepaid, Terms};
 use super::cluster::Cluster;
@@ -28,7 +29,7 @@ const PAGE_KEYS: u64 = 8192;
 pub(super) struct Listing<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) budget: &'a Budget,
-    /// The memory account for output that the client has not read yet.
+    /// Tracks and limits the memory used by output that the client has not read yet.
     pub(super) unread: &'a Arc<Account>,
     /// The range that remains to be listed.
     pub(super) scan: Scan,

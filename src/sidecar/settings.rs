@@ -279,9 +279,12 @@ impl Values {
         })
     }
 
-    /// Returns whether to open `socket`. A sidecar that serves the etcd API may not need the other
-    /// sockets. It therefore skips a socket that was left at its default path, if that path's
-    /// directory does not exist.
+    /// Returns whether to open `socket`, which is the socket for the `paxos` command or the HTTP
+    /// API.
+    ///
+    /// A sidecar that serves the etcd API may not need these sockets. Such a sidecar skips the
+    /// socket if no path was configured for it and the directory of the default path does not
+    /// exist.
     fn is_wanted(&self, flag: &str, socket: &Path) -> bool {
         let is_for_etcd = ["etcd-socket", "etcd-listen"].iter().any(|it| self.is_on(it));
         !is_for_etcd || self.0.contains_key(flag) || socket.parent().is_some_and(Path::exists)

@@ -75,8 +75,8 @@ impl LogFilter {
             return Ok(());
         }
         let filter = parse_filter(filter)?;
-        // Reloading fails only if the subscriber has been dropped, and the subscriber lives as long
-        // as the process.
+        // The error can be ignored. Reloading fails only if the global `tracing` subscriber has
+        // been dropped, which does not happen before the process exits.
         let _process_ends = (self.0)(filter);
         Ok(())
     }
@@ -116,8 +116,11 @@ pub fn init(format: LogFormat, default_filter: &str) -> Result<LogFilter, Loggin
     Ok(filter)
 }
 
-/// Validates a filter. Unlike `EnvFilter`, this rejects a bare word that is not a log level.
-/// `EnvFilter` would treat a typo such as `inof` as a target name, and disable all other logging.
+/// Validates a filter. Each comma-separated part must be a log level or have the form
+/// `TARGET=LEVEL`.
+///
+/// `EnvFilter` itself is more lenient. If `info` were mistyped as `inof`, it would enable logging
+/// for a module named `inof` and disable all other logging.
 ///
 /// # Errors
 /// Returns a description of the problem.

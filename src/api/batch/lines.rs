@@ -3,8 +3,8 @@
 use crate::files::encoding::Decoder;
 use crate::wire::words::request::LINE_BYTES_MAX;
 
-/// How many bytes of an overlong line are kept. This is enough to recover the line's ID for the
-/// error response.
+/// How many bytes of an overlong line are kept. A line may begin with an ID that the client chose.
+/// The kept bytes include that ID, so that the error response can quote it.
 const HEAD_BYTES: usize = 256;
 
 /// A line of input.
@@ -15,8 +15,9 @@ pub(super) struct InputLine {
     /// The line without its line feed. For an overlong line (`is_cut`), only the beginning.
     pub(super) bytes: Vec<u8>,
     pub(super) is_cut: bool,
-    /// Whether the input was detected as text, because it is UTF-16 or has a byte-order mark. If
-    /// this is false, a line may contain any bytes, for compatibility with the first release.
+    /// Whether the input was detected as text, because it is UTF-16 or has a byte-order mark. Lines
+    /// of text are checked for encoding errors. Lines of other input may contain any bytes, as they
+    /// could in the first release.
     pub(super) is_text: bool,
 }
 

@@ -1,12 +1,13 @@
 //! `paxos batch`: reads one request per line, and writes one response per line in the same order.
 //!
-//! Up to `window` requests run concurrently. Memory is bounded for any input, by limits on the
-//! number of requests, their total size, and the line length. Responses share their values with the
-//! store, and are rendered one at a time as they are written. If unsent responses use too much
-//! memory, the batch drops the responses to reads. It runs such a read again once all earlier
-//! responses have been written.
+//! The option `window` sets how many requests may run concurrently. Memory is bounded for any
+//! input, by limits on the number of requests, their total size, and the line length. A response
+//! refers to the values in the store instead of copying them, and is formatted only when it is
+//! written. If unsent responses use too much memory, the batch discards the responses to read
+//! requests. Each of those reads is executed again once all earlier responses have been written.
 //!
-//! As in [`super::rpc`], a key request needs no task, channel or timer of its own:
+//! A request that reads or writes a key needs no async task, channel or timer of its own. (The
+//! binary protocol in [`super::rpc`] has the same design.) The work is divided as follows:
 //!
 //! * [`input`] starts the request as soon as its bytes arrive, using [`lines`] to split the input
 //!   and [`job`] to parse it.

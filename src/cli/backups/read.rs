@@ -77,8 +77,9 @@ pub(super) fn check_open(path: &Path, file: &File) -> Result<CheckedFile, Failur
         bytes,
         digest: digest.clone(),
     };
-    // A restored cluster starts from a snapshot. That feature requires `SNAPSHOTS_VERSION`, so the
-    // cluster gets at least that version, even if the backup is older.
+    // A restored cluster loads the backup as its first snapshot, and snapshots are supported only
+    // from cluster version `SNAPSHOTS_VERSION` on. If the backup has a lower cluster version, the
+    // restored cluster therefore starts at `SNAPSHOTS_VERSION`.
     let cluster_version = head.cluster_version.max(SNAPSHOTS_VERSION);
     let restored = Restored { slot, time: head.time.0, cluster_version, digest };
     let taken = taken.map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds));
@@ -86,8 +87,8 @@ pub(super) fn check_open(path: &Path, file: &File) -> Result<CheckedFile, Failur
     Ok(CheckedFile { report, restored, taken, memory_bytes, copy: None })
 }
 
-/// Calls `take` with each page of the backup's keys that start with `prefix`. Stops early if `take`
-/// returns false.
+/// Reads the keys that start with `prefix` from the backup, and passes them to `take` one page at a
+/// time. Stops early if `take` returns false.
 pub(crate) fn each_page(
     path: &Path,
     prefix: &[u8],

@@ -44,8 +44,8 @@ pub(crate) struct Saved {
     /// Whether the backup was written to standard output. If so, the report must be printed
     /// elsewhere.
     pub(crate) took_stdout: bool,
-    /// Whether the backup is known to be in a file. False for a pipe, whose reader may not store
-    /// it.
+    /// Whether the backup is known to be stored in a file. False if it was written to a pipe,
+    /// because the process that reads the pipe might discard the data.
     pub(crate) is_stored: bool,
 }
 
@@ -144,8 +144,8 @@ impl Destination {
     pub(crate) fn open(path: &Path, keep: Option<u64>) -> Result<Destination, Failure> {
         if is_folder(path) {
             DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(unwritten(path))?;
-            // Every run uses the same temporary name, so the next run removes the file that a
-            // killed run left behind.
+            // All backups to this folder use the same name for their temporary file. If a backup is
+            // killed, the next backup therefore finds the leftover file and removes it.
             let part = path.join("paxos.snapshot.part");
             return Destination::file(path.join(folder::name_at(SystemTime::now())), part, keep);
         }
@@ -277,8 +277,8 @@ fn pass_on(backup: &mut File, to: &mut File) -> io::Result<bool> {
     if to.metadata()?.is_file() { to.sync_all().map(|()| true) } else { Ok(false) }
 }
 
-/// Fails unless `path` is missing, empty or a backup. This prevents a misplaced argument from
-/// overwriting a file such as the inventory.
+/// Succeeds only if `path` does not exist, is an empty file, or holds a backup. A user who mixes up
+/// the arguments therefore cannot overwrite another file, such as the inventory.
 fn must_be_replaceable(path: &Path) -> Result<(), Failure> {
     let is_fit = fs::metadata(path).and_then(|found| {
         Ok(found.is_file() && (found.len() == 0 || is_backup(&File::open(path)?)))
@@ -324,13 +324,14 @@ fn claim(part: &Path) -> Result<(File, Option<FileLock>), Failure> {
         _ => unwritten(part)(error),
     })?;
     let lock = lock(file.try_clone())?;
-    // Check that the path still refers to our file. Between its creation and the lock, a concurrent
-    // backup may have mistaken the file for a leftover and deleted it.
+    // Check that the path still refers to our file. The file was unlocked for a moment after we
+    // created it, so a concurrent backup may have mistaken it for a leftover and deleted it.
     if is_named(&file, part) { Ok((file, lock)) } else { Err(busy()) }
 }
 
-/// Renames the existing backup at `path` if it contains data that the new backup lacks. Returns the
-/// new path and the reason for keeping the file.
+/// Protects the existing backup at `path` from being overwritten, if it may contain data that the
+/// new backup lacks. In that case, renames the existing file, and returns its new path and the
+/// reason for keeping it.
 fn set_aside(path: &Path, new: &CheckedFile) -> io::Result<Option<(PathBuf, &'static str)>> {
     let Ok(file) = File::open(path) else { return Ok(None) };
     let (why, tag) = match check_open(path, &file).map(|old| old.report) {

@@ -294,8 +294,8 @@ impl ClusterVerb {
         matches!(self, Exec { .. } | Logs { .. } | Top { .. } | Verify { .. })
     }
 
-    /// Returns `Some` if the command is unavailable for nodes in pods, because Kubernetes is
-    /// responsible for the returned task, such as stopping or upgrading a node.
+    /// If the command is unavailable for nodes that run in pods, returns what the command would do,
+    /// such as stopping or upgrading a node. Such tasks must be done through Kubernetes instead.
     pub(super) fn not_for_pods(&self) -> Option<Task> {
         match self {
             ClusterVerb::Stop(_) => Some(Task::Stop),
@@ -309,9 +309,9 @@ impl ClusterVerb {
         }
     }
 
-    /// Returns whether private keys must be redacted from the command's output. This applies to
-    /// commands that print messages, which might quote a key, but not to commands that print file
-    /// contents.
+    /// Returns whether private keys must be redacted from the command's output. Most commands print
+    /// messages, which are redacted in case they quote a key by accident. Commands that print the
+    /// contents of files, such as `logs` and `ssh-config`, are exempt.
     pub(super) fn is_redacted(&self) -> bool {
         use ClusterVerb::{Audit, Exec, K8s, Keys, Logs, SshConfig};
         !matches!(self, Audit(_) | Exec { .. } | K8s(_) | Keys(_) | Logs { .. } | SshConfig { .. })
@@ -335,7 +335,8 @@ pub(super) fn command() -> clap::Command {
     })
 }
 
-/// Finds the requested output format in the raw arguments, so that parse errors can use it too.
+/// Finds the requested output format without fully parsing the arguments. If parsing fails, the
+/// error can then still be printed in that format.
 pub(super) fn wanted_format(args: &[OsString]) -> Format {
     let words: Vec<_> = args.iter().map(|word| word.to_string_lossy()).collect();
     let json =

@@ -1,8 +1,8 @@
 //! Reads a node's keys, log and snapshots at startup.
 //!
-//! The log's lock guarantees that no other process is running as this node, so the log must be open
-//! before the node sends any message. On the first start, the genesis file (the cluster's ID and
-//! initial membership) is also written to the log at this point.
+//! Opening the log takes a file lock, which guarantees that no other process is running as this
+//! node. The node must therefore open the log before it sends any message. On the first start, this
+//! module also copies the genesis file (the cluster's ID and initial membership) into the log.
 
 use super::instruments::Instruments;
 use super::sd_notify::{LogProgress, ObservedDisk};
@@ -36,8 +36,8 @@ use tracing::warn;
 /// Converts an error from opening the log into a failure.
 ///
 /// The supervisor does not restart a node that exits with [`Code::Corrupt`] or
-/// [`Code::BadSettings`]. Transient errors therefore get other codes. Examples are a full disk, or
-/// a previous process that still holds the lock because its last write hangs.
+/// [`Code::BadSettings`]. Transient errors therefore get other codes. For example, the disk may be
+/// full, or the node's previous process may be stuck in a disk write and still hold the log's lock.
 fn no_log(error: &LogError) -> Failure {
     let code = match error {
         LogError::Corrupt { .. } | LogError::Record { .. } => Code::Corrupt,
@@ -48,8 +48,8 @@ fn no_log(error: &LogError) -> Failure {
     Failure::of(code, error)
 }
 
-/// The capacity of the channel that receives log events while the first record is synced. Only a
-/// few events are expected: disk full, space available again, and record durable.
+/// The capacity of the channel on which startup waits for the log's first record to become durable.
+/// Only a few events are expected: disk full, space available again, and record durable.
 const FOUNDING_EVENTS_MAX: usize = 8;
 
 /// The data that is read before the node is assembled.
@@ -58,7 +58,7 @@ pub(crate) struct Ground {
     pub(crate) log: DiskLog,
     pub(crate) recovered: Recovered<Bytes>,
     pub(crate) snapshots: Box<dyn Snapshots>,
-    /// The newest snapshot that the log continues from.
+    /// The newest snapshot from which the log can be replayed, if there is one.
     pub(super) loaded: Option<Loaded>,
     pub(super) inbox: Arc<Inbox>,
     pub(super) watchdog: Watchdog,
@@ -84,7 +84,8 @@ pub(super) async fn wait_for_log(directory: &Path) {
 /// The files that a node requires in its keys directory.
 const KEYS_NEEDED: [&str; 5] = [NODE_KEY, ROOT, BUNDLE, HOST_CERTIFICATE, PEER_CERTIFICATE];
 
-/// How often a waiting node polls for its keys. The delay is barely noticeable during a deployment.
+/// How often a node checks whether its keys have been delivered. The resulting delay is barely
+/// noticeable during a deployment.
 const KEYS_LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Waits indefinitely for the files that `paxos-ctl deploy` delivers. Calls `tell` with the reason
@@ -103,8 +104,8 @@ pub(super) async fn wait_for_keys(settings: &Settings, tell: impl Fn(&str)) {
 /// Describes the first missing or unusable file. The genesis file is required only if there is no
 /// log yet.
 fn missing(settings: &Settings) -> Option<String> {
-    // If the check itself fails, treat the file as present. Reading it gives a better error
-    // message.
+    // If `try_exists` fails, treat the file as present. The later attempt to read the file then
+    // fails with a more useful error message.
     let is_absent = |path: &PathBuf| !path.try_exists().unwrap_or(true);
     let mut needed = KEYS_NEEDED.map(|name| settings.keys_dir.join(name)).to_vec();
     if !log::exists(&settings.data_dir.join("log")) {
@@ -143,8 +144,8 @@ pub(crate) fn prepare(
     }
     let owner = LogOwner { cluster_name: settings.cluster.clone(), node: settings.node_id() };
     let inbox = Arc::new(Inbox::default());
-    // This channel is only read while startup records are synced. The receiver is dropped
-    // afterwards.
+    // Startup may append records to the log, and waits on this channel until they are durable. The
+    // receiver is dropped afterwards.
     let (founded, founding_events) = mpsc::sync_channel(FOUNDING_EVENTS_MAX);
     let on_event = log_events(Arc::clone(&inbox), founded);
     let metrics = &instruments.metrics;
@@ -161,8 +162,9 @@ pub(crate) fn prepare(
     genesis::found(here, &mut log, &mut recovered, &founding_events, &disk)
         .map_err(|error| Failure::of(error.failure_code(), &error))?;
     progress.loads();
-    // Open the snapshots first, which deletes any that are ahead of the log. A pending unsafe
-    // recovery (after quorum loss) may fill those slots with values that contradict such snapshots.
+    // Open the snapshots before applying any unsafe recovery (a forced recovery from quorum loss).
+    // Opening deletes the snapshots that extend past the log's last chosen slot. The recovery may
+    // choose new values for those later slots, and the snapshots would then contradict the log.
     let (snapshots, loaded) = open_snapshots(settings, &recovered, disk, &watchdog, &inbox)?;
     unsafe_recovery::take_up(&settings.data_dir, me, &mut log, &mut recovered, &founding_events)
         .map_err(|error| Failure::of(error.failure_code(), &error))?;
@@ -201,7 +203,7 @@ fn open_snapshots(
     watchdog: &Watchdog,
     inbox: &Arc<Inbox>,
 ) -> Result<(Box<dyn Snapshots>, Option<Loaded>), Failure> {
-    // A node without a genesis has no cluster, and so no snapshots.
+    // A node without a genesis record does not belong to a cluster yet, so it has no snapshots.
     let Some(genesis) = &recovered.genesis else { return Ok((Box::new(NoSnapshots), None)) };
     let members = recovered.members();
     let keeps_store = members.is_some_and(|members| members.keeps_store(settings.node_id()))

@@ -28,8 +28,9 @@ pub(crate) struct PeopleArgs {
     secrets: Vec<ApplicationSecret>,
 }
 
-/// The command-line prefixes of the [`PeopleArgs`] flags. A renewal saves its arguments in this
-/// form in a journal file, so that it can be resumed after an interruption.
+/// The flags of [`PeopleArgs`] as they are written on the command line, as in `--person=alice`. A
+/// renewal saves its command-line arguments in a journal file, so that it can be resumed after an
+/// interruption.
 const PERSON: &str = "--person=";
 const SECRET: &str = "--secret=";
 
@@ -83,9 +84,9 @@ impl KeysCommand<'_> {
         self.renew(&nodes, &people)
     }
 
-    /// Reports a partially successful renewal. JSON output combines the renewed certificates and
-    /// the error in one object. Text output prints them to standard output and standard error
-    /// respectively.
+    /// Reports a renewal in which some certificates could not be renewed. With JSON output, one
+    /// object holds both the list of renewed certificates and the error. With text output, the list
+    /// goes to standard output and the error goes to standard error.
     fn partial_reply(self, renewal: &Renewal, failure: Failure) -> Result<Reply, Failure> {
         let mut reply = reply(renewal);
         if self.format == Format::Table {

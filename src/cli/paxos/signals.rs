@@ -12,8 +12,9 @@ pub(crate) const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, 
 /// The signals other than SIGHUP that services commonly use for reloading.
 pub(crate) const RELOADING: [Signal; 2] = [Signal::USR1, Signal::USR2];
 
-/// Job control signals that `paxos` catches, because by default they would suspend it and so stop
-/// its lease renewals. Users send them to control some servers, such as gunicorn.
+/// Job control signals that some servers, such as gunicorn, use as commands. `paxos` catches these
+/// signals and forwards them to the command that it runs. Their default action would suspend
+/// `paxos`, which would then stop renewing its lease.
 pub(crate) const STOPPING: [Signal; 2] = [Signal::TTIN, Signal::TTOU];
 
 /// The signals that a terminal can send to a whole process group.
@@ -56,8 +57,8 @@ impl Signals {
         // Always catch SIGCHLD, because `wait` does not work while SIGCHLD is ignored.
         let is_wanted = |signal: &&Signal| **signal == Signal::CHILD || !is_ignored(**signal);
         let catch = |signal: &Signal| {
-            // Register this handler first, so that it records the sender before tokio's handler
-            // wakes the runtime.
+            // `Interrupts` installs a handler that records who sent the signal. Install it before
+            // tokio's handler, so that the sender is already recorded when tokio wakes the task.
             let senders = OF_TERMINAL.contains(signal).then(|| Interrupts::new([signal.as_raw()]));
             let caught = unix::signal(SignalKind::from_raw(signal.as_raw()))?;
             if *signal == Signal::INT {

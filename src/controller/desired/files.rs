@@ -29,7 +29,8 @@ pub fn gather(file: &Path) -> Result<Sources, Box<Problem>> {
     let mut sources = Sources { file: file.to_owned(), text: read(file)?, ..Sources::default() };
     let folder = file.parent().unwrap_or(Path::new("."));
     let [of_groups, of_hosts] = ["group_vars", "host_vars"].map(|name| folder.join(name));
-    // Parse the inventory for group and host names only if there may be variable files to find.
+    // The group and host names are needed only to find variable files. If neither directory exists,
+    // skip parsing the inventory for those names.
     if of_groups.is_dir() || of_hosts.is_dir() {
         let (groups, hosts) = names_in(&sources);
         sources.group_files = named(&of_groups, &groups)?;

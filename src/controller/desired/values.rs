@@ -1,8 +1,9 @@
 //! Reads inventory variables as typed values, and reports invalid values with their line numbers.
 //!
-//! The controller cannot evaluate Jinja templates or `ansible-vault` values. Such a value is an
-//! error only in a variable that the controller reads. Using the variable's default instead would
-//! be unsafe: for `ansible_host`, it could select the wrong host.
+//! The controller cannot evaluate Jinja templates or decrypt `ansible-vault` values. It ignores
+//! such values in variables that it does not use. In a variable that it does use, such a value is
+//! an error. Falling back to the variable's default would be unsafe. For example, ignoring a
+//! template in `ansible_host` could make the controller connect to the wrong host.
 
 use super::Checker;
 use super::groups::{Host, Setting, VAULT_MARK};
@@ -52,10 +53,12 @@ impl Checker {
         }
     }
 
-    /// Returns the value of an Ansible option that has several variable names.
+    /// Returns the value of an Ansible option that can be set through any of the variables in
+    /// `names`.
     ///
-    /// The last entry of `names` that is set takes precedence, regardless of where each variable is
-    /// defined. Null and the empty string count as unset.
+    /// If several of these variables are set, the one that comes last in `names` takes precedence.
+    /// It does not matter whether a variable is set for the host or for one of its groups. Null and
+    /// the empty string count as unset.
     pub(super) fn option(&mut self, host: &Host, names: &[&'static str]) -> Option<Given> {
         let is_set = |name: &&&'static str| {
             host.variables.get(**name).is_some_and(|setting| match &setting.value {
@@ -111,8 +114,8 @@ impl Checker {
         self.problem(at, Fault::Value { variable: variable.to_owned(), value, wanted });
     }
 
-    /// Returns a variable's scalar value. Records a problem if the value is not a scalar or cannot
-    /// be used literally.
+    /// Returns a variable's scalar value. Records a problem if the value is not a scalar, is
+    /// encrypted, contains a template, or has bytes that could not be decoded.
     pub(super) fn single(&mut self, host: &Host, variable: &str) -> Option<(Scalar, At)> {
         let Setting { file, line, value } = &**host.variables.get(variable)?;
         let at = (file.clone(), *line);

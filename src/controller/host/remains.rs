@@ -14,11 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The size limit for a list of votes that the controller fetches from a surviving node, or sends
-/// to one.
+/// to one. Even in base64, a list of this size fits in one message between the controller and a
+/// host.
 ///
-/// Even in base64, a list of this size fits in one message between the controller and a host. The
-/// list also holds the chosen entries that follow a gap in the log. Those entries need at most 1
-/// MiB, because they all arrived in a single catch-up response.
+/// A node may know that some entries are chosen while it still lacks an earlier entry. Such entries
+/// are included in the list of votes. They add at most 1 MiB, because the node received all of them
+/// in one response while it was catching up from a peer.
 pub const VOTES_BYTES_MAX: usize = 8 << 20;
 
 /// A summary of a stopped node's write-ahead log.
@@ -26,16 +27,19 @@ pub const VOTES_BYTES_MAX: usize = 8 << 20;
 pub struct Remains {
     /// The cluster ID, as 32 hexadecimal digits. `None` if the log was never initialised.
     pub cluster_id: Option<String>,
-    /// The node's voter generation, which distinguishes this log from earlier logs of the same
-    /// node.
+    /// The node's voter generation. A node that starts again with an empty log gets a new
+    /// generation, so the number distinguishes this log from the node's earlier logs.
     pub generation: Option<u64>,
     /// Whether the node is fenced, which means that it is barred from voting.
     pub fenced: bool,
     /// The number of the newest membership configuration that the node knows to be chosen.
     pub configuration: u64,
-    /// The newest chosen configuration, wrapped in a vote by [`known_chosen`] for encoding. The
-    /// vote's slot field carries the first slot that is still in the log. Older versions omit
-    /// `members`, or set that slot to 0.
+    /// The newest chosen membership configuration.
+    ///
+    /// [`known_chosen`] wraps the configuration in a vote, so that the encoding of votes can be
+    /// reused. The slot field of that vote is unrelated to the configuration: it holds the first
+    /// slot that has not been truncated from the log. Older releases either omit `members` or set
+    /// the slot field to 0.
     #[serde(default)]
     pub members: Option<ByteBuf>,
     /// The end of the chosen prefix: all slots up to and including this one are chosen.

@@ -9,8 +9,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// Returns whether `path` is free for a new key. A dangling symlink is an error, because it may
-/// point to a key on an unmounted disk.
+/// Returns whether nothing exists at `path`, so that a new key may be written there. A dangling
+/// symlink is an error, because it may point to an existing key on an unmounted disk.
 pub(super) fn is_vacant(path: &Path) -> Result<bool, KeysError> {
     if exists(path)? {
         return Ok(false);

@@ -51,7 +51,7 @@ pub enum Blocker {
         /// Whether the cluster is already formed. Forming it requires all hosts to be reachable.
         formed: bool,
     },
-    /// Nodes are installed somewhere other than where this `paxos-ctl` would manage them.
+    /// Nodes were found installed at a different location than this `paxos-ctl` expects.
     Elsewhere(Elsewhere),
     /// No node has a log any more.
     AllLogsLost {
@@ -66,8 +66,8 @@ pub enum Blocker {
     NoAddress { node: String, address: String },
     /// A host has newer keys than the local keys directory.
     OldKeys(String, Newer),
-    /// The binary to install does not support the cluster version, or does not support
-    /// outbound-only nodes.
+    /// The binary to install does not support the cluster version, or does not support nodes that
+    /// accept no inbound connections. Holds the node's name and the reason.
     Unfit(String, String),
     /// Nodes already have logs, but the controller has no state file for their cluster.
     FormedElsewhere(Vec<String>),
@@ -102,7 +102,8 @@ pub enum Blocker {
     Drift { node: String, what: String },
     /// A step that the cluster would refuse.
     Refused(Failure),
-    /// An inventory entry was skipped. Holds the affected host, if any, and the error.
+    /// An inventory entry, such as a sidecar, was skipped because of an error. Holds the affected
+    /// host, if any, and the error.
     Skipped(Option<String>, Failure),
     /// The node was declared lost by `paxos-ctl recover`.
     GivenUp {
@@ -356,9 +357,11 @@ fn describe_lost_logs(cluster: &str, nodes: &[String], running: bool) -> (String
     (format!("the logs of all nodes are gone ({})", nodes.join(", ")), hint)
 }
 
-/// Returns instructions for recreating the cluster from a backup. With `can_save`, they first back
-/// up a running node. The commands are chained with `&&`, so that pasting them destroys nothing if
-/// the backup fails.
+/// Returns instructions for recreating the cluster from a backup.
+///
+/// If `can_save` is true, the instructions are three shell commands: back up a running node,
+/// destroy the cluster, and restore the backup. The commands are chained with `&&`, so that the
+/// cluster is not destroyed if the backup fails.
 pub(crate) fn from_backup(cluster: &str, can_save: bool) -> String {
     let destroy = ctl_hint!("{}", "destroy --confirm {cluster}");
     if can_save {

@@ -42,8 +42,9 @@ pub(super) const START_BYTES: usize = 16;
 /// The size of a block's length and checksum.
 pub(crate) const BLOCK_HEADER_BYTES: usize = 8;
 
-/// The maximum size of a valid block. It is large enough for a full block whose last row has a 1.5
-/// MiB value. It is also large enough for a head block that lists a few hundred members.
+/// The maximum size of a valid block. The encoder ends a block of rows at about 1 MiB, but the last
+/// row can add a value of 1.5 MiB. The limit allows for such a block, and also for a head block
+/// that lists a few hundred members.
 pub(crate) const BLOCK_BYTES_MAX: usize = 4 << 20;
 
 /// Size of the length before each row.
@@ -119,8 +120,8 @@ impl Totals {
 /// Encodes a snapshot file incrementally.
 pub(crate) struct Encoder {
     head: FileHead,
-    /// The rows that remain to be encoded. Encoded rows are released, so that the encoder does not
-    /// retain values that the store has since replaced.
+    /// The rows that remain to be encoded. They share memory with the live store. Rows are dropped
+    /// once they are encoded, so that values that the store has since overwritten can be freed.
     rows: [Tree; Space::COUNT],
     history: Option<History>,
     /// When a backup was taken, in seconds since 1970.
@@ -128,8 +129,8 @@ pub(crate) struct Encoder {
     next: Next,
     totals: Totals,
     part: Vec<u8>,
-    /// The target block size. A block ends with the row that reaches this size, which bounds the
-    /// work per block.
+    /// The target block size. The encoder adds rows to a block until the block reaches or exceeds
+    /// this size. This bounds the work per block.
     block_bytes: usize,
 }
 

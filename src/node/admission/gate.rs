@@ -1,11 +1,15 @@
-//! The gate: a queue in which writes wait before the node checks that there is space for them.
+//! The gate: a queue for client writes that the node cannot admit yet.
 //!
-//! A write waits here while its tenant is over its rate limit. (A tenant is a client certificate,
-//! or one user behind a certificate.) A node without a store (a copy of the data) may have to ask a
-//! peer to check for space. The write then also waits here for the result of that check.
+//! A write waits here for either of two reasons:
 //!
-//! The writes of one connection stay in order, except that a *release*, which frees a lock or
-//! revokes a lease, may overtake earlier writes.
+//! * Its tenant is over its rate limit. A tenant is a client certificate, or one of several users
+//!   that share a certificate.
+//! * A peer is checking whether there is enough storage space for the write. This happens only on a
+//!   node that has no store (a copy of the data). The node's own check for space comes after the
+//!   gate.
+//!
+//! The writes of one connection stay in order. The exception is a *release*, which is a write that
+//! frees a lock or revokes a lease. A release may overtake earlier writes.
 
 use super::rates::Rates;
 use crate::config::tenants::Rate;
@@ -26,13 +30,13 @@ use crate::wire::error::RATE_EXCEEDED;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A write is refused once only `1 / LEFT_PART` of its timeout remains, so that an admitted write
-/// still has time to complete.
+/// A write that is still queued is refused when only `1 / LEFT_PART` of its timeout remains. If it
+/// left the queue any later, it might not complete before its deadline.
 const LEFT_PART: u32 = 4;
 
-/// The burst size of the allowance in `Gate::spare`: a tenant may make as many writes at once as
-/// its rate limit allows in this time. That is enough to retry all writes made during a typical
-/// timeout.
+/// The burst size of `Gate::spare`, expressed as a duration at the tenant's rate limit. For
+/// example, a tenant that is limited to 100 writes per second may send about 1,000 retries at once.
+/// That is enough to retry all writes made during a typical timeout.
 const SPARE_AHEAD: Duration = Duration::from_secs(10);
 
 type OwnStore<'a> = Option<&'a Store<MemoryEngine>>;
@@ -46,10 +50,12 @@ struct Held {
 #[derive(Default)]
 pub(crate) struct Gate {
     rates: Rates,
-    /// A second rate allowance for each tenant, which lets retries skip the queue.
+    /// A second rate limiter for each tenant, with the same limits as `rates`. As long as a tenant
+    /// stays within this second limit, two kinds of writes skip the queue:
     ///
-    /// Lock releases normally skip the queue free of charge. But a node without a store cannot
-    /// verify that a write really is a release, so it charges such writes to this allowance.
+    /// * Retries of writes that have already been applied.
+    /// * Releases on a node without a store. Such a node cannot verify that a write really is a
+    ///   release. On a node with a store, releases are exempt from both limiters.
     spare: Rates,
     held: BTreeMap<Ticket, Held>,
     turns: Turns<Ticket>,
@@ -72,7 +78,8 @@ impl Gate {
         self.rates.is_empty() && self.held.is_empty()
     }
 
-    /// Returns whether the write may skip the queue, and if so charges it to its tenant.
+    /// Returns whether the write may skip the queue. If it may, counts the write against its
+    /// tenant's rate limit, unless the write is exempt.
     pub(crate) fn lets_pass(&mut self, write: &Write, store: OwnStore<'_>, now: Duration) -> bool {
         let Some(request) = write.operation.request() else { return true };
         let tenant = write.caller.tenant();
@@ -103,9 +110,10 @@ impl Gate {
 
     /// Returns whether the request releases a lock or revokes a lease.
     ///
-    /// A lock is released by deleting its key, `NAME/<lease id>`. An ordinary key such as `jobs/1`
-    /// has the same form, so further checks are needed. Otherwise the deletion of an ordinary key
-    /// could overtake a queued put of that key.
+    /// A lock is released by deleting its key, `NAME/<lease id>`. The name alone does not identify
+    /// a lock, because an ordinary key such as `jobs/1` has the same form. If the deletion of
+    /// `jobs/1` were treated as a release, it could overtake a queued put of `jobs/1`. This
+    /// function therefore also checks the store and the connection's queued writes.
     fn is_release(&self, request: &Request, caller: &Caller, store: OwnStore<'_>) -> bool {
         if let (Request::RevokeLease(id), Some(store)) = (request, store) {
             return store.may_renew(*id, caller.requester()) == Some(true);
@@ -127,7 +135,8 @@ impl Gate {
         let Some(request) = write.operation.request() else { return };
         let work =
             store.map_or_else(|| request.work(None::<&MemoryEngine>), |it| it.work_of(request));
-        // Cap the charge: a transaction far over its work budget is refused without being executed.
+        // Limit the work that is charged to the tenant. A transaction that would compare far more
+        // than `COMPARED_ROWS_MAX` rows is refused, so the estimated work is never done.
         self.rates.charge(write.caller.tenant(), request, work.min(2 * COMPARED_ROWS_MAX), now);
     }
 

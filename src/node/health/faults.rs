@@ -19,17 +19,20 @@ use crate::wire::peer::condition::Condition;
 use crate::wire::show::margin::MemberFault;
 use std::time::Duration;
 
-/// A stalled link that is still up after this long must be delivering small packets, because
-/// keepalives close a dead link after eight seconds by default. Followers rely on this evidence for
-/// their links to each other, which carry no heartbeats.
+/// How long a link must stay connected, while large messages are stuck on it, to prove that small
+/// packets still get through. If no packets got through, SSH keepalives would have closed the link
+/// after eight seconds by default.
+///
+/// Heartbeats normally provide this proof sooner, but followers send no heartbeats to each other.
 const KEEPALIVES_NOTICE: Duration = Duration::from_secs(10);
 
 /// A disk is slow if its sync time is at least this many times the median sync time of the other
-/// acceptors. Acceptors do not report sync times below [`SYNC_TOLD_FROM`], so that value is assumed
-/// when there is no report.
+/// acceptors. An acceptor reports its sync time only if it is at least [`SYNC_TOLD_FROM`]. For an
+/// acceptor that reports nothing, the median uses that threshold as the sync time.
 const SLOW_DISK_TIMES: u64 = 5;
 
-/// This many disconnects in a row are a fault. A key rotation or an address change causes fewer.
+/// A connection is reported as faulty once it has broken this many times in a row. A key rotation
+/// or an address change also breaks connections, but not this many times.
 const BREAKS_MIN: u8 = 4;
 
 const LARGE_PACKETS_LOST: &str = "large packets are lost, or that connection is blocked";
@@ -89,9 +92,11 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         self.node.replica().is_some_and(|replica| replica.is_leading())
     }
 
-    /// Returns the state of a peer's disk. The leader takes the disk's state from the peer's
-    /// heartbeat acknowledgements. They arrive sooner than fault reports, and are also sent by
-    /// peers that run older versions.
+    /// Returns the state of a peer's disk.
+    ///
+    /// A follower takes the state from the peer's report about itself. The leader uses the peer's
+    /// heartbeat acknowledgements instead, because they arrive sooner, and because peers that run
+    /// older versions send acknowledgements but no reports.
     pub(super) fn disk_of(&self, id: NodeId) -> Option<DiskHealth> {
         if self.leads() {
             Some(self.network.outlook.peer(id)?.disk)
@@ -105,8 +110,9 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         Some((fault.to_string(), fault.remedy()))
     }
 
-    /// Returns a member's typical sync time in milliseconds, if it is far longer than at the other
-    /// acceptors. Only acceptors and proposers receive the sync times needed for this comparison.
+    /// Returns a member's typical sync time in milliseconds, if it is far longer than the sync
+    /// times of the other acceptors. Always returns `None` if this node is neither an acceptor nor
+    /// a proposer, because it then does not receive the sync times to compare.
     pub(crate) fn slow_sync(&self, id: NodeId) -> Option<u64> {
         let (millis, newest) = (self.condition(id)?.sync_millis?, self.node.newest()?);
         let roles = newest.member(self.node.id())?.roles;
@@ -162,7 +168,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         Some((why, format!("renew it: `paxos-ctl keys renew {name}`")))
     }
 
-    /// Returns whether a member's log lags. A member can still vote if only its store lags.
+    /// Returns whether a member's log is missing recent entries. Returns false for a member that is
+    /// only slow to apply its log to its store, because such a member can still vote.
     pub(super) fn is_log_behind(&self, id: NodeId) -> bool {
         self.condition(id).is_some_and(|it| it.is_log_behind)
             || (id != self.node.id() && self.lag.of_peer(id, self.node).is_some())
@@ -193,9 +200,10 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         Some((format!("{name} is lagging by more than {seen}{cause}"), next))
     }
 
-    /// Reports a leader that has just stepped down because of its links. Without this report, the
-    /// node would appear healthy for several seconds, because the latency and lag measurements
-    /// restart under the new leader.
+    /// Reports a node that has just stepped down as leader because its links were slow or stalled.
+    /// The measurements of latency and lag start over under the new leader, and need several
+    /// seconds to detect the problem again. Without this report, the node would appear healthy
+    /// meanwhile.
     fn stepped_down(&self, id: NodeId, name: &str) -> Option<(String, String)> {
         let rate = self.condition(id).filter(|it| it.has_given_way)?.receiving_rate;
         let rate = rate.map(|rate| format!(", and now receives {} KB/s", rate / 1_000));
@@ -232,9 +240,11 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         ))
     }
 
-    /// Reports the stalled lanes from a peer to other nodes. The leader shows all of them. A
-    /// follower shows only the lane to itself, because one faulty host would otherwise fill every
-    /// node's status with stalled lanes.
+    /// Reports the stalled connections from the peer `from` to the nodes in `stalled`.
+    ///
+    /// If this node is the leader, it reports all of these connections. Otherwise it reports only
+    /// the connection from the peer to this node. This keeps one faulty host from filling the
+    /// status of every node with stalled connections.
     fn stalled_lanes_from(&self, from: &str, stalled: &[NodeId]) -> Option<(String, String)> {
         let shown = stalled.iter().filter(|to| self.leads() || **to == self.node.id());
         let to = shown.map(|to| self.node.name(*to)).reduce(|all, to| format!("{all} and {to}"))?;

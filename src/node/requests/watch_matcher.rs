@@ -1,12 +1,12 @@
 //! Matches each change in the store against the *quiet* watches, which have no unread events, and
 //! wakes the watches that cover the changed key.
 //!
-//! A woken watch leaves the index until it has read its events, so further changes to its keys cost
-//! nothing.
+//! The quiet watches are kept in an index by key range. A woken watch is removed from the index
+//! until it has read its events, so no work is spent on waking it again for further changes.
 //!
-//! The work per *turn* (iteration of the event loop) is limited. If changes are left over, the
-//! matcher clones the store's history of changes, so that a compaction cannot discard them before
-//! they are matched.
+//! The work per *turn* (iteration of the event loop) is limited. If some changes must wait for a
+//! later turn, the matcher adds a clone of the store's change history to a *backlog*. The clone
+//! preserves the unmatched changes even if the store compacts its history in the meantime.
 
 use super::watch_index::{Index, Span};
 use crate::store::events::{Position, SortedRuns, key_work};
@@ -16,22 +16,26 @@ use crate::store::range::KeyRange;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The size of each per-turn `Budget`: about a millisecond. The unit is the cost of examining one
-/// change.
+/// The number of work units that a `Budget` allows per turn. One unit is the cost of examining one
+/// change. A full budget takes about a millisecond.
 pub(super) const TURN_WORK: usize = 32 * 1024;
 
-/// The cost of waking or responding to one watch, in the unit of `TURN_WORK`.
+/// The number of work units charged for waking one watch or responding to it.
 pub(super) const WATCH_WORK: usize = 32;
 
-/// The cost of one index search, in the unit of `TURN_WORK`.
+/// The number of work units charged for one search of the index.
 const SEARCH_WORK: usize = 4;
 
-/// The maximum number of history clones in the backlog. A new clone is needed whenever a compaction
-/// removes unmatched changes. Clones pin memory, so if there are too many, the changes in the
-/// oldest clone are matched immediately, regardless of the budget.
+/// The maximum number of history clones in the backlog.
+///
+/// Normally the backlog has one clone, which is replaced as new changes arrive. But if the store
+/// has compacted changes that are still unmatched, the old clone must be kept and another is added.
+/// Each clone keeps old changes in memory. Above this limit, the changes in the oldest clone are
+/// therefore matched immediately, regardless of the budget.
 const BACKLOG_MAX: usize = 4;
 
-/// The work spent on one activity in the current turn. The last step may exceed [`TURN_WORK`].
+/// The work units spent on one activity, such as matching, in the current turn. The budget is
+/// checked before each step, so the last step may take the total above [`TURN_WORK`].
 #[derive(Default)]
 pub(super) struct Budget(pub(super) usize);
 
@@ -66,7 +70,8 @@ pub(super) struct Matcher {
     future: BTreeMap<(u64, u64), Arc<Span>>,
     /// The changes up to this revision were matched.
     matched: u64,
-    /// If the next revision is partly matched, the offset at which to resume.
+    /// If matching stopped partway through revision `matched + 1`, the number of that revision's
+    /// changes that have been matched.
     begun: Option<u64>,
     /// The changes up to this revision were matched, or are in the backlog.
     seen: u64,
@@ -161,7 +166,8 @@ impl Matcher {
     fn match_oldest(&mut self) {
         let Some(oldest) = self.backlog.pop_front() else { return };
         if self.advance(&oldest.history, oldest.last) {
-            // Keep the larger clone for incremental freeing, and free the smaller clone now.
+            // `spent` holds only one clone. Keep the larger clone there, to be freed over several
+            // turns, and drop the smaller clone now.
             if self.spent.as_ref().is_none_or(|spent| spent.len() < oldest.history.len()) {
                 self.spent = Some(oldest.history);
             }

@@ -1,18 +1,23 @@
-//! The driver's inbox, through which all events from peers, clients and the disk arrive.
+//! The inbox of the driver, which is the event loop that owns the node's state. All events from
+//! peers, clients and the disk arrive through the inbox.
 //!
 //! It has four queues (*lanes*), so that a flood in one cannot starve the others:
 //!
-//! * `own`: internal events, such as disk completions, ticks and the end of a listing;
+//! * `own`: internal events, such as completed disk writes, timer ticks, and the notice that a
+//!   client has finished listing keys;
 //! * `peers`: messages from other nodes;
 //! * `clients`: client requests;
-//! * `urgent`: lease renewals, and local reads that arrived while no view of the store was
-//!   published.
+//! * `urgent`: lease renewals, and requests for a read-only view of the store. Local reads normally
+//!   use a view that the driver shares with other threads, and request one only if none is
+//!   available.
 //!
-//! The driver takes the waiting events as one batch, at the cost of one wake-up and one lock.
+//! The driver takes the waiting events as one batch, so it wakes up and locks the inbox only once
+//! per batch.
 //!
-//! Every lane is bounded. If its lane is full, a peer's message is dropped, which the protocol
-//! tolerates, and a client's request is refused with `busy`. Internal events are never dropped.
-//! Their number is bounded because they result from work that the driver started.
+//! Every lane is bounded. If `peers` is full, further messages are dropped, which the protocol
+//! tolerates. If too many client requests are queued, further requests are refused with `busy`.
+//! Internal events are never dropped. Their number is bounded because they result from work that
+//! the driver started.
 
 use crate::node::state::events::{Asked, Event, RequestError};
 use crate::store::request::Request;
@@ -24,16 +29,16 @@ use std::task::{Poll, Waker};
 /// The maximum number of queued peer messages: a few milliseconds of work for the driver.
 pub const PEER_EVENTS_MAX: usize = 8192;
 
-/// The maximum number of client requests in the inbox. The driver can hold far more once it has
-/// taken them.
+/// The maximum number of client requests waiting in the inbox. Requests that the driver has already
+/// taken from the inbox are not counted, and far more of those may be in progress.
 pub const CLIENT_EVENTS_MAX: usize = 8192;
 
 /// The maximum number of client requests per batch, so that peer and disk events are not delayed
 /// for long.
 const CLIENT_EVENTS_PER_BATCH: usize = 1024;
 
-/// A batch takes no more client requests once their transactions have this many comparisons and
-/// operations.
+/// Limits the total number of comparisons and operations in the transactions of one batch. Once the
+/// total reaches this number, the remaining client requests wait for the next batch.
 const CLIENT_PARTS_PER_BATCH: u64 = 16 * 1024;
 
 #[derive(Default)]
@@ -42,10 +47,12 @@ struct Lanes {
     peers: VecDeque<Event>,
     clients: VecDeque<Event>,
     urgent: VecDeque<Event>,
-    /// Limits the requests that are queued through `offer_request`, which hold no permit from the
-    /// request pools. Each such request increments the counter. Every client request that the
-    /// driver takes decrements it, even a request with a permit. At the limit, new requests are
-    /// therefore accepted only as fast as the driver drains the inbox.
+    /// The counter that `offer_request` compares with `CLIENT_EVENTS_MAX` to decide whether the
+    /// inbox is full. Requests that arrive through `push_admitted` are limited by permits instead.
+    ///
+    /// Only `offer_request` increments the counter. `take_batch` decrements it for every client
+    /// request that it removes, whichever method queued the request. A full inbox therefore accepts
+    /// one new request for each request that the driver takes.
     unplaced: usize,
     closed: bool,
     /// The driver's waker, while it is waiting. Only the first event of a batch has to wake it.
@@ -113,8 +120,8 @@ impl Inbox {
         Ok(())
     }
 
-    /// Queues a client's request that holds a permit. The request pools already bound the number of
-    /// such requests.
+    /// Queues a client's request for which the caller has acquired a permit from one of the node's
+    /// request pools. No limit is checked here, because the number of permits is already limited.
     pub(crate) fn push_admitted(&self, request: Event) {
         let mut lanes = self.lock();
         if lanes.closed {

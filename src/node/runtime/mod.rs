@@ -1,8 +1,11 @@
-//! The async tasks and queues around the driver. This is the only asynchronous code in `node`.
+//! The async tasks and queues that connect the driver to the network and to clients. The driver is
+//! the synchronous state machine that owns the node's state. This module has the only asynchronous
+//! code in `node`.
 //!
 //! [`event_loop`] feeds the driver with events from the [`inbox`], and clients submit requests
 //! through a [`handle`]. [`links`] decodes incoming frames into events, and [`departures`] encodes
-//! outgoing messages. [`gossip`] runs as a separate task. The simulator replaces all of these.
+//! outgoing messages. [`gossip`] runs as a separate task. In simulation tests, the simulator takes
+//! the place of all these modules.
 
 pub mod clock;
 pub(crate) mod departures;

@@ -14,13 +14,15 @@ use crate::paxos::members::change::RoleSet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long writes continue after a dispute begins. A third store usually settles it within
-/// seconds.
+/// How long writes are still accepted after a dispute begins. When two stores differ, a third store
+/// usually reports its digest within seconds, which produces a majority and ends the dispute.
 const GRACE: Duration = TELL_EVERY;
 
-/// How long a peer's digest stays valid, allowing for two lost reports. Expiry is needed only below
-/// cluster version 4. At later versions, a peer reports when it drops its store, which invalidates
-/// its digest.
+/// How long a digest that a peer has reported can keep a dispute open. Peers repeat their reports
+/// every `TELL_EVERY`, so two reports in a row may be lost without effect.
+///
+/// Digests expire only below cluster version 4, where silence is the only sign that a peer has
+/// discarded its store. From version 4 on, such a peer explicitly withdraws its digest.
 const DIGEST_COUNTS: Duration = TELL_EVERY.saturating_mul(3);
 
 /// The state of a dispute between stores.
@@ -36,8 +38,8 @@ pub(crate) struct Dispute {
 }
 
 impl Dispute {
-    /// Creates the state at startup. A dispute that was open before the restart gets no new grace
-    /// period.
+    /// Creates the state at startup. `is_open` is true if a dispute was in progress before the
+    /// restart. Writes are then refused immediately, without waiting for `GRACE` again.
     pub(crate) fn new(is_open: bool) -> Dispute {
         let stops_at = is_open.then_some(Duration::ZERO);
         Dispute { stops_at, stops_writes: is_open, ..Dispute::default() }
@@ -59,7 +61,8 @@ impl Dispute {
         self.heard.insert(from, now);
     }
 
-    /// Re-evaluates the dispute. If `lasts` is true, the digests of silent peers never expire.
+    /// Re-evaluates the dispute. If `lasts` is true, a peer's last digest stays valid even if the
+    /// peer has not repeated it within `DIGEST_COUNTS`.
     pub(crate) fn look(&mut self, held: &HeldSnapshots, lasts: bool, now: Duration) {
         self.heard.retain(|_, when| now < *when + DIGEST_COUNTS);
         self.parties = held.disputing(|id| lasts || self.heard.contains_key(&id));

@@ -1,13 +1,14 @@
-//! Writes this node's snapshots, and truncates the log behind them.
+//! Writes this node's snapshots, and truncates the log entries that a snapshot covers.
 //!
 //! The steps must happen in this order:
 //!
 //! 1. The snapshot becomes durable.
-//! 2. The other stores get time to report a conflicting digest.
+//! 2. The node waits for other nodes to report the digests of their snapshots at the same slot. A
+//!    different digest would mean that one of the stores is corrupt.
 //! 3. A record with the new truncation point is appended to the log.
 //! 4. Once that record is durable, older snapshots are deleted.
 //!
-//! After a crash at any point, there is then a snapshot from which the log continues without a gap.
+//! With this order, a crash at any point leaves a snapshot and all log entries that follow it.
 
 use super::schedule::{Due, SNAPSHOT_AFTER};
 use crate::disk::snapshots::{Loaded, Snapshot, SnapshotHead, Snapshots};
@@ -21,12 +22,13 @@ use crate::store::versions::COORDINATION_VERSION;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// How many unfinished snapshots are tracked. The disk writes one at a time, and a newer snapshot
-/// replaces a queued snapshot.
+/// The maximum number of unfinished snapshots that are tracked. A small number is enough: the disk
+/// thread writes one snapshot at a time, and discards a waiting snapshot when a newer one arrives.
 const WRITING_MAX: usize = 8;
 
-/// How many consecutive snapshots may be skipped while a peer is downloading an older snapshot. The
-/// download may thus take five snapshot intervals. See [`left_out_max`] for large stores.
+/// How many consecutive snapshots this node may skip while a peer is downloading an older snapshot.
+/// Skipping preserves the log entries that the peer needs after the download. With four snapshots
+/// skipped, the peer has five snapshot intervals to finish. See [`left_out_max`] for large stores.
 const LEFT_OUT_MAX: u32 = 4;
 
 /// The size from which a store counts as large. A smaller store can afford to skip `LEFT_OUT_MAX`
@@ -40,8 +42,9 @@ const COMPARED_WITHIN: Duration = Duration::from_secs(60);
 /// Returns how many consecutive snapshots may be skipped. Skipping a snapshot delays truncation,
 /// and the log of a large store must stay within twice the store's size.
 ///
-/// From cluster version 4 on, the log grows by the store's size between snapshots, so only one may
-/// be skipped. At older versions it grows by a quarter of that size, so more may be skipped.
+/// From cluster version 4 on, a snapshot is due each time the log has grown by the size of the
+/// store. Skipping one snapshot thus already takes the log to its limit. At older versions,
+/// snapshots are due four times as often, so more of them may be skipped.
 fn left_out_max(cluster_version: u16, store_bytes: u64) -> u32 {
     let is_long = cluster_version >= COORDINATION_VERSION && store_bytes >= LARGE_STORE_BYTES;
     if is_long { 1 } else { LEFT_OUT_MAX }
@@ -62,7 +65,7 @@ struct Writing {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Newest {
     pub(crate) slot: Slot,
-    /// The replicated time at `slot`.
+    /// The cluster's clock, which is replicated through the log, as of `slot`.
     pub(crate) time: ClusterTime,
     /// The size of the file, if known.
     pub(crate) bytes: Option<u64>,
@@ -87,9 +90,9 @@ struct Truncation {
 pub(super) struct OwnSnapshots {
     /// Snapshots that must not be written until the log is durable up to the given position.
     ///
-    /// At startup, a node deletes any snapshot that is ahead of its log. If such a snapshot had
-    /// been written, other nodes might already have truncated the entries that it covers, and the
-    /// data could be lost.
+    /// Writing a snapshot earlier could lose data. Other nodes might rely on the snapshot and
+    /// truncate the entries that it covers. If this node then crashed, it would delete the snapshot
+    /// at startup, because the snapshot would extend past the end of its log.
     unlogged: VecDeque<(LogPosition, Snapshot)>,
     writing: BTreeMap<Slot, Writing>,
     newest: Option<Newest>,
@@ -98,10 +101,12 @@ pub(super) struct OwnSnapshots {
     truncation: Option<Truncation>,
     /// How many consecutive snapshots have been skipped.
     left_out: u32,
-    /// When the log is durable up to this position, the snapshots before this slot can be deleted.
+    /// A pending deletion of old snapshots, as `(position, slot)`. Once the log is durable up to
+    /// `position`, the snapshots before `slot` are deleted.
     obsolete: Option<(LogPosition, Slot)>,
     durable: LogPosition,
-    /// The log position just after the record of the last snapshot installed from a peer.
+    /// Installing a snapshot from a peer appends a record to the log. This is the position at which
+    /// the latest such record ends.
     installed_at: LogPosition,
 }
 
@@ -109,8 +114,9 @@ impl OwnSnapshots {
     /// Creates the state at startup. `loaded` is the snapshot that the node starts from, if any,
     /// and `end` is the end of the log.
     pub(super) fn new(loaded: Option<&Loaded>, end: LogPosition) -> OwnSnapshots {
-        // Repeat the truncation, in case the previous process exited before logging it. On a node
-        // without a store, the snapshot has only a header and no data, so truncate nothing further.
+        // Schedule the truncation for the loaded snapshot, because the previous process may have
+        // exited before truncating. On a node without a store, the snapshot has only a header and
+        // cannot stand in for any log entries, so `covers` is slot 0.
         let truncation = loaded.map(|loaded| {
             let snapshot = loaded.head.point.slot;
             let covers = if loaded.store.is_some() { snapshot } else { Slot(0) };
@@ -152,8 +158,9 @@ impl OwnSnapshots {
     /// downloading an older snapshot (`is_read`), because truncation would remove the entries that
     /// the peer needs next.
     pub(super) fn admits(&mut self, due: &Due, is_read: bool) -> bool {
-        // A former learner's last snapshot may be the only copy of the data. Replace it with a
-        // header-only snapshot only once other nodes have stored a newer snapshot.
+        // A node that has lost the learner role writes snapshots that have only a header. Its last
+        // full snapshot may be the only copy of the data, so keep that snapshot until other nodes
+        // have stored a newer one.
         let may_hold_rows = self.newest.is_some_and(|newest| due.covers <= newest.slot);
         if due.snapshot.store.is_none() && may_hold_rows {
             return false;
@@ -183,8 +190,9 @@ impl OwnSnapshots {
         if planted!(TruncatedBeforeSnapshot) {
             self.truncation = Some(Truncation { snapshot: slot, covers, is_overdue: true });
         }
-        // Replace only the second queued snapshot. If the first were replaced too, the log position
-        // that it waits for would keep moving. With a slow log, no snapshot would ever be written.
+        // The queue holds two snapshots, and a new snapshot replaces only the second. Each new
+        // snapshot waits for a later log position. If it could replace the first snapshot too, a
+        // slow log might never reach the awaited position, and no snapshot would be written.
         if self.unlogged.len() > 1 {
             self.unlogged.pop_back();
         }
@@ -224,11 +232,12 @@ impl OwnSnapshots {
         }
     }
 
-    /// Allows truncation up to the newest snapshot, once `is_awaited` returns false for its slot or
-    /// the wait times out.
+    /// Ends the wait for the other stores' digests, if it has timed out or if `is_awaited` returns
+    /// false for the slot of the newest snapshot. The log may then be truncated up to that
+    /// snapshot.
     ///
-    /// Truncation waits for the other stores' digests, because the snapshot is withheld from peers
-    /// if the digests differ. A lagging store can then catch up only from the log.
+    /// The log must be kept during the wait. If the digests turn out to differ, this node does not
+    /// send the snapshot to peers, so a lagging peer needs the log entries to catch up.
     pub(super) fn await_comparison(&mut self, now: Duration, is_awaited: impl Fn(Slot) -> bool) {
         let Some((Truncation { snapshot, .. }, since)) = self.uncompared else { return };
         if !is_awaited(snapshot) || now >= since + COMPARED_WITHIN {
@@ -242,9 +251,11 @@ impl OwnSnapshots {
         }
     }
 
-    /// Truncates the log behind a durable snapshot. `read` is the slot of the oldest snapshot that
-    /// a peer is downloading. If that peer will need the entries, truncation is postponed unless it
-    /// is overdue.
+    /// Performs the pending truncation, which removes log entries that a durable snapshot covers.
+    ///
+    /// `read` is the slot of the oldest snapshot that a peer is downloading. That peer will need
+    /// the entries after `read`. A truncation that would remove them is postponed, unless its
+    /// `is_overdue` flag is set.
     pub(super) fn truncate(&mut self, read: Option<Slot>, node: &mut Node<impl World>) {
         let Some(Truncation { snapshot, covers, is_overdue }) = self.truncation else { return };
         if read.is_some_and(|read| read < snapshot) && !is_overdue {
@@ -256,8 +267,8 @@ impl OwnSnapshots {
         self.obsolete = Some((effects.end(), snapshot));
     }
 
-    /// Returns whether the log record of an installed snapshot is not yet durable, so that a
-    /// restart would delete that snapshot.
+    /// Returns whether a peer's snapshot has been installed, but the log record of the installation
+    /// is not durable yet. If the node restarted now, it would delete that snapshot.
     pub(super) fn is_install_unlogged(&self) -> bool {
         self.durable < self.installed_at
     }
@@ -292,8 +303,9 @@ impl OwnSnapshots {
 mod tests {
     use super::*;
 
-    /// `docs/reference/limits.md` allows four times the data size plus 1 GB on disk. Two snapshots
-    /// take twice the data size, which leaves the rest for the log.
+    /// According to `docs/reference/limits.md`, a node's disk usage is at most four times the data
+    /// size plus 1 GB. Two snapshots take twice the data size, so the log must fit in the
+    /// remainder.
     #[test]
     fn the_log_beside_a_slow_reader_stays_within_the_documented_size() {
         for bytes in (1..100).map(|part| part * SNAPSHOT_AFTER / 4) {

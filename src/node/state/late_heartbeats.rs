@@ -1,13 +1,14 @@
 //! Prevents needless elections when heartbeats are delayed on a saturated link.
 //!
 //! On a saturated link, heartbeats and their acknowledgements can wait behind large values in
-//! router queues for longer than an election timeout. So as long as bytes keep arriving from a
-//! peer, this module delivers that peer's last heartbeat or acknowledgement to the local replica
-//! again. This is safe because Paxos tolerates duplicated and delayed messages.
+//! router queues for longer than an election timeout. Any bytes that arrive from a peer show that
+//! the peer is still alive. While bytes keep arriving, this module therefore redelivers the peer's
+//! last heartbeat or acknowledgement to the local replica. This is safe because Paxos tolerates
+//! duplicated and delayed messages.
 //!
 //! A full router queue also drops packets, after which TCP delivers nothing for about a second.
-//! Such a silence is tolerated if the link was recently saturated, or if this node is the leader
-//! and is itself sending large messages.
+//! Redelivery continues during such a pause in two cases: if the link was recently saturated, or if
+//! this node is the leader and is itself sending large messages.
 
 use super::world::TICK;
 use crate::paxos::ballot::NodeId;
@@ -18,19 +19,21 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a message may be redelivered: the time of four TCP retransmissions. After that, the
-/// heartbeat connection is considered broken.
+/// How long after its arrival a message may still be redelivered. TCP can retransmit a packet four
+/// times in this period. If no new message has arrived by then, the connection that carries the
+/// heartbeats is considered broken.
 const STANDS_IN_FOR: Duration = Duration::from_secs(4);
 
-/// A link counts as saturated if bytes arrive in this many different ticks while a heartbeat is
-/// late. One tick would not be enough, because a peer that was only paused also delivers a single
-/// burst of bytes when it resumes.
+/// A link counts as saturated if, while one heartbeat is overdue, other bytes arrive during this
+/// many timer ticks. Bytes in a single tick do not prove saturation: the peer's process may have
+/// been paused, and may have sent one burst when it resumed.
 const FULL_FROM_TICKS: u32 = 3;
 
 /// How long a link counts as saturated after saturation was detected.
 const FULL_FOR: Duration = Duration::from_secs(30);
 
-/// The silence tolerated on a saturated link: the time of two TCP retransmissions.
+/// How long redelivery continues on a saturated link after the last bytes arrived. TCP can
+/// retransmit a packet twice in this period.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 struct Last {
@@ -73,7 +76,8 @@ impl LateHeartbeats {
     pub(crate) fn heard(&mut self, from: NodeId, message: &Message<Bytes>, now: Duration) {
         let Message::Statement(statement) = message else { return };
         match statement {
-            // This is a follower's read request, which only reuses the message type.
+            // A follower's read request is also encoded as a `HeartbeatAck`. Ignore it, because it
+            // does not acknowledge a heartbeat.
             Statement::HeartbeatAck { round, .. } if token_in(*round).is_some() => {}
             Statement::Heartbeat { .. } | Statement::HeartbeatAck { .. } => {
                 let last = Last {
@@ -87,7 +91,8 @@ impl LateHeartbeats {
                 };
                 self.last.insert(from, last);
             }
-            // The peer is campaigning, so it is no longer a leader or a follower.
+            // The peer has started an election, so its last message as a leader or follower is
+            // obsolete.
             Statement::PreVoteRequest { .. } | Statement::Prepare { .. } => self.forget(from),
             _ => {}
         }

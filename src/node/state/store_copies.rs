@@ -1,5 +1,5 @@
-//! Tracks up to which slot each learner's store is durable, and how far logs may have been
-//! truncated.
+//! Tracks the last slot that each learner has stored durably, and the last slot that any node may
+//! have truncated from its log.
 
 use super::node::Node;
 use super::world::World;
@@ -10,21 +10,24 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How far each learner's store is durable.
 #[derive(Debug, Default)]
 pub(crate) struct StoreCopies {
-    /// The last slot that some log may have truncated, or is about to truncate.
+    /// The highest slot that any node may have truncated from its log, or is about to truncate.
     dropped: Slot,
-    /// The last slot that each store would include after a crash.
+    /// For each learner, the slot up to which it could recover its store after a crash.
     durable: BTreeMap<NodeId, Slot>,
-    /// The peers that have connected since this node last reported its own durable state.
+    /// Newly connected peers, to which this node has yet to report how far its own store is
+    /// durable.
     pub(crate) untold: BTreeSet<NodeId>,
     /// The learners whose stores differ, with no majority to show which is correct.
     pub(crate) disputed: BTreeSet<NodeId>,
-    /// Whether learners report their durable slot between snapshots, as they do from cluster
-    /// version 4 on.
+    /// Whether learners also report their progress between snapshots, as they do from cluster
+    /// version 4 on. If false, a peer's entry in `durable` advances only when it takes a
+    /// snapshot.
     pub(crate) are_reported: bool,
 }
 
 impl StoreCopies {
-    /// Returns the last slot that some log may have truncated, as far as this node knows.
+    /// Returns the highest slot that any node may have truncated from its log, as far as this node
+    /// knows.
     pub(crate) fn dropped(&self, node: &Node<impl World>) -> Slot {
         self.dropped.max(node.applied.droppable()).max(node.dropped())
     }
@@ -57,7 +60,8 @@ impl StoreCopies {
     }
 }
 
-/// Returns how many stores must durably include an entry before the logs may drop it.
+/// Returns how many learners must have stored an entry durably before nodes may truncate that entry
+/// from their logs.
 pub(crate) fn copies_needed(members: &Configuration, learners: usize) -> usize {
     members.quorums().phase2().min(learners).max(1)
 }

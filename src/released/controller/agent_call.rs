@@ -1,4 +1,5 @@
-//! The released types of the agent protocol, kept for backward compatibility.
+//! The types of the agent protocol as earlier releases published them. They are kept for backward
+//! compatibility.
 //!
 //! The agent is the process that performs operations on a host for the controller (`paxos-ctl`).
 //! Unlike the current protocol, this version has no requests for managing sidecars.
@@ -127,8 +128,8 @@ pub enum Call {
 }
 
 impl Call {
-    /// Returns the target node and a description of the operation. The description is worded to
-    /// follow "cannot" in an error message.
+    /// Returns the target node and a description of the operation. The description is a verb phrase
+    /// such as "start it", from which an error message such as "cannot start it" is built.
     pub fn subject(&self) -> (&NodePaths, Cow<'static, str>) {
         let (paths, what) = match self {
             Call::Receive { paths, name, .. } | Call::ReceivePart { paths, name, .. } => {
@@ -197,9 +198,11 @@ pub enum Answer {
     },
 }
 
-/// Generates conversions between a released enum and its current version. The variants before the
-/// semicolon are identical in both. Each variant after the semicolon has one extra optional field
-/// in the current version.
+/// Generates conversions between an enum in this file and the enum of the same name in `protocol`.
+///
+/// The macro takes two lists of variants, separated by a semicolon. The variants in the first list
+/// are identical in both enums. Each variant in the second list has one extra optional field in
+/// `protocol`, which is named after the `+`.
 macro_rules! same_variants {
     (
         $name:ident: $($variant:ident $fields:tt),*;

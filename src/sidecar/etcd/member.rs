@@ -37,8 +37,9 @@ pub(super) fn id_of(url: &str) -> u64 {
     digest[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte)) >> 1 | 1
 }
 
-/// Returns the URL that the client connected to. It is needed only for a port that is bound to a
-/// wildcard address such as `0.0.0.0` and has no advertised URL. Returns `None` for other ports.
+/// Returns the URL that the client connected to, for use in the member list. This is needed if the
+/// listener has no configured URL to advertise and is bound to a wildcard address such as
+/// `0.0.0.0`, which is useless to clients. Returns `None` for all other listeners.
 fn reached_url(
     Connection { door, visitor, .. }: &Connection,
     headers: &HeaderMap,
@@ -54,8 +55,8 @@ fn reached_url(
 }
 
 impl Etcd {
-    /// Returns the ids and URLs of the members that the listener `door` reports. The first member
-    /// is reported as the leader.
+    /// Returns the ids and URLs of the etcd members that are shown to clients of the listener
+    /// `door`. The sidecar presents the first of these members as the leader.
     fn members_at<'a>(&self, door: &'a Door) -> Vec<(u64, &'a str)> {
         match &door.members[..] {
             [] => vec![(self.member_id(), &door.url)],
@@ -127,8 +128,9 @@ impl Etcd {
         Ok(HashResponse { header: self.header(), hash, compact_revision: -1 })
     }
 
-    /// Serves `MoveLeader`, which succeeds only if the target is already reported as the leader. As
-    /// in etcd, the response has no header.
+    /// Serves `MoveLeader` without moving leadership. The call succeeds only if its target is the
+    /// member that the sidecar already presents as the leader. As in etcd, the response has no
+    /// header.
     pub(super) fn move_leader(
         &self,
         request: MoveLeaderRequest,

@@ -1,10 +1,13 @@
 //! Memory limits for the etcd API, in bytes.
 //!
-//! An account is a byte counter with a limit. Accounts are nested: a buffer is charged to its
-//! stream, its connection, its user and the sidecar until it is freed. If a request account is
-//! full, new requests are rejected. If a response account is full, no more responses are produced
-//! until clients have read earlier ones. Each user and each connection also has a small reserve,
-//! which it can use even when the sidecar's account is full.
+//! An *account* is a byte counter with a limit. Each stream, each connection, each user and the
+//! sidecar as a whole has accounts. Until a buffer is freed, its size counts against an account at
+//! each of these four levels.
+//!
+//! Requests and responses have separate accounts. If an account for requests is full, new requests
+//! are rejected. If an account for responses is full, no more responses are produced until clients
+//! have read earlier ones. Each user and each connection also has a small reserve, which it can use
+//! even when the sidecar's account is full.
 
 pub(super) use crate::tenants::memory::{Account, Charge, PIECE_BYTES};
 
@@ -28,8 +31,8 @@ pub(super) fn reserve_bytes(connections_max: usize) -> usize {
     (ANSWERS.sidecar / connections_max).clamp(64 << 10, 512 << 10)
 }
 
-/// The memory guaranteed to a connection's lease renewals and lock releases, as a multiple of
-/// `reserve_bytes`.
+/// Each connection has a separate reserve for requests that renew a lease or release a lock. Its
+/// size is this number times the result of `reserve_bytes`.
 pub(super) const HOLDER_RESERVES: usize = 2;
 
 /// The limit for the unread responses of one stream. It is enough for a few pages of watch events.

@@ -25,16 +25,17 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-/// The timeout for a handshake, including the subsequent wait for the server to accept the
-/// connection.
+/// The time limit for completing a TLS handshake and handing the connection over to the server.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
 /// A listener that yields connections after their TLS handshake has completed.
 pub(super) struct TlsListener {
     finished: Mutex<mpsc::Receiver<TlsStream<TcpStream>>>,
-    /// The current TLS configuration. Each connection clones this receiver, and rechecks its
-    /// client's certificate on every update. The original never marks an update as seen, so a clone
-    /// also reports updates from before it was made, such as a revocation during the handshake.
+    /// The current TLS configuration. After its handshake, each connection clones this receiver,
+    /// and rechecks its client's certificate whenever the clone reports an update.
+    ///
+    /// This receiver never marks an update as seen, and a clone inherits that state. A connection
+    /// therefore also notices earlier updates, such as a revocation during its handshake.
     trust: watch::Receiver<Trust>,
     _tasks: JoinSet<()>,
 }
@@ -76,7 +77,8 @@ async fn accept(
             place.run_until_cancelled(timeout(HANDSHAKE_MAX, Box::pin(shaking))).await;
             place.cancel();
         });
-        // Yield, so that an evicted handshake can close its socket.
+        // `enter` may have cancelled an older handshake to make room. Yield, so that the task of
+        // that handshake can close its socket.
         tokio::task::yield_now().await;
     }
 }
@@ -124,9 +126,9 @@ impl Entrance for TlsListener {
         let certificate = session.peer_certificates().and_then(<[_]>::first);
         let name = certificate.and_then(|it| Facts::of(it)?.common_name).map(str::to_owned);
         let mut plain = TcpPort::visitor(socket);
-        // Record the host that the client connected to, which the member list may report back.
-        // Prefer the SNI name to the IP address, because the server's certificate may be valid only
-        // for the name.
+        // Record the host that the client connected to, because etcd's `MemberList` call may return
+        // it as this server's address. Prefer the SNI name to the IP address, because the server's
+        // certificate may be valid only for the name.
         if let Some(((host, _), asked)) = plain.reached.as_mut().zip(session.server_name()) {
             *host = asked.to_owned();
         }
@@ -145,9 +147,9 @@ const OF_SOURCE_MAX: usize = 128;
 /// The unfinished TLS handshakes of each source address, oldest first. A handshake's token is
 /// cancelled when the handshake finishes or is evicted.
 ///
-/// A new handshake is always admitted. At the limit, it evicts the oldest handshake of the source
-/// that has the most. Clients that never finish their handshakes therefore cannot block other
-/// clients.
+/// A new handshake is always admitted. If a limit has been reached, the source address with the
+/// most unfinished handshakes loses its oldest handshake. Clients that never finish their
+/// handshakes therefore cannot block other clients.
 #[derive(Default)]
 struct Handshakes(HashMap<IpAddr, VecDeque<CancellationToken>>);
 

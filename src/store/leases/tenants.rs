@@ -11,9 +11,11 @@ use crate::store::range::LeaseId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// The maximum number of leases in a page. A caller may revoke the leases that it finds to be
-/// empty. Small pages leave little time for a key to be attached between the search and the
-/// revocation.
+/// The maximum number of leases in a page.
+///
+/// A caller may search for leases that have no keys, and then revoke them. If a client attaches a
+/// key between those two steps, the revocation deletes that key. Small pages keep the time between
+/// the steps short.
 const PAGE_LEASES: usize = 256;
 
 /// Returns the next page of leases that match `filter`. An empty page means that there are no more.

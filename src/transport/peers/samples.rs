@@ -27,7 +27,8 @@ const ASK_LIMIT: Duration = Duration::from_secs(5);
 /// version and logs every rejection, so frequent retries would flood its log.
 const AFTER_REFUSAL: Duration = Duration::from_secs(30);
 
-/// How long a response that missed its deadline can still be used for later requests.
+/// The maximum age of a sample that `SampleLinks::ask` returns. If a peer does not respond in time,
+/// its previous sample is returned instead, unless that sample is older than this.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// The size limit of a response. Even a sample from the largest possible cluster is much smaller.

@@ -31,8 +31,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tracing::Dispatch;
 use tracing::instrument::WithSubscriber as _;
 
-/// A snapshot connection is closed after being idle for this long. This is twice the receiver's
-/// timeout for a chunk, so the receiver has already given up on any data that is still in flight.
+/// A snapshot connection is closed when nothing has been queued for this long. Closing may discard
+/// data that is still in flight. That is harmless, because the receiving node waits only half this
+/// long for a snapshot chunk.
 const UNUSED_MAX: Duration = Duration::from_secs(128);
 
 /// The reason reported when an idle snapshot connection is closed. It does not count as a failure.
@@ -44,25 +45,26 @@ pub(super) const UNUSED: &str = "it is no longer needed";
 const SLICE_BYTES: usize = 128 << 10;
 
 /// The pause between slices. Timer granularity can extend it to two milliseconds. Even then, the
-/// lane is twice as fast as the rate at which nodes send snapshots.
+/// pauses do not slow a transfer down: they allow twice the rate at which nodes send snapshots.
 const SLICE_PAUSE: Duration = Duration::from_millis(1);
 
 /// A receipt is requested each time this many bytes have been written. On a link of 100 KB/s, that
-/// is three times a second. The channel's window limits the number of outstanding receipts.
+/// is three times a second. SSH flow control limits the bytes in flight, and thus also the number
+/// of outstanding receipts.
 const RECEIPT_AFTER_BYTES: usize = PACKET_BYTES as usize;
 
-/// The size of the first slice of a large write on an idle lane. It fits into one IP packet, so the
-/// peer learns immediately that a message is coming and does not request the data from another
-/// node.
+/// A large write on an idle bulk lane begins with a small slice of this size, which fits into one
+/// IP packet. The slice arrives quickly, and shows the peer that a message is on its way. The peer
+/// then waits for the message instead of requesting the same data from another node.
 const FIRST_BYTES: usize = 1024;
 
-/// The bulk lane is probed if no receipt has been requested for this long. This detects a path that
-/// drops large packets before a large value has to be sent.
+/// The bulk lane is probed if no receipt has been requested for this long. If the network drops
+/// large packets, the node thus finds out before it has to send a large value.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
 
-/// The interval between receipts while the consensus lane carries values, which is about one
-/// election timeout. It applies once [`FIRST_BYTES`] have been written since the last request for a
-/// receipt.
+/// How often receipts are requested while the consensus lane is busy. The lane counts as busy if at
+/// least [`FIRST_BYTES`] bytes have been written since the last request for a receipt. The interval
+/// is about one election timeout.
 const BUSY_RECEIPT_EVERY: Duration = Duration::from_millis(250);
 
 /// The interval between receipts on a congested consensus lane, where several receipts are already
@@ -199,8 +201,9 @@ impl<'a> Writer<'a> {
         self.next_probe = Instant::now() + PROBE_EVERY;
     }
 
-    /// Requests a receipt. The request is sent when [`Writer::next_receipt_or`] first polls it,
-    /// before any further data.
+    /// Requests a receipt. This only creates a future. The SSH request is sent when
+    /// [`Writer::next_receipt_or`] first polls that future, which happens before any more data is
+    /// written.
     fn request_receipt(&mut self, padding: &'static [u8]) {
         self.requested = Instant::now();
         self.outbox.receipts().requested(self.requested);
@@ -211,11 +214,12 @@ impl<'a> Writer<'a> {
         (self.bytes, self.next_probe) = (0, self.requested + PROBE_EVERY);
     }
 
-    /// Waits for `write` as long as receipts keep arriving. Returns `None` after `limit` without
-    /// progress.
+    /// Waits for `write` to complete. Returns `None` if neither the write completes nor a receipt
+    /// arrives within `limit`. Each receipt restarts this timeout.
     ///
-    /// A plain timeout would not work on a low-bandwidth link. The peer only extends the SSH window
-    /// after it has received half a window of data, which can take longer than `limit`.
+    /// A fixed timeout would not work on a low-bandwidth link. The write may be blocked until the
+    /// peer extends the SSH flow-control window. The peer does so only after it has received half a
+    /// window of data, which can take longer than `limit`.
     async fn while_confirmed<T>(
         &mut self,
         write: impl Future<Output = T>,

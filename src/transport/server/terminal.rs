@@ -80,8 +80,8 @@ impl Keyboard {
     /// Handles EOF from the client, after delivering any incomplete line.
     pub(crate) fn end(&mut self, stdin: &StdinFeed) {
         let rest = std::mem::take(&mut self.editor.line);
-        // An overflow can be ignored: the reader is so far behind that the channel is about to be
-        // closed.
+        // Ignore an overflow of the input buffer. It means that the command has fallen so far
+        // behind in reading its input that the channel is about to be closed anyway.
         let _overflow = stdin.push(&rest);
         stdin.end();
     }

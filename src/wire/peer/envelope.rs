@@ -1,5 +1,6 @@
-//! `PeerMessage`, the enum of the messages that nodes send to each other. It is encoded as the body
-//! of a `FrameKind::Message` frame, and its second byte selects the module that decodes it.
+//! `PeerMessage`, the enum of the messages that nodes send to each other. A message is sent as the
+//! body of a `FrameKind::Message` frame. The second byte of the body identifies the kind of
+//! message, and thus the module that decodes it.
 
 use super::condition::Condition;
 use super::link_test::{self, TestTransfer};
@@ -20,8 +21,8 @@ use bytes::Bytes;
 pub enum PeerMessage {
     /// A message of the Paxos protocol.
     Paxos(Message<Bytes>),
-    /// The highest promise or vote that the sender has seen from the receiver. The receiver uses it
-    /// to detect that its own log was rolled back.
+    /// Tells a node the highest promise or vote that it is known to have sent. If that promise or
+    /// vote is missing from the node's own log, the node knows that its log was rolled back.
     RollbackCheck(HighestPledge),
     /// A request to a learner (a node that stores the data) from a node that stores no data.
     Call(StoreCall),
@@ -35,12 +36,12 @@ pub enum PeerMessage {
     Members(MemberMessage),
     /// A report of the sender's own faults. It replaces the sender's previous report.
     Condition(Condition),
-    /// Filler of the given size, which tests the connection that carries large messages.
+    /// The given number of padding bytes, sent to test the connection that carries large messages.
     Padding(usize),
-    /// A request that the receiver send back filler, or the response with that filler. The
-    /// requesting node uses it to measure its incoming bandwidth.
+    /// A request or response of a bandwidth test. To measure its incoming bandwidth, a node asks a
+    /// peer to send it padding bytes.
     LinkTest(TestTransfer),
-    /// A message about round-trip times or leader placement.
+    /// A message about round-trip times between nodes, or about which site should host the leader.
     Sites(SiteMessage),
 }
 
@@ -63,7 +64,7 @@ pub fn encode_peer(message: &PeerMessage, protocol: u16) -> Bytes {
     Bytes::from(out)
 }
 
-/// Decodes a message. Values share the buffer of `input`.
+/// Decodes a message. Values in the message refer to the buffer of `input` instead of being copied.
 ///
 /// # Errors
 /// Fails if the input is not a valid message of a known version.

@@ -19,8 +19,9 @@ const FLAGS: u64 = COPY | DISPUTED | DURABLE | WANTED;
 pub(crate) struct Holding {
     pub(crate) slot: Slot,
     pub(crate) digest: u64,
-    /// Whether the store is an unconfirmed copy of a peer's store. A copy is confirmed once its
-    /// digest matches the digest of a third node.
+    /// Whether the sender's store was installed from a peer's snapshot, and so may have inherited
+    /// corruption from that peer. The flag is cleared once the store's digest has matched the
+    /// digest of a node other than that peer.
     pub(crate) is_copy: bool,
     /// Whether the digest differs from another node's digest, and is not confirmed by a majority.
     pub(crate) is_disputed: bool,

@@ -47,8 +47,8 @@ pub struct ChangeReport {
     /// The value in the file.
     pub after: String,
     /// When the new value takes effect: `now`, `for new connections`, `after a reload` or
-    /// `after a restart`. Quorum sizes are taken from the replicated log instead, so they show
-    /// `never: the log decides`.
+    /// `after a restart`. For a quorum size, the text is `never: the log decides`, because a node
+    /// takes the quorum sizes from the replicated log and ignores changes to them in the file.
     pub in_force: String,
 }
 

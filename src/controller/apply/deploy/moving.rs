@@ -1,9 +1,10 @@
 //! Moves members to the addresses listed in the inventory.
 //!
-//! Member addresses are stored in the replicated log, so changing them needs a quorum. Every host
-//! therefore first gets a file with the new addresses, which its node tries when a peer does not
-//! respond at the old address. The nodes can then form a quorum on any mix of old and new
-//! addresses, and each address is updated in the log.
+//! Member addresses are stored in the replicated log, so changing them needs a quorum. But nodes
+//! that have already moved cannot be reached at the addresses in the log. The controller therefore
+//! first writes a file with the new addresses to every host. If a peer does not respond at its old
+//! address, a node tries the address in that file. The nodes can then form a quorum on any mix of
+//! old and new addresses. Finally, the controller updates each address in the log.
 
 use super::{Deployer, install_settings};
 use crate::controller::apply::nodes::NodeManager;
@@ -20,13 +21,15 @@ use crate::transport::peers::routes::ADDRESSES;
 use crate::wire::error::{Code, Failure};
 use std::time::Duration;
 
-/// How long running nodes may take to connect and elect a leader. Covers a few reconnect intervals.
+/// How long to wait for running nodes to connect to each other and elect a leader. It is long
+/// enough for a few attempts to reconnect.
 const FIND_LIMIT: Duration = Duration::from_secs(10);
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Writes the addresses of the inventory to the hosts of these nodes, and returns the errors.
-/// A host that cannot be reached is reported by the steps that need it.
+/// Writes a file with all node addresses from the inventory to the hosts of `nodes`, and returns
+/// the errors. A caller may ignore the error for an unreachable host, because any later deployment
+/// step on that host reports the problem.
 pub(crate) fn send_addresses(cluster: &Cluster, nodes: &[&NodeSpec]) -> Vec<HostError> {
     let lines =
         cluster.topology.nodes.iter().map(|node| format!("{} {}\n", node.id.0, node.address()));
@@ -40,9 +43,11 @@ pub(crate) fn send_addresses(cluster: &Cluster, nodes: &[&NodeSpec]) -> Vec<Host
 }
 
 impl NodeManager<'_> {
-    /// Returns whether any node reports a leader and a quorum. First waits briefly for all
-    /// responding nodes to report them, because a node that is still reconnecting looks faulty and
-    /// could block the next restart.
+    /// Returns whether any node reports a leader and a quorum.
+    ///
+    /// Before returning, waits up to `FIND_LIMIT` until every responding node reports both. A node
+    /// that is still reconnecting looks faulty, and the controller might then refuse to restart
+    /// another node.
     pub(crate) fn comes_to_serve(&self) -> bool {
         let mut serves = false;
         comes_true(FIND_LIMIT, LOOK_EVERY, || {
@@ -55,9 +60,10 @@ impl NodeManager<'_> {
 }
 
 impl Deployer<'_> {
-    /// Sends the member addresses to nodes that accept no inbound connections. A new member cannot
-    /// connect to such a node, so the node needs the member's address. Every deployment does this,
-    /// in case a host was unreachable last time.
+    /// Sends the addresses of all members to the nodes that accept no inbound connections. Such a
+    /// node must itself open the connection to a new member, so it needs that member's address.
+    /// Every deployment sends the addresses, in case a host was unreachable during the previous
+    /// one.
     pub(super) fn name_members(&mut self, steps: &[Step]) {
         let is_installed = |node: &NodeSpec| {
             let installs = |step: &Step| {
@@ -125,9 +131,10 @@ impl Deployer<'_> {
             let manager = self.manager()?;
             before = manager.must_spare(&node.name, Disruption::Restart)?;
             manager.hand_over(node);
-            // Older binaries dial only the address in the log, so they need the change before the
-            // restart. Newer binaries reject this early request if the quorum depends on this node.
-            // For them, the request is repeated below.
+            // Request the address change before the restart, because peers that run an older binary
+            // connect only to the address in the log. A newer binary rejects the request at this
+            // point if the cluster has no quorum without this node. The request is therefore sent
+            // again after the restart.
             manager.change_soon(&change)?;
             self.restart_to_move(node)?;
         }

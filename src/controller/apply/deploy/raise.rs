@@ -1,11 +1,12 @@
 //! Reads and raises the cluster version.
 //!
 //! The cluster version is stored in the replicated log. It is raised one step at a time, and only
-//! when every member's binary supports the new version. Afterwards, binaries without that support
-//! are refused.
+//! when every member's binary supports the new version. Afterwards, binaries that do not support
+//! the new version are refused, so a rollback to such a binary is impossible.
 //!
-//! After an upgrade, the operator raises the version. A new cluster has no binary to roll back to,
-//! so its first complete deployment raises the version automatically.
+//! After an upgrade, the operator therefore decides when to raise the version. A new cluster has no
+//! earlier binary to roll back to, so its first complete deployment raises the version
+//! automatically.
 
 use crate::controller::apply::nodes::NodeManager;
 use crate::controller::apply::nodes::exclusive::Exclusive;
@@ -31,9 +32,11 @@ pub(crate) fn cluster_version(answers: &BTreeMap<String, NodeAnswer>) -> Result<
     })
 }
 
-/// Returns the cluster version that the nodes report. If no node reports it, reads it from the
-/// nodes' disks. Enough disks to form an election (phase-1) quorum must be readable, because only
-/// then is one of them sure to hold the latest version.
+/// Returns the cluster version that the nodes report. If no node reports a version, reads the
+/// version from the nodes' disks instead.
+///
+/// That requires the disks of a phase-1 quorum of acceptors. Such a quorum overlaps the quorum that
+/// accepted the last version change, so at least one of the disks holds the latest version.
 pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failure> {
     let members = Membership::from(&cluster.formed()?);
     let answers = NodeManager::of(cluster)?.ask_all();
@@ -47,8 +50,9 @@ pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failu
     let mut stored = BTreeMap::new();
     for (name, found) in nodes.iter().map(|node| node.name.as_str()).zip(found) {
         match found.as_ref().map(|it| (it.running, it.files.first().and_then(Option::as_deref))) {
-            // The node is running but unresponsive. Fail now, because the deployment would try a
-            // rolling restart of this node, and that is impossible without a quorum.
+            // The node is running but does not respond. The deployment would later try to restart
+            // it as part of a rolling restart, which requires a quorum. There is no quorum, so fail
+            // now.
             Ok((Some(_), _)) if !answers.get(name).is_some_and(Result::is_ok) => {
                 let hint =
                     ctl_hint!("if the nodes hang or keep crashing, stop them first: {}", "stop");
@@ -78,14 +82,16 @@ pub(crate) fn version(cluster: &Cluster) -> Result<(u16, bool), Failure> {
 
 /// Raises the cluster version to `next`. Does nothing if that version has been reached.
 ///
-/// Fails if another run holds the host locks, if no leader accepts the request, or if a member is
-/// missing from the inventory, does not respond, or does not support `next`.
+/// Fails if another `paxos-ctl` process has locked the hosts, or if no leader accepts the request.
+/// Also fails if any member is missing from the inventory, does not respond, or does not support
+/// `next`.
 pub(crate) fn raise_version(cluster: &Cluster, next: u16) -> Result<(), Failure> {
     let _exclusive = Exclusive::of_all(cluster, "raise the cluster version")?;
     NodeManager::of(cluster)?.raise(next)?;
     let mut state = cluster.formed()?;
     if state.is_raised_by(Some(next)) {
-        // Keeps another controller from writing the state at the same time.
+        // Opening the keys directory locks it, so that no other controller can write the state file
+        // at the same time.
         let _lock = cluster.open_or_make_keys()?;
         state.save(&cluster.keys_dir)?;
     }

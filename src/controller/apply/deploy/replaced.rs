@@ -1,8 +1,9 @@
-//! Identifies the binary that a deployment or upgrade replaces, and downloads it from the hosts for
-//! `rollback`.
+//! Identifies the binary that a deployment or upgrade replaces, and downloads it from the hosts.
+//! The download is saved in the controller's keys directory, so that `rollback` can reinstall it.
 //!
-//! The hosts may have the only copy: the keys directory holds no binary before the first upgrade,
-//! and a package manager overwrites the `paxos-ctl` that deployed the cluster.
+//! The hosts may have the only copy of the old binary. The first deployment installs the running
+//! `paxos-ctl` binary on the hosts without saving a copy, and a package manager may since have
+//! replaced that `paxos-ctl` with a newer version.
 
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
@@ -24,8 +25,8 @@ fn ours<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
     let nodes = cluster.topology.nodes.iter();
     let nodes = nodes.filter(|node| node.binary.is_none() && node.layout != Layout::Image);
     let found = nodes.filter_map(|node| Some((node, facts.nodes.get(&node.name)?)));
-    // On a host without a log, the binary may be left over from another cluster or from
-    // `paxos-ctl check`.
+    // Skip nodes without a Paxos log. Any binary on their hosts may be left over from another
+    // cluster or from `paxos-ctl check`.
     found.filter(|(_, found)| found.log).collect()
 }
 
@@ -55,12 +56,13 @@ pub(crate) fn change_of_program(cluster: &Cluster, facts: &Facts) -> Option<Stri
     Some(format!("the program changes from {old} to {new}"))
 }
 
-/// Returns the nodes from which to download the rollback binary. The list is empty if the right
-/// binary is already saved.
+/// Returns the nodes from which to download the binary for a later rollback. The list is empty if
+/// no download is needed.
 ///
-/// A saved binary is replaced only if at least half of the nodes have a third binary, which is
-/// neither the saved one nor the new one. A few such nodes indicate a damaged file or an unfinished
-/// upgrade, and the saved binary is then still the last good one.
+/// A rollback binary may already be saved. In that case, this function counts the nodes whose
+/// binary differs from both the saved binary and the binary being deployed. If they are at least
+/// half of the nodes, their binary replaces the saved binary. If they are fewer, the likely cause
+/// is a damaged file or an unfinished upgrade, so the saved binary is kept as the last good one.
 pub(super) fn to_copy<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
     let Some(state) = facts.state.as_ref().filter(|state| state.program.is_none()) else {
         return Vec::new();
@@ -93,21 +95,25 @@ impl Drop for Folder {
 }
 
 impl Fetched {
-    /// Downloads the binary from one host of each architecture. If every download fails, the reason
-    /// is returned as the inner error, so that the deployment can still repair the hosts.
+    /// Downloads the binary from one host of each architecture.
+    ///
+    /// If every download fails, returns `Ok(Err(reason))`. This is not a fatal error, because the
+    /// deployment must be able to continue and repair the hosts.
     pub(super) fn from_hosts(
         cluster: &Cluster,
         mut nodes: Vec<Node<'_>>,
     ) -> Result<Result<Fetched, String>, Failure> {
-        // If this run is killed, the next change of binary cleans up this directory.
+        // If this process is killed, the directory is deleted by the next deployment that changes
+        // the binary.
         let folder = cluster.keys_dir.join(PROGRAMS).join(format!(".new-{}", std::process::id()));
         DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(|error| {
             let message = format!("cannot make {}: {error}; nothing was changed", folder.display());
             Failure::new(Code::Internal, message, "make room where the keys are")
         })?;
         let folder = Folder(folder);
-        // Try local nodes first. A rollback gives local nodes the first downloaded binary without
-        // checking its architecture, so that binary must be able to run on this machine.
+        // Try the nodes on this machine first, so that the first download has this machine's
+        // architecture. A rollback installs the first download on those nodes without checking its
+        // architecture.
         nodes.sort_by_key(|(node, found)| {
             (node.connection.login().is_some(), found.running.is_none())
         });
@@ -134,8 +140,10 @@ impl Fetched {
         Ok(first.map(|program| Fetched { program, folder }))
     }
 
-    /// Saves the downloaded binary in the keys directory, unless it equals `new`. The two can be
-    /// equal if a node already runs `new` but its file on disk is damaged.
+    /// Saves the downloaded binary in the keys directory, unless it equals `new`.
+    ///
+    /// The two are equal if a node already runs `new` but its file on disk is damaged. The file
+    /// then differs from `new`, but the download reads the executable of the running process.
     pub(super) fn keep(
         &self,
         cluster: &Cluster,

@@ -25,8 +25,8 @@ impl ClusterFaults {
     /// Builds the list of faults from the nodes' responses.
     ///
     /// `may_run` returns whether a member that did not respond may still be running. It is called
-    /// only if no responding node knows a leader. In that case, the other members might have a
-    /// quorum on the far side of a network partition.
+    /// only if no responding node knows a leader. The cluster then appears to be down, but the
+    /// members that did not respond might still form a quorum behind a network partition.
     pub(crate) fn reported(
         members: Membership,
         answers: &BTreeMap<String, NodeAnswer>,
@@ -94,9 +94,9 @@ impl ClusterFaults {
 
     /// Returns the members that count as faulty.
     ///
-    /// These include every member with a local fault, such as a full disk. A broken link between
-    /// two otherwise healthy members could be the fault of either end. For such links, the
-    /// followers with the most broken links count as faulty.
+    /// These include every member with a local fault, such as a full disk. If a link between two
+    /// otherwise healthy members is broken, it is not known which end is at fault. This function
+    /// then blames the follower with the most broken links, or all such followers in case of a tie.
     pub(crate) fn faulty_nodes(&self) -> BTreeSet<String> {
         let (mut faulty, mut links) = (BTreeSet::new(), BTreeSet::new());
         for fault in &self.faults {

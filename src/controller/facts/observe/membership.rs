@@ -102,8 +102,8 @@ pub(crate) fn newest(answers: &BTreeMap<String, NodeAnswer>) -> Option<&StatusRe
 
 /// Returns the acceptors that currently cannot vote.
 ///
-/// The leader hears from every acceptor, so its report is preferred even if another node has a
-/// higher chosen slot.
+/// The list is taken from the leader's status, because the leader is in contact with every
+/// acceptor. If that status is unavailable, the status with the highest chosen slot is used.
 pub(crate) fn voteless(
     answers: &BTreeMap<String, NodeAnswer>,
     leader: Option<&str>,
@@ -154,9 +154,9 @@ impl Membership {
         Availability { phase1, phase2, leader: None, members, impairments: Vec::new() }
     }
 
-    /// Changes a member's roles. If the number of acceptors changes, both quorum sizes become a
-    /// majority. This mirrors a deployment, which switches to majority quorums before it adds or
-    /// removes an acceptor.
+    /// Changes a member's roles. If the number of acceptors changes, sets both quorum sizes to a
+    /// majority of the acceptors. A real deployment has the same result, because it switches to
+    /// majority quorums before it adds or removes an acceptor.
     pub(crate) fn set_roles(&mut self, name: &str, roles: RoleSet) {
         let voted = self.votes(name);
         let member = self.members.iter_mut().filter(|it| it.name == name);

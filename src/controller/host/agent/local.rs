@@ -249,8 +249,8 @@ mod tests {
         let files = ["keys/bundle".to_owned()];
         let wanted = Wanted { executable: None, files: &files };
         let (lines, key) = (host.log_tail(paths, 9), host.ensure_node_key(paths, "n1"));
-        // Call `start` only if the test has replaced the log file with a FIFO or a symlink. `start`
-        // then fails when it opens the log, before it would spawn a process.
+        // The tests must not spawn a real node. Call `start` only if the test has replaced the log
+        // file with a FIFO or a symlink, because `start` then fails before it spawns a process.
         let log = fs::symlink_metadata(paths.path(names::OUTPUT));
         let start = if log.is_ok_and(|log| !log.is_file()) {
             host.start(paths).map(|pid| pid.to_string())

@@ -42,8 +42,9 @@ pub const LISTEN_LIMIT: Duration = Duration::from_secs(60);
 /// How long a test listener may take to bind its addresses, including host name resolution.
 const BIND_LIMIT: Duration = Duration::from_secs(10);
 
-/// The validity period of a test listener's certificates: 100 years from 1970. This makes the test
-/// independent of clock skew, which is checked separately.
+/// The validity period of a test listener's certificates: 100 years from 1970. The certificates are
+/// thus accepted even by a host whose clock is wrong. `paxos-ctl check` tests the clocks
+/// separately.
 const VALID_FOR: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// Drops all messages and requests to a test listener.
@@ -71,8 +72,8 @@ pub struct TestListener {
 }
 
 impl TestListener {
-    /// Starts a listener on the `listen` addresses that identifies itself as `node`. It accepts the
-    /// public keys in `callers`, which are in OpenSSH format.
+    /// Starts an SSH server on the addresses in `listen`, with a host certificate for the name
+    /// `node`. Clients can log in with the public keys in `callers`, which are in OpenSSH format.
     ///
     /// If an address cannot be bound, this fails with the same message as a real node would.
     pub fn open(
@@ -139,7 +140,8 @@ fn options(
         let key = PublicKey::from_openssh(line.trim())?;
         Ok(ListedKey { name: "check".to_owned(), rights: Rights::default(), key })
     });
-    // Without CAs, every certificate is rejected.
+    // The listener trusts no CA, so it rejects every client certificate. Only the keys in `callers`
+    // can log in.
     let bundle = Bundle {
         epoch: 1,
         cluster: cluster.to_owned(),
@@ -189,8 +191,8 @@ fn serve(
     runtime.shutdown_background();
 }
 
-/// The running test listeners, by node name. One global map is enough, because this process never
-/// serves more than one `paxos-ctl` command.
+/// The running test listeners, by node name. This process serves only one `paxos-ctl` command, and
+/// thus only one cluster, so the node names in this global map cannot collide.
 static LISTENERS: Mutex<BTreeMap<String, TestListener>> = Mutex::new(BTreeMap::new());
 
 fn listeners() -> MutexGuard<'static, BTreeMap<String, TestListener>> {

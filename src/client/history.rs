@@ -1,5 +1,6 @@
 //! Client methods for transactions, prefix operations, export and import, and reading history. They
-//! all require the cluster to be at version 4 or later.
+//! all require cluster version 4 or later. The cluster version determines which features are
+//! enabled.
 
 use super::error::Error;
 use super::kv::{Client, Entry, copy, mismatch};
@@ -18,7 +19,7 @@ use std::time::Duration;
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct HistoryOptions {
-    /// Return only changes made within this duration before now.
+    /// Return only changes that are at most this old.
     pub since: Option<Duration>,
     /// The revision to start from, or `None` for the oldest revision still kept.
     pub from_revision: Option<u64>,
@@ -164,8 +165,9 @@ impl Client {
         Ok(lines)
     }
 
-    /// Writes the keys from an export, skipping those that had a lease. Returns the number of keys
-    /// written. Under a rate limit, the import slows down and may take longer than the timeout.
+    /// Writes the keys from an export, and returns the number of keys written. Keys that were
+    /// attached to a lease at the time of the export are skipped. If the cluster rate-limits this
+    /// client, the import slows down and may take longer than the client's timeout.
     ///
     /// # Errors
     /// After [`Error::Invalid`] or [`Error::Denied`], nothing was written. After other errors, some

@@ -1,4 +1,4 @@
-//! Settings for leader placement, which decides which node should be the leader.
+//! The settings that influence which node is the leader.
 
 /// The `leader` section of the settings, which controls automatic leadership transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]

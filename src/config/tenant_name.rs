@@ -2,9 +2,11 @@
 //! apply. The names are the same as in the output of `paxos users`:
 //!
 //! * `NAME` is a user who connects to a node directly.
-//! * `ca:CA/KEY_ID` is a user whose SSH certificate comes from an external (*company*) CA.
-//! * `via:CERTIFICATE/NAME` is a user of a sidecar, which is a proxy that logs in with one
-//!   certificate for all its users. `CERTIFICATE` has one of the first two forms.
+//! * `ca:CA/KEY_ID` is a user whose SSH certificate comes from a *company CA*, which is a CA that
+//!   is managed outside the cluster.
+//! * `via:CERTIFICATE/NAME` is the user `NAME` of a sidecar. A sidecar is a proxy that logs in with
+//!   one certificate on behalf of all its users. `CERTIFICATE` identifies that certificate, and is
+//!   itself written as `NAME` or `ca:CA/KEY_ID`.
 //!
 //! Nodes and `paxos-ctl` share this code, so they agree on what a name means.
 
@@ -29,13 +31,15 @@ pub(super) fn is_valid(name: &str) -> bool {
     is_plain || company_user(name).or_else(|| split(name, "via:")).is_some()
 }
 
-/// Returns whether `name` refers to a company CA. Only binaries that declare the capability
-/// `tenant-names` accept such a name.
+/// Returns whether `name` refers to a company CA. Older node binaries do not accept such a name. A
+/// binary that accepts it has `tenant-names` in its embedded list of capabilities (supported
+/// features).
 pub(crate) fn needs_capability(name: &str) -> bool {
     company_user(name.strip_prefix("via:").unwrap_or(name)).is_some()
 }
 
-/// Returns the tenants that `name` can refer to. `name` is not escaped, as in JSON output.
+/// Returns the tenants that `name` can refer to. `name` is taken literally: escape sequences are
+/// not decoded. This is the form that names have in JSON output.
 ///
 /// A name can be ambiguous, because both a key ID and a sidecar user's name may contain slashes.
 /// For example, `via:ca:company/a/b/c` can mean key ID `a` with user `b/c`, or key ID `a/b` with

@@ -1,8 +1,10 @@
 //! etcd's v3 protocol: its messages and errors, and their gRPC and JSON encodings.
 //!
-//! The sidecar serves this protocol, and `paxos import --from-etcd` uses the [`client`] to read
-//! from etcd. The module is nearly independent of the rest of the crate, so the tests that compare
-//! the sidecar with etcd can include its source directly.
+//! The sidecar (a proxy between applications and the cluster) serves this protocol.
+//! `paxos import --from-etcd` uses the [`client`] to read from etcd.
+//!
+//! The tests that compare the sidecar with a real etcd include this module's source files directly.
+//! This is possible because the module uses almost nothing from the rest of the crate.
 
 #[macro_use]
 pub(crate) mod json;

@@ -21,8 +21,8 @@ const SWITCH: &str = "/etc/nsswitch.conf";
 /// The name services that are built into glibc since version 2.34.
 const BUILT_IN: [&str; 2] = ["files", "dns"];
 
-/// The paths under which `getent` is tried. Both are needed: a system service may have no `PATH`,
-/// and NixOS has no `/usr/bin/getent`.
+/// The paths under which `getent` is tried. The absolute path is for a system service, which may
+/// have no `PATH`. The lookup through `PATH` is for NixOS, which has no `/usr/bin/getent`.
 const GETENT: [&str; 2] = ["/usr/bin/getent", "getent"];
 
 /// The maximum output that is read from `getent`. It is enough for thousands of addresses.
@@ -41,7 +41,8 @@ pub(crate) fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     }
     let switch =
         || String::from_utf8_lossy(&std::fs::read(SWITCH).unwrap_or_default()).into_owned();
-    // If `getent` is missing, the host has no glibc and no NSS modules, so a direct lookup is safe.
+    // `getent` is installed together with glibc. If it is missing, the host has no NSS modules that
+    // could crash this process, so it is safe to fall through to the in-process lookup.
     if has_static_glibc()
         && needs_modules(&switch())
         && let Some(getent) = start_getent(host)?
@@ -161,7 +162,8 @@ fn answer_of(mut getent: Child, port: u16, limit: Duration) -> io::Result<Vec<So
     if answer.is_err() {
         let _ended_already = getent.kill();
     }
-    // `wait` may fail: `paxos lock` and similar commands reap all child processes, even this one.
+    // Ignore a failure of `wait`. Commands such as `paxos lock` reap all children of this process,
+    // so `getent` may already have been reaped.
     let _status = getent.wait();
     let answer = answer?;
     let addresses = addresses(&String::from_utf8_lossy(&answer), port);

@@ -12,12 +12,14 @@ use super::message::{Entry, Payload};
 use super::record::Record;
 use std::collections::BTreeMap;
 
-/// The state that results from all records before a log position, excluding values and votes.
+/// The metadata that results from replaying all records before a position in the log. It does not
+/// include the values of slots, or the acceptor's votes for them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Checkpoint {
     /// The cluster's initial state.
     pub genesis: Genesis,
-    /// The random ID under which this log's acceptor votes, or `None` if the node does not vote.
+    /// The random ID that identifies this log in the acceptor's votes, or `None` if the node does
+    /// not vote.
     pub generation: Option<VoterGeneration>,
     /// Whether the acceptor is barred from voting because its log was rolled back.
     pub fenced: bool,
@@ -27,8 +29,8 @@ pub struct Checkpoint {
     pub chosen: Slot,
     /// Slots below this slot are covered by snapshots, and may have been deleted from the log.
     pub truncation_point: Slot,
-    /// The configurations that apply to the slots above `chosen`, in order, each with its first
-    /// slot.
+    /// The configurations that apply to the slots above `chosen`, oldest first. Each is paired with
+    /// the first slot to which it applies.
     pub configurations: Vec<(Slot, Configuration)>,
 }
 
@@ -46,15 +48,16 @@ impl Checkpoint {
     }
 }
 
-/// Appends `next`, which applies from slot `first`, if it [succeeds](Configuration::succeeds) the
-/// newest known configuration.
+/// Appends the configuration `next`, which applies from slot `first` onwards. Does nothing unless
+/// `next` [succeeds](Configuration::succeeds) the last configuration in `known`, that is, has a
+/// higher number.
 pub(super) fn add_chosen(known: &mut Vec<(Slot, Configuration)>, first: Slot, next: Configuration) {
     if known.last().is_none_or(|(_, newest)| next.succeeds(newest)) {
         known.push((first, next));
     }
 }
 
-/// Removes the configurations that apply to no slot above `chosen`.
+/// Removes the obsolete configurations, which apply only to slots up to and including `chosen`.
 pub(super) fn drop_past(configurations: &mut Vec<(Slot, Configuration)>, chosen: Slot) {
     let is_past = |(first, _): &(Slot, Configuration)| *first <= chosen.next();
     let past = configurations.iter().take_while(|governing| is_past(governing)).count();
@@ -62,7 +65,8 @@ pub(super) fn drop_past(configurations: &mut Vec<(Slot, Configuration)>, chosen:
     configurations.drain(..past.saturating_sub(1));
 }
 
-/// A slot above the chosen prefix that may hold a membership change.
+/// The tracked value of a slot above `Checkpoint::chosen`. The value is either a configuration (a
+/// membership change), or any value that was learned as chosen out of order.
 #[derive(Debug, Clone)]
 struct Open {
     /// The configuration in the slot, or `None` if the slot's chosen value is something else.
@@ -89,8 +93,8 @@ impl Summary {
     }
 
     /// Returns whether the checkpoint includes every configuration in the records so far. A
-    /// checkpoint covers only the chosen prefix, so this is false while a later slot holds a
-    /// configuration.
+    /// configuration enters the checkpoint only when its slot and all earlier slots are chosen. The
+    /// result is false while a configuration is still waiting for that.
     pub fn is_complete(&self) -> bool {
         self.open.values().all(|open| open.configuration.is_none())
     }

@@ -1,8 +1,10 @@
 //! The log records of an acceptor and a learner, and how their state is recovered after a crash.
 //!
 //! The log is a sequence of [`Record`]s. Passing them in order to [`Recovered::replay`] restores
-//! the state that the node had when it appended the last record. Only the node writes its log, so a
-//! record that contradicts earlier records is an error, and replay does not try to repair it.
+//! the state that the node had when it appended the last record.
+//!
+//! The node is the only writer of its log, so a record can contradict earlier records only because
+//! of damage or a bug. Replay then fails, and does not try to repair the log.
 
 use super::ballot::{Ballot, Slot, VoterGeneration};
 use super::checkpoint::{Checkpoint, add_chosen, drop_past};
@@ -25,8 +27,8 @@ pub enum Record<V> {
     Genesis {
         /// The cluster's initial state.
         genesis: Genesis,
-        /// The random ID under which this log's acceptor votes, or `None` if the node does not
-        /// vote.
+        /// The random ID that identifies this log in the acceptor's votes, or `None` if the node
+        /// does not vote.
         generation: Option<VoterGeneration>,
     },
     /// No proposal below this ballot will be accepted any more.
@@ -40,8 +42,8 @@ pub enum Record<V> {
         /// The chosen value.
         entry: Arc<Entry<V>>,
     },
-    /// All slots up to this slot are chosen. The newest record for each slot holds its chosen
-    /// value.
+    /// All slots up to and including this slot are chosen. The chosen value of each slot is in the
+    /// slot's `Learned` record if there is one, and otherwise in its newest `Accepted` record.
     Chosen(Slot),
     /// The slots below this slot are dropped from the log, because snapshots cover them.
     TruncationPoint(Slot),
@@ -50,8 +52,8 @@ pub enum Record<V> {
     Installed(SnapshotPoint),
     /// Starts a new voter generation: the acceptor has a new ID, and no earlier promises or votes.
     Voter(VoterGeneration),
-    /// The log was found to lack a promise or vote that a peer had received. The acceptor stops
-    /// promising and voting.
+    /// A peer has received a promise or vote from this acceptor that is missing from the log, which
+    /// shows that the log was rolled back. The acceptor stops promising and voting.
     Fenced,
 }
 
@@ -60,7 +62,8 @@ pub enum Record<V> {
 pub struct Recovered<V> {
     /// The cluster's initial state, or `None` if the log was never initialized.
     pub genesis: Option<Genesis>,
-    /// The random ID under which this log's acceptor votes, or `None` if the node does not vote.
+    /// The random ID that identifies this log in the acceptor's votes, or `None` if the node does
+    /// not vote.
     pub generation: Option<VoterGeneration>,
     /// Whether the acceptor is barred from voting because its log was rolled back.
     pub fenced: bool,
@@ -76,8 +79,8 @@ pub struct Recovered<V> {
     pub missing: Option<Slot>,
     /// The votes for slots that are not known to be chosen.
     pub votes: BTreeMap<Slot, Vote<V>>,
-    /// The configurations for the slots above the chosen prefix, in order, each with its first
-    /// slot.
+    /// The configurations that apply to the slots above `chosen`, oldest first. Each is paired with
+    /// the first slot to which it applies.
     pub configurations: Vec<(Slot, Configuration)>,
     /// Values learned out of order, above the chosen prefix.
     pub learned: BTreeMap<Slot, Arc<Entry<V>>>,
@@ -226,7 +229,9 @@ impl<V: Clone> Recovered<V> {
                     let vote = self.votes.remove(&slot).map(|vote| vote.entry);
                     match self.learned.remove(&slot).or(vote) {
                         Some(entry) => self.choose(slot, &entry),
-                        // A later record may show that a snapshot covers the slot.
+                        // The value may have been in the deleted part of the log. This is harmless
+                        // if a later record shows that a snapshot covers the slot, so leave the
+                        // decision to `check`.
                         None if self.is_cut => self.missing = Some(slot),
                         None => return Err(ReplayError::ChosenWithoutValue(at, slot)),
                     }

@@ -27,12 +27,14 @@ use futures::FutureExt;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The long-poll duration. If the polled node hangs, a waiter may take this long to notice that the
-/// lock is free, so the value is lower than for other watches.
+/// How long each long-poll request of a watch waits for a change. If the polled node hangs, a
+/// waiting contender may take this long to notice that the lock is free. Locks therefore use a
+/// shorter time than other watches.
 const POLL_WAIT: Duration = Duration::from_secs(2);
 
-/// Any key under the lock's prefix blocks the lock, even one that is not a contender's. The user is
-/// warned about such a key, unless the wait for the lock is limited to this time or less.
+/// An unrelated key that was written under the lock's prefix blocks the lock, just as a contender's
+/// key does. A waiting contender warns the user about such a key. The warning is omitted if the
+/// contender's time limit (`--wait`) is at most this long.
 const SILENT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The number of attempts to remove a disconnected client's key from the queue. If all attempts
@@ -49,7 +51,8 @@ pub(crate) struct QueueEntry {
     lease: LeaseId,
     /// A watch on the contender's own key.
     own: Follower,
-    /// The cluster in which the contender joined the queue.
+    /// Identifies the cluster in which the contender joined the queue. This lets the contender
+    /// detect that the cluster has been replaced, for example by a restore from a backup.
     origin: Origin,
     /// The result of the join transaction, if that transaction has already run.
     joined: Option<TxnResult>,
@@ -64,8 +67,8 @@ async fn insist_on(cluster: &impl Ask, txn: Txn) -> Result<TxnResult, Failure> {
     }
 }
 
-/// Waits until a key that satisfies `matters` changes. Also returns after a compaction or a
-/// replacement of the cluster, which may have hidden a change.
+/// Waits for a change to a key for which `matters` returns true. Also returns if the watch may have
+/// missed such a change, because the history was compacted or the cluster was replaced.
 pub(super) async fn changed(
     cluster: &impl Ask,
     follower: &mut Follower,
@@ -163,8 +166,8 @@ impl QueueEntry {
         };
         self.origin = Origin::of(cluster);
         let mut before = Follower::new(KeyRange::Key(self.key().clone()), false);
-        // A short wait needs no warning about a blocking key, because the error message will soon
-        // report that key.
+        // If the time limit is short, do not warn about an unrelated key that blocks the lock. The
+        // wait will soon time out, and the resulting error reports that key.
         let is_silent = |wait| wait <= SILENT_WAIT_MAX || plan.conflict.is_quiet;
         let mut explains_wait = plan.explains_wait;
         let mut may_warn = !plan.wait.is_some_and(is_silent);
@@ -210,8 +213,8 @@ impl QueueEntry {
         }
     }
 
-    /// Acquires the lock with a lease that the client renews. Leaves the queue if the wait times
-    /// out.
+    /// Acquires the lock. This function does not renew the contender's lease, so the lease's owner
+    /// must do that. Leaves the queue if the wait times out.
     pub(crate) async fn take(
         &mut self,
         cluster: &impl Ask,
@@ -235,8 +238,8 @@ impl QueueEntry {
         plan: &LockPlan,
         gone: impl Future<Output = ()>,
     ) -> Option<Result<(), Failure>> {
-        // Let the join finish even if the client disconnects. A cancelled join could still be
-        // applied after the contender has left the queue.
+        // Wait for the join transaction even if the client disconnects. Otherwise the cluster might
+        // apply the join after the attempt to leave below, and the key would stay in the queue.
         self.joined = txn(cluster, self.contender.join()).await.ok();
         tokio::select! {
             biased;
@@ -255,8 +258,9 @@ impl QueueEntry {
     /// Leaves the queue. If the contender has acquired the lock in the meantime, keeps its key and
     /// returns true instead.
     pub(crate) async fn leave(&mut self, cluster: &impl Ask) -> Result<bool, Failure> {
-        // The loop terminates, because it repeats only when a contender further ahead has left the
-        // queue.
+        // The transaction that leaves the queue fails if a contender further ahead has left since
+        // the queue was read. The loop then tries again. It terminates because the number of
+        // contenders ahead can only decrease.
         loop {
             let looked = txn(cluster, self.contender.look()).await?;
             match self.contender.judge(&looked) {
@@ -305,8 +309,8 @@ pub(crate) struct HeldLock {
     since: Moment,
 }
 
-/// Sleeps and returns `Ok` if the contender should retry after `failure`. Any lease or key left by
-/// the failed attempt expires on its own.
+/// Decides whether the contender should retry after `failure`. If so, sleeps briefly and returns
+/// `Ok`. The failed attempt may have created a lease and a key, but they expire on their own.
 async fn retry_after(
     cluster: &impl Ask,
     failure: Failure,
@@ -316,8 +320,9 @@ async fn retry_after(
         return Err(failure);
     }
     let is_late = until.is_some_and(|until| until.left().is_zero());
-    // If this client cannot switch nodes, give up so that the user can try another node. A rate
-    // limit is the exception: it does not indicate a faulty node, so keep retrying.
+    // A client that can use only one node cannot fail over by itself. Return an error in that case,
+    // so that the user can try another node. Keep retrying after a rate limit, however, because a
+    // rate limit does not indicate a faulty node.
     let should_fail_over = cluster.is_one_node() && !failure.is_rate_limited();
     if is_late && failure.code == Code::Busy && !should_fail_over {
         return Err(failure);
@@ -367,7 +372,8 @@ impl HeldLock {
             let arrived = tokio::select! {
                 biased;
                 () = &mut stop => {
-                    // Let the lease's creation finish, or the revocation could overtake it.
+                    // Wait for the pending request that creates the lease, and only then revoke the
+                    // lease. An earlier revocation could arrive before the lease exists.
                     if let Ok(Ok((tenure, _))) = tokio::time::timeout(PARTING_MAX, attempt).await {
                         let _ends_by_its_ttl = tenure.revoke(cluster).await;
                     }
@@ -393,8 +399,9 @@ impl HeldLock {
                 tenure.fresh().await;
                 Ok(holds)
             };
-            // Keep renewing the lease. A late renewal is harmless while the lock is not yet held,
-            // so the local lease deadline is not enforced here.
+            // Renew the lease while waiting. Unlike a holder, a waiting contender need not give up
+            // when a renewal is late, because it is not relying on the lock yet. So this code calls
+            // `renew`, and not `keep`, which enforces a deadline.
             let waited = tokio::select! {
                 biased;
                 () = &mut stop => None,
@@ -457,9 +464,9 @@ impl Observer {
         Observer { name, changes: None, last: None }
     }
 
-    /// Waits for a change. Returns the leader's key if the leader or its value has changed, and
-    /// `None` otherwise. The key's create revision is the fencing token. The first call returns
-    /// without waiting. Cancel safe.
+    /// Waits for a change in the election. If there is a new leader, or the leader has changed the
+    /// value of its key, returns the leader's key. Otherwise returns `None`. The key's create
+    /// revision is the fencing token. The first call returns without waiting. Cancel safe.
     pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<Option<Item>, Failure> {
         self.next_or_vacancy(cluster).await.map(Option::flatten)
     }
@@ -476,8 +483,8 @@ impl Observer {
             None => first_txn(cluster, first).await?,
             Some(changes) => {
                 let mut ahead = changes.clone();
-                // No key can overtake the current leader, so only changes to the leader's key
-                // matter.
+                // The leader's key is first in the queue, and new keys are added at the back. So
+                // while there is a leader, only changes to its key matter.
                 let matters = |key: &Bytes| self.last.as_ref().is_none_or(|last| last.key == key);
                 changed(cluster, &mut ahead, matters).await?;
                 insist_on(cluster, first).await?

@@ -29,8 +29,8 @@ pub struct Ask {
     pub verb: Verb,
     /// The request's timeout.
     pub timeout: Duration,
-    /// Whether the request has a precondition header, such as `If-Match`. A failed precondition is
-    /// reported with a distinct HTTP status.
+    /// Whether the request has a precondition header, such as `If-Match`. If so, a failed condition
+    /// is reported with HTTP status 412 instead of 409.
     pub has_precondition: bool,
 }
 
@@ -66,8 +66,8 @@ fn released(HttpCall { asked, timeout, has_precondition, .. }: HttpCall) -> Resu
     Ok(Ask { verb: verb_of(asked, true)?, timeout, has_precondition })
 }
 
-/// Parses a query string whose only allowed parameter is the timeout. The `timeout` argument is the
-/// default.
+/// Returns the timeout given in `query`, or the argument `timeout` if the query gives none. Fails
+/// if the query has any other parameter.
 pub fn timeout_alone(query: &str, timeout: Duration) -> Result<Duration, Failure> {
     Ok(key_routes::timeout_alone(query, timeout)?)
 }

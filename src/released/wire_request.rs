@@ -1,5 +1,6 @@
-//! The backward-compatible version of `wire::request`. It parses `paxos` command lines into the
-//! released [`Verb`] type (a subcommand with its arguments), and formats them back.
+//! Keeps `wire::request` compatible with the public API of earlier releases. This module converts
+//! in both directions between `paxos` command lines and the [`Verb`] type of those releases, which
+//! represents a subcommand with its arguments.
 
 use super::wire_rpc::Call;
 pub use super::wire_verb::{
@@ -41,8 +42,8 @@ impl Request {
     /// Converts the request to command-line arguments, which the `paxos` command sends to a node.
     /// This is the inverse of [`parse`].
     ///
-    /// The value of a put is included verbatim. To send the value separately, set it to
-    /// [`ValueSource::Stdin`] first.
+    /// The value of a `put` becomes one of the arguments. To send the value on standard input
+    /// instead, set the verb's `value` field to [`ValueSource::Stdin`] before calling this method.
     pub fn to_words(&self) -> Vec<Vec<u8>> {
         [spelling::common_flags(self.timeout, self.format), words_of(&self.verb)].concat()
     }

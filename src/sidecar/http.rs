@@ -50,12 +50,13 @@ const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 /// The header that ensures that a retried write is applied only once.
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
-/// The header with which server-sent events are resumed.
+/// The header in which a reconnecting client reports the last server-sent event that it received.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 /// The handler of the HTTP API.
 pub struct Http {
-    /// The cluster connection and the metrics, and the health endpoints that report them.
+    /// Serves the health and metrics endpoints. It also holds the cluster connection and the
+    /// metrics, which the other endpoints use.
     pub pages: Pages,
     /// Limits the number of concurrent requests and their memory.
     pub room: Arc<Room>,
@@ -66,8 +67,9 @@ pub struct Http {
     pub token_file: Option<PathBuf>,
 }
 
-/// The [`Http`] handler for one listener. It adds the listener's limit on long-lived requests
-/// (`waits`) to the extensions of each request.
+/// The [`Http`] handler for one listener. Each listener has its own limit (`waits`) on long-lived
+/// requests such as watches. This wrapper passes the limit to the handler by storing it in each
+/// request's `extensions`.
 pub(super) struct Listening {
     pub(super) http: Http,
     pub(super) waits: Arc<Waits>,
@@ -210,14 +212,16 @@ impl Http {
         answered.map_err(|refusal| refusal.explaining(&key))
     }
 
-    /// Returns the memory account for the responses that this request's client has not read yet.
+    /// Returns the account that tracks how much memory is held by responses that the client has not
+    /// read yet.
     fn unread(&self, request: &Request) -> Arc<Account> {
         request.extensions().get().cloned().unwrap_or_else(|| self.room.budget.answers.client())
     }
 
-    /// Runs a recipe, which is a multi-request operation such as a watch or a lock. A recipe can
-    /// run for a long time, so it counts against the limit on long-lived requests instead of
-    /// `requests_max`.
+    /// Runs a *recipe*: an operation that takes several requests to the cluster, such as a watch or
+    /// a lock. A recipe can run for a long time, so it counts against the listener's limit on
+    /// long-lived requests. It does not count against the setting `requests_max`, which limits
+    /// ordinary requests.
     async fn recipe(
         &self,
         mut recipe: Recipe,
@@ -264,8 +268,9 @@ impl Http {
         let terms = Terms::of_call(timeout, if is_raw { AS_BYTES } else { AS_TEXT });
         let (response, _reserved) =
             match self.room.budget.ask(&self.pages.cluster, &mut asked, terms).await {
-                // A failed `If-Match` or `If-None-Match` gets status 412. A transaction reports a
-                // failed condition in its result and not as an error, so it is handled below.
+                // A failed `If-Match` or `If-None-Match` gets status 412. If the precondition was
+                // translated into a transaction, its failure is reported in the transaction's
+                // result and not as an error. The next `match` handles that case.
                 Err(failure)
                     if has_precondition && !matches!(asked.request, data::Request::Txn { .. }) =>
                 {
@@ -334,8 +339,9 @@ impl Refusal {
         }
     }
 
-    /// Adds a hint about a missing leading slash to a `denied` error. The path `/v1/kv/app/x`
-    /// refers to the key `app/x`, which a permission for `/app/` does not cover.
+    /// Adds a hint to a `denied` error if the user may have forgotten the key's leading slash. For
+    /// example, the path `/v1/kv/app/x` refers to the key `app/x`, and not to `/app/x`. A user who
+    /// has permission only for the prefix `/app/` is therefore denied.
     fn explaining(mut self, key: &[u8]) -> Refusal {
         if self.failure.code == Code::Denied && key.contains(&b'/') && !key.starts_with(b"/") {
             let key = printable(key);
@@ -406,8 +412,8 @@ fn list_of(headers: &HeaderMap, name: &HeaderName) -> Option<Vec<u8>> {
     (!lines.is_empty()).then(|| lines.join(&b','))
 }
 
-/// A fuzzing entry point that validates headers for both a read and a write, and returns the
-/// errors. `lines` contains one header per line. No request is run.
+/// An entry point for fuzzing. Parses `lines` as HTTP headers, one per line. Validates the headers
+/// as if they belonged to a read and then to a write, and returns the errors. No request is run.
 pub fn header_refusals(lines: &[u8]) -> Vec<Failure> {
     let header = |line: &[u8]| {
         let (name, value) = line.split_at(line.iter().position(|byte| *byte == b':')?);
@@ -427,8 +433,8 @@ pub fn header_refusals(lines: &[u8]) -> Vec<Failure> {
     [body, read, conditions::check_untagged(given, false).err()].into_iter().flatten().collect()
 }
 
-/// Builds a 304 response. It has no `Content-Type`, which would overwrite the type stored in a
-/// cache.
+/// Builds a 304 (Not Modified) response. It omits `Content-Type`, because an HTTP cache would use
+/// that header to overwrite the type of its cached response.
 fn not_modified() -> Response {
     let mut response = Response::default();
     *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -445,8 +451,9 @@ fn tagged(mut response: Response, revision: u64) -> Response {
 mod tests {
     use super::*;
 
-    /// Clients need to tell the two cases apart: they can retry a request that was definitely not
-    /// applied, but must check first if the outcome is unknown.
+    /// A client can safely retry a request that was definitely not applied. If the outcome is
+    /// unknown, the client must first check whether the write happened. The two cases therefore
+    /// need different HTTP statuses.
     #[test]
     fn what_may_have_been_applied_has_a_status_of_its_own() {
         let answer = |code| Refusal::from(Failure::new(code, "message", "hint")).into_response();

@@ -16,12 +16,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Returns whether a command from the local socket can run as a single RPC call. A list cannot,
-/// because it needs one call per page.
+/// Returns whether a command from the sidecar's Unix socket can run as a single RPC call. Two kinds
+/// of data commands cannot:
 ///
-/// A command with a timeout above `TIMEOUT_MAX` cannot either, and is forwarded to a node as text.
-/// An RPC call is retried until its deadline. After `TIMEOUT_MAX`, the cluster may have forgotten
-/// the request id, and a retry could apply a write twice.
+/// * `list` needs one call per page.
+/// * A command with a timeout above `TIMEOUT_MAX` is forwarded to a node as a command line instead.
+///   As an RPC call, it would be retried until its deadline. The cluster detects a retry by its
+///   request ID, but may forget that ID after `TIMEOUT_MAX`. A later retry could therefore apply a
+///   write twice.
 pub(super) fn is_call(line: &Line) -> bool {
     let Verb::Data(words) = &line.verb else { return false };
     words.listing().is_none() && line.timeout <= TIMEOUT_MAX
@@ -52,9 +54,10 @@ pub(super) async fn ask_for(
     let (least, started) = (floor.revision(), Instant::now());
     floor.apply_to(&mut asked.request);
     let mut answer = cluster.request(user, asked, timeout).await;
-    // A local read may come from a lagging node. Gets and lists prevent this by requiring a minimum
-    // revision, but a transaction cannot. If a read-only transaction returned older data than the
-    // sidecar has already served, repeat it as a linearizable read.
+    // A read with `Consistency::Local` may be served by a lagging node. For a get or a list,
+    // `apply_to` has set a minimum revision that the node must reach first. A transaction has no
+    // such field. So if a read-only transaction returned older data than the sidecar has already
+    // served, repeat the transaction as a linearizable read.
     if matches!(&answer, Ok(Response::Txn(result)) if result.revision < least)
         && !asked.writes()
         && let Request::Txn { consistency: level @ Consistency::Local, .. } = &mut asked.request
@@ -65,25 +68,27 @@ pub(super) async fn ask_for(
     answer.inspect(|response| floor.raise(response))
 }
 
-/// Keeps reads monotonic for commands that the sidecar forwards as text. The sidecar does not parse
-/// their output, so it cannot see which revision they return.
+/// Keeps reads monotonic for commands that the sidecar forwards to a node as command lines. The
+/// sidecar does not parse the output of such a command, so it cannot see which revision was read.
 ///
-/// Before such a command, this function waits until the node has reached the highest revision that
-/// the sidecar has served. After the command, it records the node's revision as served.
+/// Call this function both before and after the command. The first call waits until the node has
+/// reached the highest revision that the sidecar has served. The second call records the node's
+/// current revision as the minimum for later reads.
 pub(super) async fn level_with_node(cluster: &Cluster, timeout: Duration) -> Result<(), Failure> {
     if !cluster.floor().is_understood.load(Ordering::Relaxed) {
         return Ok(());
     }
     let nothing = Request::Txn { txn: Arc::default(), consistency: Consistency::Local };
     match ask(cluster, &mut nothing.into(), timeout.min(TIMEOUT_MAX)).await {
-        // Ignore `denied`: a certificate without read permission cannot observe stale data.
+        // Ignore `denied`. It means that the sidecar's certificate has no read permission, so the
+        // command cannot return stale data either.
         Err(failure) if failure.code != Code::Denied => Err(failure),
         _ => Ok(()),
     }
 }
 
-/// Logs the cause and hint of a rejected request. etcd clients cannot see them, because etcd's
-/// errors have fixed texts.
+/// Logs the error message and the hint for a rejected request. Clients of the etcd API receive
+/// neither, because that API has a fixed text for each error.
 pub(super) fn log_refusal(tenant: &Tenant, Failure { code, message, hint, .. }: &Failure) {
     if matches!(code, Code::Denied | Code::NoSpace | Code::TooLarge | Code::Busy) {
         Activity::of(tenant).refused_by(code.name(), &format_args!("{message}; {hint}"));

@@ -1,7 +1,10 @@
 //! The storage engine interface: ordered maps (*spaces*), atomic batches and cheap snapshots.
 //!
-//! An engine stores *rows*, which are pairs of byte strings, and knows nothing about sessions or
-//! revisions. It must be deterministic, and must commit a batch's changes and slot atomically.
+//! An engine stores *rows*, each of which has a byte string as its key and as its value. The engine
+//! knows nothing about sessions or revisions, and must be deterministic. A *batch* holds the
+//! changes made by one log slot. The engine must commit those changes atomically, together with the
+//! slot's number.
+//!
 //! After a restart, an in-memory engine is rebuilt from a snapshot and the log, while an on-disk
 //! engine resumes from [`Engine::applied`].
 
@@ -13,8 +16,8 @@ use std::sync::Arc;
 /// The value of a row. It is reference-counted, so that the history of changes can share it.
 pub type Row = Arc<[u8]>;
 
-/// Identifies one of the engine's ordered maps. The numbers must never change, because they are
-/// used in snapshots and by engines that keep all spaces in one map.
+/// Identifies one of the engine's ordered maps. The numeric values must never change. Snapshots
+/// contain them, and an engine that keeps all spaces in one map uses them to tell the spaces apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Space {
@@ -26,16 +29,18 @@ pub enum Space {
     Sessions = 2,
     /// Maps a session ID and a sequence number to the command's outcome.
     Outcomes = 3,
-    /// Maps a session's owner and the random nonce of its opening request to the session ID.
+    /// Maps a pair (owner, nonce) to a session ID. The nonce is a random number in the request that
+    /// opened the session.
     Nonces = 4,
     /// Indexes the sessions by expiry time. The values are empty.
     Expiries = 5,
     /// Maps a user's request ID to the outcome and the digest of the request.
     Requests = 6,
     /// Indexes [`Space::Requests`] by the slot in which each request was applied. At cluster
-    /// version 2 and later, the key also includes the time.
+    /// version 2 and later, the index key also includes the time at which the request was applied.
     RequestAges = 7,
-    /// Maps a slot to the trust bundle published in it. Used at cluster version 3 and later.
+    /// Maps a slot to the trust bundle (the list of trusted CAs and revocations) that was published
+    /// in that slot. Used at cluster version 3 and later.
     Bundles = 8,
 }
 
@@ -130,9 +135,10 @@ pub trait Engine: ReadEngine {
     /// The memory that a row uses in addition to its key and value, in bytes.
     const ROW_OVERHEAD: u64;
 
-    /// Whether the engine receives a slot's changes one at a time, through [`Engine::write`] and
-    /// [`Engine::write_key`], followed by an empty batch that completes the slot. This is not
-    /// atomic, so it is allowed only for engines whose data does not survive a crash.
+    /// Whether the engine receives a slot's changes one at a time, instead of in one batch. If
+    /// true, the store calls [`Engine::write`] or [`Engine::write_key`] for each change, and then
+    /// commits an empty batch to record the slot as applied. A crash could leave a slot partly
+    /// applied, so this is allowed only for engines whose data does not survive a crash.
     const WRITES_IN_PLACE: bool = false;
 
     /// An immutable, point-in-time view of the data. It must not copy the data or block writers.

@@ -1,9 +1,9 @@
 //! Reads key ranges as they were at an earlier point in the history.
 //!
-//! The storage engine holds only the newest row of each key, but every change in the history
-//! records the row that it replaced. So if a key has changed since the requested point, its old row
-//! is found in the first change after that point. A read therefore scans all later changes, but
-//! needs no per-key index.
+//! The storage engine holds only the newest *row* (the value and its metadata) of each key. But
+//! every change in the history records the row that it replaced. For example, if a key was written
+//! at revisions 3 and 8, a read at revision 5 finds the key's row in the change of revision 8. A
+//! read therefore scans all changes after the requested point, but needs no per-key index.
 
 use super::cost::{Meter, work_of_row};
 use super::engine::{ReadEngine, Row, Space};
@@ -18,13 +18,15 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-/// Trimming a [`Selection`] requires a sort, so it is done rarely. If the last trim left `n` items,
-/// the next one runs at `2 * n + SPARE_ITEMS` items, or after `SPARE_KEY_BYTES` of new keys.
+/// These two constants determine how often a [`Selection`] drops the items that do not fit in the
+/// response. Such a trim requires a sort, so it is done rarely. If the last trim kept `n` items,
+/// the next trim runs when there are `2 * n + SPARE_ITEMS` items, or when the keys added since then
+/// total `SPARE_KEY_BYTES`.
 const SPARE_ITEMS: usize = 64;
 const SPARE_KEY_BYTES: usize = 4 << 20;
 
-/// The state of the keys at a past revision. `step` advances it through the next revision's
-/// changes.
+/// The state of the keys at a past revision. `step` adds the changes of the following revision one
+/// at a time, so the state can also represent a point in the middle of a transaction.
 pub(super) struct Past<'a, S> {
     view: &'a View<S>,
     meter: &'a Meter<'a>,
@@ -42,8 +44,8 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         Past { view, meter, revision, index, changed: BTreeSet::new() }
     }
 
-    /// Includes and returns the next change, if it belongs to the next revision and satisfies
-    /// `fits`.
+    /// Advances this state by one change, and returns that change. Returns `None` without advancing
+    /// unless the next change belongs to `self.revision + 1` and `fits` returns true for it.
     pub(super) fn step(&mut self, fits: impl Fn(&KeyChange) -> bool) -> Option<&'a KeyChange> {
         let next = self.view.history().get(self.index);
         let change = next.filter(|change| change.revision == self.revision + 1 && fits(change))?;
@@ -57,7 +59,8 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         Some(change)
     }
 
-    /// Returns whether `row` had already been written in this state.
+    /// Returns whether `row` was written at or before the point in history that this state
+    /// represents.
     fn has(&self, key: &[u8], row: &[u8]) -> bool {
         let written = split_key_value(row).0.mod_revision;
         written <= self.revision || (written == self.revision + 1 && self.changed.contains(key))
@@ -92,7 +95,8 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         Items { items, count, more }
     }
 
-    /// Returns the row that `change` replaced, if that row belongs to this state.
+    /// Returns the row that `change` replaced, provided that this row already existed at the point
+    /// in history that this state represents.
     fn replaced(&self, change: &'a KeyChange) -> Option<&'a Row> {
         change.before.as_ref().filter(|row| self.has(&change.key, row))
     }
@@ -119,8 +123,8 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         (now + deleted).saturating_sub(created)
     }
 
-    /// Returns the keys in `ranges`, for evaluating comparisons. Scans the history once for all
-    /// ranges.
+    /// Gives access to the keys in `ranges` as of this state, for evaluating the comparisons of a
+    /// transaction. Scans the history only once for all ranges.
     pub(super) fn within<'r>(
         &self,
         ranges: impl ExactSizeIterator<Item = &'r KeyRange>,
@@ -166,8 +170,9 @@ impl<S: ReadEngine> Keys for PastKeys<'_, S> {
     }
 }
 
-/// Collects the first results of a read in the requested sort order. It holds little more than fits
-/// in the response, no matter how many keys are offered to it.
+/// Collects the results of a read, and keeps those that come first in the requested sort order. It
+/// periodically drops the items that cannot fit in the response. Its memory use therefore stays
+/// close to the size of the response, no matter how many keys are scanned.
 struct Selection<'a> {
     read: &'a RangeRead,
     limit: usize,
@@ -175,11 +180,11 @@ struct Selection<'a> {
     items: Vec<Item>,
     /// The size of `items` in a response.
     bytes: usize,
-    /// The number of items left by the last `cut`. `new_key_bytes` counts the keys added since
-    /// then.
+    /// The number of items that the last call to `cut` kept. `new_key_bytes` is the total size of
+    /// the keys added since that call.
     kept: usize,
     new_key_bytes: usize,
-    /// Whether more keys were offered than fit.
+    /// Whether any matching keys were dropped because they do not fit in the response.
     more: bool,
 }
 

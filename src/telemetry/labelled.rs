@@ -32,8 +32,9 @@ impl<M: Clone + Default> Labelled<M> {
         labelled
     }
 
-    /// Replaces the set of exported label values. Values that remain in the set keep their metrics,
-    /// and the other series are removed. Must not be called concurrently.
+    /// Replaces the set of exported label values with `values`. If a label value was already
+    /// exported, its metric is kept. The series of label values that are not in `values` are
+    /// removed. Must not be called concurrently.
     pub fn show<'v>(&self, values: impl IntoIterator<Item = &'v str>) {
         let shown = values.into_iter().map(|value| (value.to_owned(), self.of(value)));
         self.shown.store(Arc::new(shown.collect()));

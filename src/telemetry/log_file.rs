@@ -39,8 +39,9 @@ pub(crate) fn newest_first(path: &Path) -> Vec<PathBuf> {
     std::iter::once(path.to_owned()).chain(rotated).collect()
 }
 
-/// Reads at most `bytes_max` bytes from the end of a log, starting at a line boundary. `files` must
-/// be ordered newest first. Returns the text and the offset up to which the newest file was read.
+/// Reads at most `bytes_max` bytes from the end of a log, starting at a line boundary. `files` are
+/// the current log file and its rotated files, newest first. Returns the text, and the offset in
+/// the current file at which the text ends.
 pub(crate) fn read_end(
     files: impl Iterator<Item = File>,
     bytes_max: u64,

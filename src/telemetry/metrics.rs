@@ -1,13 +1,13 @@
 //! The registry of a node's metrics, grouped by the component that updates them.
 //!
-//! Each component holds its own group and updates the atomic fields directly, so nothing is looked
-//! up, locked or formatted until a scrape. Names start with `paxos_`, and units are seconds and
-//! bytes. The text encoder appends `_total` to counters. Points in time are exported as timestamps,
-//! not as ages.
+//! Each component holds its own group of metrics, and updates their atomic values directly. An
+//! update therefore needs no lookup, lock or formatting. Names start with `paxos_`, and units are
+//! seconds and bytes. The text encoder appends `_total` to counters. The time of an event is
+//! exported as a timestamp, and not as the time that has elapsed since the event.
 //!
 //! A scrape only reads the current values. It never waits for another thread, the disk or a peer,
-//! so it works even while these hang. `docs/reference/metrics.md` describes every metric, and a
-//! test checks that document against the exported metrics.
+//! so it works even if one of those hangs. `docs/reference/metrics.md` describes every metric, and
+//! a test checks that document against the exported metrics.
 
 pub use super::api_metrics::{ApiMetrics, VerbMetrics};
 pub use super::collected::{Levels, Totals};
@@ -41,7 +41,8 @@ pub struct Metrics {
     pub log: LogMetrics,
     /// Request metrics, updated by the client API.
     pub api: ApiMetrics,
-    /// Metrics for stalled loops, updated by the watchdog.
+    /// Metrics about event loops that have stopped making progress, updated by the watchdog that
+    /// monitors the loops.
     pub loops: LoopMetrics,
     /// Metrics updated when the settings are reloaded.
     pub config: ConfigMetrics,

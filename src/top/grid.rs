@@ -19,7 +19,8 @@ const COLUMN_MAX: usize = 60;
 pub(super) struct Grid<'a> {
     pub(super) head: &'a [&'static str],
     pub(super) rows: Vec<Vec<Span<'static>>>,
-    /// The column that is marked as sorted, and whether the order is reversed.
+    /// The heading of the column by which the rows are sorted, and whether the order is reversed.
+    /// That heading is drawn with an arrow.
     pub(super) sorted: Option<(&'static str, bool)>,
     /// The selected row. The table scrolls to keep it visible.
     pub(super) selected: Option<usize>,
@@ -43,8 +44,9 @@ impl Grid<'_> {
         self
     }
 
-    /// Draws the table starting at row `scroll`. Returns the scroll position actually used, which
-    /// is adjusted to fit the content and to show the selected row.
+    /// Draws the table starting at row `scroll`. If necessary, starts at another row, to keep the
+    /// selected row visible and to avoid scrolling past the end. Returns the index of the first row
+    /// drawn.
     pub(super) fn draw(self, scroll: usize, area: Rect, buffer: &mut Buffer) -> usize {
         let mark = |name: &&str| match self.sorted {
             Some((by, is_reversed)) if by == *name => {

@@ -46,14 +46,15 @@ pub(super) fn wrapped(mut text: &str, columns: usize) -> Vec<&str> {
     }
 }
 
-/// Shortens names to `columns` while keeping them distinguishable.
+/// Shortens names to a width of `columns` while keeping them distinguishable.
 ///
-/// A long name normally loses its middle, because keys usually differ at the end. If this makes
-/// several names look identical, those names are shortened differently: they keep the text around
-/// the first character in which they differ.
+/// Normally the middle of a long name is replaced by an ellipsis, because keys usually differ at
+/// the end. If several names then look identical, each of them instead shows the text around the
+/// first character at which they differ.
 pub(super) fn distinct(names: &[&str], columns: usize) -> Vec<String> {
-    // Some names may still look identical after one round, so the step is repeated. Only
-    // deliberately confusing keys need more rounds than this.
+    // Each round of the loop below shortens identical-looking names again, but some may still look
+    // identical afterwards. This many rounds are enough unless the keys were crafted to be
+    // confusing.
     const ROUNDS_MAX: usize = 4;
     let (front, room) = (columns / 3, columns.saturating_sub(1));
     let without_middle = |name: &&str| match width(name) <= columns {

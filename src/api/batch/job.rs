@@ -24,10 +24,12 @@ pub(in crate::api) struct BatchOptions {
 pub(super) struct Job {
     pub(super) id: LineId,
     pub(super) request: Result<Line, Failure>,
-    /// Whether the request's limits and permissions have already been checked.
+    /// Whether the request has already passed the checks against the request limits and against the
+    /// client's permissions.
     pub(super) is_admitted: bool,
-    /// The text of the line, if the request is a read. When memory is short, the batch drops the
-    /// response to a read, and later runs the read again from this text.
+    /// The text of the line if the request is a read, and `None` otherwise. When memory is short,
+    /// the batch may discard the read's response before sending it. The batch later parses this
+    /// text again and repeats the read.
     pub(super) read: Option<Vec<u8>>,
     /// The approximate memory used by the line and its parsed request.
     pub(super) bytes: usize,

@@ -58,9 +58,9 @@ pub(crate) fn hints(settings: &Settings) -> Vec<PeerAddress> {
     settings.peers.iter().map(address).collect()
 }
 
-/// Spawns tasks that maintain connections to the current members and pass membership changes to the
-/// keyring. The peers in `hints` are used until the log contains a membership. The tasks stop when
-/// the node's thread exits.
+/// Spawns two tasks that follow membership changes. The first task maintains connections to the
+/// current members, or to the peers in `hints` until the log contains a membership. The second task
+/// passes each new list of members to the keyring. Both tasks stop when the node's thread exits.
 pub(super) fn follow_members(
     mut contacts: watch::Receiver<Contacts>,
     hints: Vec<PeerAddress>,
@@ -119,7 +119,8 @@ fn start_links(settings: &Settings, options: PeersOptions, arrivals: &Arc<Arriva
     links
 }
 
-/// Binds the listeners, in the runtime that will poll them.
+/// Binds the SSH server's listening sockets. The binding runs on `runtime`, because a Tokio socket
+/// is registered with the runtime that creates it.
 async fn bind(
     settings: &Settings,
     options: ServerOptions,
@@ -207,8 +208,11 @@ pub(super) async fn assemble(
     Ok(Assembled { contacts: runner.driver.contacts(), handle, api, server, links, runner })
 }
 
-/// Activates the newest trust bundle in the log immediately, so that no connection is authenticated
-/// against an outdated bundle. Then activates each new bundle until the node's thread exits.
+/// Keeps the keyring up to date with the trust bundles in the log.
+///
+/// The newest bundle is activated before this function returns, so that no connection is
+/// authenticated against an outdated bundle. A background task then activates each later bundle,
+/// until the node's thread exits.
 fn follow_published(mut bundles: watch::Receiver<Option<Published>>, keyring: &Arc<Keyring>) {
     if let Some(newest) = bundles.borrow_and_update().clone() {
         keyring.take_published(newest);

@@ -23,8 +23,9 @@ pub(super) fn sections(text: &str) -> Result<Vec<Section<'_>>, Fault> {
                 return Err((number, format!("Host {rest:?} is no list of names")));
             }
             "host" => words,
-            // The host alias `any` lets `ssh` users connect to any available node. Its options
-            // apply to no individual node, so its section gets no patterns.
+            // This `Match` defines the host alias `any`, with which `ssh` connects to whichever
+            // node is available. The options under it must not apply to an individual node, so use
+            // an empty list of patterns, which matches no host.
             "match" if is_any_node(&words) => Vec::new(),
             "include" | "match" => {
                 return Err((number, format!("{keyword} is not understood here")));
@@ -58,9 +59,10 @@ pub(super) struct Value<'a> {
 }
 
 impl Value<'_> {
-    /// Parses the arguments, more leniently than `ssh`. If the quotes are unbalanced, or a
-    /// single-argument option has several arguments, the whole text is used as the value. Such a
-    /// text is most likely an unquoted path that contains an apostrophe or a space.
+    /// Parses the arguments, more leniently than `ssh`. If the quotes are unbalanced, the whole
+    /// text counts as one argument. If the text has several arguments, the field `one` holds the
+    /// whole text. In both cases, the text is most likely a path that the user did not quote, such
+    /// as `/home/o'brien/key` or `/my keys/id`.
     pub(super) fn of(text: &str) -> Value<'_> {
         let all = arguments(text).unwrap_or_else(|_| vec![text.to_owned()]);
         let one = if let [one] = &all[..] { one.clone() } else { text.to_owned() };

@@ -141,8 +141,8 @@ impl PlainKey {
         self.key.split_whitespace().take(2).map(str::to_owned).collect()
     }
 
-    /// Formats this entry as a line of a node's key list, and validates it in the same way as the
-    /// node will.
+    /// Formats this entry as a line of the file that lists a node's authorized keys. Validates the
+    /// line with the same parser that the node uses.
     ///
     /// # Errors
     /// Returns a message that explains which part is invalid.

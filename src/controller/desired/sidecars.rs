@@ -1,9 +1,9 @@
 //! Reads the sidecar settings of the hosts in the inventory group `paxos_sidecars`. A sidecar is a
 //! proxy that connects the applications on its host to the cluster.
 //!
-//! An inventory written before sidecars existed cannot enable them by accident. The names of the
-//! group and its variables start with `paxos_`, and earlier releases rejected unknown names with
-//! that prefix.
+//! Earlier releases rejected any unknown group or variable whose name starts with `paxos_`. The
+//! sidecar group and its variables all have that prefix. An inventory that was valid for those
+//! releases therefore cannot contain these names, and cannot enable sidecars by accident.
 
 use super::Checker;
 use super::access::Access;
@@ -33,7 +33,8 @@ const HTTP: &str = "paxos_sidecar_http";
 const DIRECTORY: &str = "paxos_sidecar_dir";
 const SETTINGS: &str = "paxos_sidecar_settings";
 
-/// The variables of a sidecar. They have no effect on a host outside of the group.
+/// The inventory variables that configure a sidecar. They have no effect on a host that is not in
+/// `paxos_sidecars`.
 pub(super) const VARIABLES: [&str; 7] =
     [RIGHTS, ETCD_PORT, ETCD_AUTH, GROUP, HTTP, DIRECTORY, SETTINGS];
 
@@ -48,7 +49,8 @@ pub(crate) struct SidecarHost {
     pub(crate) connection: Connection,
     /// The directory for all of the sidecar's files, or `None` for a system-wide installation.
     pub(crate) directory: Option<PathBuf>,
-    /// The executable to install instead of the cluster's.
+    /// The executable to install on this host, or `None` to install the same executable as on the
+    /// cluster's nodes.
     pub(crate) binary: Option<PathBuf>,
     pub(crate) groups: BTreeSet<String>,
 }
@@ -188,8 +190,8 @@ impl Checker {
         Some(base.join(cluster).join(key_name(&host.name)))
     }
 
-    /// Parses a variable, if it is set. If `parse` fails, records a problem that describes the
-    /// expected value as `wanted`.
+    /// Parses a variable, if it is set. If `parse` returns `None`, records an inventory error.
+    /// `wanted` describes the valid values for that error's message, as in "token or none".
     pub(super) fn parsed<T>(
         &mut self,
         host: &Host,
@@ -251,7 +253,8 @@ fn further_settings(value: &Value, line: u64) -> Result<BTreeMap<String, String>
     Ok(settings)
 }
 
-/// If the setting `key` is derived from an inventory variable, returns the variable to set instead.
+/// Some settings are derived from a dedicated inventory variable, and must not appear in
+/// `paxos_sidecar_settings`. If `key` is such a setting, returns the name of the variable.
 fn set_elsewhere(key: &str) -> Option<&'static str> {
     match key {
         "ssh_config" | "socket" | "api_socket" | "etcd_socket" => Some(DIRECTORY),

@@ -12,7 +12,8 @@ use thiserror::Error;
 pub struct HostError {
     /// The name of the affected node.
     pub node: String,
-    /// The operation that failed, worded to follow "cannot".
+    /// The operation that failed, as a verb phrase such as "write the file". The error message puts
+    /// "cannot" in front of it.
     pub what: String,
     /// The cause of the failure.
     pub reason: String,
@@ -34,8 +35,9 @@ impl HostError {
     }
 }
 
-/// Returns whether `reason` describes a full disk. Agents up to version 0.4.0 report a full disk
-/// only through the operating system's error message.
+/// Returns whether the error text `reason` describes a full disk. Agents up to version 0.4.0 do not
+/// send the flag `is_disk_full`, so the controller has to recognize the operating system's error
+/// message.
 pub(crate) fn older_agent_means_full_disk(reason: &str) -> bool {
     ["No space left", "quota exceeded"].iter().any(|words| reason.contains(words))
 }

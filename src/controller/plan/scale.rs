@@ -2,8 +2,11 @@
 //!
 //! By default every node votes, unless the inventory assigns roles through role groups such as
 //! `paxos_acceptors`. With a limit, the extra nodes become learners, which store the data and can
-//! replace a voter. The state file records the limit for later deployments, but not which nodes
-//! vote. Current voters are kept where possible, no matter how they were promoted.
+//! replace a voter.
+//!
+//! The state file of `paxos-ctl` records only the limit, and not the names of the voters. Each
+//! deployment therefore selects the voters again. It keeps the current voters where possible,
+//! including nodes that the cluster has promoted automatically.
 
 use crate::controller::desired::{NodeSpec, Topology};
 use crate::controller::facts::found::Facts;
@@ -81,9 +84,14 @@ fn quorums(voters: usize, topology: &Topology) -> QuorumSystem {
     QuorumSystem::flexible(voters, phase1, phase2).unwrap_or(majority)
 }
 
-/// Selects the voters. Scaling down picks among the current voters, and scaling up keeps them all.
-/// The order of preference is healthy nodes, then zones with the fewest voters, then the leader.
-/// Voters missing from the inventory count towards the limit until they are removed.
+/// Selects the voters. When scaling down, only the current voters are candidates. When scaling up,
+/// all current voters are kept, and the other nodes are candidates.
+///
+/// Healthy candidates are preferred. Among those, a node is preferred if its zone has the fewest
+/// voters selected so far. If there is still a tie, the current leader wins.
+///
+/// A voter that has been deleted from the inventory still counts towards the limit `voters`, until
+/// a deployment removes it from the cluster's membership.
 fn choose(topology: &Topology, facts: &Facts, now: &Membership, voters: usize) -> Vec<String> {
     let acceptors = now.having("acceptor");
     let votes = |node: &&NodeSpec| acceptors.contains(&node.name.as_str());
@@ -120,8 +128,8 @@ mod tests {
 
     const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
-    /// Returns five running nodes, of which `voting` vote and n1 leads; `voters` is the desired
-    /// number.
+    /// Describes a cluster of five running nodes with n1 as the leader. `voting` lists the current
+    /// voters, and `voters` is the desired number of voters.
     fn five(voting: &[&str], voters: usize) -> Facts {
         let topology = some_nodes(5, "");
         let mut told = Membership::from(&topology);
@@ -138,7 +146,8 @@ mod tests {
         })
     }
 
-    /// Returns the nodes whose roles change, and whether each is to vote.
+    /// Returns one string for each planned role change: "NAME votes" for a promotion to voter, or
+    /// "NAME learns" for a demotion to learner.
     fn changes(topology: &Topology, facts: &Facts) -> Vec<String> {
         let steps = plan_nodes(topology, facts).steps;
         let step = |step: String| {

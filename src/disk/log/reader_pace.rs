@@ -6,23 +6,25 @@
 
 use std::time::Duration;
 
-/// The total size of the commands in a throttled chunk. A node applies them in less than a
-/// millisecond.
+/// The total size of the log commands in one chunk while reads are throttled. The peer can apply a
+/// chunk of this size in less than a millisecond.
 pub(super) const SMALL_PIECE_BYTES: usize = 128 << 10;
 
 /// The interval between throttled chunks, which results in about 16 MiB/s.
 pub(super) const SMALL_PIECE_EVERY: Duration = Duration::from_millis(8);
 
 /// Reads are throttled only while the log's growth rate, in bytes per second, is within this range.
-/// If the log grows more slowly, hardly any clients are writing, so full speed does no harm. If it
-/// grows faster, a throttled peer would take too long to catch up. The upper bound is a quarter of
-/// the throttled read rate.
+///
+/// Below the range, hardly any clients are writing, so reading at full speed does no harm. Above
+/// the range, new entries arrive so fast that a throttled peer would take too long to catch up. The
+/// upper bound of 4 MiB/s is a quarter of the throttled read rate.
 const SPARED_GROWTH: std::ops::Range<f64> = 1024.0..(4 << 20) as f64;
 
 /// The shortest interval over which the log's growth is measured.
 const MEASURED_OVER: Duration = Duration::from_millis(250);
 
-/// A measurement that spans more than this interval is ignored as stale.
+/// If the previous sample is older than this, the growth since that sample says little about the
+/// current load. The growth is then ignored, and reads are throttled.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
 
 /// Tracks the growth of the log.

@@ -1,8 +1,9 @@
-//! Rate limits on the writes of each tenant at this node. A tenant is a client certificate, or one
-//! user behind a certificate.
+//! Rate limits on the writes of each tenant at this node. A tenant is either a client certificate,
+//! or one of several users who share the certificate of a proxy.
 //!
-//! A write is admitted first and charged afterwards: the tenant's next write is delayed by
-//! `cost / rate`. Even a very large write is therefore admitted eventually.
+//! Whether a write is admitted does not depend on its own cost. Instead, each admitted write delays
+//! the tenant's later writes by `cost / rate`. For example, at 1 MiB/s, a write of 1 MiB adds a
+//! delay of one second. Even a very large write is therefore admitted eventually.
 
 use crate::config::tenants::Rate;
 use crate::store::request::{Part, Request};
@@ -10,13 +11,17 @@ use crate::tenants::Tenant;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The burst size: a tenant may keep writing until its accumulated delay exceeds this time. A burst
-/// this short (ten ticks) does not affect other tenants.
+/// The burst size: a tenant may keep writing until its accumulated delay exceeds this time. The
+/// value equals ten ticks of the node's timer, which is too short for a burst to affect other
+/// tenants.
 const BURST: Duration = Duration::from_millis(100);
 
-/// This many units of work (see `store::cost`) are charged as one write. With this value, a tenant
-/// limited to 200 writes per second keeps the stores busy less than 1% of the time, even if it
-/// sends only the most expensive transactions.
+/// An expensive request is charged one additional write for every `WORK_PER_WRITE` units of work. A
+/// unit of work is roughly one row visited or changed (see `store::cost`).
+///
+/// For example, consider a tenant that is limited to 200 writes per second and sends only the most
+/// expensive transactions. With this value, the nodes spend less than 1% of their time applying
+/// those transactions.
 const WORK_PER_WRITE: u64 = 128;
 
 struct Account {

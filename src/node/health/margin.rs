@@ -18,16 +18,18 @@ use crate::wire::show::margin::{Cause, MarginReport, MemberFault};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A connection is reported once it has been down for this long. Reconnecting after a key rotation
-/// takes less time.
+/// A connection to a peer is reported as a fault once it has been down for this long. Reconnecting
+/// after a key rotation takes less time, and so is not reported.
 const LINK_DOWN_REPORTED_AFTER: Duration = Duration::from_secs(2);
 
-/// The margin, and the parts of the status that follow from it.
+/// The margin, and the other values in the node's status report that are computed with it.
 pub(crate) struct Assessment {
     pub(crate) margin: MarginReport,
-    /// How many reliable acceptors this node reaches, including itself.
+    /// The number of working acceptors that this node can reach, including itself. An acceptor is
+    /// not counted if it is lagging, its log is damaged, or its state is unknown.
     pub(crate) reachable: usize,
-    /// The faults of peers that no other part of the status describes, each with a remedy.
+    /// A description and a suggested fix for faults of peers. Faults that appear elsewhere in the
+    /// node's status report are left out.
     pub(crate) problems: Vec<(String, String)>,
 }
 

@@ -3,13 +3,13 @@
 //! * `pools` limits the number and size of pending requests.
 //! * `removal` refuses all requests once the node has been removed from the cluster.
 //! * `waiting` holds the pending reads and writes, using the container in `table`.
-//! * `submit` proposes writes under the node's `session`. `write_window` and `rest` provide
-//!   backpressure.
-//! * `questions` routes the requests that are served from a store: `reads`, `watches` and lease
-//!   `renewals`.
+//! * `submit` proposes writes, and `session` numbers them so that duplicates can be detected.
+//! * `write_window` and `rest` apply backpressure to writes.
+//! * `questions` routes the requests that are served from a *store* (a node's copy of the data).
+//!   These requests are handled by `reads`, `watches` and `renewals` (of leases).
 //! * `compaction` bounds the history of past revisions.
-//! * `upstream` lets a node without a store use another node's store, and `downstream` is the
-//!   serving side.
+//! * `upstream` forwards requests from a node without a store to a node that has a store.
+//!   `downstream` serves the forwarded requests on the receiving node.
 
 mod answer_budget;
 pub(crate) mod compaction;

@@ -1,11 +1,16 @@
-//! Executes reads against the store, and shares the node's CPU time fairly among their users.
+//! Executes reads against the store, and shares the node's CPU time fairly among the users who send
+//! them.
+//!
+//! The *driver* is the node's event loop, and a *turn* is one iteration of that loop. *Work* is
+//! measured in units of roughly one row visited (see `store::cost`).
 //!
 //! Each read is first tried on the driver's thread, with a small work limit. A read that exceeds
-//! the limit is *large*. It restarts on another thread with its own view of the store, and is
-//! cancelled if its deadline passes or its client disconnects. Queued reads hold no view, and are
-//! served round-robin by tenant.
+//! the limit is *large*. A large read starts again on another thread, with its own *view* (an
+//! immutable snapshot of the store). It is cancelled if its deadline passes or its client
+//! disconnects.
 //!
-//! A *turn* is one iteration of the driver's event loop.
+//! A read that has to wait in a queue gets its view only when it starts to run. The queues are
+//! served round-robin by tenant (user).
 
 use super::job::Job;
 use super::waiting::READS_WAITING_MAX;
@@ -24,10 +29,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// The work limit for a read on the driver's thread: a few tenths of a millisecond.
+/// The work limit for a read on the driver's thread. This much work takes a few tenths of a
+/// millisecond.
 const SMALL_WORK_MAX: u64 = 2048;
 
-/// A turn starts no more reads after this much work.
+/// Once the reads of one turn have done this much work, further reads wait for a later turn.
 const TURN_WORK_MAX: u64 = 32 * 1024;
 
 /// The maximum number of concurrent large reads. Each occupies a thread and pins a view of the
@@ -40,16 +46,18 @@ const RUNNING_OF_CERTIFICATE_MAX: usize = RUNNING_MAX / 4 * 3;
 const RUNNING_OF_USER_MAX: usize = RUNNING_MAX / 2;
 const RUNNING_OF_CONNECTION_MAX: usize = RUNNING_OF_USER_MAX / 2;
 
-/// A large read's view can keep history in memory that the store has since compacted. To free that
-/// memory, such a read is restarted on a new view once it has run for this long.
+/// When the store compacts its history, the discarded changes stay in memory as long as a large
+/// read's view refers to them. To free that memory, such a read is restarted on a new view, but
+/// only after it has run for at least this long.
 const COMPACTED_KEPT: Duration = Duration::from_secs(1);
 
-/// A large read as the driver sees it.
+/// The driver's record of a large read that is running on another thread.
 struct Running {
     caller: Caller,
     began: Duration,
     deadline: Duration,
-    /// The oldest revision whose changes the read's view pins.
+    /// The revision of the oldest change that the read's view keeps in memory, or `None` if the
+    /// view includes no history.
     first_revision: Option<u64>,
     control: Arc<Control>,
 }
@@ -58,7 +66,8 @@ struct Running {
 #[derive(Default)]
 struct Control {
     must_stop: AtomicBool,
-    /// The thread returns the job here if it was interrupted.
+    /// If the read is interrupted, its thread puts the unfinished job here for the driver to
+    /// collect.
     stopped: Mutex<Option<Job>>,
 }
 
@@ -132,8 +141,8 @@ impl Reads {
         self.large.push(job.caller.clone().lane(), self.last_number, job);
     }
 
-    /// Runs queued reads, and is called once per turn. If this node has lost its store, returns the
-    /// queued reads so that they can be forwarded.
+    /// Runs queued reads. The driver calls this once per turn. If this node has no store, returns
+    /// the queued reads instead, so that the caller can forward them to another node.
     pub(crate) fn serve(&mut self, node: &Node<impl World>) -> Vec<Job> {
         if self.waiting() + self.running.len() == 0 {
             return Vec::new();
@@ -155,8 +164,9 @@ impl Reads {
         Vec::new()
     }
 
-    /// Interrupts large reads that are overdue or pin compacted history, and cleans up finished
-    /// reads. An interrupted read that still has time is queued again, to run on a newer view.
+    /// Interrupts each large read that has passed its deadline or keeps compacted history in
+    /// memory, and cleans up finished reads. If an interrupted read has not reached its deadline,
+    /// it is queued again to run on a newer view.
     fn follow_running(&mut self, view: Option<&StoreView>, now: Duration) {
         let first_kept = view.map_or(u64::MAX, |view| view.history().first());
         for running in &self.running {

@@ -1,5 +1,5 @@
-//! A bounded table of pending requests with deadlines. It is used for writes, lookups, membership
-//! changes, leadership transfers and traces.
+//! A bounded table of pending requests with deadlines. A node has a separate table for each kind of
+//! request: writes, lookups, membership changes, leadership transfers and traces.
 
 use crate::paxos::depths::Depth;
 use std::collections::BTreeMap;
@@ -18,8 +18,11 @@ pub(crate) trait Waits {
     fn is_over(&self, now: Duration) -> bool;
 }
 
-/// Pending requests by token. Dereferences to a read-only map. The requests are boxed to make
-/// removals cheap, because each removal from a B-tree moves the neighbouring values.
+/// Pending requests, keyed by a *token* (a number that identifies the request). Dereferences to a
+/// read-only map.
+///
+/// Removing an entry from a B-tree shifts the neighbouring values in memory. The requests are
+/// therefore boxed, so that only pointers have to be shifted.
 pub(crate) struct Table<T>(BTreeMap<u64, Box<T>>);
 
 impl<T> Default for Table<T> {

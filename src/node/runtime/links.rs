@@ -1,10 +1,11 @@
-//! Decodes the frames that arrive from peers over SSH, and queues them as events for the driver.
+//! Decodes the frames that arrive from peers over SSH, and queues them as events in the inbox of
+//! the node's event loop.
 //!
-//! This code runs on the transport's tasks, so it never blocks. If the inbox is full, a message is
-//! dropped as if the network had lost it.
+//! This code runs on the tasks that serve the SSH connections, so it must never block. If the inbox
+//! is full, a message is dropped as if the network had lost it.
 //!
-//! Each peer has several connections, called *lanes*: for consensus, for large (bulk) messages, and
-//! for snapshots.
+//! Each peer has several connections, called *lanes*: one for consensus, one for large (bulk)
+//! messages, and one for snapshots.
 
 use super::gossip::GossipInbox;
 use super::inbox::Inbox;
@@ -46,7 +47,8 @@ pub struct Arrivals {
 struct BulkBytes {
     /// See [`BulkLane::received_bytes`].
     received: u64,
-    /// The bytes received so far of an incomplete message.
+    /// How many bytes have arrived of the message that is currently being received on the bulk
+    /// lane.
     unfinished: u64,
     of_snapshots: u64,
 }
@@ -58,8 +60,9 @@ impl Arrivals {
         Arrivals { inbox, gossip, metrics, links, protocols, bulk_bytes }
     }
 
-    /// Attaches the outgoing connections, so that a peer can be redialled as soon as it proves to
-    /// be alive. Only the first call has an effect.
+    /// Gives this receiver access to the node's outgoing connections. When a peer connects to this
+    /// node, the peer is evidently alive, so any broken outgoing connection to it is redialled
+    /// immediately. Only the first call has an effect.
     pub fn attach(&self, links: Arc<SshLinks>) {
         let _already_attached = self.links.set(links);
     }
@@ -76,7 +79,9 @@ impl Arrivals {
     pub(super) fn knows(&self, peer: NodeId, message: &PeerMessage) -> bool {
         let least = match message {
             PeerMessage::Members(MemberMessage::Space(_)) => GOSSIP_PROTOCOL,
-            // Any version will do, but it must be known, because the encoding depends on it.
+            // Every protocol version supports this message, but the encoding depends on the
+            // version. Requiring the lowest version makes the check below fail until a handshake
+            // has revealed the peer's version.
             PeerMessage::Call(StoreCall::Ask { .. }) => PROTOCOL_VERSIONS.0,
             PeerMessage::Condition(_) | PeerMessage::Padding(_) => CONDITIONS_PROTOCOL,
             PeerMessage::Sites(_) => SITES_PROTOCOL,
@@ -188,7 +193,8 @@ mod tests {
     use crate::wire::peer::member_call::MemberSpace;
     use crate::wire::peer::sites::SiteMessage;
 
-    /// An older node would log a warning for every message that it cannot decode.
+    /// A node must not send a message that the peer is too old to decode, because the peer would
+    /// log a warning for each such message.
     #[test]
     fn older_programs_get_no_messages_that_they_do_not_know() {
         let metrics = Arc::new(Metrics::new("c", "n1"));

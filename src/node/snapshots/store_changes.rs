@@ -11,12 +11,14 @@ use crate::paxos::ballot::Slot;
 use std::time::Duration;
 use tracing::info;
 
-/// A store of at least this size is dropped before a peer's snapshot is loaded. Below this size,
-/// the old store and the new store both fit into the memory that a node keeps free for buffers.
+/// If the store has at least this size, the node drops it before loading a peer's snapshot. A
+/// smaller store is kept until the new store is ready, because the memory that the node reserves
+/// for buffers can hold both stores.
 const LARGE_STORE_BYTES: u64 = 64 << 20;
 
-/// If a node has dropped its store and the download then stalls for this long, the node reloads the
-/// store from its own disk. This leaves time to try several other peers first.
+/// How long the download of a peer's snapshot may stall after the node has dropped its store. After
+/// this time, the node reloads the store from its own disk. The time is long enough to try
+/// downloading from several other peers first.
 const STANDSTILL_MAX: Duration = Duration::from_secs(10);
 
 /// Whether the store has been dropped to free memory for a peer's snapshot. This happens at most
@@ -24,12 +26,14 @@ const STANDSTILL_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Room {
     NotMade,
-    /// The store was dropped. The download has reached `bytes`, and last made progress at `since`.
+    /// The store was dropped. `bytes` is the amount of the snapshot that has been downloaded, and
+    /// `since` is the time at which the download last made progress.
     Made {
         bytes: u64,
         since: Duration,
     },
-    /// The store is not dropped again until the node has caught up.
+    /// The store has already been dropped or rebuilt. It must not be dropped again until the node
+    /// has caught up.
     Used,
 }
 
@@ -37,7 +41,7 @@ enum Room {
 pub(super) enum RoleChange {
     /// The node is a learner without a store, and has started to build one.
     NeedsStore,
-    /// The node has no store, and no longer needs one.
+    /// The node has no store, and its current roles do not require a store.
     NeedsNone,
 }
 
@@ -50,8 +54,9 @@ pub(super) struct StoreChanges {
     room: Room,
     /// Whether the snapshots on disk come from a store that was discarded as corrupted.
     is_damaged: bool,
-    /// Whether the disk thread may still be rejecting snapshots that have only a header and no
-    /// data. It rejects them while this node needs a store.
+    /// Whether the disk thread may still assume that this node needs a store. Under that
+    /// assumption, the thread rejects any snapshot that has only a header and no data. The flag is
+    /// cleared when `follow_role` reports that no store is needed.
     wants_rows: bool,
 }
 
@@ -123,9 +128,10 @@ impl StoreChanges {
 
     /// Starts or cancels a rebuild, depending on whether this node is a learner without a store.
     pub(super) fn follow_role(&mut self, node: &mut Node<impl World>) -> Option<RoleChange> {
-        // Every joining node starts with a store. A non-learner normally drops that store when its
-        // configuration takes effect. But a node without a role stops following the log, and may
-        // never see that happen, so its store is dropped here.
+        // Every node has a store when it joins the cluster. If the node is not a learner, it
+        // normally drops the store when the configuration that adds the node takes effect. But a
+        // member without any role (a client) stops following the log, and may never reach that
+        // point. Its store is therefore dropped here.
         let is_client = node.replica().is_some_and(|now| now.is_client() && !now.is_outdated());
         if is_client && node.newest().is_some_and(|newest| newest.member(node.id()).is_some()) {
             node.applied.drop_store();
@@ -176,8 +182,8 @@ impl StoreChanges {
     /// Rebuilds from the local snapshot and log. If the log has been truncated, also requests a
     /// peer's snapshot.
     fn rebuild_from_own_disk(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
-        // Never rebuild a corrupted store from local data alone, because the corruption might
-        // recur.
+        // If the previous store was corrupted, always start from a peer's snapshot. Rebuilding from
+        // local data alone might reproduce the corruption.
         if !self.is_damaged && node.dropped() > Slot(0) {
             disk.rebuild(RebuildStep::LoadOwn { from: node.dropped() });
         }
@@ -205,7 +211,8 @@ impl StoreChanges {
         true
     }
 
-    /// Takes the new store if it has caught up.
+    /// Finishes the rebuild and returns the new store, if that store has replayed the log up to the
+    /// node's applied slot.
     pub(super) fn take_finished(&mut self, node: &Node<impl World>) -> Option<Box<Replay>> {
         let applied = node.applied.slot();
         let is_done = |new: &mut StoreRebuild| new.slot() == Some(applied) && node.lacks_store();

@@ -5,11 +5,12 @@
 
 use std::time::Duration;
 
-/// A sample expires after one to two periods of this length.
+/// Samples are grouped into periods of this length, and only the current and the previous period
+/// are kept. A sample therefore affects the distance for about 5 to 10 seconds.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// The samples must span at least this long, because samples taken close together may all have been
-/// delayed by the same pause.
+/// The distance is reported only if the first and the last sample are at least this far apart.
+/// Samples that are taken close together may all have been inflated by one brief stall.
 const SPAN_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy)]

@@ -10,14 +10,18 @@
 //! ballot that no old acceptor knows of, so skipping phase 1 could let two values be chosen for one
 //! slot.
 //!
-//! The leader fills the remaining slots of the old configuration with no-ops while commands wait,
-//! so a change takes only a few round trips. Reads also wait, from the moment that the leader
-//! proposes or learns of the change until it is re-elected. The heartbeats that confirm reads count
-//! only the old acceptors, so they would miss a leader elected by the new ones.
+//! To reach slot *i* + α quickly, the leader fills the remaining slots of the old configuration
+//! with no-ops. A change therefore takes only a few round trips, during which client commands wait.
 //!
-//! Only one change runs at a time. A leader proposes a change only after the no-op that starts its
-//! term is chosen and the previous change has taken effect. If the leader would not be a proposer
-//! in the new configuration, it must transfer leadership first.
+//! Reads also wait, from the moment that the leader proposes or learns of the change until it is
+//! re-elected. Before it serves a read, a leader confirms its leadership with a round of
+//! heartbeats. That round counts only the responses of the old acceptors, so it would not reveal
+//! that the new acceptors have elected another leader.
+//!
+//! Only one change runs at a time. A leader proposes a change only when two conditions hold: the
+//! previous change has taken effect, and the leader's first no-op after its election has been
+//! chosen. If the leader would not be a proposer in the new configuration, it must transfer
+//! leadership first.
 //!
 //! See Lamport, Malkhi, Zhou, "Reconfiguring a State Machine", §3. An exhaustive search of small
 //! cases shows that repeating phase 1 is necessary.
@@ -115,9 +119,10 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
-    /// If this node is the leader, proposes that the nodes which store no data truncate their logs
-    /// up to `slot`. The caller must check that enough learners have a snapshot of that slot. The
-    /// proposal may be lost, so the caller retries as needed.
+    /// Proposes a log entry that tells the nodes without a copy of the data to truncate their logs
+    /// up to `slot`. Does nothing unless this node is the leader. The caller must check that enough
+    /// learners have a snapshot that covers `slot`. The proposal may be lost, so the caller retries
+    /// as needed.
     pub fn propose_truncation(&mut self, slot: Slot, effects: &mut Effects<V>) {
         let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) else { return };
         if leading.own.is_empty() {
@@ -126,16 +131,18 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Returns the configuration in which this node leads, once its first no-op is chosen. By then,
-    /// the node knows every value that was chosen under earlier leaders.
+    /// Returns the number of the configuration that elected this node as leader. Returns `None` if
+    /// the node is not the leader, or if its first no-op has not been chosen yet. Once that no-op
+    /// is chosen, the node knows every value that was chosen under earlier leaders.
     pub fn leads_in(&self) -> Option<ConfigurationNumber> {
         let Phase::Leading(leading) = &self.proposer.as_ref()?.phase else { return None };
         let is_open = self.learner.chosen() >= leading.first_noop;
         (is_open || planted!(ChangeBeforeFirstNoop)).then_some(leading.configuration)
     }
 
-    /// Returns the voter generation (the random ID of its log) that node `id` last reported to this
-    /// leader. The node need not be an acceptor yet.
+    /// Returns the voter generation that node `id` last reported to this leader. A *voter
+    /// generation* is a random ID that identifies a node's log. Node `id` need not be an acceptor
+    /// yet.
     pub fn generation_of(&self, id: NodeId) -> Option<VoterGeneration> {
         let Some(Phase::Leading(leading)) = self.proposer.as_ref().map(|p| &p.phase) else {
             return None;
@@ -149,7 +156,8 @@ impl<V: Value> Replica<V> {
         Some(self.acceptor.as_ref()?.generation())
     }
 
-    /// Returns the end of the chosen prefix that node `id` reported during this leader's ballot.
+    /// Returns the slot up to which node `id` knows all chosen values, as reported to this leader
+    /// during its current ballot.
     pub(crate) fn position_of(&self, id: NodeId) -> Option<Slot> {
         let Phase::Leading(leading) = &self.proposer.as_ref()?.phase else { return None };
         leading.positions.get(&id).copied()
@@ -166,7 +174,8 @@ impl<V: Value> Replica<V> {
         let seen = self.proposer.as_ref().map_or(Ballot::ZERO, Proposer::highest);
         effects.append(Record::Voter(generation));
         self.acceptor = Some(Acceptor::reborn(generation, effects.end(), seen));
-        // The `Voter` record comes first, so it is durable before any promise or vote is sent.
+        // The `Voter` record precedes this promise and all later promises and votes in the log.
+        // Those are sent only once they are durable, so by then the `Voter` record is durable too.
         effects.append(Record::Promised(seen));
         self.settle(effects);
     }
@@ -197,16 +206,18 @@ impl<V: Value> Replica<V> {
         if !is_over || planted!(PhaseOneOnce) {
             return;
         }
-        // Announce the chosen slots before the ballot changes. Followers apply an announcement only
-        // to proposals of the same ballot.
+        // Announce the chosen slots while the old ballot is still in use. A follower marks an
+        // accepted value as chosen only if the announcement has the ballot under which the value
+        // was accepted.
         self.announce_chosen(effects);
         let Some(proposer) = &self.proposer else { return };
         if proposer_id(self.governing(), self.id).is_some() {
             self.start_campaign(effects);
             return;
         }
-        // The change removed this node's proposer role, so hand over now. This can happen if an
-        // earlier leader proposed the change, and this node recovered it in phase 1.
+        // The change removed this node's proposer role, so transfer leadership now. A leader never
+        // starts such a change itself. But an earlier leader may have proposed the change, and this
+        // node then had to complete it after finding it in phase 1.
         let ballot = proposer.leading();
         let successor = ballot.and_then(|ballot| Some((ballot, self.successor()?)));
         self.step_down(StepDown::Transferred, effects);

@@ -19,7 +19,8 @@ pub(super) struct Part {
     pub(super) leases: BTreeMap<LeaseId, u64>,
 }
 
-/// Reads etcd's keys at one revision, one part at a time. Skips keys whose lease has since expired.
+/// Reads etcd's keys as of one revision, and returns them one part at a time. Skips a key if its
+/// lease has expired since that revision.
 pub(super) struct Parts {
     reader: Reader,
     revision: u64,
@@ -64,12 +65,17 @@ impl Parts {
 #[derive(Default)]
 pub(super) struct Compared {
     pub(super) equal: u64,
-    /// The number of keys that are missing from one store because their lease has expired.
+    /// The number of keys that have a lease and exist only in etcd or only in the cluster. The
+    /// lease is assumed to have expired on the other side.
     pub(super) ended: u64,
 }
 
-/// Compares the current contents of etcd and the cluster. Fails if they differ, if etcd has a key
-/// newer than `revision`, or if the cluster has a key in `keys` that the import did not write.
+/// Compares the current contents of etcd with the range `keys` in the cluster. Fails in any of
+/// these cases:
+///
+/// * The contents differ.
+/// * A key in etcd was modified after `revision`.
+/// * A key in the cluster was not written by the import, according to `is_copy`.
 pub(super) async fn compare(
     (source, revision): (&Source<'_>, u64),
     (cluster, keys): (&impl Ask, KeyRange),

@@ -1,5 +1,6 @@
-//! Backward-compatible wrappers for the functions of the controller (`paxos-ctl`). They call the
-//! current implementation and convert its errors to the released [`Failure`] type.
+//! Wrappers that keep the functions of the controller (`paxos-ctl`) compatible with the public API
+//! of earlier releases. Each wrapper calls the current implementation, and converts its errors to
+//! the [`Failure`] type of those releases.
 
 use super::cluster::Cluster;
 use super::host_error::HostError;
@@ -173,8 +174,8 @@ pub mod gather {
         let (people, cluster) =
             (super::super::keys::people_text(&cluster.inventory.people)?, cluster.current());
         let mut facts = current::facts::gather::of_nodes(&cluster, options)?;
-        // The released API treats the list of authorized public keys (`people`) as one of the
-        // node's key files.
+        // In earlier releases, the field `keys` also covered the node's list of authorized public
+        // keys (`people`). So report `keys` as different if only that list differs.
         for found in facts.nodes.values_mut() {
             if found.keys == FileState::Same && found.lists.people != people {
                 found.keys = FileState::Differs;
@@ -289,7 +290,8 @@ pub mod status {
     }
 }
 
-/// Chooses the log from which a cluster continues after it lost its quorum.
+/// Supports recovery after a cluster has lost its quorum, by choosing which surviving node's log
+/// the cluster continues from.
 pub mod survivors {
     use crate::controller::facts::state::ClusterState;
     use crate::controller::host::remains::Remains;
@@ -317,7 +319,7 @@ pub mod verify {
         Ask, Interrupted, Meanwhile, Nodes, PREFIX, Pace, Stream, transfer, verdict, verify,
     };
 
-    /// Runs the eight checks of the Paxos roles in order. If `passive` is set, skips the checks
+    /// Runs the eight checks of `paxos-ctl verify` in order. If `passive` is set, skips the checks
     /// that change the leader. Fails if the keys needed to query the nodes are missing, or if the
     /// user interrupts the checks.
     pub fn verify_cluster(cluster: &Cluster, passive: bool) -> Result<Vec<Verdict>, Failure> {
@@ -333,9 +335,9 @@ impl KeysError {
 }
 
 impl Program {
-    /// Stores a copy of the executable `file` in `keys_dir`, together with the same release's
-    /// executables for other architectures. Existing copies are kept. A failure leaves no partial
-    /// copy.
+    /// Copies the executable `file` into `keys_dir`. Also copies the executables that were built
+    /// from the same release for other CPU architectures. Existing copies are kept. A failure
+    /// leaves no partial copy.
     pub fn keep(&self, file: &Path, keys_dir: &Path) -> Result<(), Failure> {
         Ok(self.keep_in(file, keys_dir)?)
     }
@@ -360,9 +362,9 @@ impl Blocker {
 }
 
 impl Bootstrap {
-    /// Logs in to a host and inspects it. `candidates` lists, in order of preference, the
-    /// executables that could run as the controller's agent on the host. If `private` is set, only
-    /// the login user may read the files that are created.
+    /// Logs in to a host and inspects it. `candidates` lists the executables that could run as the
+    /// agent (the controller's helper process on the host), in order of preference. If `private` is
+    /// set, files that this session creates on the host are readable only by their owner.
     pub fn open(
         login: &Login,
         private: bool,

@@ -1,9 +1,12 @@
 //! Rate-limits failed logins per source address.
 //!
-//! Each failed attempt adds to the source's debt, a duration that drains in real time. While the
-//! debt is too high, all attempts from that source are delayed. Correct attempts are delayed too.
-//! Otherwise an attacker could take any delay as a sign of a wrong guess, and try the next password
-//! without waiting.
+//! Each source has a *debt*, which is a duration. Every failed attempt increases the debt, and the
+//! debt decreases by one second per second. While the debt is too high, the responses to all
+//! attempts from that source are delayed.
+//!
+//! This includes attempts with correct credentials. If only wrong guesses were delayed, an attacker
+//! would know that a guess was wrong as soon as the response was late. The attacker could then try
+//! the next password without waiting.
 
 use crate::etcd::status::Status;
 use sha2::{Digest, Sha256};
@@ -33,8 +36,9 @@ const KNOWN_MAX: usize = 1024;
 pub(super) struct Delays {
     /// For each source, the time at which its debt reaches zero.
     debts: Mutex<HashMap<Option<IpAddr>, Instant>>,
-    /// Digests of invalid login tokens seen before. Repeating one adds no debt, because a client
-    /// that retries an outdated token is not guessing.
+    /// The digests of the invalid login tokens seen so far. An attempt that repeats such a token
+    /// adds no debt. It comes from a client that retries with an outdated token, and is not a new
+    /// guess.
     known: Mutex<HashSet<[u8; 32]>>,
 }
 

@@ -31,10 +31,11 @@ const STREAMS_MAX: u32 = 16_384;
 
 /// The HTTP/2 flow-control windows for one call and for a connection.
 ///
-/// The connection window is much larger because of a check in h2. It charges up to 256 bytes for
-/// each unread frame, and closes the connection if the total exceeds half of the connection window.
-/// One call's window can hold 13,107 messages of five bytes each, for which h2 would charge over 3
-/// MiB.
+/// The connection window is much larger because of a check in the h2 crate. h2 counts up to 256
+/// bytes for each unread frame, even for a tiny frame. It closes the connection if the total
+/// exceeds half of the connection window. A client can fill one call's window with 13,107 frames
+/// that each hold a five-byte message. h2 counts those frames as over 3 MiB, which must stay below
+/// half of the connection window.
 const STREAM_WINDOW: u32 = 65_535;
 const CONNECTION_WINDOW: u32 = 8 << 20;
 
@@ -60,8 +61,9 @@ pub(super) struct Door {
     pub(super) guard: Option<Arc<Guard>>,
     pub(super) waits: Waits,
     pub(super) connections: Arc<Connections>,
-    /// Connection permits, shared fairly among users. A user's connection without a permit is
-    /// closed when a new client is waiting to connect.
+    /// Permits that divide the listener's connections fairly among users. A connection beyond its
+    /// user's share gets no permit. It is still served, but is closed when a new client has to wait
+    /// for a free connection.
     pub(super) of_users: Arc<Loans>,
 }
 
@@ -86,12 +88,13 @@ pub(super) struct Connection {
     pub(super) visitor: Visitor,
     may_half_close: bool,
     shares: Mutex<Vec<Arc<Share>>>,
-    /// The memory account for calls that have no login, or whose login has not been verified yet.
+    /// Tracks and limits the memory used by calls that have no login, or whose login has not been
+    /// verified yet.
     pub(super) of_strangers: Arc<Account>,
     place: HttpPermit,
     calls: Mutex<usize>,
-    /// Cancel this token to close the connection gracefully: streams are closed, and other calls
-    /// finish.
+    /// Cancel this token to close the connection gracefully. Streaming calls, such as watches, are
+    /// aborted, and other calls run to completion.
     pub(super) closing: CancellationToken,
     /// Cancel this token to close the connection immediately.
     pub(super) cut: CancellationToken,
@@ -105,8 +108,9 @@ impl Connection {
         self.door.guard.is_none() || *has_certificate || login.load().is_some()
     }
 
-    /// Charges memory for an unauthenticated call. The call keeps its headers in memory while it
-    /// waits, so the charge includes headers of the maximum size.
+    /// Counts the memory of an unauthenticated call against `of_strangers`, or fails if the limit
+    /// has been reached. The amount includes headers of the maximum size, because the call keeps
+    /// its headers in memory while it waits for authentication.
     pub(super) fn charge_stranger(&self) -> Result<Charge, Status> {
         let charge = || self.of_strangers.charge(CALL_BYTES + HEAD_BYTES_MAX as usize);
         self.of_strangers.has_room().then(charge).ok_or(Status::TOO_MANY_REQUESTS)
@@ -130,9 +134,11 @@ impl Connection {
     }
 }
 
-/// A guard that marks a connection as busy during a call, which protects it from eviction.
-/// Connections of unauthenticated clients are not marked, so that they cannot lock other clients
-/// out.
+/// A guard that marks a connection as busy during a call. At the connection limit, idle connections
+/// are evicted to make room for new clients, but busy connections are not.
+///
+/// The connection of an unauthenticated client is never marked as busy. Otherwise such clients
+/// could occupy all connections and lock other clients out.
 pub(super) struct InUse(pub(super) Arc<Connection>, bool);
 
 impl InUse {
@@ -226,7 +232,8 @@ async fn attend(peer: Peer, connection: Arc<Connection>, distrusted: BoxFuture<'
     }
 }
 
-/// Handles one call. An HTTP/1 client may already have half-closed the connection.
+/// Handles one call. An HTTP/1 client may close its sending side after the request, and still wait
+/// for the response.
 async fn answer(
     peer: Peer,
     connection: Arc<Connection>,

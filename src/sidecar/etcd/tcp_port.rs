@@ -20,15 +20,16 @@ use tracing::{info, warn};
 /// closed for at most this long.
 const BIND_EVERY: Duration = Duration::from_millis(50);
 
-/// The default connection limit of a port. The sidecar forwards its clients' watches over one
-/// channel to a node, and that channel can carry the watches of this many clients.
+/// The default connection limit of a port. The sidecar forwards all watches of its clients to a
+/// node over a single SSH channel. The limit is the number of clients whose watches that channel
+/// can carry.
 const CONNECTIONS_MAX: u64 = 8192;
 
 /// The file descriptors reserved for handshakes, the other listeners, and connections to nodes.
 const FILES_KEPT: u64 = 768;
 
-/// The memory needed per connection, for its buffers and its guaranteed share of request and
-/// response memory.
+/// The memory needed per connection. It covers the connection's buffers, and the minimum amount
+/// that every connection may use for requests and responses.
 const CONNECTION_BYTES: u64 = 256 << 10;
 
 /// Raises the open-file limit to the hard limit, and returns how many connections each port can
@@ -58,10 +59,11 @@ pub(super) struct TcpPort {
 #[derive(Default)]
 struct Sockets {
     listener: OnceLock<TcpListener>,
-    /// The marker socket of [`TcpPort::mark_as_serving`]. It is declared after `listener`, so that
-    /// the marker stays until the port is closed.
+    /// The marker socket of [`TcpPort::mark_as_serving`]. Fields are dropped in declaration order,
+    /// so this field must follow `listener` for the marker to exist until the port is closed.
     marker: OnceLock<UnixDatagram>,
-    /// Held while binding, so that one task does not mistake another task's listener for etcd.
+    /// Held while binding the port. If two tasks of this sidecar tried to bind at the same time,
+    /// one would find the port in use and wrongly conclude that etcd has it.
     binding: Mutex<()>,
 }
 
@@ -71,8 +73,9 @@ pub(super) enum Holder {
     ThisSidecar,
     /// Another sidecar, which already serves the data that was imported from etcd.
     ServingSidecar,
-    /// Any other process is assumed to be etcd. The sidecar cannot verify this with a request,
-    /// because etcd may require a client certificate.
+    /// A process that is not known to be a sidecar, and is therefore assumed to be etcd. The
+    /// sidecar cannot confirm the assumption by sending a request, because etcd may require a
+    /// client certificate.
     Etcd,
 }
 
@@ -110,9 +113,11 @@ impl TcpPort {
         Ok(port)
     }
 
-    /// Binds the marker socket, which shows that a sidecar serves the imported data on this port.
-    /// During a restart, the new sidecar may start before the old one has exited. Without the
-    /// marker, it would mistake the old sidecar for etcd.
+    /// Binds the marker socket, which tells other sidecars that this port belongs to a sidecar that
+    /// serves the data imported from etcd.
+    ///
+    /// During a restart, the new sidecar may start before the old sidecar has exited. Without the
+    /// marker, the new sidecar would find the port in use and assume that etcd is still running.
     pub(super) fn mark_as_serving(&self) {
         if let Ok(marker) = marker_name(self.address).and_then(|it| UnixDatagram::bind_addr(&it)) {
             self.sockets.marker.get_or_init(|| marker);

@@ -1,14 +1,17 @@
-//! Reports the number and size of the keys under a prefix, grouped by their next path component.
+//! Reports the number and size of the keys under a prefix, grouped by the path component that
+//! follows the prefix. For example, under `app/`, the keys `app/a/1` and `app/a/2` form the group
+//! `app/a/`.
 //!
-//! No reported figure may depend on a key that the client is not allowed to read.
+//! The report must reveal nothing about keys that the client is not allowed to read, so such keys
+//! must not affect any of its numbers.
 
 mod scan;
 
 use bytes::Bytes;
 use std::cmp::Reverse;
 
-/// The maximum number of groups in a response. They fill several screens, and take less than 1 MiB
-/// even with the longest keys.
+/// The maximum number of groups in a response. This many groups are enough to fill several screens,
+/// and take less than 1 MiB even with the longest keys.
 const PARTS_MAX: usize = 200;
 
 /// The space used by the keys under a prefix.
@@ -21,13 +24,13 @@ pub struct Usage {
     pub(crate) parts: Vec<UsagePart>,
     /// The usage of leases. Included only when an admin requests a report for the whole store.
     pub(crate) leases: Option<LeaseUsage>,
-    /// The quotas that affect the prefix. The node that the client is connected to fills them in
-    /// from its settings.
+    /// The storage quotas that affect the prefix. Quotas are node settings and not part of the
+    /// store, so this field is filled in by the node to which the client is connected.
     pub(crate) quotas: Vec<QuotaUsage>,
 }
 
-/// The number of leases and their approximate memory. The keys attached to them are counted as
-/// ordinary keys instead.
+/// The number of leases and their approximate memory use. `bytes` excludes the keys that are
+/// attached to the leases, because those are counted with all other keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeaseUsage {
     pub(crate) count: u64,
@@ -43,7 +46,8 @@ pub(crate) struct QuotaUsage {
     pub(crate) bytes: Option<u64>,
 }
 
-/// The usage of one group: all keys under `name` if it ends with a slash, or else a single key.
+/// The usage of one group. If `name` ends with a slash, the group consists of all keys with that
+/// prefix. Otherwise the group is the single key `name`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct UsagePart {
     pub(crate) name: Bytes,

@@ -1,12 +1,12 @@
 //! The client side of an SSH channel.
 //!
-//! russh's callbacks, which never wait, buffer incoming data in an [`Inbox`]. The SSH window of a
-//! command is only extended while its inbox has free space, so a slow reader applies backpressure
-//! to the node.
+//! russh delivers incoming data to callbacks, which store it in an [`Inbox`] without ever waiting.
+//! On a channel that runs a command, the client extends the SSH flow-control window only while the
+//! inbox has free space. A slow reader therefore applies backpressure to the node.
 //!
 //! Outgoing data passes through a short queue to a task that owns the channel's write half. Callers
-//! do not write directly because they can be cancelled, and cancelling a write partway would
-//! permanently leak part of the window.
+//! do not write directly, because their futures can be cancelled. A write that is cancelled partway
+//! may have reserved window space for data that is never sent, and that space is lost permanently.
 
 use crate::transport::settings::CLIENT_WINDOW_BYTES;
 use crate::transport::shortcut::Shortcut;
@@ -22,11 +22,12 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// this limit. A channel without flow control is closed if it exceeds the limit.
 pub const INBOX_BYTES_MAX: usize = 64 << 20;
 
-/// The client stops extending a command's window once this much output is unread. The value is
-/// large because the caller may send all of its input before it starts to read.
+/// The client stops extending the SSH window once this much of a command's output is unread. The
+/// value is large because the caller may send all of its input before it starts to read.
 ///
-/// Up to two more windows of data can arrive afterwards: one in flight and one that was just
-/// granted. Both must still fit within `INBOX_BYTES_MAX`.
+/// After that point, the node can still send up to twice the window size: one window of data may be
+/// in flight, and the client may have just granted another. The value leaves room for that data
+/// below `INBOX_BYTES_MAX`.
 pub(super) const UNREAD_BYTES_MAX: usize = INBOX_BYTES_MAX - 2 * CLIENT_WINDOW_BYTES as usize;
 
 /// A lower alternative to `UNREAD_BYTES_MAX`, for callers that read output while they send input.
@@ -131,8 +132,9 @@ impl Inbox {
 
     /// Lets russh extend the SSH window while fewer than `limit` bytes are unread.
     ///
-    /// russh extends the window as data is taken from its own `queue`. That data can be discarded,
-    /// because the callbacks have already copied it to the inbox.
+    /// russh delivers incoming data twice: to the callbacks, which copy it to the inbox, and to
+    /// `queue`. It extends the window only as data is taken from `queue`. So this function reads
+    /// and discards the data in `queue`, and pauses while the inbox is at the limit.
     async fn grant_window(&self, mut queue: ChannelReadHalf, limit: usize) {
         while queue.wait().await.is_some() {
             while self.lock().bytes >= limit {
@@ -318,8 +320,8 @@ async fn write_input(
         input.close();
         write.eof().await
     };
-    // russh does not wake a writer that is waiting for window space when the channel closes, so
-    // watch the inbox for the close as well.
+    // If the channel closes while a write is waiting for window space, russh never wakes that
+    // write. So also wait for the inbox to report that the channel has closed.
     tokio::select! {
         _ended = async { let _ended = writing.await; std::future::pending::<()>().await } => {}
         () = inbox.over.cancelled() => {}

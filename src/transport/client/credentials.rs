@@ -68,7 +68,7 @@ pub enum CredentialsError {
     NoCa {
         /// The known-hosts file.
         path: PathBuf,
-        /// The host's principal.
+        /// The name that the host's certificate must list as a principal.
         host: String,
     },
 }
@@ -184,8 +184,9 @@ fn is_pair(identity: &ClientIdentity) -> bool {
     }
 }
 
-/// Returns an identity that signs through the agent. The agent's key is selected by the `.pub` file
-/// next to `path`, or by the certificate if that file is unusable.
+/// Returns an identity that signs through the ssh-agent. The public key in the file `PATH.pub`
+/// determines which of the agent's keys is used. If that file is unusable, the public key in
+/// `certificate` is used instead.
 fn with_agent(
     path: &Path,
     certificate: Option<Box<Certificate>>,
@@ -230,8 +231,9 @@ pub fn load_host_check(files: &[PathBuf], host: &str) -> Result<HostCheck, Crede
 /// Describes a rejected certificate for an error message, and mentions if it has expired or is not
 /// yet valid.
 ///
-/// Call this after the node has responded, and pass the time at which the login request was sent.
-/// The node checked the certificate at some point between that time and now.
+/// Call this after the node has rejected the login. `asked` is the time at which the login request
+/// was sent. The node checked the certificate at an unknown time between `asked` and now, so the
+/// description mentions a certificate that was invalid at any time in that interval.
 pub(super) fn describe(certificate: &Certificate, asked: SystemTime) -> String {
     let [asked, now] = [asked, SystemTime::now()]
         .map(|time| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
@@ -262,7 +264,7 @@ impl ClientIdentity {
                 certificate.critical_options().contains_key(FORCE_COMMAND)
             }
             ClientIdentity::Key(_) => false,
-            // The agent may hold a certificate.
+            // No certificate was configured, but the agent may hold a certificate with that option.
             ClientIdentity::Agent { certificate: None, .. } => true,
         }
     }

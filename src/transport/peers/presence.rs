@@ -1,9 +1,11 @@
 //! Exchanges *presence* messages on an outgoing link (a connection to a peer).
 //!
 //! A presence message identifies the sender's process, and states whether the sender is *fenced*
-//! (barred from voting). A cloned machine has the same certificate as the real node, so a link may
-//! lead to a clone by mistake. If the clone is fenced, this module moves the link back to the real
-//! node as soon as that node is reachable.
+//! (barred from voting).
+//!
+//! If a peer's machine is cloned, the clone has the same certificate as the real peer, so this node
+//! may connect to the clone by mistake. If the clone reports that it is fenced, this module
+//! reconnects to the real peer as soon as the real peer is reachable.
 
 use super::PeerAddress;
 use super::call_back::Ways;
@@ -22,8 +24,9 @@ pub(super) struct Exchange<'a> {
     processes: &'a Processes,
     peer: NodeId,
     location: Option<Location>,
-    /// The clock reading in the peer's latest presence message. This node echoes the reading in its
-    /// own messages, to prove that it was alive at that time.
+    /// The value of the peer's clock in the peer's latest presence message. This node sends the
+    /// value back in its own messages. That proves to the peer that this node was still alive after
+    /// the peer read its clock.
     peer_clock: AtomicU64,
 }
 
@@ -51,12 +54,13 @@ impl<'a> Exchange<'a> {
     }
 }
 
-/// Looks for the real node while a link may be leading to a clone. The caller uses this for a link
-/// that was not made to the peer's configured address. `current` identifies the process at the
-/// other end of that link. Returns a replacement link as soon as a different process responds.
+/// Tries to replace a link that may be connected to a clone of the peer. The caller runs this
+/// function alongside a link that was not made to the peer's configured address. `current`
+/// identifies the process at the other end of that link.
 ///
-/// The peer is only dialled if `current` is suspect: either it is fenced, or this node's link for
-/// consensus traffic leads to a different process.
+/// The function dials the peer periodically while there is a sign that `current` is a clone: either
+/// `current` is fenced, or this node's link for consensus traffic is connected to a different
+/// process. It returns the new link as soon as a process other than `current` responds.
 pub(super) async fn find_replacement(
     context: &LinkContext,
     peer: &PeerAddress,

@@ -1,13 +1,14 @@
 //! Authenticates the client of one accepted connection, and handles the requests on its channels.
 //!
 //! russh calls the methods of [`Guest`] from the connection's event loop, so a method that waited
-//! would stall every channel. Incoming data is copied into a bounded buffer. russh's per-channel
-//! queue is not used, because it also holds window adjustments and stalls the connection when full.
-//! A `batch` command that stops reading while it sends long responses would fill that queue, and
-//! then deadlock waiting for a window adjustment.
+//! would stall every channel. The methods copy incoming data into a bounded buffer.
+//!
+//! Using russh's per-channel queue instead could deadlock. That queue holds both data and window
+//! adjustments, and stalls the connection when full. If `paxos batch` stopped reading to send a
+//! long response, its input would fill the queue and block the window adjustment that it needs.
 //!
 //! If the server closes a channel first, russh keeps the channel's state until the connection
-//! closes. The total number of channels over a connection's lifetime is therefore limited.
+//! closes. To bound that memory, a connection may open only a limited number of channels in total.
 
 use super::channel::{EXIT_OVERFLOW, GuestChannel, Purpose, TRICKLE_WINDOW};
 use super::context::GuestContext;
@@ -48,7 +49,7 @@ pub(crate) struct Guest {
     /// Set once, when the client has authenticated.
     known: Arc<SetOnce<Visitor>>,
     principal: Option<Principal>,
-    /// The accepted login, held here until authentication completes and it moves to `known`.
+    /// The accepted login. It is moved to `known` when russh completes the authentication.
     visitor: Option<Visitor>,
     refusals: u32,
     channels: HashMap<ChannelId, GuestChannel>,
@@ -106,7 +107,7 @@ impl Guest {
         }
     }
 
-    /// Warns if the member `id`, which logged in with its plain key, has an expired certificate.
+    /// Warns if member `id` has an expired certificate, which a plain-key login does not reject.
     fn warn_if_overdue(&self, trust: &Trust, id: NodeId, now: SystemTime) {
         if let Some(since) = trust.overdue(id, now) {
             self.context.counters.overdue_members.increment();
@@ -192,7 +193,7 @@ impl Guest {
         session.channel_success(id)
     }
 
-    /// Returns the longest pause between socket reads that any channel needs for backpressure.
+    /// Returns how long to pause socket reads for backpressure: the longest that any channel needs.
     fn pause(&self) -> Duration {
         self.channels.values().map(GuestChannel::pause).max().unwrap_or_default()
     }
@@ -250,7 +251,7 @@ impl Drop for Guest {
         if self.principal.is_none() {
             self.context.counters.unauthenticated_ended.increment();
             let refusals = self.refusals;
-            // russh rejects expired certificates and bad signatures without reporting the reason.
+            // russh rejects expired certificates and bad signatures without telling this handler.
             throttled!(
                 info,
                 source = %self.source,

@@ -48,8 +48,9 @@ impl Farewell {
     }
 }
 
-/// Sends `message`, and then reads until the client disconnects. Closing a socket with unread data
-/// would reset the connection, and the client could lose the message.
+/// Sends `message`, and then discards the client's input until the client disconnects. If the
+/// server closed the socket with input still unread, the kernel would send a TCP reset, and the
+/// client could lose the message.
 async fn tell(mut stream: TcpStream, message: &[u8]) -> io::Result<()> {
     stream.write_all(message).await?;
     stream.shutdown().await?;

@@ -49,8 +49,9 @@ impl<'de> Deserialize<'de> for Moment {
         let text = String::deserialize(deserializer)?;
         let time: SystemTime = humantime::parse_rfc3339(&text).map_err(serde::de::Error::custom)?;
         let span = time.duration_since(UNIX_EPOCH).map_err(serde::de::Error::custom)?;
-        // A leap second at the end of the year 9999 is out of range. Clamp it, so that the value
-        // survives a round trip.
+        // The parsed time can exceed `LAST_MICROSECOND` if it is a leap second at the end of the
+        // year 9999. Clamp it as `text` does, so that formatting and parsing the result gives the
+        // same value again.
         Ok(Moment(Moment::since_epoch(span).0.min(LAST_MICROSECOND)))
     }
 }
@@ -124,14 +125,16 @@ pub enum What {
     ProposerClash,
     /// The node's acceptor has lost promises or votes from its log, and stops voting.
     Fenced,
-    /// The autopilot (an optional feature) replaces a dead acceptor. Older releases cannot parse
-    /// this event, but it occurs only if the feature is enabled.
+    /// The autopilot (optional automatic replacement of failed nodes) replaces a dead acceptor.
+    /// Older releases cannot parse this event. They encounter it only if the operator has enabled
+    /// the autopilot.
     Autopilot,
 }
 
 impl What {
-    /// Returns whether an event of this type for the slots `first..=last` belongs in the trace of
-    /// `slot`. Phase 1 messages apply to every slot from `first` onwards.
+    /// Returns whether an event of this type belongs in the *trace* of `slot`, which is the list of
+    /// events that show how the slot was chosen. `first..=last` are the slots that the event
+    /// concerns. Phase 1 messages concern every slot from `first` onwards.
     pub fn covers(self, first: Option<u64>, last: Option<u64>, slot: u64) -> bool {
         match (self, first, last) {
             (What::Prepare | What::Promise, Some(first), _) => first <= slot,
@@ -197,14 +200,14 @@ pub struct ProtocolEvent {
     /// The ballot that the event concerns.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub ballot: Option<JsonId>,
-    /// The ballot's election counter.
+    /// The counter part of the ballot, which increases with each election attempt.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub counter: Option<u64>,
     /// The ballot's proposer id.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub proposer: Option<u8>,
-    /// The first slot that the event concerns. In a promise, the acceptor knows that all slots
-    /// before this one are chosen.
+    /// The first slot that the event concerns. For a `Promise`, this is the first slot that the
+    /// acceptor does not know to be chosen.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub first: Option<u64>,
     /// The last slot that the event concerns.
@@ -213,7 +216,7 @@ pub struct ProtocolEvent {
     /// How many votes a promise reports.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub votes: Option<u64>,
-    /// The higher ballot that the acceptor has already promised.
+    /// For `Refused` and `PreVoteAnswer`, the ballot that the acceptor has already promised.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub promised: Option<JsonId>,
     /// Further details.

@@ -11,8 +11,9 @@ pub(crate) const REDACTED: &str = "[redacted]";
 /// The common suffix of the `BEGIN` and `END` lines of a PEM private key.
 const PEM_MARK: &str = "PRIVATE KEY-----";
 
-/// Two strings that reveal a key in base64: the start of an OpenSSH private key's body, and the
-/// start of a PEM file that was base64-encoded as a whole.
+/// Base64 strings that indicate a private key. The first is how the body of every OpenSSH private
+/// key starts. The second is the encoding of `-----BEGIN`, and appears when a whole PEM file has
+/// been base64-encoded.
 const ENCODED_MARKS: [&str; 2] = ["b3BlbnNzaC1rZXktdjE", "LS0tLS1CRUdJTi"];
 
 /// A run of at least this many base64 characters is treated as part of a key, rather than as an

@@ -27,7 +27,8 @@ use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Timeout for a node's first response after it starts. It may have to read gigabytes of log first.
+/// The timeout for a node's first response after startup. The node may have to read gigabytes of
+/// its log before it can respond.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
 /// Timeout for electing a leader. Allows a few elections at the longest election timeout.
@@ -42,7 +43,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// How many log lines to include in the error when a node exits unexpectedly.
 const LAST_WORDS: usize = 10;
 
-/// Returns the text under which a node's restart is printed and recorded in the journal.
+/// Returns the description of the step that restarts `node`. `paxos-ctl` prints this text, and
+/// records it in its journal of operations.
 pub(crate) fn restart_step(node: &str) -> String {
     format!("{node}: restart")
 }
@@ -53,7 +55,8 @@ pub(crate) struct NodeManager<'a> {
     pub(crate) client: NodeClient,
 }
 
-/// The membership, and the responses of the members by name.
+/// The cluster's membership, and each member's response to a status query. The maps are keyed by
+/// node name.
 struct Survey {
     membership: Option<Membership>,
     answers: BTreeMap<String, NodeAnswer>,
@@ -76,7 +79,8 @@ pub(crate) fn restart_in_turn(
     if let Some(first) = nodes.first()
         && let Err(failure) = manager.must_spare(&first.name, Disruption::Restart)
     {
-        // Emit the step anyway, so that scripts can see which node's restart was refused.
+        // Report the restart step although it will not run. A script that reads the output can then
+        // see for which node the restart was refused.
         say(&restart_step(&first.name))?;
         return Err(failure);
     }
@@ -98,11 +102,12 @@ pub(crate) fn restart_in_turn(
     Ok(nodes.into_iter().map(|node| node.name.clone()).collect())
 }
 
-/// Waits until the running nodes respond and have a leader. `resume` calls this in case a
-/// deployment was interrupted during its final wait.
+/// Waits until the running nodes respond and have a leader. This wait is also the last step of a
+/// deployment. `paxos-ctl resume` repeats it, because the deployment may have been interrupted
+/// during that step.
 pub(crate) fn wait_until_serving(cluster: &Cluster) -> Result<(), Failure> {
     let mut running = cluster.named_nodes(&[])?;
-    // Unreachable hosts were reported earlier.
+    // Skip a node if its host is unreachable. The deployment has already reported that error.
     running.retain(|node| cluster.runs(node).unwrap_or(false));
     NodeManager::of(cluster)?.wait(&running)
 }
@@ -127,7 +132,8 @@ impl<'a> NodeManager<'a> {
         self.cluster.known_node(&leader)
     }
 
-    /// Restarts a node if the cluster can spare it, and waits for it to rejoin.
+    /// Restarts a node and waits for it to rejoin. Fails without restarting the node if stopping it
+    /// would make the cluster unavailable.
     pub(crate) fn restart(&self, node: &NodeSpec) -> Result<(), Failure> {
         let before = self.must_spare(&node.name, Disruption::Restart)?;
         self.stop_and_start(node)?;
@@ -171,7 +177,9 @@ impl<'a> NodeManager<'a> {
             let applied = status.map(|status| status.applied_slot);
             let transfer = status.and_then(|status| status.snapshot_transfer.as_ref());
             let received = transfer.map(|transfer| transfer.received_bytes);
-            // If the target is unknown, report no progress, so that the wait times out.
+            // `None` means that the node has caught up, and `Some` holds its progress. If no node
+            // reported a chosen slot, `target` is unknown. In that case, return a progress value
+            // that never changes, so that the wait times out.
             target.map_or(Some((None, None)), |_| (applied < target).then_some((applied, received)))
         })?;
         let Err((applied, _)) = caught_up else { return Ok(()) };
@@ -209,8 +217,8 @@ impl<'a> NodeManager<'a> {
         for member in state.iter().flat_map(|state| state.known().members) {
             let Some(direct) = Contact::at(&member.name, &member.address) else { continue };
             let node = self.cluster.topology.node(&member.name);
-            // A member that was removed from the inventory may not accept direct connections, so
-            // also try to reach it through its host's SSH login.
+            // This member has been deleted from the inventory, and its port might not be reachable
+            // from this machine. So also try to connect through an SSH login on the member's host.
             if node.is_none()
                 && let Some(paths) = noted_paths(self.cluster, &member.name)
                 && let Some(login) = paths.connection.login()
@@ -256,8 +264,9 @@ impl<'a> NodeManager<'a> {
     fn answers_with_grace(&self, nodes: &[&NodeSpec], grace: Duration) -> Result<(), Failure> {
         let mut waiting = nodes.to_vec();
         let mut last = None;
-        // A node counts as dead only if it is missing in two consecutive polls. Processes are
-        // identified by their command line, which is briefly empty during `exec`.
+        // Consider a node dead only if its process is not found in two consecutive polls. One poll
+        // can miss a live process, because processes are identified by their command line, which is
+        // briefly empty during `exec`.
         let mut missing: Vec<&NodeSpec> = Vec::new();
         let mut progress = Vec::new();
         loop {

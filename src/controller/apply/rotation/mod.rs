@@ -1,13 +1,18 @@
 //! Renews, rotates and revokes the credentials of a running cluster.
 //!
-//! The commands are implemented in `revoke`, [`renewal`] (which systemd can run on a [`schedule`]),
-//! [`rotate`] (CAs), [`rotate_node`] (node keys) and `resume`. The other modules support them:
+//! The commands are implemented in `revoke`, [`renewal`], [`rotate`] (for CAs), [`rotate_node`]
+//! (for node keys) and `resume`. The other modules support them:
 //!
-//! * [`commands`] loads the CA keys that a command needs, and `operation` encodes the command for
-//!   the journal.
-//! * [`delivery`] sends credentials to all nodes, using `install` for each node. `publish` also
-//!   writes the trust bundle to the replicated log.
-//! * [`newest`] detects an outdated keys directory, and `clock` detects clock skew.
+//! * [`schedule`] lets systemd run the renewal periodically.
+//! * [`commands`] loads the CA keys that a command needs.
+//! * `operation` encodes a command for the journal of `paxos-ctl`, so that the command can be
+//!   resumed after an interruption.
+//! * [`delivery`] sends credentials to all nodes, using `install` for each node.
+//! * `publish` writes the trust bundle (the signed list of trusted CAs and revocations) to the
+//!   replicated log.
+//! * [`newest`] detects that the operator's local keys directory has an older trust bundle than the
+//!   hosts.
+//! * `clock` detects clock skew.
 //! * `proof` checks that no node still needs a CA that is about to be dropped.
 //! * `test_cluster` simulates a cluster for unit tests.
 

@@ -1,6 +1,6 @@
 //! Replaces one node's private key without downtime.
 //!
-//! 1. Record the old public key in the keys directory.
+//! 1. Record the old public key in the operator's keys directory.
 //! 2. Generate a new key on the node's host. The node still uses the old key.
 //! 3. Certify the new key and deliver the certificates, which makes the node switch keys.
 //! 4. Test logins to and from the node, because the next step cannot be undone.
@@ -9,12 +9,13 @@
 //! The node is not restarted. The new private key must never leave its host, and a key must never
 //! be revoked while the node uses it.
 //!
-//! Anyone with the cluster's keys can resume, because every step is idempotent. The record from
-//! step 1 marks the rotation as unfinished, and the certificates on the host show which key is in
-//! use (see [`node_key`](crate::transport::pki::node_key)).
+//! Every step is idempotent, so any operator who has the keys directory can resume an interrupted
+//! rotation. The record from step 1 marks the rotation as unfinished, and the certificates on the
+//! host show which key is in use (see [`node_key`](crate::transport::pki::node_key)).
 //!
-//! Another command, such as a renewal, may run before the rotation is resumed. It certifies the key
-//! that the node uses at the time. If that is the old key, resuming simply repeats step 3.
+//! Another command, such as a certificate renewal, may run before the rotation is resumed. That
+//! command certifies whichever key the node is using. If the node is still using the old key, the
+//! resumed rotation repeats step 3 to certify the new key.
 
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Reached};
@@ -78,7 +79,8 @@ impl KeyManager<'_> {
         self.replace_node_key(&mut issuer, node, say)
     }
 
-    /// Continues all unfinished node key rotations, except for nodes in `left_out`.
+    /// Continues all unfinished rotations of node keys. Skips the nodes that the operator has
+    /// excluded with `--force`.
     pub(super) fn go_on_replacing(
         &self,
         issuer: &mut Issuer,

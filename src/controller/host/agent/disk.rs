@@ -20,12 +20,12 @@ const SYNCS: usize = 200;
 /// The size of each write, which is similar to a small batch of write-ahead log records.
 const BLOCK_BYTES: usize = 4096;
 
-/// The time limit for the measurement. If a disk needs longer, the samples taken so far already
-/// show that it is slow.
+/// The measurement stops after this time, even if it has fewer than `SYNCS` samples. The samples
+/// taken by then are enough to show that the disk is slow.
 const SYNC_LIMIT: Duration = Duration::from_secs(2);
 
-/// A scratch file is considered abandoned if it has not been modified for this long. The value
-/// allows for a disk that stalls occasionally.
+/// A scratch file is considered abandoned if it has not been modified for this long. The time is
+/// generous, so that a running check does not lose its file while the disk stalls.
 const SCRATCH_IS_LEFT: Duration = Duration::from_secs(600);
 
 /// The byte that fills each block. It is not zero because a file system may skip writing zeros.

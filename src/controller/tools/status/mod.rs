@@ -1,7 +1,7 @@
 //! `paxos-ctl status`: the state of a cluster's hosts and nodes.
 //!
-//! `overview` summarizes the nodes' status reports, and `advice` decides when to suggest a
-//! recovery. `logs` merges the logs of all nodes.
+//! `overview` summarizes the nodes' status reports. `advice` suggests disaster recovery if too many
+//! nodes are lost. `logs` merges the logs of all nodes.
 
 pub(crate) mod advice;
 pub(crate) mod logs;
@@ -105,7 +105,8 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     Ok(Status { overview, differences, notes })
 }
 
-/// Suggests raising the cluster version if all nodes support a newer version.
+/// Suggests raising the cluster version (which determines the enabled features) if the binaries of
+/// all nodes support a higher cluster version.
 fn raise_advice(seen: &Observed) -> Option<String> {
     let all = || seen.answers.values().flatten();
     let version = all().filter_map(|status| status.cluster_version).max()?;
@@ -119,7 +120,8 @@ fn raise_advice(seen: &Observed) -> Option<String> {
     })
 }
 
-/// Returns whether the inventory gives a member a new address, and a deployment could apply it.
+/// Returns whether a member's address in the inventory differs from its last known address. Returns
+/// false if a problem would prevent a deployment from changing the address.
 fn has_moved(cluster: &Cluster, seen: &Observed) -> bool {
     let moves = |member: &KnownMember| {
         cluster.topology.node(&member.name).is_some_and(|node| node.address() != member.address)
@@ -141,8 +143,8 @@ pub(crate) fn is_known(cluster: &Cluster) -> bool {
     exists(cluster, &look(cluster))
 }
 
-/// Returns whether the cluster may exist. A host that cannot be inspected is assumed to have a
-/// node.
+/// Returns whether the cluster may exist. If a host cannot be inspected, the result is true,
+/// because a node may be installed there.
 fn exists(cluster: &Cluster, found: &HostStates) -> bool {
     let is_on = |found: &HostState| {
         let others = found.held.iter().filter_map(|holder| holder.node.as_ref());

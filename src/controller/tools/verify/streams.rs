@@ -1,9 +1,10 @@
 //! The SSH transport for `paxos-ctl verify`. It can run a command, such as `leader resign`, while
 //! streams of requests flow to other nodes.
 //!
-//! Each stream is one `paxos batch` connection that always has requests in flight. To make the
-//! command overlap with requests, its connection is opened in advance, and each stream sends an
-//! extra burst just before it.
+//! Each stream is one `paxos batch` connection that always has requests in flight. Two measures
+//! ensure that some requests are pending while the command runs. First, the command's own
+//! connection is opened in advance. Second, each stream sends a burst of extra requests just before
+//! the command is sent.
 
 use super::transfer::Timed;
 use super::verdict::{NodeCommand, Verdict};
@@ -36,12 +37,14 @@ const OPEN_MAX: usize = 2;
 /// Maximum requests per stream, enough to last through a leadership transfer.
 const REQUESTS_MAX: usize = 20_000;
 
-/// The number of requests in the burst that is sent just before the command. The requests are
-/// forwarded by a follower, while the command goes directly to the leader. With this many requests,
-/// the command overtakes the last ones.
+/// The number of requests in the burst that a stream sends just before the command. These requests
+/// reach the leader through a follower, whereas the command goes to the leader directly. The burst
+/// is long enough that the command reaches the leader before the burst's last requests do.
 const TOPS: usize = 8;
 
-/// The `paxos batch` window. It fits the regular requests, the burst, and one final request.
+/// The limit on concurrent requests that is passed to `paxos batch --window`. It allows for the
+/// regular requests, the burst, and the one request that a stream sends after the command has
+/// finished.
 const WINDOW: usize = OPEN_MAX + TOPS + 1;
 
 /// Shortened timeout for a node that did not respond to its previous command.
@@ -53,8 +56,9 @@ const BEGIN_LIMIT: Duration = Duration::from_secs(5);
 /// How long to wait for the streams to send their bursts.
 const TOP_LIMIT: Duration = Duration::from_secs(1);
 
-/// Runs the eight checks against a live cluster. `passive` skips the checks that change the leader.
-/// Fails if the operator's credentials are unusable or the user interrupts.
+/// Runs all eight checks of `paxos-ctl verify` against a live cluster. If `passive` is set, skips
+/// the checks that change the leader. Fails if the operator's credentials are unusable or the user
+/// interrupts.
 pub(crate) fn verify_running(cluster: &Cluster, passive: bool) -> Result<Vec<Verdict>, Failure> {
     let contacts = cluster.topology.nodes.iter().map(Contact::of);
     let client = cluster.node_client()?;
@@ -175,8 +179,9 @@ impl Nodes for SshNodes {
         drop((began, topped));
         let command = async {
             let stream = self.open(&ask.node, limit).await;
-            // Wait for all streams to start. Nothing is sent on this channel: it closes once every
-            // stream has dropped its sender. The wait for the bursts below works the same way.
+            // Wait for all streams to start. Each stream drops its sender for `beginnings` when it
+            // receives its first response, so `recv` returns `None` once all have started. Below,
+            // `toppings` signals in the same way that all bursts have been sent.
             let all = async { while beginnings.recv().await.is_some() {} };
             let _without_the_others = timeout(BEGIN_LIMIT, all).await;
             // Sending fails only if all streams have already ended.
@@ -262,9 +267,9 @@ enum CommandStage {
 /// The requests of one stream.
 struct Flow {
     begun: Instant,
-    /// The limit for connecting to the node.
+    /// The timeout for connecting to the node.
     begin: Duration,
-    /// The limit for each request.
+    /// The timeout for each request.
     limit: Duration,
     stages: watch::Receiver<CommandStage>,
     sent: RefCell<Vec<Timed>>,
@@ -314,7 +319,7 @@ impl Flow {
         Ok(requests)
     }
 
-    /// Keeps requests in flight until the command is answered, then sends one more.
+    /// Keeps requests in flight until the command has finished, and then sends one final request.
     async fn send(&self, input: &mut StreamInput, key: &str, topped: mpsc::Sender<()>) {
         let (mut topped, mut left) = (Some(topped), TOPS);
         for number in 0..REQUESTS_MAX {
@@ -368,8 +373,8 @@ impl Flow {
         }
     }
 
-    /// Reads responses until the stream closes or times out. Returns the reason, for any unanswered
-    /// requests.
+    /// Reads responses until the stream closes or times out. Returns the reason why reading
+    /// stopped, which the caller records as the error of each request that got no response.
     async fn read(&self, output: &mut StreamOutput, began: mpsc::Sender<()>) -> String {
         let (mut waiting, mut errors, mut began) = (Vec::new(), Vec::new(), Some(began));
         let mut stages = self.stages.clone();

@@ -20,8 +20,8 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-/// How often to retry binding an address that is in use. The previous process of this node may
-/// still hold it and be about to exit.
+/// The interval between attempts to bind the HTTP address. The address may be in use only briefly,
+/// for example by this node's previous process while that process exits.
 const BIND_AGAIN: Duration = Duration::from_secs(1);
 
 /// The server's limits. They can be low, because supervisors and Prometheus need only one or two
@@ -52,7 +52,8 @@ pub fn probe_page(report: &ProbeReport, request: &Request) -> Response {
     let status = if report.passed() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let parameters = request.uri().query().unwrap_or_default().split('&');
     let mut parameters = parameters.map(|part| part.split_once('=').unwrap_or((part, "")));
-    // A malformed query must not fail the probe, so an invalid boolean counts as true.
+    // Any value other than a valid "false" enables verbose output, even `?verbose=xyz`. Rejecting
+    // an invalid value would make a healthy node fail the probe.
     let is_verbose =
         parameters.any(|(name, value)| name == "verbose" && truth(value.as_bytes()) != Some(false));
     let body = if is_verbose { report.lines() } else { format!("{}\n", report.word()) };

@@ -1,7 +1,7 @@
 //! The interface through which the client API uses a node.
 //!
-//! The real node implements it, and so does a fake in the tests, which can simulate a node that is
-//! slow, has no quorum, or is full.
+//! The real node implements this interface. The tests also have a fake implementation, which can
+//! simulate a node that is slow, has no quorum, or is full.
 
 use crate::config::live::LiveSettings;
 use crate::node::observe::node_status::NodeStatus;
@@ -49,8 +49,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Self::View, RequestError>> + Send;
 
-    /// Starts a client's write whose only result is an `Outcome`, such as a plain put or delete.
-    /// Calls `reply` once.
+    /// Starts a simple write for a client, such as a plain put or delete. The result of such a
+    /// write is just an `Outcome`, with no keys or values. Calls `reply` once.
     fn start_write(
         &self,
         caller: &Caller,
@@ -111,8 +111,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Result<MembersChanged, Failure>, RequestError>> + Send;
 
-    /// Returns one page of recorded protocol events, starting at number `since` or at the oldest
-    /// event still kept.
+    /// Returns one page of the protocol events that this node has recorded. The events are
+    /// numbered, and the page starts at event number `since`. If that event has been discarded, the
+    /// page starts at the oldest remaining event.
     fn recall(&self, since: u64) -> impl Future<Output = Result<Recalled, RequestError>> + Send;
 
     /// Collects the protocol events that the members have recorded for a log slot.
@@ -122,7 +123,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Traced, RequestError>> + Send;
 
-    /// Returns the slot that produced a recent revision, if this node applied that slot itself.
+    /// Returns the log slot whose command created `revision`. Returns `None` if the revision is too
+    /// old, or if this node did not apply that slot, for example because it loaded a later
+    /// snapshot.
     fn find_slot(
         &self,
         revision: u64,
@@ -146,9 +149,11 @@ pub trait Reads: Send + Sync + 'static {
     fn get(&self, key: &Bytes)
     -> impl Future<Output = Result<Option<Record>, RequestError>> + Send;
 
-    /// Returns the next keys that start with `prefix` and sort after `after`, in order, with their
-    /// values. The page has at most `limit` keys. It may have fewer if they are large, but is empty
-    /// only if no key matches. With `keys_only`, values may be omitted.
+    /// Returns one page of the keys that start with `prefix` and sort after `after`, in order and
+    /// with their values. With `keys_only`, the values may be omitted.
+    ///
+    /// The page has at most `limit` keys, and may have fewer if the records are large. The page is
+    /// empty only if no key matches.
     fn list(
         &self,
         prefix: &Bytes,

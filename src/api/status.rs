@@ -204,8 +204,8 @@ fn peer_state(state: PeerState) -> &'static str {
     }
 }
 
-/// Converts a duration to seconds, truncated to microseconds. No measurement is more precise, and
-/// long fractions are hard to read.
+/// Converts a duration to seconds, truncated to whole microseconds. Further digits would exceed the
+/// accuracy of the measurements, and would make the output hard to read.
 fn seconds(span: Duration) -> f64 {
     span.as_micros() as f64 / 1e6
 }

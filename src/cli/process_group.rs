@@ -2,8 +2,11 @@
 
 use rustix::process::Pid;
 
-/// Returns the group ID of this process, or `None` if the group is outside this PID namespace. The
-/// kernel returns 0 in that case. rustix's `getpgrp` assumes a nonzero result, so nix is used.
+/// Returns the process group ID of this process, or `None` if the group is outside this PID
+/// namespace.
+///
+/// For such a group, the `getpgrp` system call returns 0. This function uses the nix crate, because
+/// the wrapper in the rustix crate assumes a nonzero result.
 pub(super) fn own_group() -> Option<Pid> {
     Pid::from_raw(nix::unistd::getpgrp().as_raw())
 }

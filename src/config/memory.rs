@@ -1,9 +1,12 @@
 //! Determines how much memory is available to a node, and derives the default size limit of its
 //! key-value store (`store_bytes_max`).
 //!
-//! The node may use all of a cgroup limit, such as the limit of a pod or the `MemoryMax` of a
-//! systemd unit. It may use only part of the machine's total memory, which it shares with other
-//! processes and possibly with other nodes.
+//! The available memory is the smaller of two amounts:
+//!
+//! * The full memory limit of the node's cgroup, such as the limit of a pod or the `MemoryMax` of a
+//!   systemd unit.
+//! * A fraction of the machine's total memory. The node cannot have all of it, because it shares
+//!   the machine with other processes and possibly with other nodes.
 
 use std::fs;
 use std::path::Path;
@@ -18,13 +21,13 @@ const BUFFERS_BYTES: u64 = 192 << 20;
 /// The number of copies of the store that must fit in memory. A second copy can exist in two cases:
 ///
 /// * While the node writes a snapshot, it keeps the old version of every row that changes.
-/// * If a snapshot transfer from a peer has stalled once, the node keeps its old store while it
-///   loads the peer's snapshot.
+/// * A node normally drops its store before it loads a peer's snapshot. But if the download stalls,
+///   the node reloads the old store from disk, and keeps it while the download continues.
 const STORES: u64 = 2;
 
-/// The store gets at least `1 / SMALL_NODE_PART` of the node's memory. Without this floor,
-/// `BUFFERS_BYTES` would take up nearly all the memory of a small node, although the buffers of
-/// such a node are seldom full.
+/// The store gets at least `1 / SMALL_NODE_PART` of the node's memory. On a node with little
+/// memory, subtracting `BUFFERS_BYTES` would otherwise leave almost nothing for the store.
+/// Reserving less for the buffers is acceptable there, because they are seldom full on such a node.
 const SMALL_NODE_PART: u64 = 4;
 
 /// The amount of memory that is assumed if the system does not report it.
@@ -48,9 +51,9 @@ pub(crate) fn of_process() -> Option<u64> {
 
 /// Returns the available memory according to `/proc` and `/sys` under `root`.
 ///
-/// `total` is the machine's memory according to sysinfo(2). It is the fallback for when
-/// `/proc/meminfo` is hidden, for example by systemd's `ProcSubset=pid`. `/proc/meminfo` is
-/// preferred because system containers report their own limit there.
+/// `total` is the machine's memory according to sysinfo(2). It is used only if `/proc/meminfo` is
+/// hidden, for example by systemd's `ProcSubset=pid`. `/proc/meminfo` is preferred because, in a
+/// system container such as LXC, it shows the container's limit instead of the host's memory.
 fn available(root: &Path, total: Option<u64>) -> Option<u64> {
     let machine = fs::read_to_string(root.join("proc/meminfo")).ok();
     let machine = machine.and_then(|text| {

@@ -30,9 +30,11 @@ pub(crate) fn enclosing_lock() -> Option<Pid> {
     Pid::from_raw(std::env::var(LOCK_PID).ok()?.parse().ok().filter(|pid| *pid > 0)?)
 }
 
-/// Starts recording SIGINT signals. All code that handles SIGINT must call this function. Other
-/// code must not call it, because it installs a handler that keeps SIGINT from terminating the
-/// process.
+/// Starts recording SIGINT signals and their senders.
+///
+/// Code that installs its own SIGINT handler must also call this function. Do not call it anywhere
+/// else: recording disables the default action of SIGINT, so without another handler, Ctrl-C would
+/// not stop the process.
 pub(crate) fn listen() {
     let mut interrupts = INTERRUPTS.lock().unwrap_or_else(PoisonError::into_inner);
     if interrupts.is_none() {
@@ -61,7 +63,8 @@ pub(crate) fn die_if_pressed() {
     let lock = enclosing_lock().map(Pid::as_raw_pid);
     let mut senders = interrupts.pending().map(|origin| origin.process.map(|from| from.pid));
     let was_pressed = was_missed || senders.any(|sender| sender.is_none() || sender == lock);
-    // PID 1, as in a container, cannot be killed by a signal that it sends to itself.
+    // Skip this step if this process is PID 1, as it may be in a container. The kernel does not let
+    // PID 1 kill itself with a signal.
     if was_pressed && !getpid().is_init() {
         let _does_not_return = signal_hook::low_level::emulate_default_handler(SIGINT);
     }

@@ -21,8 +21,9 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-/// The HTTP/2 connection window. It is large because the h2 crate counts up to 256 bytes per unread
-/// frame, and closes the connection if the total exceeds half the window.
+/// The HTTP/2 flow-control window of the connection. The h2 crate charges up to 256 bytes of
+/// overhead for each frame that has been received but not yet read. It closes the connection if
+/// this overhead exceeds half the window, so the window must be large.
 const CONNECTION_WINDOW: u32 = 32 << 20;
 
 /// The maximum size of a gRPC response. It allows for several hundred values of the maximum size.
@@ -30,8 +31,8 @@ const ANSWER_BYTES_MAX: usize = 1 << 30;
 
 pub(crate) const PORT_CLOSED: Status = Status::fixed(UNAVAILABLE, "Connection refused");
 
-/// The maximum size of a plain HTTP response. It allows for the top-level listing of a large API v2
-/// store.
+/// The maximum size of a plain HTTP response. It is enough for `/v2/keys`, which lists the
+/// top-level keys of etcd's old v2 API, even if there are many such keys.
 const PAGE_BYTES_MAX: usize = 64 << 20;
 
 const DEFAULT_PORT: u16 = 2379;

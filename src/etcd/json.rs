@@ -10,7 +10,8 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD
 use bytes::Bytes;
 use serde_json::Value;
 
-/// The names of a protobuf enum's values, indexed by value. Empty for types that are not enums.
+/// The names of a protobuf enum's variants: element `n` is the name of the variant with number `n`.
+/// Empty for types that are not enums.
 pub(crate) type Names = &'static [&'static str];
 
 /// A message or field type that has a JSON encoding.
@@ -168,9 +169,11 @@ impl<T: Json> Json for Box<T> {
     }
 }
 
-/// Defines messages with the syntax `Name { NUMBER field: kind, … }`. Use `field as "Name"` to give
-/// a field a different name in JSON. The members of a protobuf `oneof` are declared as ordinary
-/// fields, because the wire encoding is the same.
+/// Defines protobuf messages with the syntax `Name { NUMBER field: kind, … }`, where `NUMBER` is
+/// the protobuf field number. Use `field as "Name"` to give a field a different name in JSON.
+///
+/// The macro has no syntax for a protobuf `oneof`. Declare each alternative as an ordinary field,
+/// which has the same wire encoding.
 macro_rules! messages {
     ($($name:ident { $($fields:tt)* })*) => { $(messages!(@fields $name [] $($fields)*);)* };
     (@fields $name:ident [$(($field:ident $json:expr; $type:ty; $names:expr; $($prost:tt)*))*]) => {

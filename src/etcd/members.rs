@@ -2,12 +2,13 @@
 //! members of an etcd cluster. The sidecar enforces these rules at run time, and `paxos-ctl` checks
 //! them before a deployment.
 
-/// The maximum number of users per sidecar. The sidecar keeps one node connection for each user who
-/// has made a request.
+/// The maximum number of users per sidecar. It is limited because the sidecar keeps a separate
+/// connection to a node for each user who has made a request.
 pub(crate) const USERS_MAX: usize = 64;
 
-/// The maximum lengths of a user's name and permission list, in that order. The list is limited
-/// because every request is checked against all of it.
+/// The maximum sizes in bytes of a user's name (first element) and of the user's list of
+/// permissions (second element). The list is limited because the whole list is searched for every
+/// request.
 pub(crate) const USER_BYTES_MAX: [usize; 2] = [64, 4096];
 
 /// The maximum length of the member list, which is more than any real etcd cluster needs.

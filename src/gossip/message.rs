@@ -1,24 +1,25 @@
-//! The messages of a gossip exchange, in which two nodes synchronize their tables of status
-//! records.
+//! The messages of a gossip exchange, in which two nodes synchronize their tables. A table holds
+//! one status record for each known node.
 //!
-//! A table is divided into buckets, which are compared by hash. The *age* of a record is the time
-//! since its node was last known to be alive.
+//! A table is divided into buckets. To find the buckets that differ, the nodes compare a *digest*,
+//! which has one hash per bucket. The *age* of a record is the time since the node that it
+//! describes was last known to be alive.
 
 use super::record::{Record, Stamp};
 use super::table::BUCKETS;
 use crate::paxos::ballot::NodeId;
 use std::sync::Arc;
 
-/// The maximum number of record versions in a message. Even in a cluster of the maximum size, this
-/// is enough for the records of two buckets.
+/// The maximum number of `Version` entries in a message. A message lists the versions of whole
+/// buckets, and this limit is enough for two buckets even in the largest supported cluster.
 pub const VERSIONS_MAX: usize = 256;
 
-/// The maximum number of records in a message. This keeps messages small, and still lets a new node
-/// learn about a thousand other nodes in a minute.
+/// The maximum number of records in a message. This keeps messages small, but a new node can still
+/// receive the records of 1,000 other nodes within a minute.
 pub const RECORDS_MAX: usize = 32;
 
-/// The maximum number of ages in a message, unless a single bucket holds more. At this limit, the
-/// ages take as many bytes as a digest.
+/// The maximum number of record ages in a message. It is chosen so that the ages take no more bytes
+/// than a digest. A message exceeds the limit only if a single bucket has more records than this.
 pub(super) const AGES_MAX: usize = 128;
 
 /// A hash of each bucket of a table. Buckets that hold the same record versions have the same hash.
@@ -44,8 +45,10 @@ impl Buckets {
     }
 }
 
-/// The ages of the records in buckets that are identical on both nodes. They are ordered by bucket
-/// and then by node ID, so no IDs need to be sent and each age takes one byte.
+/// The ages of the records in buckets that are identical on both nodes.
+///
+/// The ages are ordered by bucket and then by node ID. The receiver has the same records, so it can
+/// match each age to its record by position. No IDs are sent, and each age takes one byte.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ages {
     /// The buckets that the ages cover.

@@ -19,7 +19,8 @@ use std::time::Duration;
 
 pub use crate::sidecar::key_routes::Headers;
 
-/// Re-encodes a decoded command, in a format that preserves its optional `requester` field.
+/// Re-encodes a decoded command. Only the newer log formats store the `requester` field. If that
+/// field is set, this function passes a dummy timeout, which makes the encoder use those formats.
 #[inline]
 pub fn encode_command(command: &Command) -> Bytes {
     command::encode_command(command, command.requester.as_ref().map(|_| Duration::ZERO))
@@ -90,8 +91,9 @@ impl CommandLine {
         (!matches!(self.0.verb, Verb::Recipe(..))).then(|| self.0.to_line())
     }
 
-    /// Returns a canonical description of the command. Equivalent spellings of a forwardable
-    /// command produce the same description.
+    /// Returns a canonical description of the command, so that parsed commands can be compared. If
+    /// a command can be forwarded to a node, all equivalent ways of writing it have the same
+    /// description.
     #[inline]
     pub fn meaning(&self) -> String {
         let Line { verb, timeout, format } = &self.0;

@@ -1,8 +1,8 @@
-//! Exchanges measurements between the protocol and the node's event loop (the driver).
+//! Exchanges measurements between the Paxos state machine and the node's event loop (the driver).
 //!
-//! The driver reports latencies, peer reachability and disk health, which the protocol cannot
-//! observe itself, and reads the protocol's queue lengths. This affects only liveness, never
-//! safety.
+//! The state machine does no I/O, so the driver reports latencies, peer reachability and disk
+//! health to it. In the other direction, the driver reads the state machine's queue lengths. A
+//! wrong measurement can affect liveness, but never safety.
 
 use super::acceptor::{Acceptor, open_votes_max};
 use super::ballot::NodeId;
@@ -42,8 +42,9 @@ impl<V: Value> Replica<V> {
         self.lanes.idle_waits = Some(waits);
     }
 
-    /// Returns the timeouts that would apply without queueing delays on the links. Falls back to
-    /// the regular timeouts until the driver has reported such values.
+    /// Returns the election timeout and the timeout for a hung disk, as they would be on idle
+    /// links, where messages are not delayed by queueing. Until the driver has reported these
+    /// values, returns the regular timeouts.
     pub(super) fn idle_waits(&self) -> IdleWaits {
         let (election, hung) = (self.election.timing().election, self.stalled_max);
         self.lanes.idle_waits.unwrap_or(IdleWaits { election, hung })
@@ -65,7 +66,8 @@ impl<V: Value> Replica<V> {
         if let Some(proposer) = &mut self.proposer {
             proposer.send_anew(peer);
             if let Some(leading) = proposer.leading_mut() {
-                // The peer may have restarted with a different log.
+                // Forget the ID of the peer's log (its voter generation), because the peer may have
+                // restarted with a different log.
                 leading.generations.remove(&peer);
             }
         }
@@ -76,8 +78,8 @@ impl<V: Value> Replica<V> {
         self.unreachable.insert(peer);
     }
 
-    /// Sets the peers that still have messages in their send queues. Retransmitting to these peers
-    /// would only make the queues longer.
+    /// Sets the peers for which this node still has outgoing messages queued. Retransmitting to
+    /// these peers would only make the queues longer.
     pub fn backlog(&mut self, peers: BTreeSet<NodeId>) {
         self.backlogged = peers;
     }

@@ -6,21 +6,25 @@
 //! received from every acceptor. It reports that pledge back to the acceptor when they connect, and
 //! when the acceptor pledges under a new ballot.
 //!
-//! Pledges are sent only once they are durable. So a reported pledge was either made since the
-//! acceptor's process started, or was in the log at startup. Any other pledge proves that the log
-//! was rolled back, even if reports are delayed, reordered or duplicated. The acceptor is then
-//! durably **fenced**: it never votes again under its current voter generation (the random ID of
-//! its log).
+//! Pledges are sent only once they are durable. So if the log is intact, a reported pledge was
+//! either in the log when the acceptor's process started, or has been made since. This holds even
+//! if reports are delayed, reordered or duplicated. A report of any other pledge proves that the
+//! log was rolled back. The acceptor is then durably **fenced**: it never votes again under its
+//! current voter generation (the random ID of its log).
 //!
-//! A fenced node keeps its other roles, because a rollback does not invalidate the chosen entries
-//! that remain in its log. It abandons its current campaign or leadership, whose quorum may have
-//! included its own acceptor. It also stops counting its own votes, but cannot withdraw the votes
-//! that other nodes have counted.
+//! A fenced node keeps its proposer and learner roles, because the chosen entries that remain in
+//! its log are still valid. If the node is a candidate or the leader, it steps down, because its
+//! quorum may have depended on a promise from the fenced acceptor. The node also stops counting
+//! that acceptor's votes towards a quorum. Votes that other nodes have already counted cannot be
+//! withdrawn.
 //!
-//! The check must never fence an acceptor whose log is complete, but it can miss a rollback. All
-//! nodes that received the lost pledge may be down or have restarted, or the acceptor may vote
-//! before a report reaches it. The check costs one message per new connection, and one per acceptor
-//! in each election.
+//! The check must never fence an acceptor whose log is complete. It can, however, miss a rollback
+//! in two cases:
+//!
+//! * Every node that received the lost pledge is down, or has forgotten the pledge in a restart.
+//! * The acceptor votes again before a report reaches it.
+//!
+//! The check costs one message per new connection, and one per acceptor in each election.
 
 use super::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use super::effects::{Effects, Note, Offence, StepDown};
@@ -64,7 +68,8 @@ impl HighestPledge {
 #[derive(Debug)]
 pub struct Memory {
     generation: Option<VoterGeneration>,
-    /// The promise in the log at process start. `chosen` and `votes` are from the same time.
+    /// The highest ballot that the log showed as promised when the process started. `chosen` and
+    /// `votes` also describe the log at that moment.
     promised: Ballot,
     chosen: Slot,
     votes: BTreeMap<Slot, Ballot>,
@@ -126,8 +131,9 @@ impl Memory {
         !is_ours || self.may_have_said(seen) || self.held(seen)
     }
 
-    /// Returns whether the current process may have made the pledge. Only the bounds of its ballots
-    /// and slots are stored, so any pledge between the bounds passes.
+    /// Returns whether the current process may have made the pledge. `Since` stores only the lowest
+    /// and highest ballots and slots, so this returns true for any pledge in that range, even one
+    /// that was never made.
     fn may_have_said(&self, seen: HighestPledge) -> bool {
         self.since.is_some_and(|Since { first, highest, lowest }| {
             let is_promise = seen.last == Slot(0);
@@ -142,8 +148,9 @@ impl Memory {
         })
     }
 
-    /// Returns whether the log held the pledge at process start. Votes within the chosen prefix are
-    /// not kept, so they are assumed to have existed.
+    /// Returns whether the log held the pledge at process start. Individual votes are not kept for
+    /// the slots up to `chosen`, so a reported vote for such a slot is assumed to have been in the
+    /// log.
     fn held(&self, seen: HighestPledge) -> bool {
         let voted = || self.votes.get(&seen.last).is_some_and(|ballot| *ballot >= seen.ballot);
         self.promised >= seen.ballot && (seen.last <= self.chosen || voted())

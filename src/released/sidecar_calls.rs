@@ -1,5 +1,5 @@
-//! Backward-compatible wrappers for the sidecar's functions. They convert errors to the released
-//! [`Failure`] type.
+//! Backward-compatible wrappers for the sidecar's functions. They convert errors to the version of
+//! [`Failure`] that earlier releases of this crate exposed.
 
 use super::wire_failure::Failure;
 use super::wire_request::{Format, Request, Verb};
@@ -22,13 +22,14 @@ pub async fn run(settings: Settings, stopped: impl Future<Output = ()>) -> Resul
 pub mod cluster {
     use super::*;
 
-    /// Runs a command on a node. The command must read no input and produce a short response.
+    /// Runs a command on a node. Use it only for commands that read no standard input and whose
+    /// response is short.
     pub async fn ask(client: &Client, verb: Verb, timeout: Duration) -> Result<Told, Failure> {
         let line = Request { verb, timeout, format: Some(Format::Json) }.to_line();
         Ok(current::cluster::ask_line(client, &line, timeout).await?)
     }
 
-    /// Converts the error for a command that no node accepted into a `Failure`.
+    /// Converts an `AskError`, which means that no node accepted a command, into a `Failure`.
     pub fn unasked(error: AskError) -> Failure {
         current::cluster::not_taken(error).into()
     }

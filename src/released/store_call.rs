@@ -1,8 +1,8 @@
-//! Backward-compatible versions of the messages with which a node that stores no data (the
-//! *caller*) queries a node that does (a *learner*).
+//! Backward-compatible versions of the messages for querying another node's store. The *caller* is
+//! a node that stores no data. It sends its queries to a *learner*, a node that has a store.
 //!
-//! The current types have two additional variants, `Ask` and `Answered`. When converting to the
-//! types in this file, they are encoded inside `Read` and `Found` respectively.
+//! The current message types have two variants that the types in this file lack. The conversions
+//! therefore encode an `Ask` as a special `Read`, and an `Answered` as a special `Found`.
 
 use super::store_command::Outcome;
 use crate::store::command::SessionId;
@@ -15,11 +15,13 @@ pub use new::{Found, LISTED_MAX, Query, SEQUENCES_MAX};
 /// A request to a learner from a node that stores no data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreCall {
-    /// Requests the outcomes of the listed writes, and subscribes to future outcomes in the same
-    /// session. (A session numbers a caller's writes so that each is applied only once.) The
-    /// subscription expires quickly, so the caller repeats this request while writes are pending.
+    /// Requests the outcomes of the listed writes. Each write has a sequence number within the
+    /// caller's *session*, which ensures that the write is applied only once.
+    ///
+    /// The request also subscribes the caller to later outcomes in that session. The subscription
+    /// expires quickly, so the caller repeats this request while writes are pending.
     AskOutcomes {
-        /// The nonce under which the session was opened.
+        /// The random number that the caller chose to identify the session when opening it.
         nonce: u128,
         /// The session's id, or [`SessionId::NONE`] if the caller does not know the id yet.
         session: SessionId,
@@ -58,7 +60,7 @@ pub enum StoreCall {
 pub enum StoreAnswer {
     /// The outcomes of commands in the caller's session.
     Outcomes {
-        /// The nonce under which the session was opened.
+        /// The random number that the caller chose to identify the session when opening it.
         nonce: u128,
         /// The id of the session opened with `nonce`, or [`SessionId::NONE`] if the session is not
         /// open yet.
@@ -81,7 +83,8 @@ pub enum StoreAnswer {
         token: u64,
         /// The call's page.
         page: u64,
-        /// True if the learner is overloaded. False if no quorum confirmed the read in time.
+        /// The cause of the failure: true if the learner is overloaded, and false if no quorum
+        /// confirmed the read in time.
         busy: bool,
         /// The error message, including a suggested fix.
         why: String,

@@ -11,12 +11,13 @@ use super::range::{Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
 use super::txn::{Attach, Compare, Op, OpResult, TXN_OPERATIONS_MAX, Txn, TxnResult};
 use bytes::Bytes;
 
-/// The maximum number of holders of a semaphore. Each contender reads one key per holder.
+/// The maximum number of holders of a semaphore. It is limited because a contender reads up to this
+/// many other keys each time it checks its position in the queue.
 pub(crate) const HOLDERS_MAX: u64 = 1024;
 
-/// Returns the milliseconds for which a holder may treat its lease as valid. The holder measures
-/// this on its own clock, from when it *sent* the grant or the last successful renewal. A margin of
-/// 1% allows for clock drift.
+/// Returns how many milliseconds a holder may treat its lease as valid. The holder measures this on
+/// its own clock, starting when it *sent* the last successful request to grant or renew the lease.
+/// The result is 1% less than the TTL, to allow for clock drift.
 pub fn trusted_millis(ttl_seconds: u64) -> u64 {
     ttl_seconds.saturating_mul(if planted!(HolderTrustsTooLong) { 1_900 } else { 990 })
 }
@@ -31,7 +32,8 @@ pub struct Contender {
     holders: u64,
     /// The create revision of the contender's key, once it is known.
     token: Option<u64>,
-    /// Comparisons that succeed as long as the keys last seen ahead of this contender still exist.
+    /// One comparison for each key that was ahead of this contender when it last read the queue.
+    /// Each comparison checks that its key still exists.
     still_waits: Vec<Compare>,
 }
 
@@ -60,8 +62,9 @@ pub(crate) fn lock_of(key: &[u8]) -> Option<(&[u8], LeaseId)> {
     Some((&key[..slash], LeaseId(lease)))
 }
 
-/// Returns how many contenders at the front of the queue hold the lock, given the values of their
-/// keys in creation order. For a semaphore, each value is the maximum number of holders.
+/// Returns how many contenders at the front of the queue hold the lock. `values` are the values of
+/// the contenders' keys, in creation order. A contender for a semaphore stores the maximum number
+/// of holders as its value.
 pub(crate) fn holder_count<'a>(values: impl IntoIterator<Item = &'a Bytes>) -> usize {
     let mut values = values.into_iter();
     let Some(first) = values.next() else { return 0 };
@@ -70,7 +73,8 @@ pub(crate) fn holder_count<'a>(values: impl IntoIterator<Item = &'a Bytes>) -> u
     1 + values.take(room as usize - 1).take_while(|value| *value == first).count()
 }
 
-/// Builds a read for the key of the lock's holder or the election's leader.
+/// Builds a read for the first key in the queue. That key belongs to the holder of the lock, or to
+/// the leader of the election.
 pub(crate) fn first_of(name: &[u8]) -> RangeRead {
     let all = RangeRead::new(KeyRange::Prefix(lock_prefix(name)));
     RangeRead { sort_by: SortBy::CreateRevision, limit: Some(1), ..all }
@@ -126,8 +130,9 @@ impl Contender {
             .then(|| Contender { holders, ..Contender::new(name, lease, value) })
     }
 
-    /// Calls `visit` for everything that the contender accesses when it joins with a new lease
-    /// whose TTL is `seconds`.
+    /// Calls `visit` for each access to the store, such as a read or write of keys, that the
+    /// contender makes when it joins the queue with a new lease. `seconds` is the TTL of that
+    /// lease.
     pub(super) fn parts<'a>(&'a self, seconds: u64, visit: &mut impl FnMut(Part<'a>)) {
         put_parts(&self.key, &self.value, Attach::Ttl(seconds), visit);
         visit(Part::Writes(KeyRange::Key(&self.key)));
@@ -158,16 +163,21 @@ impl Contender {
         Txn::of(self.reads())
     }
 
-    /// Builds a transaction that moves the contender's key to a new lease. The key then keeps its
-    /// position for `seconds`, even if the contender exits.
+    /// Builds a transaction that attaches the contender's key to a new lease with a TTL of
+    /// `seconds`. The key keeps its position in the queue until that lease expires, even if the
+    /// client exits.
     pub(crate) fn stay(&self, seconds: u64) -> Txn {
         let put = Op::put_with(&self.key, &self.value, Attach::Ttl(seconds));
         let is_own = Compare::create_revision(&self.key, self.token.unwrap_or(u64::MAX));
         Txn { compares: vec![is_own], ..Txn::of(vec![put]) }
     }
 
-    /// Builds a transaction that leaves the queue, but only if the contender is still waiting.
-    /// Another request with the same lease may have acquired the lock in the meantime.
+    /// Builds a transaction that deletes the contender's key, but only if the contender is still
+    /// waiting.
+    ///
+    /// The condition is needed because lock requests that use the same lease share one key. If the
+    /// key has reached the front of the queue, another such request may already have reported that
+    /// it holds the lock. Deleting the key would release that lock.
     pub(crate) fn leave(&self) -> Txn {
         Txn { compares: self.still_waits.clone(), ..Txn::of(vec![Op::delete(&self.key)]) }
     }

@@ -5,7 +5,7 @@ use super::metrics::register;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// The metrics of each peer.
+/// The metrics of all peers, labelled by peer name.
 #[derive(Debug)]
 pub struct PeerMetrics {
     up: Labelled<Gauge>,
@@ -51,8 +51,8 @@ impl PeerMetrics {
         );
     }
 
-    /// Replaces the set of exported peers with `names`, and returns their metrics in the same
-    /// order.
+    /// Exports metrics for exactly the peers in `names`, and stops exporting them for any other
+    /// peer. Returns each peer's metrics, in the order of `names`.
     pub fn show(&self, names: &[&str]) -> Vec<OnePeer> {
         self.up.show(names.iter().copied());
         self.suspected.show(names.iter().copied());

@@ -62,8 +62,8 @@ pub(super) fn keys(view: &mut View, area: Rect, buffer: &mut Buffer) {
     Line::raw(format!("{first}{count}{which} at revision {revision}")).render(above, buffer);
     let cells = |row: &KeyRow| {
         let (revision, bytes) = (grouped(row.revision), grouped(row.bytes as u64));
-        // Prefer the full key. The node may have truncated `row.key` before the part that
-        // distinguishes it from other keys.
+        // Show the full key if the node sent it. `row.key` may be truncated, so long keys that
+        // differ only near the end would look the same.
         let key = row.whole_key_base64.as_ref().map(|_| visible(&row.whole_key()));
         vec![
             cell(key.as_ref().unwrap_or(&row.key)).cyan(),

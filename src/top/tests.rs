@@ -279,8 +279,9 @@ fn rates_and_percentiles_come_from_the_last_interval_and_survive_a_restart() {
     let mut view = view();
     let newest = view.load.points[0];
     assert_eq!(newest.requests_per_second, 660.0 + 3.0 * 209.0);
-    // Of the 660 reads, 600 are fast and 60 are in the bucket from 5 to 10 ms. The p99 has rank
-    // 653.4, so interpolation gives 5 ms + 5 ms × 53.4 / 60 = 9.45 ms.
+    // Of the 660 reads, 600 are fast and 60 are in the bucket from 5 to 10 ms. The p99 is at
+    // position 0.99 × 660 = 653.4, which is 53.4 reads into that bucket. Linear interpolation gives
+    // 5 ms + 5 ms × 53.4 / 60 = 9.45 ms.
     assert!((newest.read_p99.unwrap() - 0.009_45).abs() < 1e-9, "{newest:?}");
     view.take(Ok(Report { peers: vec![sample(2, 1), sample(3, 10)], ..report(11) }));
     assert!(view.load.of("node2").is_none());
@@ -376,8 +377,9 @@ impl Screen for &Stalling {
     }
 }
 
-/// All `top` sessions on a node share one fetch of the peers' statistics. The session that runs the
-/// fetch must finish it even if its own client stops reading, or the other sessions would hang.
+/// On a node, one `top` session fetches the peers' statistics, and the other sessions wait for its
+/// result. That session must finish the fetch even if its own client stops reading. Otherwise the
+/// other sessions would hang.
 #[tokio::test]
 async fn a_report_is_finished_while_the_client_does_not_read() {
     let client = Stalling::default();

@@ -1,5 +1,7 @@
-//! Reads the input of `paxos batch`, and starts each line's request as soon as the limit on
-//! concurrent requests (the window) allows.
+//! Reads the input of `paxos batch`, in which each line is one request.
+//!
+//! Only a limited number of requests (the window) may be in progress at once. The reader starts
+//! each request as soon as the window has capacity for it.
 
 use super::job::Job;
 use super::lines::{InputLine, Lines};
@@ -13,16 +15,17 @@ use crate::wire::words::request::{LINE_BYTES_MAX, Verb};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// How many lines the reader starts before it yields. The node's event loop may share this thread,
-/// and a long input must not starve it.
+/// How many requests the reader starts before it yields to other tasks. The node's event loop may
+/// run on the same thread, and a long input must not starve that loop.
 const TURN_LINES_MAX: usize = 128;
 
 struct Input<B> {
     batch: Arc<Batch<B>>,
     lines: Lines,
-    /// The number of lines started since the reader last yielded.
+    /// The number of lines processed since the reader last yielded.
     turn_lines: usize,
-    /// A large line that must be parsed on a worker thread. Later lines wait until it has started.
+    /// A large line that must be parsed on a worker thread. The following lines are not processed
+    /// until this line's request has started.
     large: Option<InputLine>,
     is_parsing: bool,
     /// The memory reserved for a long line that is still arriving.
@@ -112,8 +115,8 @@ pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Inf
     stdin.divert(move |piece| lock(&taker).take(piece));
     loop {
         lock(&input).begin_lines();
-        // Ignore the end of input if the client has disconnected, because its last line may be
-        // truncated.
+        // If the client has disconnected, do not treat that as a normal end of input. Doing so
+        // would execute the last line, which may be truncated.
         let has_ended = stdin.resume() && !batch.output.is_closed();
         let next = lock(&input).next(has_ended);
         match next {

@@ -28,8 +28,9 @@ pub(super) enum Later {
     Stream(Arc<Mutex<Option<mpsc::Receiver<Vec<Bytes>>>>>),
 }
 
-/// Reads a request body, or returns the status and reason for rejecting it. If the client stalls
-/// for `grace`, its connection counts as idle and can be evicted.
+/// Reads a request body, or returns the status and reason for rejecting it. If the client sends
+/// nothing for the duration `grace`, its connection is marked as idle. The server may close an idle
+/// connection in order to admit a new one.
 pub(super) async fn read(
     head: &Parts,
     mut body: Incoming,
@@ -57,8 +58,8 @@ pub(super) async fn read(
         let broke = |error| (StatusCode::BAD_REQUEST, format!("the body broke off: {error}"));
         let Some(frame) = frame.transpose().map_err(broke)? else { break };
         let Some(piece) = frame.data_ref() else { continue };
-        // Waiting for memory is not the client's fault, so mark the connection as busy and extend
-        // the deadline.
+        // `push` may have to wait for free memory. The client is not at fault for that delay, so
+        // the connection is not idle meanwhile, and the delay is added to the deadline.
         let (_has_place, since) = (place.set_used(), Instant::now());
         let pushed = intake.push(piece).await;
         pushed.map_err(|busy| (StatusCode::SERVICE_UNAVAILABLE, busy.message))?;
@@ -78,8 +79,9 @@ pub(super) async fn read(
 pub(super) struct Outgoing {
     ready: VecDeque<Bytes>,
     stream: Option<mpsc::Receiver<Vec<Bytes>>>,
-    /// The connection's permit, and a grace period. Once the last chunk has been sent and the grace
-    /// period has passed, the connection counts as idle.
+    /// The permit that this connection holds under the server's connection limit, and a grace
+    /// period. The grace period starts when the last chunk is sent. After it has passed, the
+    /// connection counts as idle.
     place: Option<(Arc<HttpPermit>, Duration)>,
 }
 

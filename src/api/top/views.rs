@@ -1,5 +1,5 @@
-//! The resources shared by all `paxos top` sessions (views) on a node: a limit on their number, and
-//! one low-priority rendering thread.
+//! The resources shared by all `paxos top` sessions on a node. Each session is called a *view*. The
+//! number of views is limited, and one low-priority thread renders all of them.
 
 use crate::tenants::Resource;
 use crate::tenants::loans::Loans;
@@ -11,14 +11,15 @@ use tokio_util::sync::CancellationToken;
 /// The maximum number of open views per node. Each view draws one frame per second.
 pub(super) const VIEWS_MAX: usize = 64;
 
-/// How long a stopping node gives its views to restore their terminals.
+/// How long a node waits during shutdown, so that each view can restore the user's terminal.
 const CLOSE_LIMIT: Duration = Duration::from_millis(100);
 
 /// The open views of a node.
 #[derive(Debug)]
 pub(in crate::api) struct Views {
     pub(super) places: Arc<Loans>,
-    /// Ensures that only one view scans the store for locks at a time.
+    /// Held by a view while it scans the store to list the clients' distributed locks, so that only
+    /// one such scan runs at a time.
     pub(super) scan: Arc<Mutex<()>>,
     pub(super) stopping: CancellationToken,
 }
@@ -48,13 +49,15 @@ impl Views {
 /// priority, and gets about 1% of the CPU on a busy machine.
 const BACKGROUND_LIMIT: Duration = Duration::from_secs(60);
 
-/// After each job, the rendering thread sleeps for this multiple of the job's duration. `REST_MAX`
-/// caps the sleep so that every view still gets one frame per second.
+/// After each job, the rendering thread sleeps `REST_TIMES` times as long as the job took, but at
+/// most for `REST_MAX`. With that cap, the thread can still render one frame per second for each of
+/// `VIEWS_MAX` views.
 const REST_TIMES: u32 = 8;
 const REST_MAX: Duration = Duration::from_millis(500 / VIEWS_MAX as u64);
 
-/// Runs `work` and then sleeps. All views receive new data at the same moment, and rendering their
-/// frames in one burst would delay client requests.
+/// Runs `work` and then sleeps, in order to spread the rendering over time. All views receive new
+/// data at the same moment. Without the sleep, their frames would be rendered in one burst, which
+/// would delay client requests.
 #[expect(clippy::disallowed_methods, reason = "the thread does nothing else")]
 fn work_and_rest(work: impl FnOnce()) {
     let started = Instant::now();

@@ -1,14 +1,17 @@
-//! Signal handling for `paxos-ctl`. The first SIGINT, SIGTERM or SIGHUP lets the current step
-//! finish. A second signal, or SIGQUIT, terminates the process immediately.
+//! Signal handling for `paxos-ctl`.
 //!
-//! A run is an operation that consists of steps, such as a deployment. It calls
-//! [`Working::may_begin`] before each step, so the first signal stops it between two steps. The run
-//! then releases its locks and records the interruption in its journal, and `paxos-ctl resume` can
-//! continue it. A second signal has the same effect as SIGKILL, after which `resume` also works. If
-//! no run is in progress, the first signal terminates the process and its children.
+//! A *run* is an operation that consists of steps, such as a deployment. During a run, signals have
+//! these effects:
 //!
-//! A step that is waiting for nodes is an exception: [`wait`] cancels the step on the first signal,
-//! and `resume` repeats it.
+//! * The first SIGINT, SIGTERM or SIGHUP lets the current step finish. The run stops when it calls
+//!   [`Working::may_begin`] for the next step. It then releases its locks, and records the
+//!   interruption in its journal.
+//! * If the current step is waiting for nodes, the first signal does not let it finish. Instead,
+//!   [`wait`] cancels the step, and the step is repeated when the run is resumed.
+//! * A second signal, or SIGQUIT, terminates the process immediately, as SIGKILL would.
+//!
+//! In all three cases, `paxos-ctl resume` can continue the run. If no run is in progress, the first
+//! signal terminates the process and its children.
 //!
 //! A second signal must take effect even if the rest of the process hangs, so signals are handled
 //! on a dedicated thread that lives as long as the process.
@@ -36,7 +39,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// terminal's output.
 const LAST_WORDS_LIMIT: Duration = Duration::from_millis(500);
 
-/// The run in progress: the hint on how to resume it, and the signal that asked it to stop.
+/// The state of the run in progress. It holds the hint that tells the user how to resume the run,
+/// and the name of the first signal, if one has arrived.
 struct RunUnderWay {
     go_on: String,
     asked: Option<&'static str>,

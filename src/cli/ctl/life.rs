@@ -136,8 +136,8 @@ pub(crate) fn restart(
     Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": done}) })
 }
 
-/// Runs `stop` when `names` includes sidecars (the proxies next to applications). The sidecars are
-/// stopped first, followed by any nodes in `names`.
+/// Runs `stop` when `names` includes sidecars. A sidecar is a proxy through which the applications
+/// on a host reach the cluster. The sidecars are stopped first, followed by any nodes in `names`.
 pub(super) fn stop_with_sidecars(
     cluster: &Cluster,
     mut names: Vec<String>,
@@ -169,8 +169,8 @@ pub(super) fn start_with_sidecars(
     format: Format,
 ) -> Result<Reply, Failure> {
     let sidecars = sidecar_control::take_named(cluster, &mut names)?;
-    // Record this operation under its own name in the journal. If it were recorded as `restart`,
-    // `paxos-ctl resume` would mistake the sidecar names for node names.
+    // `paxos-ctl resume` continues an operation from its entry in the journal. It would take the
+    // arguments of a `restart` entry for node names, so sidecars need separate operation names.
     let (verb, field) =
         if restarts { ("restart-sidecars", "restarted") } else { ("start-sidecars", "started") };
     let mut done: Vec<String> = Vec::new();

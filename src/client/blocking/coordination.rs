@@ -51,8 +51,8 @@ pub struct Lease(Option<other::Lease>, Client);
 #[derive(Debug)]
 pub struct Lock(Option<other::Lock>, Client);
 
-/// A key that is kept alive in the background. Dropping the registration removes the key, and
-/// blocks until that is done.
+/// A key that is attached to a lease, which is renewed in the background. Dropping the registration
+/// deletes the key, and blocks until that is done.
 #[derive(Debug)]
 pub struct Registration(Option<other::Registration>, Client);
 

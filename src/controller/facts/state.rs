@@ -1,13 +1,16 @@
 //! The controller's saved state for a cluster, stored as `state.yaml` in the keys directory.
 //!
 //! A new node initialises its log from a *genesis* file, which holds the initial configuration and
-//! the node's *voter generation* (a random ID of its log). A node that may have voted must never
-//! get its genesis again, because it could then vote without its earlier promises. So the state is
-//! saved durably before any genesis is delivered, and each delivery is recorded before the node
-//! first starts. A node that joins later or has lost its log gets a new voter generation.
+//! the node's *voter generation* (a random ID of its log).
 //!
-//! The cluster's log decides all later changes to members and quorums. The state caches the last
-//! reported membership, for deployments that find no node running.
+//! A node that may have voted must never get the same genesis again. If the node had lost its log,
+//! it would create an empty log with the same ID, and could then break the promises that it has
+//! forgotten. To prevent this, the state is saved durably before any genesis is delivered, and each
+//! delivery is recorded before the node first starts. A node that joins later or has lost its log
+//! gets a new voter generation.
+//!
+//! Once the cluster exists, its replicated log is the authority on members and quorums. The state
+//! only caches the last reported membership. A deployment uses this copy if no node is running.
 
 use crate::advice::Advise;
 use crate::controller::desired::{NodeSpec, Topology, role_names};
@@ -33,7 +36,8 @@ pub const STATE: &str = "state.yaml";
 /// because older controllers reject unknown keys in that file.
 pub(crate) const REMOVED: &str = "removed-ids";
 
-/// A temporary copy of a compressed or piped backup, kept until the restore is complete.
+/// The name of a temporary file that holds the backup during a restore. It is needed if the backup
+/// is compressed or is read from a pipe, and is kept until the restore is complete.
 pub(crate) const UNPACKED_BACKUP: &str = "restore.snapshot";
 
 /// Marks a line in [`REMOVED`] that holds a name instead of an ID. These lines list the members
@@ -185,8 +189,9 @@ pub struct ClusterState {
     /// Whether the last change of binary was a rollback.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_back: bool,
-    /// The cluster version that the first deployment still has to activate. The field is removed
-    /// afterwards, because older controllers reject a state file with unknown keys.
+    /// The cluster version to which the first deployment must still raise the cluster. (The cluster
+    /// version determines which data formats the nodes may write.) The key is then removed from the
+    /// file, because older controllers reject a state file with unknown keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raise_to: Option<u16>,
     /// The backup that the cluster was restored from, if any.
@@ -196,22 +201,22 @@ pub struct ClusterState {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recoveries: Vec<RecoveryRecord>,
     /// The last reported membership, if it has changed since the cluster was created or recovered.
-    /// Older versions reject this key. That is acceptable, because they do not support clusters
-    /// with membership changes.
+    /// Older controllers reject a state file with this key. That is acceptable, because they cannot
+    /// manage a cluster whose membership has changed anyway.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed: Option<KnownMembers>,
     /// The number of voters, if set with `paxos-ctl scale`. Older controllers reject this key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voters: Option<u16>,
-    /// The revision at which a cluster restored from a backup continues. It is written only if the
-    /// nodes' binaries support it.
+    /// The initial revision of a cluster that is restored from a backup. It is set only if the
+    /// binaries of all nodes support starting at a higher revision than the backup's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) revision: Option<u64>,
     /// The ids of members that were removed; see [`REMOVED`].
     #[serde(skip)]
     removed: BTreeSet<u64>,
-    /// The members removed by the last membership change. The cluster does not allow their names to
-    /// be reused until after the next change.
+    /// The names of the members that the last membership change removed. The cluster allows these
+    /// names to be reused only after one more membership change.
     #[serde(skip)]
     pub(crate) last_removed: Vec<String>,
 }
@@ -353,7 +358,8 @@ impl ClusterState {
         self.nodes.iter().filter(|node| self.lost(&node.name).is_none())
     }
 
-    /// Returns the acceptors chosen by the last recovery, or else the initial acceptors.
+    /// Returns the acceptors as of the last recovery, or the initial acceptors if there has been no
+    /// recovery.
     pub fn acceptors(&self) -> impl Iterator<Item = &Founder> {
         let last = self.recoveries.last();
         self.members().filter(move |node| match last {
@@ -385,8 +391,8 @@ impl ClusterState {
         KnownMembers { phase1, phase2, members }
     }
 
-    /// Returns a copy of the state that treats the members of `configuration` as the founders. Only
-    /// recoveries that are newer than `configuration` are kept.
+    /// Returns a copy of the state in which the members of `configuration` replace the founding
+    /// nodes in `nodes`. The copy keeps only the recoveries that are newer than `configuration`.
     pub(crate) fn with_members(&self, configuration: &Configuration) -> ClusterState {
         let node = |(id, member): (&NodeId, &Member)| Founder {
             name: member.name.clone(),
@@ -422,8 +428,9 @@ impl ClusterState {
         }
     }
 
-    /// Returns a copy of the state that treats the last recorded members as the founders. Their
-    /// voter generations are not recorded, so the copy uses zero as a placeholder.
+    /// Returns a copy of the state in which the last recorded members replace the founding nodes in
+    /// `nodes`. The voter generations of these members are unknown, so the copy uses zero as a
+    /// placeholder.
     pub(crate) fn with_known_members(&self) -> ClusterState {
         let KnownMembers { phase1, phase2, members } = self.known();
         let node = |(proposer, member): (u64, KnownMember)| {
@@ -516,9 +523,11 @@ impl ClusterState {
         self.genesis_text(node.voter()?, restored)
     }
 
-    /// Returns the contents of a genesis file. For a log created after the first deployment, pass a
-    /// new random `generation`, so that its votes are distinct from those of the node's earlier
-    /// log.
+    /// Returns the contents of a genesis file.
+    ///
+    /// If the node will create its log after the first deployment, the caller must pass a new
+    /// random `generation`. The cluster can then distinguish the new log from any log that the node
+    /// had before.
     pub(crate) fn genesis_text(
         &self,
         generation: Option<VoterGeneration>,

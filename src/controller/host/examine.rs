@@ -1,9 +1,11 @@
-//! Requests a host's measurements for `paxos-ctl check`.
+//! Asks a host to inspect itself for `paxos-ctl check`, and returns the measurements.
 //!
-//! A host reached over SSH needs the `paxos` binary to take the measurements. The controller
-//! uploads the binary to the path that a deployment would use, and leaves nothing else behind. A
-//! check must not upgrade a node, so if the node's data directory already has a binary, the check
-//! runs that binary instead.
+//! The measurements are taken by the `paxos` binary, so a host reached over SSH needs a copy of it.
+//! The controller uploads the binary to the path that a deployment would use. This is the only file
+//! that a check leaves on the host.
+//!
+//! If the node's data directory already has a binary, the check runs that binary and uploads
+//! nothing. Replacing it would upgrade the node, which a check must never do.
 
 use super::NodePaths;
 use super::error::HostError;
@@ -11,7 +13,8 @@ use super::interface::unexpected;
 use super::probed::{Probed, wall_clock};
 use super::protocol::{Answer, Call};
 
-/// A host's measurements, with the times of the request and the response on the controller's clock.
+/// A host's measurements, together with the times at which the controller sent the request and
+/// received the response. Both times are read from the controller's clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Examined {
     pub probed: Probed,

@@ -99,8 +99,8 @@ pub(crate) enum Call {
     Remove(NodePaths),
     /// Measure the host for `paxos-ctl check`.
     Probe(NodePaths),
-    /// Start a test listener: a temporary SSH server on the addresses of a node that is not
-    /// running.
+    /// Start a test listener. This is a temporary SSH server that listens in place of a node that
+    /// is not running, so that other hosts can test their connections to the node's addresses.
     Listen {
         /// The node, and the addresses to listen on.
         #[serde(rename = "place")]
@@ -133,15 +133,15 @@ pub(crate) enum Call {
     },
     /// Complete a key rotation by replacing the node's key with its next key.
     SettleNodeKey(NodePaths),
-    /// Perform an operation on a sidecar. This variant is untagged for compatibility with version
-    /// 0.3.0.
+    /// Perform an operation on a sidecar, the proxy that runs on an application's host. The
+    /// variant's name is not serialised, for compatibility with version 0.3.0.
     #[serde(untagged)]
     Sidecar(Box<SidecarCall>),
 }
 
 impl Call {
-    /// Returns the target node and a description of the operation, worded to follow "cannot" in an
-    /// error message.
+    /// Returns the target node and a description of the operation. The description is a verb phrase
+    /// such as "start it", for use in an error message such as "cannot start it".
     pub fn subject(&self) -> (NodePaths, Cow<'static, str>) {
         let (paths, what) = match self {
             Call::Receive { paths, name, .. } | Call::ReceivePart { paths, name, .. } => {
@@ -272,7 +272,8 @@ pub(crate) enum Answer {
     Probed(Box<Probed>),
     /// The result of each test login.
     Dialled(Vec<Dialled>),
-    /// The pid of the node that was signalled to reload its keys, if it runs.
+    /// The pid of the node that was signalled to reload its keys, or `None` if the node is not
+    /// running.
     Told(Option<u32>),
     /// The summary of the write-ahead log.
     Surveyed(Box<Remains>),
@@ -287,7 +288,7 @@ pub(crate) enum Answer {
         what: String,
         reason: String,
         hint: String,
-        /// Agents up to 0.4.0 do not send this field.
+        /// Whether a full disk caused the failure. Agents up to 0.4.0 do not send this field.
         #[serde(default)]
         is_disk_full: Option<bool>,
     },
@@ -296,9 +297,10 @@ pub(crate) enum Answer {
 /// The agent's full response to a call: the `Answer`, and the node's *missing addresses*. These are
 /// listen addresses whose IP is not assigned to the host.
 ///
-/// Protocol version 1 has no field for missing addresses. So each is encoded as a port conflict
-/// with a fake process that has pid 0 and the name "no such address". Older controllers simply
-/// print that name.
+/// Protocol version 1 has no field for missing addresses, but it does have a list of the addresses
+/// that other processes are using. Each missing address is sent in that list, as if it were used by
+/// a process with pid 0 and the name "no such address". An older controller does not know this
+/// convention, and simply prints that name.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Reply {
     pub(crate) answer: Answer,

@@ -32,8 +32,9 @@ pub(super) fn one(pid: u32) -> Option<Listed> {
     list(&["-p", &pid.to_string()])?.pop()
 }
 
-/// Returns the pids of processes that may be nodes or sidecars. The list is filtered here because
-/// inspecting each pid later costs another run of `ps`.
+/// Returns the pids of processes that may be nodes or sidecars, because the name of their program
+/// ends in `paxos`. Returning all pids would be slow, because the caller runs `ps` again for each
+/// pid.
 pub(super) fn ours() -> Option<Vec<u32>> {
     let mut all = list(&["-A"])?;
     all.retain(|process| process.program().ends_with(b"paxos"));
@@ -42,8 +43,8 @@ pub(super) fn ours() -> Option<Vec<u32>> {
 
 fn list(which: &[&str]) -> Option<Vec<Listed>> {
     let columns = ["pid=", "uid=", "state=", "etime=", "args="].map(|column| ["-o", column]);
-    // Protect `ps` from Ctrl-C. An interrupted `ps` prints nothing, which would look as if the
-    // process had exited.
+    // Start `ps` so that Ctrl-C does not interrupt it. An interrupted `ps` prints nothing, and the
+    // caller would conclude that the process it is looking for has exited.
     let mut ps = deaf("ps");
     let output = ps.arg("-ww").args(which).args(columns.concat()).stdin(Stdio::null()).output();
     Some(String::from_utf8_lossy(&output.ok()?.stdout).lines().filter_map(parse).collect())
@@ -69,10 +70,15 @@ fn age(text: &str) -> Option<Duration> {
 
 /// Splits a command line printed by `ps` into NUL-terminated arguments.
 ///
-/// `ps` joins arguments with spaces, which is ambiguous if a path contains spaces. A node's
-/// arguments are only absolute paths, flags and subcommands. So the line is first split before each
-/// word that starts with `/` or `--`. Within each part, a path ends at the last word that contains
-/// a slash. For example, `/opt/A B/paxos node` becomes `/opt/A B/paxos` and `node`.
+/// `ps` joins arguments with spaces, which is ambiguous if a path contains spaces. This function
+/// relies on a node's arguments being only absolute paths, flags and subcommands:
+///
+/// 1. The line is split into groups of words. Each word that starts with `/` or `--` begins a new
+///    group.
+/// 2. If a group starts with `/`, its words up to the last word with a slash form one path. Every
+///    other word is a separate argument.
+///
+/// For example, `/opt/A B/paxos node` becomes `/opt/A B/paxos` and `node`.
 fn words(line: &str) -> Vec<u8> {
     let parts: Vec<&str> = line.split(' ').collect();
     let mut words = Vec::new();

@@ -7,11 +7,11 @@ use crate::controller::facts::state::{Founder, Handout};
 use crate::controller::host::found::FileState;
 use crate::wire::build::Build;
 
-/// Returns the cluster version that this deployment should raise to, if any.
+/// Returns the version to which this deployment should raise the cluster, if any.
 ///
-/// Every cluster starts at the oldest version. If all nodes run the controller's own binary, the
-/// first deployment raises it to the newest version. If that deployment is interrupted, the next
-/// deployment does so.
+/// Every cluster starts at the oldest cluster version. If all nodes run the controller's own
+/// binary, the first deployment raises the cluster to the newest version. If that deployment is
+/// interrupted, the next deployment raises the version instead.
 pub(crate) fn first_raise(topology: &Topology, facts: &Facts) -> Option<u16> {
     let newest = first_version(topology)?;
     let due = facts.state.as_ref().and_then(|state| state.raise_to);
@@ -40,8 +40,9 @@ fn is_being_formed(facts: &Facts) -> bool {
     let is_ours = |node: &NodeFacts| node.running.is_none() || node.executable == FileState::Same;
     let is_missing =
         state.members().any(is_pending) || facts.nodes.values().any(|n| n.genesis_waiting);
-    // A pending raise is safe even if the nodes run an older binary. That binary chose `raise_to`,
-    // so it supports that version and a rollback to it stays possible.
+    // If `raise_to` is set, the nodes need not run this controller's binary. They may run the older
+    // binary that began the deployment. That binary set `raise_to` to a version that it supports,
+    // so the nodes can still run it, or be rolled back to it, after the raise.
     state.program.is_none()
         && (state.raise_to.is_some() || is_missing && facts.nodes.values().all(is_ours))
 }

@@ -1,15 +1,16 @@
-//! Reads the log for lagging peers in the background. The node's thread must never block on the
-//! disk, because a leader with a hung disk still has to be able to transfer leadership.
+//! Reads log entries from disk in the background, so that they can be sent to lagging peers. The
+//! node's thread must never block on the disk, because a leader with a hung disk still has to be
+//! able to transfer leadership.
 //!
 //! The node's thread queues a peer's request, and later receives the entries in chunks (*pieces*)
 //! as [`LogEvent::ReadBack`] events. If the queue is full, the request is dropped. The peer treats
-//! this like a lost message, and retries here or at another node.
+//! this like a lost message, and sends the request again to this node or to another node.
 //!
-//! When there are no requests, the reader scrubs the log's segment files for corruption (see
-//! `scrub`).
+//! When there are no requests, the reader *scrubs* the log: it reads the segment files to check
+//! them for corruption (see `scrub`).
 //!
-//! Like [`super::writer`], the reader is driven by its caller. A thread drives it in production,
-//! and the simulator calls [`Reader::step`].
+//! Like [`super::writer`], the reader does its work in steps, which its owner must call. In
+//! production, a dedicated thread runs the steps. The simulator calls [`Reader::step`] directly.
 
 use super::entries::Entries;
 use super::reader_pace::{ReaderPace, SMALL_PIECE_BYTES, SMALL_PIECE_EVERY};
@@ -31,12 +32,13 @@ use std::time::{Duration, Instant};
 /// The total size of the commands in one chunk. It is well below the size limit of a network frame.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// The queue's capacity, with at most one request per peer. Only a few nodes lag at a time, and a
-/// healthy disk serves about a hundred requests per second.
+/// The capacity of the request queue, which holds at most one request per peer. This is ample,
+/// because only a few nodes lag at a time, and a healthy disk serves about a hundred requests per
+/// second.
 const PEERS_WAITING_MAX: usize = 64;
 
-/// How long closing the log waits for a read in progress. Abandoning it loses nothing, and a hung
-/// disk must not delay the exit.
+/// How long to wait for a read in progress when the log is closed. The wait is short so that a hung
+/// disk cannot keep the process from exiting. No data is lost if the read is abandoned.
 const END_MAX: Duration = Duration::from_secs(1);
 
 /// How often an idle reader checks whether a scrub is due.
@@ -99,7 +101,8 @@ impl Requests {
 pub struct Reader {
     entries: Entries,
     requests: Arc<Requests>,
-    /// The remainder of the current request, and its remaining byte budget.
+    /// The part of the current request that has not been read yet, and the number of bytes that the
+    /// response may still contain (its budget).
     left: Option<(LogRead, usize)>,
     scrub: LogScrub,
 }
@@ -132,12 +135,13 @@ impl Reader {
         let whole = |read: LogRead| (read, read.pieces as usize * PIECE_BYTES);
         let (read, allowed) = self.left.take().or_else(|| self.requests.take().map(whole))?;
         let LogRead { to, first, chosen, .. } = read;
-        // The chunk size can change during a response, so cap it at the remaining budget.
+        // Throttling can change the chunk size in the middle of a response, so the remaining budget
+        // may be less than a whole chunk.
         let piece_bytes = piece_bytes.min(allowed);
         let entries = self.entries.read(first, chosen, piece_bytes).ok()?;
         let next = Slot(first.0 + entries.len() as u64);
-        // Subtract the chunk from the budget. One large value can make a chunk larger than
-        // requested, in which case its actual size is subtracted, up to 1 MiB.
+        // Subtract the requested chunk size from the budget. If a large value made the chunk larger
+        // than requested, subtract its actual size instead, but at most `PIECE_BYTES`.
         let allowed = allowed.saturating_sub(piece_bytes.max(bytes_of(&entries).min(PIECE_BYTES)));
         let more = allowed > 0 && next <= chosen;
         if more {

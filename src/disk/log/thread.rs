@@ -1,8 +1,10 @@
-//! The thread that writes the log. It runs and times the writer's steps, and sleeps when idle.
+//! The thread that writes the log. It calls `Writer::step` in a loop, measures how long each step
+//! takes, and sleeps when there is nothing to write.
 //!
 //! If the disk is full, the thread notifies the node, and retries until there is space or the node
-//! stops. Any other write or sync error aborts the process. A panic does too, because the node
-//! would otherwise appear alive without ever sending another promise or vote.
+//! stops. Any other write or sync error aborts the process. A panic on this thread also aborts the
+//! process. Otherwise the node would appear alive, but could never persist or send another promise
+//! or vote.
 
 use super::queue::Shared;
 use super::writer::{Failure, Spare, Step, Writer};
@@ -23,8 +25,9 @@ const NO_ROOM_RETRY: Duration = Duration::from_millis(500);
 /// attempt briefly uses all remaining space.
 const SPARE_RETRY: Duration = Duration::from_secs(5);
 
-/// The pause between deleting two segments. It ensures that a sync waits for at most one deletion,
-/// and still frees up to 20 segments per second.
+/// The pause after each deletion of a segment file. A deletion can delay a concurrent sync of the
+/// log, and the pause keeps one sync from being delayed by several deletions. Up to 20 segments can
+/// still be deleted per second.
 const DELETE_EVERY: Duration = Duration::from_millis(50);
 
 /// Writes until the log is dropped.
@@ -40,8 +43,9 @@ pub(crate) fn run(shared: &Arc<Shared>, mut writer: Writer, mut on_event: impl F
             Step::Durable(_) if spare.is_none() => spare = prepare(shared, &writer),
             Step::SegmentFull => {
                 shared.beat.busy(Work::NewSegment);
-                // Ignore a failed preparation, which most likely means a full disk. The writer then
-                // creates the segment itself, and reports the error if it persists.
+                // The background thread may have failed to prepare the next segment, most likely
+                // because the disk is full. The writer then tries to create the segment itself, and
+                // reports an error if that fails too.
                 if let Some(spare) = spare.take().and_then(Preparation::end) {
                     writer.provide(spare);
                 }
@@ -58,8 +62,8 @@ pub(crate) fn run(shared: &Arc<Shared>, mut writer: Writer, mut on_event: impl F
             deleting = delete(shared, &mut writer);
         }
     }
-    // Join the helper threads, because they must not change the directory after its lock is
-    // released.
+    // Wait for the helper threads to exit. The lock on the log directory is about to be released,
+    // and they must not change any files after that.
     let _ = spare.map(Preparation::end);
     let _ = deleting.map(JoinHandle::join);
 }
@@ -79,9 +83,10 @@ impl Preparation {
     }
 }
 
-/// Starts a thread that prepares the next segment, if that is due. While the disk is full, the
-/// thread retries on a timer. It cannot wait for the next write to trigger a retry, because a node
-/// with a full disk rejects new data.
+/// Starts a thread that creates the next segment file in advance, if it is time to do so.
+///
+/// While the disk is full, the thread retries every `SPARE_RETRY`. Retrying only after the next
+/// write would not work: a node with a full disk rejects new data, so that write might never come.
 fn prepare(shared: &Arc<Shared>, writer: &Writer) -> Option<Preparation> {
     let make = writer.preparation()?;
     let (shared, directory) = (Arc::clone(shared), writer.directory().to_owned());

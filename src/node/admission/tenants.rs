@@ -1,5 +1,6 @@
-//! Admission control for each tenant. A tenant is a client certificate, or one user behind a
-//! certificate.
+//! Admission control for each tenant. A tenant is normally identified by a client certificate. If
+//! several users share a certificate, as they do behind a proxy, each user can be a separate
+//! tenant.
 //!
 //! This module updates the ledger of each tenant's resource usage, and manages the *lock reserve*:
 //! extra memory that lets clients take locks while the store is full. It also checks writes on
@@ -24,11 +25,12 @@ use crate::store::outcome::Outcome;
 use crate::store::request::{Part, Request};
 use crate::store::sessions::ClientSequence;
 
-/// The lock reserve is the store limit divided by this number. It is in addition to the limit.
+/// The size of the lock reserve is `1 / LOCKS_PART` of the store's memory limit. The reserve is not
+/// part of that limit, so locks can make the store exceed it.
 const LOCKS_PART: u64 = 100;
 
-/// The maximum size of a request that counts as taking a lock. It is enough for a long lock name
-/// plus the address that a candidate publishes in an election.
+/// The maximum size of a request that may use the lock reserve. It is enough for a long lock name
+/// and a small value, such as the address that a client publishes with `paxos elect`.
 const LOCK_BYTES_MAX: u64 = 4096;
 
 /// Returns the lock key that the request puts, if any. A lock key has the form `NAME/<lease id>`
@@ -81,8 +83,8 @@ impl Admission {
             || command.requester.as_ref().is_some_and(|it| it.login.is_some())
     }
 
-    /// Updates the quotas and the ledger after the store has applied a command, whichever node
-    /// submitted it.
+    /// Updates the quotas and the ledger after the store has applied a command. This includes
+    /// commands that other nodes submitted.
     pub(crate) fn applied(
         &mut self,
         command: &Command,
@@ -125,9 +127,9 @@ impl Admission {
                 self.ledger.note_lock(client.tenant(), row, of_lease, now);
                 bytes = bytes.saturating_sub(of_lease);
             }
-            // Charge the key to the reserve if it is new, or has grown since it was last charged.
-            // Growth is rare, because updates of existing keys are not admitted to the reserve. It
-            // happens if two puts are admitted before the key exists, and the second is larger.
+            // Charge the key to the reserve if it is new, or has grown since it was last charged. A
+            // key rarely grows, because a put to an existing key may not use the reserve. But two
+            // puts can both be admitted before the key exists, and the second can be larger.
             let takes_room = |key: &&[u8]| {
                 store.size_and_origin(key).is_some_and(|(_, created)| {
                     match self.ledger.lock_bytes(key) {
@@ -162,8 +164,8 @@ impl Admission {
             && tightest.bytes + bytes <= tightest.bytes_max + tightest.bytes_max / EXCESS_PART
     }
 
-    /// Returns whether a node without a store must have this request checked by a node with a
-    /// store.
+    /// On a node that has no store, returns whether the request must first be sent to a node with a
+    /// store, which checks it against the quotas and per-tenant limits.
     pub(crate) fn needs_verdict(
         &self,
         request: &Request,

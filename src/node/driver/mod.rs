@@ -1,8 +1,10 @@
-//! The driver: owns all of a node's state and carries out the effects of the Paxos core.
+//! The driver, which owns all of a node's state. The Paxos core does no I/O itself. It produces
+//! *effects*, such as messages to send and records to log, and the driver carries them out.
 //!
-//! In each *turn* of the event loop, one thread calls [`Driver::step`] for each event of a batch,
-//! and then calls [`Driver::finish`]. Nothing here blocks. The disk, peers, clock and randomness
-//! are type parameters, so the same code runs in production and in the simulator.
+//! A *turn* is one iteration of the event loop. In each turn, one thread calls [`Driver::step`] for
+//! each event of a batch, and then calls [`Driver::finish`]. Nothing here blocks. The disk, peers,
+//! clock and randomness are type parameters, so the same code runs in production and in the
+//! simulator.
 //!
 //! The driver must never send a *pledge* (a promise or a vote) before its log record is durable,
 //! apply a slot twice or out of order, or acknowledge a write before applying its slot.
@@ -110,7 +112,7 @@ pub struct Driver<L, P, W> {
     history_limit: u64,
     /// How long past changes are kept: the `history_keep` setting.
     history_keep: Duration,
-    /// The units of work done in the last turn.
+    /// The work spent on slots and reads in the last turn. One unit is about one row of the store.
     turn_work: u64,
 }
 
@@ -185,7 +187,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.node.applied.views()
     }
 
-    /// Records that the published status now shows whether this node has a store.
+    /// Must be called after the node's status has been published. Until then, readers cannot know
+    /// that a newly built store exists, so its view stays published even while slots are applied.
     pub(crate) fn status_published(&mut self) {
         self.node.applied.announced();
     }
@@ -195,7 +198,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.node.applied.bundles()
     }
 
-    /// Subscribes to the list of nodes to stay connected to, which follows the membership.
+    /// Subscribes to the list of nodes to stay connected to. The list changes with the membership.
     pub fn contacts(&self) -> watch::Receiver<Contacts> {
         self.members.contacts()
     }
@@ -269,7 +272,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.node.name(id)
     }
 
-    /// Takes the protocol events since the last call, for logging. Metrics already include them.
+    /// Takes the protocol events since the last call, so that the caller can log them. The events
+    /// have already been counted in the metrics.
     pub fn take_notes(&mut self) -> Vec<Note> {
         self.measures.take_notes()
     }
@@ -367,8 +371,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Returns the event if it was not refused.
     fn unless_refused(&self, event: Event, now: Duration) -> Option<Event> {
         match self.node.replica() {
-            // A request for the store's view is never refused, because readers can also load that
-            // view without going through the driver.
+            // Refusing a request for the store's view would be pointless, because readers can also
+            // get the view directly from `views`.
             _ if matches!(event, Event::View(_)) => Some(event),
             None => event.refuse(RequestError::no_genesis),
             Some(_) if self.removal.was_known_at(now) => event.refuse(removal::refusal),
@@ -383,7 +387,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.serve_reads();
         self.follow_replies();
         self.hand_out_and_serve();
-        // This loop terminates because each request has only a few steps.
+        // Completing one step of a request can queue its next step. The loop terminates because
+        // each request has only a few steps.
         while self.follow_replies() {
             self.hand_out_and_serve();
         }
@@ -527,7 +532,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     fn execute(&mut self) {
         loop {
             self.log.write(&mut self.node.effects);
-            // Record this node's decisions before the messages that announce them.
+            // Record protocol events first, so that a trace shows each decision before the messages
+            // that result from it.
             self.note();
             for outgoing in self.node.effects.take_statements() {
                 self.network.outlook.said(&outgoing, self.now());
@@ -583,8 +589,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 }
 
-/// Returns whether a peer's message makes this node write values. While the log or the store cannot
-/// keep up, such messages are dropped as if the network had lost them, and the sender retries.
+/// Returns whether a peer's message carries values that this node would append to its log. While
+/// the log or the store cannot keep up, such messages are dropped as if the network had lost them,
+/// and the sender retries.
 fn fills_the_log(message: &Message<Bytes>) -> bool {
     use Statement::{Accept, Fetched, Forward};
     matches!(message, Message::Statement(Accept { .. } | Fetched { .. } | Forward { .. }))

@@ -2,9 +2,10 @@
 //! node's requests are slow, or when the leader reports slow links. It measures the bandwidth in
 //! both directions between this node and a quorum that excludes the leader.
 //!
-//! The test is needed because followers normally send each other no data. It sends padding in
-//! rounds, and doubles the amount until a round takes `LONG_ROUND`. Starting small keeps the test
-//! from flooding a slow link. The larger rounds expose a link that is fast only for short bursts.
+//! Followers normally send each other no data, so there is no traffic that could be measured. The
+//! test therefore sends dummy data (*padding*) in rounds, and doubles the amount until a round
+//! takes `LONG_ROUND`. Starting small keeps the test from flooding a slow link. The larger rounds
+//! expose a link that is fast only for short bursts.
 //!
 //! A former leader that stepped down because of slow links also runs the test, so that leadership
 //! can return to it once its links recover.
@@ -21,17 +22,17 @@ use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::link_test::{TEST_BYTES_MAX, TestTransfer};
 use std::time::Duration;
 
-/// A round that takes this long is the last.
+/// The test ends after the first round that takes at least this long.
 const LONG_ROUND: Duration = Duration::from_millis(400);
 
 /// The test is abandoned if a round has not completed after this long.
 const ROUND_MAX: Duration = Duration::from_secs(5);
 
-/// How long a result is reported to peers.
+/// How long a test result stays valid. During this time, the node reports it to its peers.
 const RESULT_COUNTS: Duration = Duration::from_secs(10);
 
-/// The interval between tests under the same leader. A test occupies a 100 KB/s link for a second
-/// or two.
+/// The interval between tests while the leader stays the same. Tests are infrequent because each
+/// saturates a 100 KB/s link for a second or two.
 const TEST_EVERY: Duration = Duration::from_secs(30);
 
 /// The interval between tests on a node that has stepped down. It is long because the node's links
@@ -41,14 +42,15 @@ const RETEST_EVERY: Duration = Duration::from_secs(120);
 struct Round {
     bytes: usize,
     began: Duration,
-    /// The peers that receive the padding, each with its count of delivery receipts before the
-    /// round.
+    /// The peers that receive the padding. The number is the count of acknowledgements that the
+    /// peer had sent when the round began. A higher count shows that more data has arrived there.
     peers: Vec<(NodeId, u64)>,
     /// The peers whose padding has yet to arrive at this node.
     awaited: Vec<NodeId>,
     /// How many peers must confirm delivery.
     needed: usize,
-    /// The leader, if the test is looking for a faster replacement and therefore excludes it.
+    /// The current leader, which is excluded when the test looks for a faster leader. `None` if
+    /// this node is only checking whether its own links have recovered.
     left_out: Option<NodeId>,
 }
 
@@ -61,8 +63,8 @@ pub(crate) struct LinkTest {
     was_long: bool,
     /// The measured bandwidth in bytes per second, and the time of the measurement.
     result: Option<(u64, Duration)>,
-    /// The bandwidth that this node last measured as leader, when its links were too slow for its
-    /// proposals.
+    /// The bandwidth in bytes per second that this node measured the last time that it was the
+    /// leader and its links could not keep up with its proposals.
     slow_rate: u64,
     /// Set when this node steps down because of slow links. Cleared when a test measures a
     /// bandwidth far above `slow_rate`.
@@ -70,8 +72,8 @@ pub(crate) struct LinkTest {
 }
 
 impl LinkTest {
-    /// Advances the test, and returns the bandwidth to report in this node's `Condition`.
-    /// `may_return` is true if leadership could move back to this node.
+    /// Advances the test, and returns the bandwidth to include in this node's health report to its
+    /// peers (`Condition`). `may_return` is true if leadership could move back to this node.
     pub(crate) fn tick(
         &mut self,
         may_return: bool,
@@ -93,8 +95,9 @@ impl LinkTest {
         }
         let is_leader_slow =
             network.outlook.condition(leader, now).is_some_and(|it| it.line_rate.is_some());
-        // Start as soon as a client's write is late, because the other signs take longer. A latency
-        // probe starts only after such a write, and the leader's report must cross the slow link.
+        // Of these three triggers, an overdue client write is noticed first. `is_slow` relies on a
+        // latency probe, which starts only after a write is overdue. The leader's report is delayed
+        // by the slow link that it must cross.
         let is_asked = is_leader_slow || service.is_slow(now) || service.has_late_write;
         // While the leader is slow, repeat the test whenever its result expires. Test less often if
         // even the smallest round was slow, because the test then overloads this node's links.

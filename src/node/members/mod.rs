@@ -2,9 +2,9 @@
 //!
 //! The node that received the request keeps resending it to the leader until the change takes
 //! effect, the change is refused, or the client's deadline passes. The leader keeps no state per
-//! request, and compares the change with the newest configuration each time. It is therefore safe
-//! to repeat a command. A request also survives a change of leader, which the request itself may
-//! cause.
+//! request. Each time, it checks whether the newest configuration already includes the change. It
+//! is therefore safe to repeat a command, and a new leader can continue a request. The latter
+//! matters because some requests, such as removing the leader, cause a change of leader.
 //!
 //! A request changes the membership at most once. The leader first responds with the number of the
 //! current configuration. The node includes that number when it resends the request, and the leader
@@ -126,7 +126,8 @@ impl Members {
                  was changed: try again shortly"
             ))));
         } else {
-            // The token is random so that responses meant for a previous process match no request.
+            // The token matches responses to this request. It is random, so that a late response to
+            // a request from before this node's restart cannot match a new request.
             let token = node.random();
             let waiting = Waiting { asked, follows: None, tried: None, why: String::new() };
             self.waiting.insert(token, waiting);
@@ -210,7 +211,8 @@ impl Members {
         let Some(waiting) = self.waiting.get_mut(&token) else { return };
         let outcome = match progress {
             ChangeProgress::Follows(number) => {
-                // Use only the first response. Later responses may belong to retries.
+                // Keep the number from the first response. A response to a retry could have a newer
+                // number, which would let this request undo a change that was made in between.
                 if waiting.follows.is_none() {
                     waiting.follows = Some(number);
                     self.ask(token, node, network);
@@ -260,9 +262,9 @@ impl Members {
         };
         let newest = replica.configurations().newest();
         let number = newest.number;
-        // To make a node a voter, the configuration must list the id of its log (its voter
-        // generation). Ignore the id that an unresponsive node last reported, because the node may
-        // have lost that log since.
+        // A configuration lists each voter with its voter generation, the id of the voter's log.
+        // Use the generation that a node last reported only if the node is still responding. A
+        // silent node may have lost its log in the meantime.
         let answers = |id: NodeId| id == node.id() || network.answers(id, node.now());
         let voter = |id| replica.generation_of(id).filter(|_| answers(id));
         let next = match change.next(replica.configurations(), voter) {
@@ -365,7 +367,7 @@ fn make_voter(
     network: &mut Network<impl Peers>,
 ) -> ChangeProgress {
     if let Some((replica, _)) = node.protocol() {
-        // The node's response to a heartbeat will carry its voter generation.
+        // Send the node a heartbeat, because its response carries its voter generation.
         replica.greet(id);
     }
     if id == node.id() {

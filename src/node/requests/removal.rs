@@ -1,9 +1,11 @@
 //! Makes a node refuse reads and writes once it has been removed from the cluster, and prevents its
 //! id from being reused.
 //!
-//! The leader ignores a removed node, so that node's clients would otherwise wait until their
-//! deadlines before failing over. A write that was already forwarded must never be reported as not
-//! applied. After a restart, a node finds its removal in its log.
+//! The leader ignores requests from a removed node. If the node did not refuse requests, its
+//! clients would wait until their deadlines before failing over. A write that the node has already
+//! forwarded to the leader may still be applied, so its outcome must be reported as unknown.
+//!
+//! After a restart, a node determines from its log whether it has been removed.
 
 use crate::node::state::events::RequestError;
 use crate::node::state::node::Node;
@@ -27,11 +29,13 @@ pub(crate) enum Removal {
 impl Removal {
     /// Derives the state from the log at startup.
     ///
-    /// A node counts as removed if its newest configuration does not list it. The cluster's first
-    /// configuration is an exception, because every joining node starts with that configuration.
+    /// A node counts as removed if the newest configuration in its log does not list it. This rule
+    /// does not apply to the cluster's first configuration: the log of every joining node starts
+    /// with that configuration, which does not list the node.
     ///
-    /// A joining node that restarts while catching up can therefore be mistaken for a removed node.
-    /// It then refuses requests until it reaches the configuration that adds it.
+    /// While a joining node catches up, it may receive further configurations from before it was
+    /// added. If it restarts at that point, it wrongly considers itself removed. It then refuses
+    /// requests until it receives the configuration that adds it.
     pub(crate) fn at_start(node: &Node<impl World>) -> Removal {
         match node.newest() {
             Some(newest) if newest.member(node.id()).is_some() => Removal::Member,
@@ -62,10 +66,10 @@ impl Removal {
 }
 
 /// Prevents the ids of removed nodes from being reused, because certificates, votes and sessions
-/// refer to them.
+/// refer to these ids.
 ///
-/// From cluster version 4 on, each configuration lists the removed ids. Before that, only the ids
-/// in the first configuration and in the most recent configurations are known.
+/// From cluster version 4 on, each configuration lists all removed ids. At lower versions, reuse is
+/// detected only for an id that occurs in the first configuration or in a recent configuration.
 pub(crate) struct RemovedIds {
     founders: Vec<NodeId>,
 }

@@ -14,8 +14,9 @@ use crate::paxos::depths::Depth;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// The rate limit for sending snapshots, over all peers. It is a quarter of a gigabit link, and
-/// transfers a store of a million small keys in ten seconds.
+/// The limit on the total rate at which snapshots are sent to all peers. It is a quarter of the
+/// bandwidth of a gigabit link. At this rate, a store with a million small keys is sent in ten
+/// seconds.
 pub const SNAPSHOT_BYTES_PER_SECOND: u64 = 32 << 20;
 
 /// The approximate size of a chunk.
@@ -24,12 +25,13 @@ const PIECE_BYTES: u64 = 1 << 20;
 const PIECE_EVERY: Duration =
     Duration::from_nanos(PIECE_BYTES * 1_000_000_000 / SNAPSHOT_BYTES_PER_SECOND);
 
-/// The capacity of each request queue: two seconds of sending, which is enough for several peers. A
-/// peer whose request is dropped tries another node.
+/// The capacity of each queue of chunk requests. Serving a full queue takes two seconds, and the
+/// capacity is enough for several peers. Further requests are dropped, and the peer then tries
+/// another node.
 const PIECES_WAITING_MAX: usize = 64;
 
-/// How long a peer counts as a reader after its last chunk. This gives it time to load the snapshot
-/// and to request the following entries.
+/// How long the log entries after a snapshot are kept for a peer, measured from the last chunk sent
+/// to that peer. This gives the peer time to load the snapshot and to request those entries.
 const READS_FOR: Duration = Duration::from_secs(60);
 
 /// The peers that download a snapshot from this node.
@@ -41,7 +43,8 @@ pub(crate) struct Readers {
     clients_waiting: VecDeque<PieceWanted>,
     /// When the rate limit allows the next chunk to be read.
     next: Duration,
-    /// For each peer, the snapshot slot and the time of the last chunk sent.
+    /// For each peer, the slot of the snapshot that it is downloading, and when the last chunk was
+    /// sent.
     sent: BTreeMap<NodeId, (Slot, Duration)>,
 }
 
@@ -60,7 +63,8 @@ impl Readers {
 
     /// Starts as many chunk reads as the rate limit allows.
     pub(crate) fn serve(&mut self, disk: &mut dyn Snapshots, now: Duration) {
-        // Allow up to one tick of credit, because ticks do not line up with the chunk interval.
+        // A chunk usually becomes due between two timer ticks, and is read only at the next tick.
+        // Let `next` lag by up to one tick, so that this delay does not reduce the rate.
         self.next = self.next.max(now.saturating_sub(TICK));
         while self.next <= now
             && let Some(wanted) = self.next_wanted()

@@ -1,8 +1,9 @@
 //! Wraps the acceptor's log, and holds back each *pledge* (a Paxos promise or vote) until its
 //! record is durable.
 //!
-//! It also remembers which pledges the acceptor may have sent, so that a rolled-back log can be
-//! detected.
+//! The wrapper also remembers which pledges the acceptor may have sent. If a peer has received any
+//! other pledge from this acceptor, the log was *rolled back*: it has lost records, for example
+//! because it was restored from a backup.
 
 use super::own_votes::OwnVotes;
 use crate::disk::{Log, LogDamage};
@@ -20,13 +21,13 @@ use std::time::Duration;
 /// network had lost them.
 ///
 /// Peers retry unanswered requests and each retry produces a new pledge, so a hung disk would
-/// otherwise make the queue grow without bound. The limit is several times the number needed for
-/// all in-flight batches of all peers.
+/// otherwise make the queue grow without bound. Normal operation stays far below the limit, even if
+/// every peer has the maximum number of batches in flight.
 const PLEDGES_WAITING_MAX: usize = 16 * 1024;
 
-/// How long chosen entries may stay unsynced if no pledge triggers a sync. Removing a node waits
-/// until the other nodes have synced their logs. Without this timer, the removal could wait for
-/// ever in an idle cluster.
+/// How long chosen entries may stay in the log without being synced. Normally the next pledge
+/// triggers a sync, but an idle cluster makes no pledges. The removal of a node waits until the
+/// other nodes have synced the chosen entries, so without this timer it could wait for ever.
 const LEARNED_SYNC_AFTER: Duration = Duration::from_secs(1);
 
 /// Entries that are chosen, and whose records are not durable yet.
@@ -185,8 +186,9 @@ impl<L: Log> AcceptorLog<L> {
         }
     }
 
-    /// Takes the leader's own vote if it is time to report it to the peers. The caller must send
-    /// it.
+    /// Takes the vote that this node, as leader, last cast for its own proposal, if the vote is due
+    /// to be reported. The caller must send it to the peers, which need it to detect a rollback of
+    /// this node's log.
     pub(crate) fn own_vote_due(&mut self, now: Duration) -> Option<Pledge<Bytes>> {
         let vote = self.own_votes.take_due(now)?;
         self.memory.pledged(&vote);
@@ -205,8 +207,9 @@ impl<L: Log> AcceptorLog<L> {
         self.own_votes.forget();
     }
 
-    /// Starts reading entries that a lagging peer needs and that are no longer in memory. If the
-    /// read fails or the log is too busy, nothing is sent and the peer tries another node.
+    /// Starts reading entries from disk for a lagging peer, because they have been evicted from
+    /// memory. If the read fails or the log is too busy, nothing is sent and the peer tries another
+    /// node.
     pub(crate) fn read_for_peer(&mut self, read: LogRead) {
         if planted!(NodeThreadReads) {
             drop(self.log.read(read.first, read.chosen, 1));

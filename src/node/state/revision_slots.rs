@@ -7,8 +7,10 @@ use crate::paxos::ballot::Slot;
 use crate::store::request::Request;
 use std::collections::VecDeque;
 
-/// The number of revisions in the index, which then takes 512 KiB. A larger index would rarely
-/// help: a trace also needs the slot's protocol events, and a node usually drops those sooner.
+/// The maximum number of revisions in the index. A full index takes 512 KiB.
+///
+/// A larger index would rarely help. `paxos trace` shows the protocol events of the slot, and a
+/// node usually discards those events before the slot leaves this index.
 pub(crate) const TRACEABLE_WRITES_MAX: usize = 32_768;
 
 /// The most recent slots that changed keys, oldest first, each with the resulting revision.

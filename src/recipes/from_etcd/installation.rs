@@ -31,9 +31,9 @@ pub(super) struct Installation {
     pub(super) is_tls_unknown: bool,
     /// Whether etcd authenticates users by the common name in their client certificate.
     pub(super) trusts_names: bool,
-    /// The suggested `await_import` setting for the sidecars (the proxies that will replace etcd),
-    /// which makes them wait for the import. It is the imported prefix with `--add`, or else
-    /// `true`.
+    /// The value to suggest for the `await_import` setting of the sidecars, the proxies that will
+    /// replace etcd. With this setting, a sidecar serves no requests until the import is complete.
+    /// If `--add` was given, the value is the prefix being imported. Otherwise it is `true`.
     pub(super) awaited: Value,
     command_line: Vec<String>,
     /// Whether etcd stores API v2 keys, or `None` if this could not be determined.
@@ -60,7 +60,8 @@ async fn checks_users(source: &Source<'_>) -> bool {
         != Some(Status::NO_AUTHENTICATION)
 }
 
-/// Returns whether etcd recognizes this client as a user without an auth token.
+/// Sends a read without an auth token, and returns whether etcd still identifies a user. If it
+/// does, etcd must have taken the user name from the client certificate.
 async fn trusts_name(source: &Source<'_>) -> bool {
     let mut client = source.client().await;
     client.token = None;

@@ -24,8 +24,8 @@ pub struct Settings {
     pub node: String,
     /// This node's id.
     pub id: u64,
-    /// All nodes of the cluster, including this node. Empty if the settings file is specific to one
-    /// node.
+    /// All nodes of the cluster, including this node, if the nodes share one settings file. Empty
+    /// if each node has its own file.
     pub members: Vec<PeerHint>,
     /// The initial addresses of the other nodes. Addresses in the replicated log override them.
     pub peers: Vec<PeerHint>,
@@ -38,7 +38,7 @@ pub struct Settings {
     pub data_dir: PathBuf,
     /// The directory that holds this node's key, its certificates and the trust bundle.
     pub keys_dir: PathBuf,
-    /// The quorum sizes of the first deployment.
+    /// The quorum sizes with which the cluster is first created.
     pub quorum: QuorumSizes,
     /// The log filter, in the syntax of `PAXOS_LOG`.
     pub log_level: String,

@@ -19,8 +19,9 @@ use crate::wire::rpc::mismatch;
 use prost::Message;
 use std::sync::Arc;
 
-/// A read response above this size is dropped if the connection has no memory for it. The read is
-/// repeated when memory is available.
+/// The size of the largest read response that is kept when the client's connection has used up its
+/// memory budget. A larger response is discarded, and the sidecar repeats the read once memory is
+/// available.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 
 /// Returns whether any of the operations changed a key, and so created a new revision.
@@ -33,9 +34,11 @@ fn wrote(results: &[OpResult]) -> bool {
     })
 }
 
-/// Converts operation results into etcd responses. Each response header has the revision as of that
-/// operation: `revision` starts at the value before the transaction, and becomes `last` at the
-/// first write.
+/// Converts operation results into etcd responses.
+///
+/// The header of each response has the store's revision just after that operation. The caller sets
+/// `revision` to the revision before the transaction, and `last` to the revision after it. The
+/// headers use `revision` until an operation writes, and `last` from that operation on.
 fn responses(results: Vec<OpResult>, revision: &mut u64, last: u64) -> Vec<ResponseOp> {
     let response = |result| {
         let mut response = ResponseOp::default();
@@ -97,8 +100,8 @@ fn is_serializable(request: &TxnRequest) -> bool {
 }
 
 impl Etcd {
-    /// Runs a transaction, after waiting for free capacity in `room`, the connection's memory
-    /// account for responses.
+    /// Runs a transaction. First waits until `room`, the connection's memory budget for responses,
+    /// has free capacity.
     async fn execute(
         &self,
         txn: Txn,
@@ -113,8 +116,9 @@ impl Etcd {
                 turn = Some(self.turn().await?);
             }
             let result = self.run(Arc::clone(&txn), consistency).await?;
-            // A node computes the results from the store's history. If they are missing, the
-            // transaction was applied, but that part of the history has already been compacted.
+            // After applying a transaction, the node computes its results from the store's history.
+            // The results are missing if that part of the history has already been compacted. The
+            // transaction has still taken effect.
             let mut results = result.results.ok_or(Status::TIMED_OUT)?;
             let (bytes, last) = (bytes_of_results(&results), result.revision);
             let mut before = last - u64::from(wrote(&results));

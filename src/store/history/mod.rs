@@ -1,9 +1,11 @@
 //! The history: every change to a key since the last compaction, in order.
 //!
-//! The history is a single append-only list. A change shares its rows (the encoded values) with the
-//! key space and with other changes, so a write costs only one append. The list is replicated
-//! state, and is included in snapshots. Recording starts when the cluster reaches version 4. See
-//! `docs/decisions/0023-history.md`.
+//! The history is a single append-only list. Each change refers to the key's old and new *row* (its
+//! encoded value). Rows are reference-counted and shared with the store's current keys and with
+//! other changes, so recording a write appends one element and copies no value.
+//!
+//! The list is replicated state, and is included in snapshots. Recording starts when the cluster
+//! reaches version 4. See `docs/decisions/0023-history.md`.
 
 pub(crate) mod key_order;
 pub mod lookback;
@@ -19,8 +21,8 @@ use bytes::BufMut;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The number of changes in a chunk of the list. Chunks are copy-on-write, so this bounds how many
-/// changes a write copies while a reader holds a clone.
+/// The number of changes in a chunk of the list. If a reader holds a clone of the history, a write
+/// must copy the last chunk before appending to it. Small chunks keep that copy cheap.
 const CHUNK_CHANGES: usize = 128;
 
 /// The memory that a change uses in addition to its key and the replaced row: its list element and
@@ -30,12 +32,12 @@ pub(crate) const CHANGE_OVERHEAD: u64 = 128;
 /// The maximum number of chunks freed in one step, which takes less than a millisecond.
 pub(super) const CHUNKS_FREED_MAX: usize = 32;
 
-/// Each time the history grows by this many bytes, it frees twice that amount of the memory that
-/// compacted changes still hold. This keeps garbage from accumulating during log replay, when no
-/// periodic cleanup runs.
+/// How many bytes `push` adds to the history before it frees some garbage (the memory of changes
+/// that have been compacted). It then frees twice as many bytes as it has added. This keeps garbage
+/// from accumulating during log replay, when no periodic cleanup runs.
 const FREED_AFTER_BYTES: u64 = 64 << 10;
 
-/// The flag in an encoded change that indicates a login name.
+/// The flag that is set in an encoded change if the change includes a login name.
 const HAS_LOGIN: u8 = 2;
 
 /// When the history exceeds its memory limit, compaction frees `1 / FREED_PART` of the limit.
@@ -80,8 +82,8 @@ type Counted = (u64, KeyChange);
 #[derive(Debug, Clone)]
 pub(crate) struct History {
     chunks: Arc<VecDeque<Arc<Vec<Counted>>>>,
-    /// The number of compacted changes at the front of `chunks`. Their memory is released lazily,
-    /// and `freed` counts those that have been released.
+    /// The number of compacted changes at the front of `chunks`. Their memory is released later.
+    /// `freed` is the number of these changes whose memory has already been released.
     compacted: usize,
     freed: usize,
     /// The number of changes in `chunks`, including compacted changes.
@@ -91,7 +93,8 @@ pub(crate) struct History {
     unpaid: u64,
     /// The oldest revision that can be read.
     oldest: u64,
-    /// The first revision whose changes are retained, which is `oldest` or `oldest + 1`.
+    /// The first revision whose changes are retained. This is `oldest`, or `oldest + 1` if the
+    /// state at `oldest` is readable but the changes that produced it are not in the history.
     first: u64,
 }
 
@@ -245,8 +248,8 @@ impl History {
         self.freed < self.compacted
     }
 
-    /// Frees up to `chunks_max` chunks of compacted changes. If less than a chunk remains, frees
-    /// that too.
+    /// Frees up to `chunks_max` whole chunks of compacted changes. If the remaining compacted
+    /// changes fill only part of a chunk, frees them too.
     pub(super) fn free(&mut self, chunks_max: usize) {
         let whole = (self.compacted / CHUNK_CHANGES).min(chunks_max);
         if whole > 0 {
@@ -347,9 +350,11 @@ impl HistoryLoader {
         Some(())
     }
 
-    /// Builds the history. A snapshot stores only the old row of each change. The new row is the
-    /// old row of the next change to the same key or, for the key's last change, its current row in
-    /// `keys`.
+    /// Builds the history. A snapshot stores only the old row (`before`) of each change, so the new
+    /// row (`after`) must be reconstructed:
+    ///
+    /// * If the key changed again later, `after` is the `before` of that next change.
+    /// * Otherwise, `after` is the key's current row in `keys`.
     pub(crate) fn finish(
         mut self,
         keys: &impl ReadEngine,

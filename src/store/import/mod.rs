@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 /// The upper bound on imported revisions and versions, so that JSON numbers represent them exactly.
 pub(super) const NUMBER_MAX: u64 = 1 << 52;
 
-/// One batch of imported keys. Each batch creates a revision and clears the history.
+/// One batch of imported keys. Applying a batch creates a new revision, and discards this store's
+/// history of earlier changes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Imported {
@@ -49,12 +50,14 @@ impl Imported {
 pub enum ImportStep {
     /// Reports how much memory an import of this size needs, and how much is free.
     Check(ImportSize),
-    /// Starts an import, by deleting the records that `Complete` wrote for earlier imports under
-    /// this prefix.
+    /// Starts an import of the keys under this prefix. It deletes the completion records (see
+    /// `Complete`) that earlier imports left under the prefix.
     Begin(Bytes),
-    /// Raises this store's revision above the source's revision, and creates the source's leases
-    /// with no owning client. Unlike a batch of keys, this step does not clear the history. It
-    /// changes nothing if any of the lease IDs is in use.
+    /// Raises this store's revision above the source's revision, and recreates the source's leases
+    /// in this store. No client is recorded as the holder of these leases.
+    ///
+    /// Unlike a batch of keys, this step does not discard the history. It changes nothing if any of
+    /// the lease IDs is in use.
     Adopt {
         /// The source's revision.
         revision: u64,
@@ -62,9 +65,11 @@ pub enum ImportStep {
         leases: Vec<(LeaseId, u64)>,
     },
     /// Writes a *completion record*, which shows that all keys under this prefix have been
-    /// imported. The record is deleted when the whole prefix is deleted, or when an import into an
-    /// empty store begins. If the keys are deleted one by one instead, the record remains, but is
-    /// ignored while the prefix is empty.
+    /// imported.
+    ///
+    /// The record is deleted when a single request deletes the whole prefix, or when an import into
+    /// an empty store begins. Deleting the keys one by one does not delete the record. However, the
+    /// record is ignored as long as there are no keys under the prefix.
     Complete(Bytes),
     /// Reports whether this prefix has a completion record. `None` matches any prefix.
     Find(Option<Bytes>),
@@ -72,8 +77,8 @@ pub enum ImportStep {
     CompleteFrom {
         /// The prefix whose keys have been imported.
         prefix: Bytes,
-        /// The source's addresses, limited to the maximum key length. The store does not parse
-        /// them.
+        /// The network addresses of the source. The store does not parse this field, and applies
+        /// the same length limit to it as to a key.
         source: Bytes,
     },
     /// Like `Find`, but returns the source addresses in each matching record.

@@ -1,9 +1,11 @@
 //! Leases. When a lease expires, all keys attached to it are deleted together. A client keeps a
 //! lease alive by renewing it.
 //!
-//! Leases are measured in *lease time*. This is the replicated time from the timestamps of log
-//! entries, except that a gap between two timestamps counts as at most [`GAP_MAX`]. A lease
-//! therefore never expires early, is not reset by an election, and loses little time in an outage.
+//! Log entries carry timestamps, which give all nodes the same clock: the *replicated time*. Leases
+//! are measured in *lease time*, which follows that clock but advances by at most [`GAP_MAX`] from
+//! one timestamp to the next. For example, a one-minute outage without log entries uses up only two
+//! seconds of each lease. A lease never expires early, and an election does not reset its remaining
+//! time.
 //!
 //! Lease rows are stored in `Space::Meta`, and sort before its other rows. `due` is the lease time
 //! at which a lease expires.
@@ -41,17 +43,18 @@ use std::ops::Bound;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// The maximum time that one gap between timestamps counts against a lease, in nanoseconds.
+/// The most that lease time advances between two consecutive timestamps, in nanoseconds.
 pub(crate) const GAP_MAX: u64 = 2 * SECOND;
 
-/// The minimum TTL. Shorter TTLs are raised to it, because a single outage can cost a lease up to
-/// `GAP_MAX`.
+/// The minimum TTL. Shorter TTLs are raised to this value, because a single outage can use up as
+/// much as `GAP_MAX` of a lease's remaining time.
 pub(crate) const TTL_SECONDS_MIN: u64 = 2;
 
 /// The maximum TTL, as in etcd. In nanoseconds, it fits in 63 bits.
 pub(crate) const TTL_SECONDS_MAX: u64 = 9_000_000_000;
 
-/// A slot stops expiring leases once it has changed this many rows, which takes about 2 ms.
+/// Limits the work of expiring leases while one log slot is applied. Once this many rows have
+/// changed, which takes about 2 ms, the remaining overdue leases are left for later slots.
 const ROWS_ENDED_MAX: usize = 2048;
 
 const DUE: u8 = 1;
@@ -120,7 +123,8 @@ pub(crate) struct LeaseTotals {
     pub(crate) count: u64,
     /// The last lease ID that the cluster allocated.
     last_id: u64,
-    /// The replicated time that has been excluded from lease time.
+    /// How far lease time is behind replicated time. It grows when the gap between two timestamps
+    /// exceeds `GAP_MAX`.
     skipped: u64,
     /// The number of leases that have expired.
     pub(crate) expired: u64,
@@ -188,7 +192,8 @@ pub(super) fn info(engine: &impl ReadEngine, id: LeaseId, now: ClusterTime) -> O
 
 /// Returns the keys in `Space::Meta` that start with `prefix`, with the prefix removed.
 fn under(engine: &impl ReadEngine, prefix: Bytes) -> impl Iterator<Item = Bytes> {
-    // Read in pages, because a range iterator borrows its start key.
+    // A range iterator borrows its start key, so it cannot be returned from this function. The keys
+    // are collected one page at a time instead.
     const PAGE_ROWS: usize = 256;
     let (start, length) = (prefix.clone(), prefix.len());
     let page = move |from: Bound<&[u8]>| -> Vec<Bytes> {
@@ -220,10 +225,11 @@ pub(super) fn memory(engine: &impl ReadEngine, continues: impl Fn(usize) -> bool
     bytes
 }
 
-/// Samples the leases with the lowest IDs, and returns the most common TTL among those without
-/// keys.
+/// Returns the most common TTL among the leases that have no keys. Only a sample is examined: the
+/// leases with the lowest IDs.
 pub(super) fn common_empty_ttl(engine: &impl ReadEngine) -> Option<u64> {
-    // Keep the sample small, because it is taken for the error message of each rejected write.
+    // Keep the sample small, because this function runs for each rejected write, to build the error
+    // message.
     const LOOKED_AT_MAX: usize = 64;
     let (mut counts, mut left) = (BTreeMap::<u64, usize>::new(), LOOKED_AT_MAX);
     each_after(engine, None, |id, seconds| {
@@ -261,8 +267,8 @@ pub(super) fn key_count(engine: &impl ReadEngine, id: LeaseId) -> u64 {
     engine.count_between(Space::Meta, &start, Some(&end))
 }
 
-/// Returns the work needed to expire all leases that are due at lease time `now`. Counting stops
-/// above [`LARGE_WORK`].
+/// Returns the work needed to expire all leases that are due at lease time `now`: one unit per
+/// lease and one per attached key. Counting stops once the total exceeds [`LARGE_WORK`].
 pub(super) fn work_due(engine: &impl ReadEngine, now: u64) -> u64 {
     let mut work = 0;
     engine.scan(Space::Meta, Bound::Unbounded, |key, _| {
@@ -379,9 +385,10 @@ impl<E: Engine> Writer<'_, E> {
         self.write_holder(id, self.meta.time, note.as_bytes(), false);
     }
 
-    /// Records the holder of a lease that a put with a TTL created for `key`. `had` is the key's
-    /// previous lease. If the key represents a lock that this client holds, the new lease inherits
-    /// the previous lease's grant time and holder description.
+    /// Records the holder of lease `id`, which was created implicitly by putting `key` with a TTL.
+    ///
+    /// `had` is the key's previous lease. If the key represents a lock that this client holds, the
+    /// new lease inherits the previous lease's grant time and holder description.
     pub(super) fn record_holder_of_key(&mut self, id: LeaseId, key: &[u8], had: Option<LeaseId>) {
         let of_lock = had.filter(|had| lock_of(key).is_some_and(|(_, named)| named == *had));
         let kept = of_lock.and_then(|had| {
@@ -410,8 +417,8 @@ impl<E: Engine> Writer<'_, E> {
         }
     }
 
-    /// Removes the leases that were created by a put and have lost their last key. Runs after each
-    /// command.
+    /// Removes each lease that was created implicitly by a put with a TTL, once no key is attached
+    /// to it. Runs after each command.
     pub(super) fn end_emptied_leases(&mut self) {
         while let Some(id) = self.left_leases.pop_first() {
             if holders::ends_when_empty(self, id)

@@ -52,12 +52,15 @@ pub(crate) use proxy::{LastWords, NODE_REACHED};
 /// The limit on outgoing bytes that a client buffers while the kernel's send buffer is full. The
 /// memory is allocated on demand.
 ///
-/// russh does not read during a blocked write, so two ends that both write could deadlock. This
-/// buffer can hold a full SSH window for each of 32 channels, so the client's writes never block.
+/// russh does not read from the socket while a write is blocked. If the client and the node both
+/// blocked in a write, they would deadlock. SSH flow control allows each channel only one window of
+/// outstanding data, and this buffer can hold that much for 32 channels. The client's writes
+/// therefore never block.
 const CLIENT_WRITE_BEHIND_BYTES: usize = 40 << 20;
 
-/// The write buffer limit for a link between nodes, which has one channel. Without the buffer a
-/// slow link would appear stalled, because russh reads no acknowledgements during a blocked write.
+/// Like `CLIENT_WRITE_BEHIND_BYTES`, but for a link between nodes, which has only one channel.
+/// Without the buffer, writes to a slow link would block. russh would then not read the peer's
+/// acknowledgements, and the link would appear stalled.
 const PEER_WRITE_BEHIND_BYTES: usize = 2 * WINDOW_BYTES as usize;
 
 /// How long a ProxyCommand may take to reach the node. The limit is generous because the command
@@ -67,10 +70,12 @@ const PROGRAM_START_MAX: Duration = Duration::from_secs(15);
 /// The SSH user name. Nodes ignore it, because they identify a client by its key.
 pub(super) const USER: &str = "paxos";
 
-/// An SSH global request that no server implements. The rejection serves as an acknowledgement.
+/// The name of an SSH global request that is used as a ping. No server implements the request, so
+/// the server rejects it. The rejection proves that the request has arrived.
 const RECEIPT_REQUEST: &str = "receipt@paxos.invalid";
 
-/// Padding that tests whether the network delivers large packets. It exceeds two Ethernet frames.
+/// Padding that is sent to test whether the network delivers large packets. It is long enough to
+/// fill more than two Ethernet frames.
 pub(crate) static PROBE: [u8; 4096] = [0; 4096];
 
 /// A node to dial.
@@ -165,8 +170,9 @@ pub struct Connection {
     shared: Arc<Shared>,
     target: String,
     control: SocketControl,
-    /// The node's socket address. It is `None` with a proxy command, and if the peer opened the TCP
-    /// connection (a call-back).
+    /// The socket address of the remote node. It is `None` if the connection goes through a proxy
+    /// command. It is also `None` for a call-back, in which the remote node opened the TCP
+    /// connection because it cannot be dialled.
     pub(super) address: Option<SocketAddr>,
 }
 
@@ -299,8 +305,9 @@ async fn secure(
     Ok(Connection { handle, shared, target, control: control.clone(), address })
 }
 
-/// Combines the errors of two identities. A rejection by the host takes precedence, because it is
-/// more informative than a key missing from the agent.
+/// Combines the errors from attempts to log in with two identities. If the host rejected one
+/// identity and the other was missing from the ssh-agent, the rejection is returned, because it is
+/// more informative.
 fn both(first: DialError, second: DialError) -> DialError {
     match (first, second) {
         (DialError::Denied { target, presented }, DialError::Denied { presented: next, .. })
@@ -363,8 +370,9 @@ async fn authenticate(
     judge_outcome(outcome, target, presented)
 }
 
-/// Converts russh's authentication result. russh reports a closed connection as a failure with no
-/// remaining methods, which is the only way to distinguish it from a rejection.
+/// Converts russh's authentication result. russh returns `Failure` both when the host rejects the
+/// key and when the connection closes. The only difference is that `remaining_methods` is empty for
+/// a closed connection.
 pub(super) fn judge_outcome(
     outcome: AuthResult,
     target: &str,
@@ -389,7 +397,8 @@ impl Connection {
         Ok(ExecChannel::new(raw, read, UNREAD_BYTES_MAX))
     }
 
-    /// Runs `command` with a small output buffer. The caller must keep reading while it sends.
+    /// Like `exec`, but buffers only a little of the command's output. The caller must therefore
+    /// keep reading the output while it sends input.
     pub(crate) async fn stream(&self, command: &[u8]) -> Result<ExecChannel, ChannelError> {
         let (raw, read) = self.open_with_queue(Request::Exec(command)).await?;
         Ok(ExecChannel::new(raw, read, STREAMED_BYTES_MAX))
@@ -441,8 +450,9 @@ impl Connection {
         self.shared.reason()
     }
 
-    /// Opens a channel without backpressure. russh's receive queue is dropped, so russh extends the
-    /// window as soon as data arrives.
+    /// Opens a channel without backpressure. This function drops the channel's receive queue in
+    /// russh. Without that queue, russh extends the SSH window as soon as data arrives, whether or
+    /// not the data has been read.
     pub(super) async fn open(&self, request: Request<'_>) -> Result<RawChannel, ChannelError> {
         self.open_with_queue(request).await.map(|(raw, _queue)| raw)
     }

@@ -19,10 +19,11 @@ pub(crate) struct GuestContext {
     pub(crate) sessions: Arc<dyn Sessions>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) holdings: Arc<Holdings>,
-    /// The state for call-backs, in which a peer that cannot be dialled connects to this node on
-    /// request. If it is not set, a peer's offer to call back is ignored.
+    /// The state for call-backs. If this node cannot dial a peer, it can ask the peer to open the
+    /// connection instead. If this field is not set, a peer's offer to call back is ignored.
     pub(in crate::transport) call_backs: OnceLock<Arc<CallBacks>>,
-    /// The IDs of this process and of the peers' processes, which nodes exchange to detect cloned
-    /// machines. If this is not set, the server sends no process ID to its peers.
+    /// The IDs that identify this process and the peers' processes. Nodes exchange these IDs to
+    /// detect two processes that claim to be the same node, as happens when a machine is cloned. If
+    /// this field is not set, the server sends no ID to its peers.
     pub(in crate::transport) processes: OnceLock<Arc<Processes>>,
 }

@@ -22,7 +22,8 @@ pub const GOSSIP_BYTES_MAX: usize = 16 << 10;
 /// The format version. There is only one so far.
 const VERSION: u8 = 1;
 
-// These kind bytes are unique among all peer messages, so no message can be mistaken for gossip.
+// The bytes that identify the kind of a message. No other peer message uses these values, so no
+// other message can be mistaken for gossip.
 const DIGEST: u8 = 72;
 const VERSIONS: u8 = 73;
 const RECORDS: u8 = 74;
@@ -36,8 +37,11 @@ const NO_QUORUM: u8 = 2;
 #[derive(Serialize, Deserialize)]
 struct WireVersion(u64, u64, u64, u32);
 
-/// The ages of status records, which gossip groups into buckets. Fields: bit mask of the buckets,
-/// time unit in seconds, the age of each record in those buckets (one byte each).
+/// The ages of the status records in some buckets of the gossip table. A record's age is the time
+/// since its node was last known to be alive.
+///
+/// Fields: a bit mask that selects the buckets, the unit of the ages in seconds, and one byte per
+/// record with its age.
 #[derive(Serialize, Deserialize)]
 struct WireAges<'a>(u32, u32, #[serde(borrow)] &'a serde_bytes::Bytes);
 

@@ -12,7 +12,8 @@ pub(crate) fn change_type(change: &Change) -> &'static str {
     if change.item.is_some() { "put" } else { "delete" }
 }
 
-/// Formats a user, followed in parentheses by the login name that the client reported, if any.
+/// Formats a user name for the table. If the client also reported a Unix login name, the result is
+/// `USER (LOGIN)`.
 pub(crate) fn user_text(user: &str, login: Option<&str>) -> String {
     let login = login.map(|login| format!(" ({})", visible(login.as_bytes()))).unwrap_or_default();
     if user.is_empty() { "-".to_owned() } else { visible(user.as_bytes()) + &login }
@@ -46,7 +47,8 @@ pub(crate) fn end_fields(page: &Changes, more: bool) -> Fields {
 #[derive(Default)]
 pub(crate) struct HistoryTable {
     has_values: bool,
-    /// The unfinished row: its first change, and the number of further changes merged into it.
+    /// The last row, into which more changes may still be merged. Holds the row's first change, and
+    /// the number of further changes merged so far.
     open: Option<(Change, u64)>,
     rows: Vec<Vec<String>>,
     /// The column widths, which never shrink between pages. Empty until the header is printed.

@@ -15,7 +15,7 @@ pub(crate) const HEAD: [&str; 8] =
 pub(crate) struct UsersReport {
     /// The users, sorted by descending load.
     pub(crate) users: Vec<UserRow>,
-    /// Whether users with less load were omitted.
+    /// Whether `users` was truncated, which omits the users with the least load.
     pub(crate) more: bool,
     /// The nodes that did not report their statistics.
     pub(crate) silent: Vec<String>,
@@ -43,8 +43,9 @@ pub(crate) struct UserRow {
     pub(crate) refusals_by_cause: BTreeMap<String, u64>,
     /// The user's own rate limit.
     pub(crate) limit: Option<RateLimit>,
-    /// Set only for a user of a sidecar, a proxy that logs in with one certificate for all its
-    /// users. This is the certificate's rate limit, which those users share.
+    /// The rate limit that this user shares with all other users of the same certificate. It is set
+    /// only for the users of a sidecar, a proxy that logs in with one certificate on behalf of all
+    /// its users.
     pub(crate) certificate_limit: Option<RateLimit>,
 }
 

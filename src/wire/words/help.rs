@@ -1,5 +1,5 @@
-//! The help of `paxos`. It is generated from the grammar, so it lists exactly the commands and
-//! flags that the parser accepts.
+//! The help text of `paxos`. It is generated from the same command definitions (`grammar`) that the
+//! parser uses, so it lists exactly the commands and flags that the parser accepts.
 
 use super::grammar::{COMMON_FLAGS, FlagSpec, VerbSpec, forms, verb};
 use std::fmt::Write;

@@ -26,8 +26,8 @@ pub(super) fn parse_relation(word: &[u8]) -> Result<Relation, Failure> {
     }
 }
 
-/// Parses a possibly nested transaction. The JSON parser's limit of 128 levels bounds the
-/// recursion.
+/// Parses a transaction, and recursively any transactions nested in it. The recursion is bounded,
+/// because the JSON parser rejects input that is nested more than 128 levels deep.
 fn txn(object: &mut Object) -> Result<Txn, Failure> {
     Ok(Txn {
         compares: each(object, "if", compare)?,

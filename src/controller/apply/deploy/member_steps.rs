@@ -1,8 +1,8 @@
 //! Carries out the steps that change the members of a running cluster.
 //!
 //! Each step first checks the current state, so an interrupted step can be repeated. A failed step
-//! ends the deployment, and a later run continues from there. No member is removed while a node
-//! that should have joined is missing.
+//! ends the deployment, and a later run continues from there. If a new node has failed to join, the
+//! deployment does not remove any existing member.
 
 use super::member_requests::LEARNER;
 use super::{Deployer, start};
@@ -27,8 +27,9 @@ use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use std::fs;
 use std::time::SystemTime;
 
-/// The file that keeps the public key of a node that lost its disk, if the key could not be revoked
-/// at once. The operator passes this file to `keys revoke` later.
+/// The file in which a node's old public key is saved after the node has lost its disk. The file is
+/// written only if the key cannot be revoked at once. The operator passes it to `keys revoke`
+/// later.
 const LOST_KEY: &str = "lost_key.pub";
 
 impl Deployer<'_> {
@@ -65,8 +66,8 @@ impl Deployer<'_> {
                 let manager = self.manager()?;
                 manager.change(MemberChange::Add { name: name.clone(), id, address })?;
                 if node.role_set() != RoleSet::default() {
-                    // Promote the node before it starts, so that it receives the log and opens a
-                    // store.
+                    // A new member has no roles. Make it a learner before it starts, so that it
+                    // receives the log and opens a store.
                     manager.change(MemberChange::Promote { name, to: LEARNER })?;
                 }
             }
@@ -84,8 +85,9 @@ impl Deployer<'_> {
         Ok(())
     }
 
-    /// Revokes the keys of nodes that lost their disks, because someone else may have those disks.
-    /// If the root key is unavailable, prints the command for the operator to run later.
+    /// Revokes the keys of nodes that lost their disks, because a lost disk holds the node's
+    /// private key. A revocation must be signed with the cluster's root key. If that key is
+    /// unavailable, prints the command for the operator to run later.
     pub(super) fn revoke_lost_keys(
         &mut self,
         nodes: &[&NodeSpec],
@@ -121,7 +123,8 @@ impl Deployer<'_> {
         let found = cluster.look_at(node)?;
         if !found.log && !found.genesis {
             if found.running.is_some() {
-                // The node's files were deleted, but its process still writes to them.
+                // The node is running although its log was deleted, so the process is still writing
+                // to deleted files. Stop it first.
                 self.manager()?.must_spare(&node.name, Disruption::Replace)?;
                 stop_node(cluster, &paths)?;
             }
@@ -129,9 +132,9 @@ impl Deployer<'_> {
                 let message = "a node was to join although the cluster is not formed";
                 Failure::new(Code::Internal, message, REPORT_DEFECT)
             })?;
-            // The voter generation identifies the log in which a node records its votes. A new
-            // random value keeps votes from the node's previous log from being attributed to the
-            // new log.
+            // Every vote carries a voter generation, which is the ID of the acceptor's log. The new
+            // log gets a new random ID, so that the cluster does not assume that it contains the
+            // votes from the node's previous log.
             let generation = node.acceptor.then(|| VoterGeneration(rand::random()));
             let text = state.genesis_text(generation, None)?;
             cluster.host.receive(&paths, names::GENESIS, 0o600, text.as_bytes())?;
@@ -139,8 +142,11 @@ impl Deployer<'_> {
         start(cluster, node)
     }
 
-    /// Stops a removed node after the remaining acceptors have all chosen entries. With `purge`,
-    /// also waits for the remaining learners to catch up, and then deletes the node's data.
+    /// Stops a node that was removed from the cluster. First waits until a quorum of the remaining
+    /// acceptors has stored every entry that has been chosen so far.
+    ///
+    /// With `purge`, also waits for the remaining learners to catch up, and then deletes the node's
+    /// data.
     fn retire(&mut self, name: &str, purge: bool) -> Result<(), Failure> {
         self.manager()?.wait_until_held()?;
         if purge {
@@ -148,7 +154,8 @@ impl Deployer<'_> {
         }
         let cluster = self.cluster;
         let Some(paths) = noted_paths(cluster, name) else { return Ok(()) };
-        // This deployment may have reused the directory for another node.
+        // Check that the directory still belongs to the removed node, because this deployment may
+        // have reused it for another node.
         let is_there = left_at(cluster, &paths)?.is_some();
         if is_there {
             stop_node(cluster, &paths)?;
@@ -162,8 +169,8 @@ impl Deployer<'_> {
         Ok(())
     }
 
-    /// Saves the current membership in the state file, for later deployments that find no node
-    /// running.
+    /// Saves the current membership in the state file. A later deployment uses this copy if no node
+    /// is running that it could query.
     pub(super) fn remember_members(&mut self) -> Result<(), Failure> {
         let answers = self.manager()?.ask_all();
         if let (Some(status), Some(state)) = (newest(&answers), &mut self.state)

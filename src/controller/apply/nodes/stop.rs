@@ -1,4 +1,5 @@
-//! Stops nodes. A process is signalled only after it has been identified as the node.
+//! Stops nodes. Before a signal is sent to a process, the process is checked to be the node and not
+//! an unrelated program.
 
 use super::exclusive::Exclusive;
 use crate::controller::desired::NodeSpec;
@@ -16,16 +17,17 @@ pub struct Halting {
     pub pid: Option<u32>,
 }
 
-/// Locks the hosts and stops the nodes gracefully, in parallel.
+/// Stops the nodes gracefully, in parallel. Holds the host locks meanwhile, which keep other
+/// `paxos-ctl` processes from changing the same hosts.
 pub(crate) fn stop(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<Vec<Halting>, Failure> {
     must_not_be_elsewhere(cluster, nodes)?;
     let _exclusive = Exclusive::of_those_here(cluster, "stop", false)?;
     halt(cluster, nodes, Halt::Gently)
 }
 
-/// Stops nodes in parallel, ignoring host locks. Fails if a node cannot be signalled, does not
-/// exit, or is installed in another location than the inventory gives. A failure for one node does
-/// not prevent stopping the others.
+/// Stops nodes in parallel, without taking the host locks. Fails if a node cannot be signalled,
+/// does not exit, or is not installed where the inventory says. A failure for one node does not
+/// prevent stopping the others.
 pub(crate) fn halt(
     cluster: &Cluster,
     nodes: &[&NodeSpec],
@@ -45,7 +47,8 @@ pub(crate) fn halt(
             Err(error) => failure = Some(Failure::from(error)),
         }
     }
-    // This check reads files, so it comes last: a node must be stoppable even if its disk hangs.
+    // A node that was not found running may be installed elsewhere. Checking for that reads files,
+    // and would block on a hung disk, so it is done only after the nodes have been stopped.
     failure.map_or_else(|| must_not_be_elsewhere(cluster, &missing), Err)?;
     Ok(halted)
 }

@@ -1,8 +1,9 @@
-//! Pure functions for recovery from quorum loss. They decide which surviving nodes can have an
-//! up-to-date store, and which survivors take over roles that only lost nodes had.
+//! Pure functions for recovery from quorum loss. They decide which surviving nodes can obtain an
+//! up-to-date store. If all nodes with a certain role were lost, they also choose the survivor that
+//! takes over this role.
 //!
-//! A node must never become the only learner if it cannot obtain all the entries needed to build
-//! its store. The cluster would elect a leader but never serve.
+//! A node must never become the only learner unless it can obtain all the log entries needed to
+//! build its store. Otherwise the cluster would elect a leader, but could never serve requests.
 
 use super::survivors::votes;
 use crate::controller::facts::state::ClusterState;
@@ -17,7 +18,7 @@ use std::collections::BTreeMap;
 /// The range of log entries that a survivor has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Extent {
-    /// The first slot in the log, or 0 if the node's version does not report it.
+    /// The first slot in the log, or 0 if the node runs an older release that does not report it.
     first: u64,
     /// The last slot that the node knows to be chosen.
     pub(super) chosen: u64,
@@ -26,7 +27,7 @@ pub(super) struct Extent {
 }
 
 impl Extent {
-    /// Returns the extent of a log that was read.
+    /// Returns the extent from `remains`, the summary of the log on a node's disk.
     pub(super) fn of_log(remains: &Remains) -> Extent {
         let vote =
             remains.members.as_ref().map(|bytes| decode_vote(&Bytes::copy_from_slice(bytes)));
@@ -49,7 +50,7 @@ pub(super) fn is_proposer(state: &ClusterState, name: &str) -> bool {
     state.node(name).is_some_and(|node| node.proposer.is_some())
 }
 
-/// Returns the survivors that have a store, however old.
+/// Returns the survivors that have a store, even if that store is out of date.
 pub(super) fn with_store<'a>(
     state: &ClusterState,
     extents: &'a BTreeMap<String, Extent>,
@@ -57,9 +58,10 @@ pub(super) fn with_store<'a>(
     extents.iter().filter(|(name, extent)| extent.has_store && is_learner(state, name))
 }
 
-/// Returns the survivors that can end up with an up-to-date store. Such a survivor either has a
-/// store, or has an untruncated log from which to build one. In addition, the other survivors' logs
-/// must hold all later entries.
+/// Returns the survivors that can obtain an up-to-date store. Such a survivor meets two conditions:
+///
+/// * It has a store, or it has an untruncated log from which to build a store.
+/// * It can fetch every chosen entry that it lacks from the logs of the other survivors.
 pub(super) fn able_to_serve(
     state: &ClusterState,
     extents: &BTreeMap<String, Extent>,
@@ -86,18 +88,20 @@ pub(super) fn able_to_serve(
 /// The extra roles that a recovery gives to survivors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Grants {
-    /// The node from whose log the cluster continues, if it must become an acceptor. The second
-    /// value is its voter generation, a random ID of the log with which it votes.
+    /// The survivor that must become an acceptor, if any. This is always the node whose log the
+    /// cluster continues from. The second value is the node's voter generation: a random ID of its
+    /// log, which is included in its votes.
     pub(super) acceptor: Option<(String, VoterGeneration)>,
-    /// Whether that generation is new, and not yet recorded in the node's log.
+    /// Whether the voter generation in `acceptor` is new, and not yet recorded in the node's log.
     pub(super) is_new_voter: bool,
     proposer: Option<String>,
     learner: Option<String>,
 }
 
 impl Grants {
-    /// Computes the roles needed to continue from the log of `from`. `able` is the result of
-    /// [`able_to_serve`], and `fresh` is an unused voter generation.
+    /// Computes the roles that must be granted so that the cluster can continue from the log of the
+    /// node `from`. `able` is the result of [`able_to_serve`], and `fresh` is an unused voter
+    /// generation.
     pub(super) fn needed(
         state: &ClusterState,
         held: &BTreeMap<String, Remains>,
@@ -129,7 +133,7 @@ impl Grants {
             roles.acceptor = Some(*generation);
         }
         if self.proposer.as_deref() == Some(name) {
-            // This node is the only proposer, so any ID is free.
+            // This node will be the only proposer, so its proposer ID cannot collide with another.
             roles.proposer = ProposerId::new(id.0 % PROPOSERS_PER_COUNTER).ok();
         }
         roles.learner |= self.learner.as_deref() == Some(name);

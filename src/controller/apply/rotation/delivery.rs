@@ -4,9 +4,10 @@
 //! revocations). A running node loads them without a restart. Delivery is idempotent, and does not
 //! touch hosts that are up to date.
 //!
-//! The bundle is then written to the replicated log (see [`publish`](super::publish)) for nodes
-//! whose hosts were unreachable. This comes last, because the log updates all nodes at once,
-//! whereas a rotation must remove a CA from one node at a time.
+//! The bundle is then written to the replicated log (see [`publish`](super::publish)), so that it
+//! also reaches nodes on hosts that the controller could not contact. A bundle in the log takes
+//! effect on all nodes at once. It must therefore be written last, because a CA rotation has to
+//! remove the old CA from one node at a time.
 //!
 //! A node that did not receive the credentials must never be reported as updated.
 
@@ -19,7 +20,7 @@ use crate::controller::keys::ClusterKeys;
 use crate::controller::plan::step::{CaAction, Step};
 use crate::wire::error::{Code, Failure};
 
-/// Returns the hint to run `keys resume`; see [`KeyManager::resume`].
+/// Returns the hint that tells the operator to run `keys resume`; see [`KeyManager::resume`].
 pub(crate) fn resume() -> String {
     ctl_hint!("then continue: {}", "keys resume")
 }
@@ -56,7 +57,8 @@ pub(crate) struct Delivered {
     pub(crate) reached: Reached,
 }
 
-/// A node without the newest keys, or a person without a new certificate.
+/// A recipient that could not be updated, and the reason. It is either a node that did not get the
+/// newest keys, or a person who did not get a new certificate.
 #[derive(Debug, Clone)]
 pub(crate) struct Missed {
     pub(crate) name: String,
@@ -64,9 +66,9 @@ pub(crate) struct Missed {
 }
 
 impl<'a> KeyManager<'a> {
-    /// Delivers the credentials to every host, and waits until each running node uses them. A
-    /// failed node does not stop the others. The error lists all failed nodes that are not in
-    /// `left_out`.
+    /// Delivers the credentials to every host, and waits until each running node uses them. If
+    /// delivery to one node fails, it continues for the others. The error lists the failed nodes,
+    /// except for those that the operator allowed to be skipped (`left_out`).
     pub(crate) fn deliver(
         &self,
         keys: &ClusterKeys,
@@ -76,7 +78,8 @@ impl<'a> KeyManager<'a> {
         self.bring(keys, say)
     }
 
-    /// Like [`KeyManager::deliver`], for callers that have already printed the step.
+    /// Like [`KeyManager::deliver`], but does not print the progress line that announces the
+    /// delivery. The caller has already printed it.
     pub(super) fn bring(
         &self,
         keys: &ClusterKeys,
@@ -115,7 +118,8 @@ impl<'a> KeyManager<'a> {
             };
             delivered.push(Delivered { node: node.name.clone(), reached });
         }
-        // If a host is empty, the inventory may be wrong and the member may be installed elsewhere.
+        // If a node is not installed where the inventory says, the inventory may be wrong. Check
+        // whether the node is installed elsewhere, where it would still have the old credentials.
         let empty = delivered.iter().filter(|one| one.reached == Reached::NotInstalled);
         let mut empty: Vec<String> = empty.map(|one| one.node.clone()).collect();
         empty.retain(|name| !self.left_out.contains(name));
@@ -227,8 +231,9 @@ mod tests {
         std::fs::write(&path, &old).unwrap();
         let failure = scene.resume().unwrap_err();
         assert!(failure.message.contains("n1: ") && failure.message.contains("old copy"));
-        // Try two revocations. Each would increment the epoch (version) of the outdated bundle, so
-        // two would let it overtake the real bundle.
+        // Each revocation increments the bundle's epoch (version). The outdated bundle is one epoch
+        // behind, so after two revocations it would look newer than the bundle on the nodes. Both
+        // attempts must fail.
         for serial in scene.keys().issued().unwrap()[1..3].iter().map(|one| one.serial) {
             let revoked = scene.manager().revoke(&Target::Serial(serial), "", false, &mut silent);
             let failure = revoked.unwrap_err();

@@ -156,8 +156,9 @@ impl NodeClient {
         self.ask_all(&contacts, limit)
     }
 
-    /// Like [`NodeClient::ask`], but the nodes do not have to be in the inventory. If several
-    /// contacts have the same name, any successful response is preferred over an error.
+    /// Like [`NodeClient::ask`], but the nodes do not have to be in the inventory. The result has
+    /// one entry per node name. If several contacts have the same name, the entry is an error only
+    /// if all of them failed.
     pub fn ask_all(&self, contacts: &[Contact], limit: Duration) -> BTreeMap<String, NodeAnswer> {
         self.ask_with_notes(contacts, limit).0
     }
@@ -206,8 +207,8 @@ impl NodeClient {
 pub(crate) struct ClusterNotes {
     pub(crate) last_backup: Option<LastBackupReport>,
     pub(crate) placement: Option<PlacementReport>,
-    /// Each node's view of the margin (how many more failures the cluster can tolerate), by node
-    /// name.
+    /// The number of further failures that the cluster can tolerate, as reported by each node. The
+    /// key is the name of the reporting node.
     pub(crate) margins: BTreeMap<String, MarginReport>,
 }
 

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 impl DirectoryState {
-    /// Checks whether a deployment could use the node's data directory. `nearest` must be the
-    /// result of [`nearest`] for that directory.
+    /// Checks whether a deployment could use the node's data directory. The argument `nearest` is
+    /// that directory or its nearest existing ancestor, as returned by the function [`nearest`].
     pub(crate) fn of(paths: &NodePaths, nearest: &Path) -> DirectoryState {
         look(paths, nearest).unwrap_or_else(DirectoryState::Unusable)
     }
@@ -74,8 +74,9 @@ fn hindrance(paths: &NodePaths, nearest: &Path) -> Option<String> {
                     system::ACCOUNT
                 ));
             }
-            // The account must be able to enter every ancestor of the data directory. Skip the data
-            // directory itself and `system::STATE`, because a deployment fixes their modes.
+            // The account must be able to enter every ancestor of the data directory. There is no
+            // need to check the data directory itself or its default parent (`system::STATE`),
+            // because a deployment sets the permissions of both.
             let above = nearest.ancestors().skip(usize::from(nearest == paths.directory));
             let above = above.filter(|path| *path != Path::new(system::STATE));
             let closed = above.into_iter().find(|path| !may_enter(path, account))?;

@@ -53,11 +53,11 @@ pub(crate) fn settle_node_key(paths: &NodePaths) -> Result<(), HostError> {
     failed(paths, "keep its next key only", node_key::settle(&keys(paths)?))
 }
 
-/// A placeholder file that reserves space in the keys directory.
+/// A placeholder file that reserves disk space in the keys directory.
 ///
 /// If the disk is full, the file is deleted to make space for a new trust bundle (the CA keys and
-/// revocations), so that revocations still reach the node. The reserve must be large enough for two
-/// copies of the bundle, because the node saves its own copy.
+/// revocations), so that revocations still reach the node. The space must be enough for two copies
+/// of the bundle: the file that is installed here, and a copy that the node saves for itself.
 const RESERVE: &str = ".reserve";
 const RESERVE_BYTES: usize = 256 << 10;
 
@@ -177,7 +177,8 @@ pub(crate) fn receive_executable(
         }
         to.set_permissions(fs::Permissions::from_mode(0o755))?;
         to.sync_all()?;
-        // A file that is open for writing cannot be executed.
+        // Close the file before it is installed, because a file that is open for writing cannot be
+        // executed.
         drop(to);
         fs::rename(&temporary, &target)?;
         File::open(&paths.directory)?.sync_all()

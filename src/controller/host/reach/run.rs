@@ -98,7 +98,8 @@ fn run_in_pod(pod: &Pod, sudo: bool, line: &str) -> Result<CommandOutput, String
 /// Returns whether the exit status shows a failure of `kubectl` itself, such as a lost connection,
 /// and not a failure of the command.
 fn kubectl_failed(ran: &CommandOutput) -> bool {
-    // If the output was truncated, its last line is unknown.
+    // The two cases differ only in the last line of standard error. If the output was truncated,
+    // that line is unknown, and the failure is attributed to the command.
     let is_whole = ran.stderr.len() < KEPT_BYTES_MAX;
     let said = ran.stderr.trim_ascii_end();
     ran.exit == Some(KUBECTL_FAILED) && is_whole && !said.ends_with(COMMAND_FAILED.as_bytes())
@@ -118,7 +119,8 @@ fn watch(command: &mut Command) -> io::Result<CommandOutput> {
     let kept_output = Mutex::new(Vec::new());
     keep(output, &kept_output);
     let exit = child.wait()?.code();
-    // Wait only briefly, because the `ssh` for a jump host may keep running and hold the pipe open.
+    // Wait only briefly for the end of standard error. With a jump host, `ssh` starts a second
+    // `ssh` process, which may keep running and hold the pipe open.
     let _ended_or_too_late = ended.recv_timeout(LAST_WORDS_LIMIT);
     let stderr = std::mem::take(&mut *whole(&kept_errors));
     let stdout = std::mem::take(&mut *whole(&kept_output));

@@ -1,16 +1,18 @@
-//! Checks that requests in flight during a leadership transfer wait and then succeed. These are
-//! pure functions, as in [`super::verdict`].
+//! Checks that a leadership transfer only delays the requests that are in flight, and does not make
+//! them fail. As in [`super::verdict`], the functions only evaluate observations and do no I/O.
 //!
-//! The cluster is leaderless for a few milliseconds at most, somewhere between the resign command
-//! and its response. The check is therefore conclusive only if requests were in flight throughout
-//! that interval. All times come from the controller's clock.
+//! The controller starts the transfer by sending a resign command to the leader. At some unknown
+//! moment before the response arrives, the cluster has no leader for up to a few milliseconds. To
+//! be sure of testing that moment, at least one request must be in flight at all times between the
+//! command and its response. All times come from the controller's clock.
 
 use super::verdict::{Check, FAILED_SHOWN, Findings, NodeCommand, Verdict, ms};
 use crate::controller::facts::observe::membership::Membership;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A request sent around a leadership transfer. All times are offsets from a common start.
+/// A request sent shortly before, during or after a leadership transfer. The times of all requests
+/// are measured from the same starting point.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timed {
     /// When the request was sent.
@@ -57,8 +59,9 @@ impl Transfer {
         self.resigned.as_ref().is_some_and(NodeCommand::done)
     }
 
-    /// Returns whether the result is conclusive. It is inconclusive only if the transfer and all
-    /// requests succeeded, but the transfer may have happened in a gap between requests.
+    /// Returns whether the result is conclusive. Any failure is conclusive. If the transfer and all
+    /// requests succeeded, the result is conclusive only if a request was certainly in flight when
+    /// leadership moved.
     pub(super) fn is_telling(&self) -> bool {
         let mut requests = self.requests.values().flatten();
         !self.moved()
@@ -91,7 +94,8 @@ impl Transfer {
     }
 }
 
-/// The error that clients must never see, in lower case.
+/// The text of an error that clients must never see. It is in lower case, because responses are
+/// converted to lower case before they are searched for it.
 const NEVER_SAID: &str = "not the leader";
 
 /// Checks that requests succeed during a leadership transfer.
@@ -121,8 +125,8 @@ pub(super) fn no_leader(roster: &Membership, transfer: &Transfer) -> Verdict {
     for (node, requests) in &transfer.requests {
         judge_requests(&mut findings, node, requests, transfer);
     }
-    // Report a gap between requests only if all nodes were reachable. An unreachable node has
-    // already failed the check above.
+    // If a node was unreachable, the check has already failed above, so there is no need to report
+    // it as inconclusive too.
     if transfer.unreached.is_empty() && !transfer.was_in_flight() {
         findings
             .wrong(format!("{node}: inconclusive: no request was in flight during the transfer"));

@@ -1,7 +1,7 @@
 //! Generates the man pages and shell completions that are packaged with `paxos` and `paxos-ctl`.
 //!
-//! `paxos` does not use clap to parse its arguments. This module converts its grammar to a clap
-//! definition only to generate these files.
+//! The generators need a clap definition, but `paxos` has its own argument parser. This module
+//! therefore converts the grammar of `paxos` to a clap definition, which is never used for parsing.
 
 use super::{exit, output};
 use crate::wire::error::Code;

@@ -1,8 +1,8 @@
-//! Closes the SSH connections of several clients at once.
+//! Closes the SSH connections of several clients at once, for example when their certificate is
+//! replaced.
 //!
-//! A connection has the permissions of the certificate that opened it, and a running request or
-//! command keeps its connection open. Dropping a client is therefore not enough to stop using its
-//! certificate.
+//! Dropping the clients is not enough, because a running request or command keeps its connection
+//! open. That connection would still have the permissions of the old certificate.
 
 use super::endpoint::AskError;
 use crate::transport::client::Connection;
@@ -50,7 +50,7 @@ impl ConnectionGroup {
     }
 }
 
-/// Returns the error for a login by a client whose group is closed.
+/// Returns the error that a client gets if it tries to log in after its group has been closed.
 pub(super) fn closed() -> AskError {
     AskError::Denied("the credentials were replaced during the request".to_owned())
 }

@@ -1,4 +1,4 @@
-//! Streams of key changes (watches) and of an election's leaders.
+//! Streams that report changes to keys (watches), and changes of the leader in an election.
 
 use super::error::Error;
 use super::kv::{Client, copy};
@@ -39,8 +39,10 @@ impl WatchOptions {
     }
 }
 
-/// A stream of events that fails over between nodes automatically, and waits while the cluster is
-/// down. It ends after returning an error. Nothing is buffered while it is not polled.
+/// A stream of events. The stream fails over between nodes automatically, and waits while the
+/// cluster is down. It ends after returning an error.
+///
+/// The stream fetches events only when it is polled, so events do not accumulate in the background.
 pub struct Watch<T = Event>(BoxStream<'static, Result<T, Error>>);
 
 impl<T> Watch<T> {
@@ -100,9 +102,10 @@ impl Client {
         Ok(Watch(pages.map_ok(|events| stream::iter(events).map(Ok)).try_flatten().boxed()))
     }
 
-    /// Streams the leaders of the election `name`. Each item has the leader's key and value, and
-    /// the key's create revision is the leader's fencing token. A very short-lived leader may be
-    /// skipped.
+    /// Returns a stream that yields an item each time the election `name` gets a new leader.
+    ///
+    /// The item has the leader's key and value. Its `create_revision` is the leader's fencing
+    /// token. A very short-lived leader may be skipped.
     pub fn observe(&self, name: impl AsRef<[u8]>) -> Watch<Item> {
         let leaders = self.observe_with_vacancies(name);
         Watch(leaders.try_filter_map(|leader| std::future::ready(Ok(leader))).boxed())

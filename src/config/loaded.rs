@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-/// The minimum number of heartbeat intervals in the shortest election timeout. With three, two
-/// heartbeats can be late without causing an election.
+/// `election_timeout.min` must be at least this many heartbeat intervals. A value of 3 lets two
+/// heartbeats be late without causing an election.
 const HEARTBEATS_PER_ELECTION_MIN: u32 = 3;
 
 /// Validated settings, together with the source of each value.
@@ -138,16 +138,18 @@ pub(crate) fn overlaps(address: SocketAddr, listen: &str) -> bool {
 /// The default HTTP port.
 const HTTP_PORT: u16 = 7023;
 
-/// The offset from the SSH port to the default HTTP port, for a node that listens only on loopback.
-/// Such nodes share one machine and have adjacent SSH ports, so each needs its own HTTP port. The
-/// offset is subtracted if adding it would exceed 65535.
+/// If a node listens only on loopback, its default HTTP port is its SSH port plus this offset. The
+/// offset is subtracted instead if the sum would exceed 65535.
+///
+/// Such nodes share one machine, so they cannot all use `HTTP_PORT`. Their SSH ports are adjacent,
+/// so a small offset would collide with the SSH port of another node.
 const HTTP_PORT_ABOVE: u16 = 1000;
 
 /// Returns the node's default HTTP address.
 ///
-/// The port differs from the SSH port of every node in the cluster, because nodes may share a
-/// machine. A node binds HTTP before SSH, so a collision would leave an SSH server without its
-/// port.
+/// Nodes may share a machine, so the SSH ports of all nodes in the cluster are skipped. A node
+/// binds its HTTP port before its SSH port. If two ports collided, the HTTP server would therefore
+/// get the port, and an SSH server would fail to start.
 fn http_beside(settings: &Settings) -> SocketAddr {
     let listen = &settings.listen;
     let local = listen.iter().map(|address| {
@@ -194,7 +196,8 @@ impl Reader {
         self.finder.given.contains_key(key)
     }
 
-    /// Records an error at the location of the first of `keys` that was set explicitly.
+    /// Records the error `what`, which concerns the settings in `keys`. The error points to the
+    /// first of these settings that the user set explicitly.
     fn problem(&mut self, keys: &[&str], what: String) {
         let given = keys.iter().find_map(|key| self.finder.given.get(key));
         let place = given.map_or(Location::File, |given| given.place.clone());
@@ -262,7 +265,8 @@ impl Reader {
         }
         let members = self.settings.members.clone();
         let Some(first) = members.first() else {
-            // The list is empty or failed to parse. A parse error has already been reported.
+            // The list is either really empty or failed to parse. In the second case, an error has
+            // already been reported.
             if self.finder.problems.is_empty() {
                 self.problem(&["members"], "members is empty; list all nodes".to_owned());
             }
@@ -302,7 +306,8 @@ impl Reader {
         if !self.is_given("id") {
             self.settings.id = me.id;
         } else if ![0, me.id].contains(&self.settings.id) {
-            // The id is 0 if it failed to parse. That case is excluded to avoid a second error.
+            // The condition above skips id 0, which means that `id` failed to parse. That error has
+            // already been reported.
             let (id, name) = (self.settings.id, &me.name);
             let what = format!(
                 "id is {id}, but members has {name} with id {}; remove the line with id",
@@ -334,8 +339,8 @@ impl Reader {
         let quorum = s.quorum;
         let http = s.http.filter(|http| s.listen.iter().any(|listen| overlaps(*http, listen)));
         let (zone, zones) = (&s.leader.zone, &s.autopilot.zones);
-        // An empty `node` means that the settings come from an inventory. `autopilot.zones` has not
-        // been filled in yet in that case, so `leader.zone` cannot be checked against it.
+        // Skip the check of `leader.zone` if `node` is empty. The settings then come from a
+        // deployment inventory, and `autopilot.zones` has not been filled in yet.
         let knows_zone =
             zone.is_empty() || s.node.is_empty() || zones.values().any(|it| it == zone);
         let rules = [

@@ -17,19 +17,22 @@ use crate::paxos::timing::Jitter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The initial value of this node's clock. It is high enough to represent times before startup.
+/// The initial value of this node's clock. The clock is unsigned, so it starts high enough that
+/// subtracting a record's age cannot underflow.
 const START: u64 = 1 << 40;
 
-/// Seconds for which a status change must persist before it is published. This hides the brief loss
-/// of quorum that every node sees during an election.
+/// A changed status is published only after it has lasted this many seconds. The delay hides the
+/// brief loss of quorum that every node sees during an election.
 const SETTLES: u64 = 10;
 
-/// The minimum interval, in seconds, between reports that only update the applied slot.
+/// The minimum interval, in seconds, between a node's *progress reports*. A progress report is a
+/// record in which only the applied slot has changed.
 const PROGRESS_EVERY: u64 = 30;
 
-/// The seconds per data-storing node between reports that only update the applied slot. With 100
-/// such nodes, each reports every 400 seconds, so the cluster sees one report every 4 seconds.
-/// `PROGRESS_EVERY` is the lower bound.
+/// The target interval, in seconds, between progress reports across the whole cluster. To get its
+/// own interval, a node multiplies this by the number of data-storing nodes in its table. For
+/// example, with 100 such nodes, each reports every 400 seconds. A node's interval is never shorter
+/// than `PROGRESS_EVERY`.
 const PROGRESS_OF_ALL_EVERY: u64 = 4;
 
 /// This node's view of a non-voting node.
@@ -39,7 +42,7 @@ pub struct Seen {
     pub record: Arc<Record>,
     /// Whether the node is up.
     pub state: State,
-    /// Seconds since any node last saw the node alive.
+    /// Seconds since this non-voting node was last seen alive by any member.
     pub age: u64,
 }
 
@@ -53,7 +56,8 @@ pub struct Gossip {
     now: u64,
     /// When the newest record was published.
     published: u64,
-    /// A changed report that will be published if it persists, and when it first appeared.
+    /// A changed status that has not been published yet, and the time of the change. It is
+    /// published once it has lasted for `SETTLES` seconds.
     next: Option<(Report, u64)>,
     /// All members, and whether they vote.
     members: BTreeMap<NodeId, bool>,
@@ -90,8 +94,8 @@ impl Gossip {
         self.members = members;
     }
 
-    /// Records that this node is connected to node `id`, and whether that node supports gossip.
-    /// Returns false if the node is not a member yet; the caller must then try again later.
+    /// Records that this node is connected to the peer `id`. `is_able` is true if the peer supports
+    /// gossip. Returns false if the peer is not a member yet; the caller must then try again later.
     pub fn linked(&mut self, id: NodeId, is_able: bool) -> bool {
         let is_member = self.members.contains_key(&id);
         if is_member {
@@ -115,7 +119,8 @@ impl Gossip {
             }
             return;
         }
-        // A node that has just started has no record yet, so it publishes a healthy state at once.
+        // A node that has just started has no record yet. If it is healthy, it publishes its first
+        // record without the `SETTLES` delay.
         let is_first = last.is_none() && report.health == Health::Healthy;
         let since = match &self.next {
             Some((next, since)) if !report.is_news(next) => *since,
@@ -204,11 +209,14 @@ impl Gossip {
         AgedRecord { record: Arc::clone(&known.record), age: self.age(known) }
     }
 
-    /// Converts a received age to the local time at which the record's node was last alive.
+    /// Given the `age` that a partner reported for a node, returns the local time at which that
+    /// node was last alive.
     ///
-    /// The age was measured before the message was sent, so the result is moved back by `waited`
-    /// seconds of transit, and by one round for the clock's resolution. Otherwise each exchange
-    /// would move the time forward a little, and a dead node could keep looking alive.
+    /// `now - age` would be too recent, because the partner measured the age before it sent the
+    /// message. So this also subtracts `waited`, the seconds that the response took to arrive. It
+    /// subtracts one more round because clocks advance only once per round. Without these
+    /// corrections, each exchange would move the time forward a little, and a dead node could keep
+    /// looking alive.
     fn alive(&self, age: u32, waited: u64) -> u64 {
         self.now - u64::from(age) - waited - ROUND_SECONDS
     }
@@ -216,7 +224,8 @@ impl Gossip {
     /// Compares a partner's digest with the local table, and returns the response.
     fn compare(&mut self, theirs: &Digest) -> GossipMessage {
         let ours = self.table.digest();
-        // Start at a random bucket. Otherwise the size limit would always exclude the same buckets.
+        // The response has a size limit, so it may not cover all buckets. Start at a random bucket,
+        // so that it does not always omit the same ones.
         let first = self.jitter.up_to(BUCKETS as u32 - 1) as usize;
         let differs = |bucket: usize| ours.0[bucket] != theirs.0[bucket];
         let buckets = self.table.some(first, VERSIONS_MAX, differs);
@@ -242,7 +251,8 @@ impl Gossip {
     fn take_ages(&mut self, ages: &Ages, waited: u64) {
         let Ages { buckets, unit, ages } = ages;
         let ids: Vec<NodeId> = self.table.within(*buckets).map(|known| known.record.id).collect();
-        // The table may have changed since its digest was sent.
+        // The ages carry no node IDs, and are matched to the records by position. That is
+        // impossible if the number of records has changed since this node sent its digest.
         if ids.len() != ages.len() {
             return;
         }
@@ -293,16 +303,20 @@ impl Gossip {
             self.surpass(record.stamp);
         } else if self.keeps(record.id) {
             self.partners.add(record.id);
-            // The transit time is ignored here. Unlike ages, which are exchanged again and again, a
-            // record is received only once, so the small error does not add up.
+            // Ignoring the transit time makes the result slightly too recent. This error cannot
+            // accumulate, because each record is received only once, whereas ages are exchanged
+            // repeatedly.
             let then = self.alive(age, 0);
             self.table.learn(record, then);
         }
     }
 
-    /// Handles the stamp that another node holds for this node's own record. A stamp that is newer
-    /// than the current one was published before a restart, while the wall clock was ahead. To
-    /// replace that stale record, this node publishes its status again with an even higher stamp.
+    /// Makes sure that this node's current record supersedes a partner's copy, whose stamp is
+    /// `theirs`.
+    ///
+    /// Stamps are based on the wall-clock time at which the process started. If the clock was ahead
+    /// before a restart, a stale record can therefore have a higher stamp than the current one.
+    /// This node then publishes its status again, with a stamp above `theirs`.
     fn surpass(&mut self, theirs: Stamp) {
         if theirs <= self.stamp {
             return;

@@ -1,12 +1,13 @@
 //! Access to private items for this project's own tests, benchmarks and fuzzers.
 //!
 //! **This module has no stability guarantee.** Anything in it may change or disappear in any
-//! release. The same applies to methods elsewhere whose signatures use a type that only this module
-//! exports.
+//! release. Some types are exported only from this module. A method that takes or returns such a
+//! type is also unstable, wherever it is defined.
 //!
-//! Every other public path must be supported forever once it is released. If a test needs a private
-//! item, declare the item `pub` in a private module, and re-export it here. For a private function
-//! of a public module or type, add a thin wrapper here instead.
+//! Every public item outside this module must be supported forever once it is released. If a test
+//! needs a private item, declare the item `pub` in a private module, and re-export it here. This
+//! does not work for a function of a public module or type, because `pub` would add the function to
+//! the stable API. In that case, add a thin wrapper here instead.
 
 #![allow(clippy::missing_errors_doc, reason = "the functions that these wrap list their errors")]
 

@@ -9,21 +9,23 @@
 //! checks prevent a transfer in that situation:
 //!
 //! * The leader first sends a round of heartbeats, and waits until enough acceptors for an election
-//!   have responded. This takes one round trip, which the proposals in flight need anyway.
-//! * The successor campaigns only if enough acceptors respond to its pre-vote, because it may reach
-//!   fewer acceptors than the leader does. An acceptor that cannot write a promise to disk does not
-//!   count.
+//!   have responded. This adds little delay, because the leader must wait one round trip for its
+//!   proposals in flight anyway.
+//! * The successor may reach fewer acceptors than the leader does. It therefore campaigns only if
+//!   enough acceptors respond to its pre-vote. Acceptors that cannot write a promise to disk are
+//!   not counted.
 //!
 //! A leader starts a transfer automatically if its disk is stalled or full, or if its *lanes* (its
 //! connections to peers) are [stalled or too slow](super::lanes). It retries with backoff, and
-//! remains leader if no other node can take over. If the lanes are the reason, it does not wait for
-//! its proposals in flight: the successor recovers them in phase 1, as after a crash.
+//! remains leader if no other node can take over. If the lanes are the reason, the leader does not
+//! wait for its proposals in flight. The successor recovers those proposals in phase 1, as after a
+//! crash.
 //!
 //! In two cases, the leader skips the heartbeat round and relies on the successor's pre-vote alone:
 //!
-//! * The leader is *outpaced*: the successor has reported much faster links. The round would take
-//!   seconds on the leader's saturated links. (Every release that reports its bandwidth also runs
-//!   the pre-vote.)
+//! * The leader is *outpaced*: the successor has reported much higher bandwidth. The round would
+//!   take seconds on the leader's saturated links. Skipping it is safe even if the successor runs
+//!   an older release, because every release that reports bandwidth also runs the pre-vote.
 //! * The leader cannot commit anything, because both its disk and some of its links have failed. A
 //!   transfer cannot make this worse, and the successor may reach more acceptors.
 
@@ -53,16 +55,18 @@ pub enum Stays {
 }
 
 /// A leader hands over after its disk has hung for this many election timeouts. The other acceptors
-/// keep voting in the meantime. The delay avoids a pointless transfer when all disks become slow at
-/// once: each disk then looks hung until the timeouts have adapted to the longer syncs.
+/// keep voting in the meantime.
+///
+/// The delay avoids a pointless transfer when all disks become slow at once. Timeouts adapt to the
+/// measured sync times, but until they have adapted, a disk that is merely slow looks hung.
 const HANG_ELECTIONS: u32 = 4;
 
 /// The initial wait between automatic transfer attempts, in election timeouts.
 const RELIEF_WAIT_ELECTIONS: u32 = 2;
 
-/// How often the wait between attempts may double. The wait reaches half a minute on a fast
-/// network. Each attempt pauses new commands, and the backoff limits those pauses to 1% of the
-/// time.
+/// The maximum number of times that the wait between transfer attempts is doubled. The longest wait
+/// is half a minute on a fast network. The leader pauses new commands during each attempt. With the
+/// longest wait, commands are paused for at most 1% of the time.
 const RELIEF_DOUBLINGS_MAX: u32 = 7;
 
 /// The backoff is reset after this many ticks (one minute) without a disk or lane problem.
@@ -79,7 +83,8 @@ pub(super) struct Relief {
     tries: u32,
     /// Ticks until the next attempt.
     left: u32,
-    /// Problem-free ticks left until `tries` is reset. The delay allows for intermittent problems.
+    /// `tries` is reset after this many more ticks without a disk or lane problem. An immediate
+    /// reset would let an intermittent problem restart the backoff each time.
     counts_for: u32,
 }
 
@@ -92,8 +97,8 @@ impl Relief {
         }
     }
 
-    /// Handles this node becoming leader again. The backoff is kept only while the problem
-    /// persists.
+    /// Called when this node becomes leader again. The backoff is then reset at the first tick
+    /// without a disk or lane problem.
     pub(super) fn leads_anew(&mut self) {
         self.counts_for = 0;
     }
@@ -105,15 +110,18 @@ pub(super) struct Transfer {
     to: NodeId,
     left: u32,
     pub(super) asked: bool,
-    /// Ticks since the successor was last told to campaign. Counted only with `repeat_after`.
+    /// Ticks since the successor was last told to campaign. Stays 0 if `repeat_after` is `None`.
     since_asked: u32,
-    /// The interval, in ticks, at which the request to campaign is repeated. The successor gives up
-    /// after one failed pre-vote. Without a repeat, the leader would keep commands paused until the
-    /// transfer times out, which can take seconds on slow links.
+    /// If set, the leader repeats its request to campaign at this interval, in ticks.
+    ///
+    /// The successor runs only one pre-vote per request. If that pre-vote failed and the request
+    /// were not repeated, new commands would stay paused until the transfer times out. That can
+    /// take seconds on slow links.
     repeat_after: Option<u32>,
-    /// Whether the transfer was started because of the leader's lanes.
+    /// Whether the transfer was started because the leader's lanes are stalled or too slow.
     is_for_lanes: bool,
-    /// The heartbeat round that checks whether an election could succeed, or 0 to skip the check.
+    /// The number of a heartbeat round. The successor is told to campaign only after enough
+    /// acceptors for an election have acknowledged this round. 0 skips the check.
     round: u64,
 }
 
@@ -141,7 +149,8 @@ impl<V: Value> Replica<V> {
         }
         let timing = self.election.timing();
         if self.proposer.as_mut().is_some_and(|proposer| proposer.transfer_leadership(to, timing)) {
-            // Check with a new round, because an acceptor that has just died still counts as alive.
+            // The check above relies on earlier responses, so it misses an acceptor that has just
+            // died. Send new heartbeats to find out which acceptors are alive now.
             self.heartbeat(effects);
         }
         Ok(())
@@ -315,14 +324,18 @@ impl<V: Value> Proposer<V> {
         matches!(&self.phase, Phase::Leading(leading) if leading.transfer.is_some())
     }
 
-    /// Returns whether a transfer is in progress because of this node's lanes.
+    /// Returns whether this node is transferring leadership because its lanes are stalled or too
+    /// slow.
     pub(super) fn is_giving_way(&self) -> bool {
         let Phase::Leading(leading) = &self.phase else { return false };
         leading.transfer.as_ref().is_some_and(|transfer| transfer.is_for_lanes)
     }
 
-    /// Tells the successor to campaign once enough acceptors have responded and no proposals are in
-    /// flight. If the lanes are delaying the proposals (`is_held_up`), it does not wait for them.
+    /// Tells the successor to campaign once both of these conditions hold:
+    ///
+    /// * Enough acceptors for an election have acknowledged the transfer's heartbeat round.
+    /// * No proposals are in flight. This condition is skipped if `is_held_up` is set, which means
+    ///   that the leader's lanes are delaying the proposals.
     pub(super) fn push_transfer(
         &mut self,
         chosen: Slot,

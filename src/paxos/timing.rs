@@ -15,9 +15,11 @@ pub struct Timing {
     pub request: u32,
 }
 
-/// The timeouts that would apply if the links were idle, in ticks. The regular [`Timing`] follows
-/// the measured round trips, so it grows many times longer on a saturated link. Detecting such a
-/// link needs timeouts that do not grow with the load.
+/// The timeouts that would apply if the links were idle, in ticks. They are used to detect a
+/// saturated link.
+///
+/// The regular [`Timing`] is unsuitable for that purpose. It adapts to the measured round-trip
+/// times, so its timeouts grow many times longer when a link is saturated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct IdleWaits {
     /// The value of [`Timing::election`] for idle links.
@@ -26,19 +28,23 @@ pub(crate) struct IdleWaits {
     pub(crate) hung: u32,
 }
 
-/// The heartbeat interval for clients (members without a role), in ticks: one second. A new leader
-/// announces itself to clients immediately, so these heartbeats only show each side that the other
-/// is alive.
+/// The interval between the leader's heartbeats to *clients*, in ticks (one second). In this file,
+/// a client is a cluster member that has no Paxos role.
+///
+/// The interval can be long, because a new leader announces itself to clients immediately. The
+/// heartbeats only let the leader and the client check that the other is alive.
 pub(super) const CLIENT_HEARTBEAT: u32 = 100;
 
 impl Timing {
-    /// Returns n such that a client that follows the leader receives every nth heartbeat.
+    /// Returns the number of regular heartbeats per heartbeat to a client. For example, 20 means
+    /// that a client receives every 20th heartbeat.
     pub(super) fn heartbeats_per_client(&self) -> u32 {
         CLIENT_HEARTBEAT.div_ceil(self.heartbeat)
     }
 
-    /// Returns the ticks of silence after which a client considers its leader dead. This allows for
-    /// one lost heartbeat, and for the next heartbeat being an election timeout late.
+    /// Returns the ticks of silence after which a client considers its leader dead. The result is
+    /// two client heartbeat intervals, so that one heartbeat may be lost, plus one election
+    /// timeout, so that the next may be late.
     pub(super) fn client_silence(&self) -> u32 {
         let between = self.heartbeats_per_client().saturating_mul(self.heartbeat);
         between.saturating_mul(2).saturating_add(self.election)
@@ -92,7 +98,7 @@ const DOUBLINGS_MAX: u32 = 4;
 /// the doubling earlier.
 const WAIT_MAX: u32 = 200;
 
-/// The number of doublings that are allowed even if the wait exceeds `WAIT_MAX`.
+/// The wait may always double this many times, even if it then exceeds `WAIT_MAX`.
 const DOUBLINGS_MIN: u32 = 2;
 
 impl Backoff {

@@ -17,8 +17,8 @@ use crate::wire::words::join;
 /// The number of keys sampled to estimate the size of the whole range.
 const SAMPLE_KEYS: u64 = 1024;
 
-/// Returns the command that undoes `revision`. The command is limited with `--prefix`, because an
-/// unrestricted undo needs permission to read all keys, which the user may lack.
+/// Returns the command that undoes `revision`. The command has a `--prefix` option that restricts
+/// it to the deleted range. Without that option, the user would need permission to read all keys.
 fn undo_command(revision: u64, keys: &KeyRange) -> String {
     match one_line(&String::from_utf8_lossy(&join([&keys.start()[..]]))) {
         _ if keys.start().is_empty() => paxos_hint!("{}", "undo {revision}"),
@@ -38,7 +38,8 @@ pub(super) async fn delete(cluster: &impl Ask, keys: &KeyRange) -> Result<Answer
                 let command = undo_command(revision, keys);
                 cluster.tell(&format!("to bring them back: {command}")).await;
             }
-            // The node is unreachable or too old to support history queries, so print nothing.
+            // The node is unreachable, or its release does not support history queries. It is
+            // unknown whether an undo is possible, so print nothing.
             Err(failure) if failure.code != Code::Compacted => {}
             _ => cluster.warn("the deleted keys do not fit into the history; no undo").await,
         }

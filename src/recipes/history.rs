@@ -21,11 +21,11 @@ pub(crate) async fn page(cluster: &impl Ask, asked: &Lookback) -> Result<Changes
 pub(crate) struct Listing {
     /// The request for the next page, or `None` after the last page.
     asked: Option<Lookback>,
-    /// Whether the client specified a start revision. If so, missing a change because of compaction
-    /// is an error.
+    /// Whether the client specified a start revision. If so, the listing fails when a requested
+    /// change has been compacted, instead of skipping that change.
     is_anchored: bool,
     left: u64,
-    /// The revision from which the listing is complete.
+    /// The listing has no gaps from this revision onwards. Earlier changes may have been compacted.
     first: Option<u64>,
     /// Whether the listing was truncated by the client's limit.
     pub(crate) more: bool,

@@ -1,9 +1,10 @@
-//! Slows down a command that makes several writes, so that it finishes under a rate limit.
+//! Slows down a command that makes several writes, so that a rate limit does not make it fail
+//! halfway.
 //!
 //! A node admits a write first, and then deducts its cost from the user's rate limit budget. A
-//! large transaction can overdraw that budget. The user's next write must wait until the budget has
-//! recovered, and is refused if that takes longer than the request timeout. A refused write has
-//! changed nothing, so it is safe to send again.
+//! large transaction can therefore make the budget negative. The user's next write must wait until
+//! the budget has refilled, and is refused if that takes longer than the request timeout. A refused
+//! write has changed nothing, so it is safe to send again.
 
 use super::{Ask, pause};
 use crate::wire::client_request::{Request, Response};
@@ -12,16 +13,20 @@ use crate::wire::rpc::ClusterId;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// How long one write may wait for a rate limit. This is enough to recover from the largest
-/// possible request, even with a limit as low as one write per second or 100 bytes per second.
+/// How long a rate-limited write is retried. This is enough time for the budget to refill after the
+/// largest possible request, even with a limit as low as one write per second or 100 bytes per
+/// second.
 const RATE_WAIT_MAX: Duration = Duration::from_hours(6);
 
-/// The minimum request timeout once a write has been refused. A write that times out loses its
-/// position in the node's queue, so a long timeout helps. It also leaves the write several seconds
+/// After the first refusal, all requests use at least this timeout.
+///
+/// A rate-limited write waits in a queue on the node. If it times out, its retry starts at the back
+/// of that queue. A long timeout makes this less likely, and also leaves the write several seconds
 /// to complete after it is admitted.
 const THROTTLED_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
-/// A client that retries the writes that a rate limit refuses. It returns all other errors.
+/// A client wrapper that retries a write if it is refused because of a rate limit. All other errors
+/// are returned to the caller.
 pub(crate) struct Paced<'a, A> {
     cluster: &'a A,
     is_throttled: AtomicBool,

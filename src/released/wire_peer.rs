@@ -1,4 +1,5 @@
-//! The released type for messages between nodes, kept for backward compatibility.
+//! The type for messages between nodes, as earlier releases exported it. It is kept for backward
+//! compatibility.
 
 use super::store_call::{StoreAnswer, StoreCall};
 use super::wire_member_call::MemberMessage;
@@ -16,8 +17,8 @@ use bytes::Bytes;
 pub enum PeerMessage {
     /// A Paxos protocol message.
     Paxos(Message<Bytes>),
-    /// The highest promise or vote that the sender has seen from the receiver. The receiver uses it
-    /// to detect that its own disk was rolled back.
+    /// The highest promise or vote that the receiver has made, as far as the sender knows. If the
+    /// receiver has no record of it, the receiver's disk was rolled back.
     RollbackCheck(HighestPledge),
     /// A request to a learner from a node that stores no data.
     Call(StoreCall),
@@ -64,7 +65,8 @@ pub fn encode_peer(message: &PeerMessage) -> Bytes {
     body::encode_peer(&message.clone().into(), GOSSIP_PROTOCOL)
 }
 
-/// Decodes a message. Its values are slices of `input` and are not copied.
+/// Decodes a message. The payloads in the result share the buffer of `input` instead of being
+/// copied.
 ///
 /// # Errors
 /// Fails if the input is malformed or has an unknown version.

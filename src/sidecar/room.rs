@@ -14,7 +14,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of permits reserved for releases: one for each connection of a listener.
+/// The number of permits reserved for requests that release a lock or a lease. It equals a
+/// listener's default connection limit, so that every connection can get one.
 const RELEASES_MAX: usize = 256;
 
 /// How often the sidecar checks during shutdown whether all requests have finished.
@@ -47,16 +48,18 @@ impl Room {
         Room { places, releases, taken, budget: Budget::default() }
     }
 
-    /// Acquires a permit for a client that acts with the sidecar's own permissions.
+    /// Acquires a permit for a client that has no user identity of its own, and so uses the
+    /// sidecar's permissions.
     ///
     /// # Errors
-    /// `busy` if no permit is free.
+    /// Fails with `busy` if no permit is free.
     pub fn enter(&self) -> Result<RoomPermit<'_>, Failure> {
         self.or_busy(self.places.take(&Tenant::default(), 1))
     }
 
-    /// Like `enter`, but a lease renewal always succeeds, and a release first tries the permits
-    /// that are reserved for releases.
+    /// Like `enter`, with two exceptions. A lease renewal is always admitted. A request that
+    /// releases a lock or a lease takes a reserved permit if one is free, and an ordinary permit
+    /// otherwise.
     pub(super) fn enter_for(&self, request: &Request) -> Result<RoomPermit<'_>, Failure> {
         self.for_holder(&Tenant::default(), request).map_or_else(|| self.enter(), Ok)
     }

@@ -29,9 +29,11 @@ pub const BUNDLES_MAX: usize = 256;
 /// The prefix of a line in a bundle that lists a root key.
 const ROOT_LINE: &[u8] = b"authority root ";
 
-/// Returns the index of the bundle to evict from `kept`, which is ordered oldest first. A bundle
-/// that lists two root keys links the old key to the new one, and should be kept. Any other bundle
-/// is fully replaced by its successors, so the oldest of those is evicted.
+/// Returns the index of the bundle to evict from `kept`, which is ordered oldest first.
+///
+/// This is the oldest bundle that lists only one root key, because newer bundles make it obsolete.
+/// Bundles that list two root keys are kept if possible, because they link an old root key to its
+/// replacement.
 pub fn place_to_drop(mut kept: impl Iterator<Item = Bytes>) -> usize {
     let roots = |signed: &[u8]| {
         signed.split(|byte| *byte == b'\n').filter(|line| line.starts_with(ROOT_LINE)).count()
@@ -39,7 +41,8 @@ pub fn place_to_drop(mut kept: impl Iterator<Item = Bytes>) -> usize {
     kept.position(|signed| roots(&signed) < 2).unwrap_or(0)
 }
 
-/// The bundles published before `BUNDLES_VERSION`, oldest first, each with its slot.
+/// The bundles that were published while the cluster version was below `BUNDLES_VERSION`, oldest
+/// first, each with its slot.
 #[derive(Debug, Clone, Default)]
 pub(super) struct EarlyBundles(VecDeque<(Slot, Bytes)>);
 
@@ -60,13 +63,15 @@ fn signed_in<K>((_, row): &(K, Bytes)) -> Bytes {
     decode_bundle(row.clone()).1
 }
 
-/// Returns the stored bundles, oldest first, each with its unverified epoch.
+/// Returns the stored bundles, oldest first, each with the epoch that it claims. The store does not
+/// verify the bundles or their epochs.
 pub fn published(rows: &impl ReadEngine) -> Vec<(u64, Bytes)> {
     rows.range(Space::Bundles, Bound::Unbounded).map(|(_, row)| decode_bundle(row)).collect()
 }
 
-/// Builds the bundle rows for the snapshot of a node that stores no data. The bundles' slots are
-/// unknown, so the rows are numbered sequentially.
+/// Converts bundles to rows, for the snapshot of a node that stores no data. A row's key is
+/// normally the slot in which the bundle was published. Those slots are unknown here, so the keys
+/// are 0, 1, 2, and so on.
 pub fn rows_of(bundles: &[(u64, Bytes)]) -> Vec<Change> {
     let row = |(number, (epoch, signed)): (u64, &(u64, Bytes))| {
         let (key, value) = (number_key(number), Some(encode_bundle(*epoch, signed)));

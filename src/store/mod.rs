@@ -1,16 +1,21 @@
 //! The replicated state machine: the key-value store that every learner computes from the log.
 //!
-//! [`Store::apply`](machine::Store::apply) takes the chosen entries in slot order, and depends on
-//! nothing else. It takes the time from the entries, and uses no randomness or hash map ordering.
-//! Two stores that have applied the same slots are therefore identical, and comparing their
-//! [`digest`](machine::Store::digest) detects any divergence.
+//! [`Store::apply`](machine::Store::apply) is deterministic: its only input is the chosen entries,
+//! in slot order. It uses the entries' timestamps instead of a clock, and does not depend on
+//! randomness or hash map ordering. Two stores that have applied the same slots are therefore
+//! identical, and comparing their [`digest`](machine::Store::digest) detects any divergence.
 //!
 //! The [`Engine`](engine::Engine) holds the replicated state: keys, sessions, command outcomes,
 //! request IDs, time, leases and trust bundles. Only the `history` of changes is stored separately.
 //!
-//! A [`request`] that writes is executed by the `keys`, `txn` and [`leases`] modules. The `answer`
-//! module serves reads from an immutable view. [`cost`] measures and limits this work, [`events`]
-//! produces watch events, and [`locks`] builds locks from transactions.
+//! The main modules are:
+//!
+//! * [`request`] defines client requests.
+//! * `keys`, `txn` and [`leases`] execute writes.
+//! * `answer` serves reads from an immutable view of the store.
+//! * [`cost`] measures and limits the work of each request.
+//! * [`events`] produces watch events.
+//! * [`locks`] builds locks from transactions.
 
 pub mod answer;
 pub mod bundles;

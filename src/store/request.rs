@@ -33,7 +33,7 @@ pub(crate) use super::parts::Part;
 /// The maximum size of a transaction's keys and values: the largest value plus space for keys.
 pub(crate) const TXN_BYTES_MAX: usize = LARGE_VALUE_BYTES_MAX + (64 << 10);
 
-/// The maximum size of a put, including the value in its condition, as in the first release.
+/// The maximum size of a put, including any value it compares. Unchanged since the first release.
 const PUT_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + 2 * KEY_BYTES_MAX;
 
 /// A client's request to the key-value store.
@@ -87,7 +87,7 @@ pub enum Request {
         /// How long the lease lasts without a renewal.
         ttl_seconds: u64,
         /// The client's description of itself, which may be empty. It is stored at cluster version
-        /// 5 and later. A retry may use a different note.
+        /// 5 and later. A retry is recognised as a duplicate even if its note differs.
         note: String,
     },
     /// Reset a lease to its full time to live.
@@ -112,16 +112,16 @@ pub enum Request {
     },
     /// List the next page of leases that match a filter, starting after the given lease.
     FindLeases(Box<LeaseFilter>, Option<LeaseId>),
-    /// Count the leases of each user. Any node's local data may be used.
+    /// Count the leases of each user. This is a local read, so the counts may be stale.
     CountLeases,
-    /// Report the number and size of the keys under this prefix that the client may read.
+    /// Report the number and size of the keys under this prefix. Only readable keys are counted.
     Usage(Bytes),
     /// List past changes.
     History(Box<Lookback>),
     /// Drop the history before this revision.
     Compact(u64),
-    /// Create an empty revision, unless the newest revision can already be watched. A new store
-    /// needs this to behave like etcd, which starts at revision 1 instead of 0.
+    /// If the history has no revision to watch yet, increment the revision without changing a key.
+    /// This makes a new store behave like etcd, which starts at revision 1 instead of 0.
     Begin,
     /// Import keys from another store, preserving their revisions.
     Import(Arc<Imported>),
@@ -198,7 +198,7 @@ pub enum Response {
     },
     /// The imports that are complete.
     ImportSources {
-        /// The source addresses of each import. An element is empty if none were recorded.
+        /// For each import, the addresses of the store it copied. Empty if none were recorded.
         sources: Vec<Bytes>,
         /// The store's current revision.
         revision: u64,
@@ -307,7 +307,7 @@ impl Request {
         matches!(self, Request::FindLeases(..) | Request::CountLeases | Request::Usage(_))
     }
 
-    /// Removes the note, which releases that support only cluster version 4 cannot decode.
+    /// Removes a lease's note, for nodes that support only cluster version 4 and cannot decode it.
     pub(crate) fn drop_note(&mut self) {
         if let Request::GrantLease { note, .. } = self {
             note.clear();
@@ -435,8 +435,9 @@ impl Request {
         is_about
     }
 
-    /// Builds a transaction's response from its outcome alone. Returns `None` unless the executed
-    /// branch has only plain puts, because other results must be computed from the history.
+    /// Builds a transaction's response from its outcome alone. This works only if the executed
+    /// branch consists of puts that do not request the previous value. Otherwise it returns `None`,
+    /// and the results must be computed from the history.
     pub(crate) fn response_to(&self, outcome: TxnOutcome) -> Option<Response> {
         let TxnOutcome { revision, succeeded, .. } = outcome;
         let Request::Txn { txn, .. } = self else { return None };

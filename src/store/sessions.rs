@@ -1,32 +1,35 @@
 //! Sessions and request IDs, which ensure that a command executes once even if it is proposed
 //! twice.
 //!
-//! **Sessions.** A session stores the outcome of each command until its owner acknowledges it. A
-//! duplicate gets the stored outcome instead of being executed. If the outcome may already have
-//! been deleted, because the sequence number was acknowledged or the session is gone, the command
-//! is rejected.
+//! **Sessions.** Each command in a session has a sequence number. The store keeps the command's
+//! outcome until the session's owner acknowledges that number. A duplicate gets the stored outcome
+//! instead of being executed. A command is rejected if its number has been acknowledged or its
+//! session is gone, because the store then cannot tell whether it is a duplicate.
 //!
-//! **Request IDs.** A request ID deduplicates retries that arrive in a different session, such as a
-//! manual retry, for as long as the ID is stored. A user may reuse an ID for a different request by
-//! mistake. That request is rejected, because the stored outcome does not apply to it.
+//! **Request IDs.** A retry may arrive in a different session, for example if a user repeats a
+//! command by hand. A request ID deduplicates such retries for as long as the ID is stored. If a
+//! user reuses an ID for a different request by mistake, that request is rejected, because the
+//! stored outcome does not apply to it.
 //!
-//! **Expiry.** All nodes expire sessions and request IDs identically, by replicated time. If there
-//! are too many sessions, the one that has been idle longest is closed.
+//! **Expiry.** Sessions and request IDs expire by *replicated time*, which comes from the
+//! timestamps in the log, so all nodes expire them at the same slot. If there are too many
+//! sessions, the one that has been idle longest is closed.
 //!
 //! **Client sessions.** Sessions normally belong to nodes. A client that writes often can have its
-//! own session, which it identifies in its request IDs; see [`ClientSequence`]. Such an ID uses no
-//! space once the client has acknowledged it.
+//! own session. It then encodes the session and a sequence number in each request ID; see
+//! [`ClientSequence`]. This saves space, because the store can delete each outcome as soon as the
+//! client acknowledges it.
 //!
 //! **Cluster versions.** At cluster version 1, the store drops a request ID as soon as
-//! [`REQUEST_IDS_MAX`] newer IDs exist. Under load that takes seconds, and a later retry is
-//! executed again. At [`TIMED_IDS_VERSION`] and later, the store keeps every ID for at least
-//! [`REQUEST_ID_KEPT_MIN`], and rejects new IDs while it holds [`REQUEST_IDS_FULL`] of them. The
-//! old rule must be preserved exactly, because until the version is raised, the store must stay
-//! identical to the stores of older releases.
+//! [`REQUEST_IDS_MAX`] newer IDs exist. Under load, an ID can be gone within seconds, and a later
+//! retry is then executed again. At [`TIMED_IDS_VERSION`] and later, the store keeps every ID for
+//! at least [`REQUEST_ID_KEPT_MIN`], and rejects new IDs while it holds [`REQUEST_IDS_FULL`] of
+//! them. The rule of version 1 must be preserved exactly, because until the version is raised, the
+//! store must stay identical to the stores of older releases.
 //!
-//! IDs stored at version 1 have no timestamp, and are treated as if they were used when the version
-//! was raised. This may keep them longer than necessary, but raising the version then writes one
-//! row instead of 65,536.
+//! IDs stored at version 1 have no timestamp. Adding timestamps when the version is raised would
+//! rewrite up to 65,536 rows. Instead, one row records when the version was raised, and that time
+//! applies to all of these IDs. They may therefore be kept longer than necessary.
 
 use super::command::{SESSION_WINDOW, SessionId};
 use super::digest::operation_digest;
@@ -64,9 +67,9 @@ const SESSION_RENEW_STEP: u64 = SESSION_TTL / 8;
 /// sessions affects idle sessions first.
 pub const SESSIONS_MAX: u64 = 4096;
 
-/// The number of most recent request IDs that are kept regardless of age, unless a node needs the
-/// memory. At a thousand IDs per minute they cover an hour, which is enough for most manual
-/// retries.
+/// The store keeps this many of the most recent request IDs regardless of their age, unless a node
+/// needs the memory. At a thousand new IDs per minute, each ID is kept for an hour, which is enough
+/// for most manual retries.
 pub const REQUEST_IDS_MAX: u64 = 65_536;
 
 /// How long a node may keep proposing a write that has a request ID, in nanoseconds since the write
@@ -84,14 +87,16 @@ const _: () = assert!(REQUEST_ID_KEPT_MIN > REQUEST_ID_PROPOSED_MAX);
 /// Reaching it takes more than 8,300 new IDs per second for two minutes.
 pub const REQUEST_IDS_FULL: u64 = 1_000_000;
 
-/// The maximum number of request IDs that an ordinary slot drops. A slot adds at most one ID, so
-/// the table can shrink even under load, without making any slot slow.
+/// The maximum number of expired request IDs that are deleted while an ordinary slot is applied.
+/// The number is small so that applying stays fast. A slot adds at most one ID, so the table can
+/// still shrink under load.
 const IDS_DROPPED_MAX: u64 = 4;
 
 /// The maximum number of request IDs that a dedicated cleanup entry drops: about 1 ms of work.
 const IDS_DROPPED_ON_REQUEST_MAX: usize = 1024;
 
-/// Clients cannot open sessions once this many are open, so that they never evict a node's session.
+/// Clients cannot open sessions once this many are open. This keeps clients from reaching
+/// `SESSIONS_MAX`, at which a new session could evict a node's session.
 const CLIENT_SESSIONS_MAX: u64 = SESSIONS_MAX / 4 * 3;
 
 /// A request ID of the form `session-NONCE-SEQUENCE-ACKNOWLEDGED`, which refers to a client
@@ -145,8 +150,9 @@ pub(super) fn was_used(rows: &impl ReadEngine, scoped_id: &str) -> bool {
     rows.peek(Space::Requests, request_key(scoped_id), |_| ()).or_else(in_session).is_some()
 }
 
-/// Returns whether sessions are scarce enough that a client may be denied one for having reached
-/// its fair share.
+/// Returns whether so few client sessions are free that the per-user limit in
+/// `has_room_for_session` could take effect. It tests the worst case, in which one user holds all
+/// open sessions.
 pub(super) fn is_short_of_sessions(meta: &Meta) -> bool {
     let free = CLIENT_SESSIONS_MAX.saturating_sub(meta.sessions);
     !Stake::alone(meta.sessions).is_below(Stake::USUAL_TIMES, free)
@@ -167,8 +173,8 @@ fn client_of(scoped_id: &str) -> &str {
     &scoped_id[..=scoped_id.find('\n').unwrap_or_default()]
 }
 
-/// Returns whether a request ID is past its minimum retention period. `age` is its key in
-/// [`Space::RequestAges`].
+/// Returns whether a request ID is past its minimum retention period. `age` is the ID's key in
+/// [`Space::RequestAges`], which encodes when the ID was used.
 pub(super) fn is_old_id(engine: &impl ReadEngine, age: &Bytes, now: ClusterTime) -> bool {
     let used = decode_request_time(age).unwrap_or_else(|| {
         let raised = engine.get(Space::Meta, &IDS_TIMED_KEY);
@@ -220,7 +226,8 @@ impl<E: Engine> Writer<'_, E> {
     }
 
     /// Runs `execute`, and stores and returns its outcome. A duplicate command gets the stored
-    /// outcome instead, and a command that cannot be deduplicated is rejected.
+    /// outcome instead. If the store cannot guarantee a single execution, for example because the
+    /// session has expired, the command is rejected.
     pub(super) fn once(
         &mut self,
         slot: Slot,
@@ -239,8 +246,9 @@ impl<E: Engine> Writer<'_, E> {
         })
     }
 
-    /// Deduplicates a command by its sequence number. If `digest` is given, it is stored with the
-    /// outcome, to distinguish a retry from a different write with the same number.
+    /// Deduplicates a command by its sequence number. `digest` is an optional hash of the
+    /// operation. It is stored with the outcome, to distinguish a retry from a different write that
+    /// reuses the number.
     fn once_in_session(
         &mut self,
         principal: &str,
@@ -335,8 +343,8 @@ impl<E: Engine> Writer<'_, E> {
                 Outcome::RequestIdReused
             };
         }
-        // Read the version before executing. A command that raises the version must still have its
-        // own ID stored by the rule of version 1.
+        // Read the cluster version before executing, because this command may raise it. The
+        // command's own ID must still be stored by the rule of the previous version.
         let is_timed = self.meta.cluster_version >= TIMED_IDS_VERSION;
         if is_timed && self.meta.requests >= REQUEST_IDS_FULL {
             return Outcome::RequestIdsFull;
@@ -449,7 +457,8 @@ impl<E: Engine> Writer<'_, E> {
         }
     }
 
-    /// Returns the sequence numbers of the session's stored outcomes, excluding `u64::MAX`.
+    /// Returns the sequence numbers of the session's stored outcomes. `u64::MAX` is omitted,
+    /// because `end_session` always deletes that number separately.
     pub(super) fn sequences(&self, id: SessionId) -> Vec<u64> {
         let first = pair(id.0, 0);
         let keys = self.keys(Space::Outcomes, Bound::Included(&first)).map(|key| decode_pair(&key));
@@ -458,9 +467,10 @@ impl<E: Engine> Writer<'_, E> {
 
     /// Closes an open session and deletes its rows.
     ///
-    /// `sequences` must list the outcomes that the session had before the current command, even
-    /// those that the command has already deleted. Older releases delete them all here, and every
-    /// deletion affects the digest by which nodes compare their stores.
+    /// `sequences` must list all outcomes that the session had before the current command, even if
+    /// the command has since deleted some of them. Deleting those a second time is necessary for
+    /// compatibility. Nodes compare their stores by a digest that every deletion affects, so this
+    /// code must perform the same deletions as older releases.
     pub(super) fn end_session(&mut self, id: SessionId, sequences: &[u64]) {
         let row = self.get(Space::Sessions, &session_key(id)).expect("only open sessions end");
         let (session, principal) = Session::decode(&row);

@@ -3,7 +3,8 @@
 //! The cluster version is part of the replicated state. These numbers never change, and a new
 //! feature gets a new version. See `docs/internals/formats.md`.
 
-/// Request IDs are retained for a minimum time, rather than only up to a count.
+/// Request IDs are retained for a minimum time. Earlier versions keep only a fixed number of the
+/// newest IDs.
 pub const TIMED_IDS_VERSION: u16 = 2;
 
 /// Snapshots, log truncation and membership changes are enabled.
@@ -15,11 +16,12 @@ pub const BUNDLES_VERSION: u16 = 3;
 /// The store has history, transactions and leases.
 pub(crate) const HISTORY_VERSION: u16 = 4;
 
-/// Entries record the ballot that first proposed them, and the leader advances replicated time even
-/// without writes.
+/// Log entries record the ballot that first proposed them. In addition, the leader advances the
+/// cluster's clock, which is replicated through the log, even when there are no writes.
 pub(crate) const COORDINATION_VERSION: u16 = 4;
 
-/// An unsafe recovery can raise the revision, so that the revisions of lost writes are not reused.
+/// A forced recovery from quorum loss, which may lose writes, can skip revision numbers. New writes
+/// then do not reuse the revisions of the lost writes.
 pub(crate) const REVISION_JUMP_VERSION: u16 = 4;
 
 /// The state machine enforces transaction cost limits, lease permissions and the history's size

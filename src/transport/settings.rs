@@ -22,29 +22,32 @@ pub const CLIENT_WINDOW_BYTES: u32 = 2 << 20;
 /// every machine measured.
 pub const PACKET_BYTES: u32 = 32 << 10;
 
-/// The client side re-keys after this many bytes in one direction. This leaves a margin below the 1
-/// GiB that SSH recommends, for data sent while the key exchange is starting.
+/// The client side re-keys after this many bytes in one direction. SSH recommends re-keying after 1
+/// GiB. This limit is lower, because more data may be sent before the key exchange starts.
 const REKEY_BYTES: usize = 1 << 29;
 
 /// The client side re-keys at least this often.
 const REKEY_TIME: Duration = Duration::from_secs(3600);
 
-/// The server's re-key limit. It is high because the server normally leaves re-keying to the
-/// client, as sshd does. OpenSSH clients re-key after at most 64 GiB.
+/// The server re-keys after this many bytes. The limit is high because the server normally leaves
+/// re-keying to the client, as sshd does. OpenSSH clients re-key after at most 64 GiB.
 ///
-/// For clients that never re-key, this limit ensures that the 32-bit packet sequence number cannot
-/// wrap under one key, even with the smallest packets of 28 bytes.
+/// The limit matters for clients that never re-key, because the 32-bit packet sequence number must
+/// not wrap while one key is in use. Even with the smallest packets (28 bytes), this limit is
+/// reached before 2³² packets.
 const LISTENER_REKEY_BYTES: usize = 80 << 30;
 
 /// Like sshd, the server has no time limit for re-keying.
 const LISTENER_REKEY_TIME: Duration = Duration::MAX;
 
-/// The capacity of russh's message queue for a command's output. Consecutive data is merged into
-/// one message, whose size the window limits. Most other messages are window adjustments.
+/// The maximum number of messages that russh's client queues for one channel. A command's output
+/// needs few of them, because russh merges consecutive data into one message, up to the window
+/// size. Most other messages are window adjustments.
 const OUTPUT_MESSAGES_MAX: usize = 4096;
 
-/// OpenSSH clients first try the `none` method to discover the supported methods. russh counts this
-/// as an authentication attempt, whereas sshd does not.
+/// The number of extra authentication attempts that are added to `auth_attempts_max`. OpenSSH
+/// clients first try the `none` method to discover the supported methods. russh counts this as an
+/// attempt, whereas sshd does not.
 const ATTEMPTS_WITHOUT_KEY: usize = 1;
 
 /// The tunable limits and timeouts. The defaults suit a small cluster on a good network.
@@ -55,8 +58,9 @@ pub struct Settings {
     pub login_grace: Duration,
     /// The timeout for a dial, including name resolution, the handshake and authentication.
     pub dial_timeout: Duration,
-    /// The limit on unauthenticated connections. At the limit the oldest is evicted, because a
-    /// legitimate client authenticates within milliseconds.
+    /// The limit on unauthenticated connections. At the limit, the oldest one is closed. It is the
+    /// least likely to be legitimate, because a legitimate client authenticates within
+    /// milliseconds.
     pub unauthenticated_max: usize,
     /// The limit on unauthenticated connections per IPv4 address or IPv6 /64 network.
     pub unauthenticated_per_source_max: usize,
@@ -64,9 +68,9 @@ pub struct Settings {
     pub connections_max: usize,
     /// The limit on concurrent channels per connection, like sshd's `MaxSessions`.
     pub channels_max: usize,
-    /// The limit on channels over the lifetime of a connection. russh keeps about 3 KiB per channel
-    /// until the connection closes. OpenSSH automatically opens a new connection if a channel is
-    /// refused.
+    /// The limit on the total number of channels that one connection may ever open. It bounds
+    /// memory use, because russh keeps about 3 KiB per channel until the connection closes. OpenSSH
+    /// users are not affected, because OpenSSH opens a new connection if a channel is refused.
     pub channels_lifetime_max: u64,
     /// The limit on failed authentication attempts per connection, like sshd's `MaxAuthTries`.
     pub auth_attempts_max: usize,
@@ -126,17 +130,19 @@ impl Default for Settings {
 /// The SSH version string. It omits the software version, which would only help attackers.
 pub(super) const VERSION_LINE: &str = "SSH-2.0-paxos";
 
-/// The version string that a node sends when it dials a peer. It lets the peer choose the thread
-/// for the connection before authentication.
+/// The version string that a node sends when it dials a peer. It lets the server tell nodes from
+/// clients before authentication, when it chooses the thread that will serve the connection.
 pub(super) const PEER_VERSION_LINE: &str = "SSH-2.0-paxos peer";
 
 fn ssh_id() -> SshId {
     SshId::Standard(Cow::Borrowed(VERSION_LINE))
 }
 
-/// Returns the inactivity timeout for an outgoing connection. It covers two cases that keepalives
-/// miss: a stall before authentication, when russh's client sends no keepalives, and a blocked
-/// write.
+/// Returns the inactivity timeout for an outgoing connection. The timeout detects two problems that
+/// keepalives miss:
+///
+/// * The connection stalls before authentication. russh's client sends no keepalives in that phase.
+/// * A write blocks.
 fn inactivity(keepalive: Duration, keepalive_max: usize) -> Duration {
     keepalive * u32::try_from(keepalive_max + 2).unwrap_or(u32::MAX)
 }
@@ -173,8 +179,9 @@ const KEX: &[kex::Name] = &[
     kex::EXTENSION_OPENSSH_STRICT_KEX_AS_SERVER,
 ];
 
-/// The ciphers, all of which are AEAD ciphers. The client's order of preference decides.
-/// AES-128-GCM is first because, with hardware support, it is three times as fast as ChaCha20.
+/// The supported ciphers, all of which are AEAD ciphers. SSH selects the first cipher in the
+/// client's list that the server supports. AES-128-GCM is first because, with hardware support, it
+/// is three times as fast as ChaCha20.
 const CIPHERS: &[cipher::Name] =
     &[cipher::AES_128_GCM, cipher::AES_256_GCM, cipher::CHACHA20_POLY1305];
 
@@ -220,16 +227,17 @@ impl Settings {
         // `connection.rs` enforces `channels_max` and logs refusals. russh's limit is higher,
         // because it also counts channels whose session has finished but that are not yet closed.
         config.max_channels = config.max_channels.max(self.channels_max.saturating_mul(2));
-        // All writers of a connection share this queue. Keep it small, because its contents are not
-        // covered by the byte limits of the writers' own queues.
+        // All tasks that write to a connection share this russh queue. Keep it small: each writer
+        // limits the bytes in its own queue, but stops counting data that has moved into this one.
         config.event_buffer_size = 16;
         config.preferred = preferred(people_keys(), Vec::new());
         config.max_auth_attempts = self.auth_attempts_max + ATTEMPTS_WITHOUT_KEY;
-        // The kernel detects dead clients (`keepalive.rs`), and the login has its own deadline.
+        // Disable russh's own timers. The kernel detects dead clients (see `keepalive.rs`), and the
+        // login has a separate deadline.
         (config.inactivity_timeout, config.keepalive_interval) = (None, None);
         config.keepalive_max = 0;
-        // russh only applies this in its own accept loop, so the server also sets it on each
-        // socket.
+        // russh applies this option only if it accepts the connections itself. This server has its
+        // own accept loop, so it also sets `TCP_NODELAY` on each socket.
         config.nodelay = true;
         config
     }

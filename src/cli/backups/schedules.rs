@@ -1,9 +1,11 @@
 //! Lets one cluster have several backup schedules, for example daily and hourly.
 //!
-//! Each schedule is a systemd service and timer. The units of the first schedule are named
-//! `paxos-backup-CLUSTER`, and those of additional schedules `paxos-backup-CLUSTER.TIMES`. Two
-//! schedules must not share a folder, because each schedule's `--keep` would delete the other's
-//! backups.
+//! Each schedule consists of two systemd units: a service and a timer. The units of the first
+//! schedule are named `paxos-backup-CLUSTER`. Each additional schedule appends its calendar
+//! expression to that name, as in `paxos-backup-CLUSTER.hourly`.
+//!
+//! Two schedules must not share a folder. `--keep` deletes the oldest backups in the folder, so
+//! each schedule would delete the other's backups.
 
 use crate::controller::apply::rotation::schedule::{UNIT_DIRECTORY, Unit, backup_units};
 use crate::controller::facts::cluster::Cluster;
@@ -16,13 +18,17 @@ pub(crate) struct Schedule<'a> {
     /// The absolute path of the backup folder, with a trailing slash.
     pub(crate) folder: String,
     pub(crate) keep: Option<u64>,
-    /// Whether to replace the cluster's first schedule, even if it runs at different times.
+    /// Decides what happens if the cluster's first schedule has a different calendar expression. If
+    /// true, this schedule replaces the first one. If false, both are kept.
     pub(crate) replaces: bool,
 }
 
 impl Schedule<'_> {
-    /// Returns the schedule's service and timer, and notes for the user about existing schedules.
-    /// The new units avoid conflicts with units that are already installed or are in `directory`.
+    /// Returns the schedule's service and timer, and messages that tell the user about existing
+    /// schedules.
+    ///
+    /// Existing units are looked up in `directory` and in systemd's unit directory. If the new
+    /// schedule would conflict with them, it gets different unit names or its own subfolder.
     pub(crate) fn units(
         mut self,
         cluster: &Cluster,
@@ -83,8 +89,8 @@ fn value<'a>(unit: &'a Unit, key: &str) -> Option<&'a str> {
     unit.text.lines().find_map(|line| line.strip_prefix(key))
 }
 
-/// Returns the folder that `service` writes backups to. Symlinks and `..` are resolved in the part
-/// of the path that exists.
+/// Returns the folder that `service` writes backups to. The folder may not exist yet, so symlinks
+/// and `..` are resolved only in the leading path components that do exist.
 fn folder_of(service: &Unit) -> Option<PathBuf> {
     let folder = PathBuf::from(shell_words::split(value(service, "ExecStart=")?).ok()?.pop()?);
     let real =

@@ -1,5 +1,5 @@
-//! Lets the command of `paxos lock` use the terminal, by temporarily making the command's process
-//! group the foreground group.
+//! Gives terminal access to the child command that `paxos lock` runs. To do so, it temporarily
+//! makes the command's process group the terminal's foreground group.
 
 use crate::cli::paxos::signals::is_ignored;
 use crate::cli::process_group::{is_gone, own_group};
@@ -9,8 +9,9 @@ use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use std::fs::File;
 use std::io::{self, IsTerminal};
 
-/// The signal that asks `paxos lock` to move its command to the foreground. SIGURG is ignored by
-/// default, so it is harmless if it reaches another program.
+/// The signal that asks `paxos lock` to move its child command to the foreground. For example, a
+/// nested `paxos lock` sends it to the outer one. Processes ignore SIGURG by default, so the signal
+/// is harmless if it reaches another program.
 pub(super) const WANTED: Signal = Signal::URG;
 
 pub(super) struct Terminal {
@@ -25,13 +26,15 @@ impl Terminal {
     /// Opens the controlling terminal, or returns `None` if there is none. Also returns `None` if
     /// our own process group ID is unknown, because we could then never take the foreground back.
     pub(super) fn open() -> Option<Terminal> {
-        // If both input and output are the terminal, the command starts in the foreground.
+        // If standard input and standard output are both terminals, the command starts in the
+        // foreground.
         //
         // In a pipeline, another stage (such as a pager) may need the terminal. The command then
         // stays in the background until SIGTTIN or SIGTTOU shows that it tried to use the terminal.
         //
-        // Inside `$(…)`, an interactive bash ignores SIGTTIN, so that signal would never arrive. In
-        // this case too, the command starts in the foreground.
+        // That detection fails if SIGTTIN is ignored, as it is inside `$(…)` in an interactive
+        // bash. In that case, the command starts in the foreground even though only its input is a
+        // terminal.
         let is_wanted =
             io::stdin().is_terminal() && (io::stdout().is_terminal() || is_ignored(Signal::TTIN));
         let (file, own_group) = (File::open("/dev/tty").ok()?, own_group()?);
@@ -50,8 +53,10 @@ impl Terminal {
         has_passed
     }
 
-    /// Takes the foreground back from `group`. Also takes it back if the current foreground group
-    /// has exited, which can happen when a nested `paxos lock` is killed.
+    /// Moves this process back to the foreground if `group` is in the foreground now.
+    ///
+    /// It does the same if all processes of the current foreground group have exited. That can
+    /// happen when a nested `paxos lock` passes the terminal to its own command and is then killed.
     pub(super) fn take_back(&self, group: Pid) {
         let is_ours = |holder: &Pid| *holder == group || (self.was_lent && is_gone(*holder));
         if let Some(holder) = tcgetpgrp(&self.file).ok().filter(is_ours) {

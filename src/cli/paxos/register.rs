@@ -1,8 +1,10 @@
-//! `paxos register KEY VALUE -- COMMAND`: keeps a key registered while a command is running and its
-//! optional health check succeeds.
+//! `paxos register KEY VALUE -- COMMAND`: runs a service, and keeps a key in the store so that
+//! clients can discover the service. The key exists while `COMMAND` is running and its optional
+//! health check succeeds.
 //!
-//! The key is removed as soon as the command is asked to shut down, so that no new requests are
-//! sent to a service that is draining. The command is never stopped because of a cluster failure.
+//! The key is removed as soon as a shutdown signal arrives. Clients then stop sending new requests
+//! while the service *drains* (finishes its current requests). `COMMAND` is never stopped because
+//! of a cluster failure.
 
 use super::child::{self, Child, Reaper};
 use super::signals::{ENDING, Sender, Signals};
@@ -97,8 +99,10 @@ pub(super) async fn run(cluster: &impl Ask, plan: &RegisterPlan) -> Result<u8, F
     Ok(status)
 }
 
-/// Removes the key and forwards the shutdown signal `first`. Returns when `plan.drain_time` has
-/// passed since the last shutdown signal.
+/// Removes the key, and forwards the shutdown signal `first` to the command.
+///
+/// Returns if the command is still running `plan.drain_time` after the most recent shutdown signal.
+/// The caller then registers the key again.
 async fn drain(
     cluster: &impl Ask,
     plan: &RegisterPlan,

@@ -18,8 +18,9 @@ struct Found {
     sockets: Vec<PathBuf>,
 }
 
-/// Sets the login name that nodes record in the change history. Under `sudo`, this is the invoking
-/// user's name. The name "root" is never sent.
+/// Sets the login name that this client sends to nodes, which record it in the change history.
+/// Under `sudo`, this is the name of the user who ran `sudo`. If the name is "root", no name is
+/// sent.
 pub(super) fn claim_own_login() {
     let is_root = rustix::process::geteuid().is_root();
     let variables: &[&str] = if is_root { &["SUDO_USER"] } else { &["LOGNAME", "USER"] };
@@ -29,13 +30,15 @@ pub(super) fn claim_own_login() {
     }
 }
 
-/// Returns the sockets of one cluster's nodes, searching the default locations. Fails if several
-/// clusters match `wanted`, because the user must choose between them.
+/// Searches the default locations for the sockets of the cluster named `wanted`, or of any cluster
+/// if `wanted` is `None`. Fails if several clusters match, because the user must choose between
+/// them.
 pub(super) fn here(wanted: Option<&str>) -> Result<Vec<NodeEndpoint>, Failure> {
     let is_wanted = |found: &Found| wanted.is_none_or(|wanted| found.cluster == wanted);
     let mut clusters: Vec<Found> = in_data_directories().into_iter().filter(is_wanted).collect();
-    // If no private socket was found, search the public sockets, which also finds nodes that have a
-    // custom data directory. Private sockets take precedence for backward compatibility.
+    // Private sockets take precedence, for backward compatibility. If none was found, search the
+    // public sockets. Their location is fixed, so this also finds nodes that have a custom data
+    // directory.
     if clusters.iter().all(|found| found.sockets[0].starts_with(ACCOUNTS_ROOT)) {
         let mut public = directories(Path::new(ACCOUNTS_ROOT));
         public.retain(|directory| clusters.iter().all(|found| found.cluster != name(directory)));

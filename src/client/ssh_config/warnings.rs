@@ -14,10 +14,12 @@ use std::path::Path;
 /// The maximum number of warnings of each kind, in case the file is not an ssh_config at all.
 const WARNINGS_MAX: usize = 20;
 
-/// The maximum number of typing errors in a keyword for which a correction is suggested.
+/// A known keyword is suggested as a correction if its edit distance from the unknown keyword is at
+/// most this value.
 const TYPOS_MAX: usize = 2;
 
-/// The maximum number of characters of an unknown keyword that are shown and compared.
+/// An unknown keyword is truncated to this many characters before it is shown or compared with the
+/// known keywords.
 const KEYWORD_CHARS_MAX: usize = 40;
 
 /// The keywords in ssh_config(5) of OpenSSH 10.5.
@@ -98,8 +100,9 @@ pub(super) fn find(
     all.iter().map(|(line, message)| format!("{path}:{line}: {}", one_line(message))).collect()
 }
 
-/// Finds unknown keywords. Like `ssh`, this checks all sections, and not only those of nodes. A
-/// misspelled `HostKeyAlias` could be the very reason why a host is not recognised as a node.
+/// Finds unknown keywords. Like `ssh`, this checks every section of the file. Checking only the
+/// sections of nodes would miss a misspelled `HostKeyAlias`, because a host with that mistake is
+/// not recognised as a node.
 fn unknown_keywords(text: &str, sections: &[Section<'_>]) -> Warnings {
     let known = format!("{KEYWORDS} {OTHER_KEYWORDS}").to_ascii_lowercase();
     let known: BTreeSet<&str> = known.split(' ').collect();
@@ -134,7 +137,7 @@ fn ignored_options(sections: &[Section<'_>], nodes: &[HostBlock]) -> Warnings {
     for node in nodes {
         let options: Vec<_> = options_of(&node.name, sections).collect();
         for (option, harmless, instead) in IGNORED {
-            // `ssh` uses only the first value.
+            // If an option is set more than once, `ssh` uses only the first value.
             let first = options.iter().find(|(_, keyword, _)| keyword.eq_ignore_ascii_case(option));
             if let Some((line, _, rest)) = first
                 && !harmless.contains(&Value::of(rest).one.to_ascii_lowercase().as_str())

@@ -17,7 +17,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// cache.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// How many files are remembered. An upgrade uses two versions, each for a few architectures.
+/// The maximum number of files in the cache. An upgrade needs the checksums of the old and the new
+/// executable, for each of a few CPU architectures.
 const REMEMBERED_MAX: usize = 8;
 
 /// The minimum age of a file whose checksum is cached. File timestamps have a coarse resolution, so
@@ -49,7 +50,8 @@ struct HashedFile {
 }
 
 impl HashedFile {
-    /// Returns whether `other` has the contents that were hashed.
+    /// Returns whether `other` has the same contents as this file had when it was hashed. `stamp`
+    /// is the metadata of `other`.
     fn equals(&self, other: &File, stamp: Stamp) -> io::Result<bool> {
         if stamp == self.stamp || stamp.length != self.stamp.length {
             return Ok(stamp == self.stamp);

@@ -39,7 +39,8 @@ pub enum KeysError {
     Path(PathBuf),
     #[error(transparent)]
     SshConfig(#[from] Unwritable),
-    /// A CA's private key was not found. `agent` describes the result of the ssh-agent lookup.
+    /// A CA's private key is neither in one of `paths` nor in the ssh-agent. `agent` explains why
+    /// the ssh-agent could not provide it.
     #[error(
         "the {role} key {print} is needed to sign, and is in none of {}, and {agent}; {}",
         .paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", "),
@@ -54,7 +55,8 @@ pub enum KeysError {
     NotIssued(String),
     #[error("every certificate of {0} has run out already; {hint}", hint = self.hint())]
     RanOut(String),
-    /// Nodes reject this person's certificate, so it must not be renewed.
+    /// This user's certificate must not be renewed, because it has been revoked or its CA has been
+    /// replaced.
     #[error(
         "the certificate of {0} is revoked, or of a CA that was replaced; {hint}",
         hint = self.hint()
@@ -69,7 +71,7 @@ pub enum KeysError {
         self.hint()
     )]
     RevokedCa { print: String, role: CaRole },
-    /// A revoked key cannot be certified.
+    /// A certificate cannot be issued for a revoked key.
     #[error("the key {print} of {name} is revoked; {}", self.hint())]
     RevokedKey { name: String, print: String, next: &'static str },
     #[error("{path}: {source}")]
@@ -117,7 +119,8 @@ impl Advise for KeysError {
 }
 
 impl KeysError {
-    /// Returns whether the only problem is that a private key cannot be used now.
+    /// Returns whether the error only means that a signing key is currently unavailable: the key
+    /// was not found, it could not be decrypted, or the ssh-agent refused to sign.
     pub(crate) fn is_unsigned(&self) -> bool {
         matches!(
             self,

@@ -12,8 +12,9 @@ use std::path::PathBuf;
 /// Maps the name of each setting, such as `election_timeout.min`, to its value.
 type Settings = BTreeMap<String, String>;
 
-/// Returns the changes of every step that replaces a settings file, keyed by the step's
-/// description. A first installation replaces nothing, so its settings are not listed.
+/// For each step that replaces a settings file, returns the settings that change. The map's key is
+/// the step's description. A first installation is omitted, because it has no old file to compare
+/// with.
 pub(super) fn changed_settings(steps: &[Step], facts: &Facts) -> BTreeMap<String, Vec<Change>> {
     let sidecars: BTreeMap<_, _> =
         facts.sidecars.iter().flatten().map(|one| (one.sidecar.name(), &one.found)).collect();
@@ -43,9 +44,11 @@ fn of_sidecar(found: &SidecarState, setup: &Setup) -> Option<Vec<Change>> {
     Some(changes(&before, &after))
 }
 
-/// Adds the source paths of a sidecar's TLS and password files, as given in the inventory. The
-/// sidecar's settings file refers only to copies with fixed names, so comparing that file alone
-/// would miss a changed source path.
+/// Adds the paths of a sidecar's TLS and password files to `settings`, as the inventory specifies
+/// them.
+///
+/// A deployment copies these files to fixed names, and the sidecar's settings file refers only to
+/// the copies. The settings file therefore stays the same when a path in the inventory changes.
 fn add_sources(settings: &mut Settings, users: Option<&str>, sources: &BTreeMap<String, PathBuf>) {
     for (copy, source) in sources {
         if let Some(setting) = copy.strip_suffix(".pem") {

@@ -103,8 +103,8 @@ impl<'a> KeysView<'a> {
         let mut at = first + marks.partition_point(|mark| head_of(mark) < wanted);
         while self.marks.get(at + 1).is_some_and(|mark| head_of(mark) == wanted) {
             let suffix = self.suffix(at);
-            // The first four bytes match. If either suffix has no more bytes than that, the shorter
-            // suffix sorts first.
+            // The first four bytes match. If either suffix is at most four bytes long, the longer
+            // suffix starts with the shorter one, so comparing the lengths is enough.
             let is_short = suffix.len().min(rest.len()) <= size_of_val(&wanted);
             match if is_short { suffix.len().cmp(&rest.len()) } else { suffix.cmp(rest) } {
                 Ordering::Less => at += 1,
@@ -128,7 +128,7 @@ impl TreeKeys {
         TreeKeys(keys)
     }
 
-    /// Builds the keys that consist of `prefix` followed by each item of `rests`.
+    /// Builds one key for each item of `rests`, by appending the item to `prefix`.
     pub(crate) fn new<'a>(prefix: &[u8], rests: impl Iterator<Item = &'a [u8]> + Clone) -> Self {
         let Some(mut shared) = rests.clone().next() else { return TreeKeys::default() };
         let (mut count, mut bytes) = (0, 0);
@@ -168,8 +168,9 @@ impl TreeKeys {
         TreeKeys::new(view.prefix(), places.map(|at| view.suffix(at)))
     }
 
-    /// Returns a copy in which the keys in the index range `places` are removed, and `key` is
-    /// inserted there if it is given. It does not try to find a longer common prefix.
+    /// Returns a copy in which the keys in the index range `places` are replaced with `key`, or are
+    /// removed if `key` is `None`. The stored prefix is not extended, even if the remaining keys
+    /// now have more bytes in common.
     pub(super) fn spliced(&self, places: Range<usize>, key: Option<&[u8]>) -> TreeKeys {
         let old = self.view();
         if old.len() == places.len() {

@@ -20,8 +20,8 @@ use std::path::{Path, PathBuf};
 /// The file name of the spare segment. A file left by an earlier process is overwritten.
 const SPARE_NAME: &str = "spare";
 
-/// A new segment is filled and synced in chunks of this size, so that a sync of the log never waits
-/// for a whole segment.
+/// A new segment is filled and synced in chunks of this size. A concurrent sync of the log may have
+/// to wait for these writes, but then waits for one chunk instead of a whole segment.
 const FILL_BYTES: usize = 1024 * 1024;
 
 /// The size of each write within a chunk. Large writes can make Linux cache the file in large
@@ -30,8 +30,8 @@ const FILL_BYTES: usize = 1024 * 1024;
 const WRITE_BYTES: usize = 64 * 1024;
 
 /// A checkpoint may use at most `1 / CHECKPOINT_PART` of a segment, so that the largest record
-/// still fits. Even in the smallest configurable segment (8 MiB), this is enough for thousands of
-/// members.
+/// still fits after it. A checkpoint grows with the number of cluster members. Even in the smallest
+/// configurable segment (8 MiB), the limit allows for thousands of members.
 const CHECKPOINT_PART: u64 = 4;
 
 /// The initial contents of a new segment.
@@ -40,7 +40,8 @@ pub(crate) struct Beginning<'a> {
     /// The log position of the segment's first record.
     pub first: LogPosition,
     pub owner: &'a LogOwner,
-    /// The checkpoint, and the highest slot that has a value in any earlier segment.
+    /// The checkpoint to write, if any. It is paired with the highest slot for which the earlier
+    /// segments contain a value.
     pub checkpoint: Option<(&'a Checkpoint, Slot)>,
 }
 
@@ -81,7 +82,8 @@ impl Spare {
         let path = directory.join(SPARE_NAME);
         let made = Spare::fill(&path, bytes, is_sparse, storage);
         if made.is_err() {
-            // The file may have taken the last free space, which other users of this disk need too.
+            // Remove the incomplete file. It may have filled the disk, and other writers need the
+            // space.
             let _none_is_left = storage.remove(&path);
         }
         made
@@ -91,8 +93,9 @@ impl Spare {
         let file = storage.create(path)?;
         file.allocate(bytes)?;
         let seed = storage.seed();
-        // A sparse segment needs no filling if its space was preallocated. If the file system
-        // cannot preallocate, the file is filled anyway, so that a full disk is detected now.
+        // A sparse segment does not need the pattern in advance, so it is ready if `allocate` has
+        // reserved its space. If the file system cannot preallocate, fill the file anyway. A full
+        // disk is then detected now, and not during a later append.
         if is_sparse && file.length()? == bytes {
             return Ok(Spare { file, path: path.to_owned(), seed, bytes, is_sparse });
         }
@@ -111,9 +114,11 @@ impl Spare {
         Ok(Spare { file, path: path.to_owned(), seed, bytes, is_sparse: false })
     }
 
-    /// Writes the header and the checkpoint, and then renames the file, so that both are complete
-    /// in every segment. An oversized checkpoint is omitted, in which case the earlier segments
-    /// cannot be deleted yet.
+    /// Turns the spare into a segment of the log. The file is renamed only after the header and the
+    /// checkpoint have been written, so a crash cannot leave a segment in which they are
+    /// incomplete.
+    ///
+    /// A checkpoint that is too large is omitted. The earlier segments then cannot be deleted yet.
     pub(crate) fn take_into_use(
         self,
         directory: &Path,

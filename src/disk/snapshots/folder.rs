@@ -33,8 +33,8 @@ pub(super) const RECEIVED: &str = "snapshot-received";
 const SNAPSHOT: &str = "snapshot";
 const DAMAGED: &str = "damaged";
 
-/// The name of the last snapshot of a discarded store. The file is kept until a new snapshot needs
-/// the disk space.
+/// When a node discards its store as damaged, the store's last snapshot gets this file name. The
+/// file is kept for inspection until a new snapshot needs the disk space.
 pub(super) const DISCARDED: &str = "discarded";
 
 /// The directory with a node's snapshots.
@@ -42,7 +42,7 @@ pub(super) const DISCARDED: &str = "discarded";
 pub(crate) struct SnapshotFolder {
     pub(crate) directory: PathBuf,
     pub(crate) cluster: ClusterId,
-    /// Whether the node keeps a store, and so needs the rows.
+    /// Whether the node stores data. If it does not, only the heads of snapshots are loaded.
     pub(super) keeps_store: bool,
     pub(crate) storage: Arc<dyn Storage>,
 }
@@ -83,9 +83,10 @@ impl SnapshotFolder {
 
     /// Renames the synced file `name` to be the snapshot for `slot`, and syncs the directory.
     ///
-    /// If the directory sync fails, the file is normally deleted. Set `may_replace` if the rename
-    /// may overwrite an existing snapshot. The file is then kept, because the log may depend on
-    /// having a snapshot for this slot.
+    /// Set `may_replace` if a snapshot for `slot` may already exist. The flag matters only if the
+    /// directory sync fails. Without the flag, the new file is then deleted. With the flag, it is
+    /// kept: the rename may have overwritten the old snapshot, and the log may depend on having a
+    /// snapshot for this slot.
     pub(crate) fn take_into_use(
         &self,
         name: &str,
@@ -125,7 +126,8 @@ impl SnapshotFolder {
         }
     }
 
-    /// Removes unfinished files that a failure or an earlier process left.
+    /// Removes the temporary file `name`, which may remain after a failed write or from an earlier
+    /// process.
     pub(super) fn remove_unfinished(&self, name: &str) {
         self.remove(&self.directory.join(name));
     }

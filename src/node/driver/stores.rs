@@ -1,4 +1,5 @@
-//! Driver methods that replace the store, either with a peer's snapshot or with a rebuilt store.
+//! Methods of the driver (the node's event loop) that replace the store, either with a peer's
+//! snapshot or with a rebuilt store.
 
 use super::Driver;
 use crate::disk::Log;
@@ -14,9 +15,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Installs a snapshot that was downloaded from a peer and saved to disk, unless this node has
     /// caught up in the meantime.
     ///
-    /// The snapshot makes this node skip slots, and some of its pending writes may have been
-    /// executed in those slots. The installation accounts for these writes, so it must complete
-    /// before any later slot is applied.
+    /// This node skips the slots that the snapshot covers. Some of its pending writes may have been
+    /// executed in those slots, so this method looks up their outcomes in the new store. The lookup
+    /// must complete before any later slot is applied.
     pub(super) fn install(&mut self, loaded: Loaded) {
         if self.snapshots.rejects(&loaded, &self.node) {
             return free_elsewhere(loaded);
@@ -63,14 +64,17 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// Updates admission control and pending writes after the store has jumped ahead, past slots
-    /// whose outcomes this node never saw.
+    /// Updates admission control and pending writes after the store has been replaced. The new
+    /// store includes the effects of slots whose outcomes this node never saw.
     fn skipped_slots(&mut self) {
         self.admission.loaded(&self.node);
-        // The skipped slots may contain writes of this node's session, whose outcomes must now be
-        // recovered. The exception is a session that was opened after those slots, which this node
-        // can know about from a peer that is further ahead. A session's id is the number of the
-        // slot that opened it.
+        // This node submits writes in a session, for which the store records each write's outcome.
+        // Some writes may have been executed in the skipped slots, so look up their outcomes now.
+        //
+        // Skip the lookup if the session was opened after those slots, because the new store does
+        // not contain the session yet. This node can learn of such a session from a peer that is
+        // further ahead. A session's ID is the slot that opened it, so the ID can be compared with
+        // the applied slot.
         let is_later = matches!(
             self.handout.ask_outcomes(),
             StoreCall::AskOutcomes { session, .. } if session.0 > self.applied().0

@@ -13,11 +13,12 @@ use crate::paxos::ballot::NodeId;
 use crate::wire::peer::presence::{DialFault, Location};
 use std::time::Duration;
 
-/// A message shows that its sender is running only if it arrived at least this long after the
-/// link to the sender broke. An earlier message may have been the last one of a dying process.
+/// How long messages may still be in transit after the link to their sender has broken. A message
+/// that arrives within this time may have been sent just before the sender died. Only a later
+/// message shows that the sender is still running.
 const IN_TRANSIT_MAX: Duration = Duration::from_secs(1);
 
-/// How long a message counts as evidence that its sender is running.
+/// A member is assumed to be running for this long after a message from it has arrived.
 const HEARD_COUNTS: Duration = Duration::from_secs(5);
 
 /// What this node knows about a member that does not respond.
@@ -70,8 +71,9 @@ impl Absence {
 }
 
 impl<W: World, P: Peers> Evidence<'_, W, P> {
-    /// Returns the advice for the members that are down or suspect. Leaves out the members whose
-    /// absence is explained by [`Evidence::connection_faults`].
+    /// Returns the advice for the members that are down or suspected to be down. Omits the members
+    /// that seem down because of a one-way connection or a duplicate process, which
+    /// [`Evidence::connection_faults`] reports separately.
     pub(crate) fn advice_for_missing(&self, members: &[MemberStatus]) -> String {
         let missing =
             || members.iter().filter(|it| matches!(it.state, PeerState::Down | PeerState::Suspect));
@@ -157,8 +159,8 @@ fn duplicate(member: &MemberStatus, [one, other]: [Location; 2]) -> (String, Str
     )
 }
 
-/// Describes a one-way connection: `to` can connect to the nodes `from`, but they cannot connect to
-/// `to`.
+/// Returns the description and the advice for a one-way connection. The nodes named in `from`
+/// cannot connect to the member `to`, although connections in the opposite direction work.
 fn one_way(from: &str, to: &MemberStatus, fault: DialFault, dials_out: bool) -> (String, String) {
     let MemberStatus { name, address, .. } = to;
     let (verb, check) = match fault {

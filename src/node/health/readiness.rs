@@ -5,7 +5,8 @@
 //!
 //! A slot that is expensive to apply delays the stores of all nodes at the same time. If that delay
 //! counted as lag, every node would become unready, and a load balancer would drop them all. So
-//! while the store applies such a slot, lag is measured on the log instead of the store.
+//! while the store applies such a slot, a node counts as lagging only if chosen slots are missing
+//! from its log. Slots that are merely waiting to be applied are ignored.
 
 use super::lag::{LAGS_AFTER, Lag, newest_chosen, position};
 use super::service::Service;
@@ -21,7 +22,7 @@ use std::time::Duration;
 /// A node becomes unready if its lag reaches [`LAGS_AFTER`] and then stays that high for this long.
 const LATE_FOR: Duration = Duration::from_secs(2);
 
-/// Why reads would fail at a node that knows a leader.
+/// The reason why a node cannot serve reads even though it knows the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unready {
     /// The node has not caught up since it started.
@@ -35,7 +36,8 @@ pub enum Unready {
     /// The node has no store, and cannot use the store of any peer. Each peer that has a store is
     /// down, is lagging, or cannot send large messages to this node.
     NoStore,
-    /// A read probe has taken this many seconds, and no other read completed in that time.
+    /// A read that this node issued as a health check has taken this many seconds, and no other
+    /// read completed in that time.
     ReadsFail(u64),
 }
 
@@ -58,10 +60,11 @@ impl fmt::Display for Unready {
 
 /// How far this node is behind, and whether it is ready.
 pub(crate) struct Readiness {
-    /// How long ago this node learned of the oldest chosen slot that it lacks.
+    /// The current lag. It is measured on the oldest chosen slot that this node lacks, as the time
+    /// since the node learned that the slot was chosen.
     behind: Duration,
-    /// The highest chosen slot when this node first saw a leader. Reaching it ends the startup
-    /// phase.
+    /// The slot that this node must reach to count as caught up after startup. It is the highest
+    /// slot that was chosen when this node first saw a leader.
     first_target: Option<Slot>,
     has_caught_up: bool,
     /// When the lag reached [`LAGS_AFTER`], if it is still that high.
@@ -95,7 +98,8 @@ impl Readiness {
         let status = replica.status();
         let newest = newest_chosen(&status, network);
         let reached = match node.applied.store() {
-            // This node's own progress is irrelevant: it serves clients from another node's store.
+            // A node without a store never counts as lagging, because it serves clients from
+            // another node's store.
             None => newest,
             Some(_) if node.applied.is_paused() && self.has_caught_up => status.chosen,
             Some(_) => position(node, status.chosen),
@@ -135,7 +139,8 @@ impl Readiness {
         self.behind
     }
 
-    /// Returns the reason why requests time out, if that reason lies with this node.
+    /// Returns the problem of this node that would explain a request timeout, if there is one. The
+    /// node may be lagging, or may be a leader that cannot deliver a batch.
     pub(crate) fn cause_of_delay(&self) -> Option<Unready> {
         let seconds = self.behind.as_secs();
         let stuck = self.verdict.filter(|verdict| *verdict == Unready::Stuck);
@@ -143,8 +148,12 @@ impl Readiness {
     }
 }
 
-/// Returns whether reads are waiting for work that delays all nodes alike: a slot that is expensive
-/// to apply, or batches that are still moving to a quorum while no better leader is known.
+/// Returns whether reads are slow because of load that delays all nodes equally. There are two such
+/// cases:
+///
+/// * A store is applying an expensive slot.
+/// * The leader is transferring batches to a quorum slowly but steadily, and no other node is known
+///   to be a better leader.
 fn waits_for_load(node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
     let Some(replica) = node.replica() else { return false };
     let (leader, has_store) = (replica.status().leader, node.applied.store().is_some());

@@ -1,11 +1,10 @@
-//! Observability: a node's status, metrics and recorded events. None of this affects which values
-//! are chosen.
+//! Observability: a node's status, metrics and recorded events. None of this affects consensus.
 //!
-//! * `node_status` defines the published status, `status` defines its parts, and `report` builds
-//!   it.
-//! * `measures` updates the driver's metrics, using `batch_times` and `campaigns`.
-//! * `recorder` keeps recent protocol events, `story` converts them for display, and `trace`
-//!   collects the events of one slot from all members.
+//! * `node_status` defines the status that a node publishes, and `status` defines the types of its
+//!   fields. `report` builds the status.
+//! * `measures` updates the metrics of the node's event loop, using `batch_times` and `campaigns`.
+//! * `recorder` keeps recent protocol events, and `story` converts them for display.
+//! * `trace` collects the events of one slot from all members.
 
 mod batch_times;
 mod campaigns;

@@ -3,29 +3,35 @@
 
 use std::time::Duration;
 
-/// The requests that have completed or timed out since the last tick.
+/// A summary of the requests that have completed or timed out since the last tick.
 ///
-/// A write is timed from the moment that backpressure lets it be sent to the leader. If a new
-/// leader is elected after that, the timer restarts.
+/// Backpressure may hold a write in a local queue before it is sent to the leader. A write's
+/// latency excludes that time. If a new leader is elected while the write is in flight, the
+/// measurement restarts.
 #[derive(Default)]
 pub(crate) struct Latencies {
     /// The longest time that a write took.
     pub(crate) write: Option<Duration>,
-    /// The longest timeout among the writes that timed out.
+    /// The longest request timeout among the writes that timed out, or `None` if no write timed
+    /// out.
     ///
-    /// Each timeout is capped at twice the write's time in flight, so a write that mostly waited in
-    /// the local queue counts for little. A lease renewal that timed out is recorded as zero.
+    /// A write may spend most of its timeout in the local queue, which says little about the speed
+    /// of the cluster. The recorded value is therefore capped at twice the write's time in flight.
+    /// For example, a write with a 10 s timeout that was in flight for 1 s is recorded as 2 s.
+    ///
+    /// A lease renewal that timed out is recorded as zero.
     pub(crate) write_timeout: Option<Duration>,
     /// Whether any linearizable read has completed, including the reads of health checks.
     pub(crate) has_served_read: bool,
-    /// Whether a client's linearizable read has completed at this node's store.
+    /// Whether this node has served a client's linearizable read from its own store.
     pub(crate) has_served_client_read: bool,
     /// The longest time that a client's linearizable read waited before it timed out.
     pub(crate) read_timeout: Duration,
     pub(crate) has_read_timeout: bool,
 }
 
-/// How many requests that need the leader have arrived since the counts were last reset.
+/// The counts and latencies of writes and linearizable reads, which are the requests that involve
+/// the leader. They cover the time since the last reset.
 #[derive(Default)]
 pub(crate) struct Arrived {
     pub(crate) writes: u64,

@@ -1,8 +1,11 @@
 //! The fast path for reading a single key. It needs no task, channel or timer.
 //!
-//! A linearizable read completes on the driver's thread, once a quorum has confirmed it. A local
-//! read also completes there if no view of the store was published when it arrived. A node without
-//! a store forwards both kinds to another node.
+//! Reads use a *view*: an immutable version of the store, published by the driver (the node's event
+//! loop). No view is available while the driver applies slots.
+//!
+//! * A linearizable read completes on the driver's thread, once a quorum has confirmed it.
+//! * A local read completes on the driver's thread only if no view was available when it arrived.
+//! * A node without a store forwards both kinds of read to another node.
 
 use super::inbox::Inbox;
 use crate::node::observe::node_status::StatusCell;
@@ -37,19 +40,22 @@ impl KeyReads {
         KeyReads { inbox, views, status, tokens: AtomicU64::new(0) }
     }
 
-    /// Returns whether this node has a store. The status is checked too, because the view is
-    /// unpublished while the driver applies slots.
+    /// Returns whether this node has a store. The view is temporarily absent while the driver
+    /// applies slots, so this falls back to the node's status if there is no view.
     pub(super) fn has_store(&self) -> bool {
         self.views.load().is_some() || self.status.latest().revision.is_some()
     }
 
-    /// Allocates a token that identifies a lookup at another node.
+    /// Allocates an ID for a read that is forwarded to another node.
     pub(super) fn token(&self) -> u64 {
         self.tokens.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Queues a read, for which the driver calls `reply` exactly once. `reply` must hold a permit
-    /// from the request pools. The deadline is on the node's clock.
+    /// Queues a read. The driver calls `reply` exactly once with the result. `deadline` is a time
+    /// on the node's clock.
+    ///
+    /// The read bypasses the queue's size limit. To keep the number of queued reads bounded, the
+    /// `reply` closure must own a request permit.
     pub(super) fn read(
         self: &Arc<KeyReads>,
         key: Bytes,

@@ -17,8 +17,8 @@ use crate::paxos::timing::Timing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The cap on the doubling of the retransmission timeout, in request timeouts. A slow acceptor's
-/// timeout may start above the cap, and then stays unchanged.
+/// The retransmission timeout stops doubling at this multiple of `Timing::request`. For a slow
+/// acceptor, the initial timeout may already exceed that limit. It then stays at its initial value.
 const RESEND_REQUESTS_MAX: u32 = 16;
 
 /// The retransmission timeout, as a multiple of the acceptor's recent response time.
@@ -27,15 +27,18 @@ const VOTING_TIMES: u32 = 2;
 /// The minimum retransmission timeout, in heartbeat intervals.
 const RESEND_HEARTBEATS_MIN: u32 = 2;
 
-/// Each faster vote reduces an acceptor's estimated response time by `1 / VOTING_DECAY`.
+/// If an acceptor votes faster than its estimated response time, the estimate shrinks by up to
+/// `1 / VOTING_DECAY` of its value.
 const VOTING_DECAY: u32 = 8;
 
-/// The interval at which the leader samples the end of its chosen prefix, in election timeouts (one
-/// second on a fast network). The leader keeps two samples. A node that has not reached the older
-/// sample lags by at least one interval, and counts as far behind.
+/// How often the leader samples the slot up to which its log is chosen, in election timeouts (one
+/// second on a fast network).
+///
+/// The leader keeps the last two samples, so the older sample is at least one interval old. A node
+/// that has not reached that slot counts as far behind.
 const NOTE_CHOSEN_ELECTIONS: u32 = 4;
 
-/// The last two samples of the end of the chosen prefix.
+/// The last two samples of the slot up to which the leader's log is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(crate) struct EarlierChosen {
     older: Slot,
@@ -60,7 +63,8 @@ pub(crate) struct Batch<V> {
     pub(crate) entries: Vec<Arc<Entry<V>>>,
     /// The tick at which the batch was proposed.
     pub(crate) proposed: u64,
-    /// The size of the entries. `bytes_ahead` is the amount that was already in flight before them.
+    /// The total size of `entries`. The next field, `bytes_ahead`, is the size of the earlier
+    /// batches that were still in flight when this batch was created.
     pub(crate) bytes: usize,
     pub(crate) bytes_ahead: usize,
     pub(super) place: Capacity,
@@ -73,11 +77,14 @@ pub(crate) struct Batch<V> {
 struct Unanswered {
     /// Ticks since the batch was last sent.
     age: u32,
-    /// Whether the batch was sent more than once, so that a vote may belong to an earlier copy.
+    /// Whether the batch was sent more than once. If so, it is unknown which transmission a vote
+    /// responds to.
     is_repeated: bool,
-    /// Whether a copy of the batch may be in transit. False if the acceptor was skipped or has
-    /// reconnected. In that case, a backlog of other messages does not postpone sending the batch,
-    /// provided that the quorum needs this acceptor.
+    /// Whether a copy of the batch may be in transit. This is false if the batch was not sent
+    /// because the acceptor was far behind, or if the acceptor has reconnected since.
+    ///
+    /// The retransmission timer normally pauses while messages to the acceptor are queued. It keeps
+    /// running if this field is false and the acceptor is needed for a quorum.
     is_under_way: bool,
     /// Ticks until the batch is resent.
     left: u32,
@@ -88,11 +95,13 @@ struct Unanswered {
 impl Unanswered {
     /// Estimates the acceptor's response time for this batch. `voting` is the previous estimate.
     ///
-    /// The time is measured from the last transmission. Measuring from the first would count the
-    /// waits for lost copies, so every loss would lengthen the next timeout.
+    /// The time is measured from the last transmission. If it were measured from the first, it
+    /// would include the time spent waiting after a message was lost. Every loss would then make
+    /// the acceptor look slower, and lengthen the next timeout.
     ///
     /// If a vote arrives unusually soon after a retransmission, it probably responds to an earlier
-    /// copy. The acceptor is then slower than estimated, so the estimate is raised slightly.
+    /// transmission. The acceptor is then slower than estimated, so the estimate is raised
+    /// slightly.
     fn took(&self, voting: u32) -> u32 {
         if self.is_repeated && self.age < voting && !planted!(LossesTakenForSlowness) {
             voting + voting.div_ceil(VOTING_DECAY)
@@ -170,12 +179,15 @@ impl<V: Value> Batch<V> {
 }
 
 impl<V> Leading<V> {
-    /// Returns the nodes that are too far behind to use a batch that starts at `first`.
+    /// Returns the nodes to skip when sending a batch that starts at `first`, because they are too
+    /// far behind.
     ///
-    /// These nodes lag by seconds, or by so many slots that they would discard the batch. They must
-    /// fetch earlier entries first, and on a saturated link the batch would slow that down. The set
-    /// is empty if the remaining acceptors do not form a quorum. A skipped acceptor gets the batch
-    /// through retransmission, unless the batch is chosen before then.
+    /// Such a node lags by seconds, or by so many slots that it would discard the batch. It must
+    /// fetch earlier entries first, and on a saturated link the batch would compete with those
+    /// entries.
+    ///
+    /// No node is skipped if the remaining acceptors would not form a quorum. A skipped acceptor
+    /// still gets the batch if its retransmission timeout expires before the batch is chosen.
     pub(super) fn too_far_behind(
         &self,
         first: Slot,

@@ -1,5 +1,7 @@
-//! The backward-compatible list of settings. It contains only the settings of the released
-//! `Settings` type, but takes their descriptions, defaults and bounds from the current definitions.
+//! The list of settings in the public API of earlier releases, kept for backward compatibility.
+//!
+//! The list has only the settings that exist in the old `Settings` type. Their descriptions,
+//! defaults and bounds come from the current list in `config::definitions`.
 
 use super::kind::{Field, Kind};
 use crate::config::{definitions, kind};
@@ -33,8 +35,9 @@ impl Definition {
         self.reloads && self.key.starts_with("ssh.")
     }
 
-    /// Returns whether this setting only states an expected value. For quorum sizes, the value in
-    /// effect comes from the replicated log, and the node merely checks that the setting matches.
+    /// Returns whether the node only checks this setting instead of applying it. This is true for
+    /// the quorum sizes: the node takes them from the replicated log, and merely verifies that the
+    /// settings match.
     pub fn is_only_compared(&self) -> bool {
         self.key.starts_with("quorum.")
     }

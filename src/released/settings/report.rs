@@ -13,7 +13,8 @@ pub fn show(live: &LiveSettings) -> SettingsReport {
     report::show(&live.today(), true)
 }
 
-/// Reports the changes in the settings file. `taken_up` is true if the changes have been applied.
+/// Builds the report for `changes`, the settings that were edited in the settings file. `taken_up`
+/// is true if the node has applied the changes.
 pub fn changes(live: &LiveSettings, changes: &[Change], taken_up: bool) -> ChangesReport {
     report::changes(&live.today(), &today(changes), taken_up, true)
 }

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-/// Opens the listeners and spawns their tasks on `serving`. Returns the shared token if the TCP
-/// ports use token authentication.
+/// Opens the listeners and spawns their tasks on `serving`. If the TCP ports use token
+/// authentication, returns the token that all of their clients must present.
 pub(in crate::sidecar) async fn open(
     mut etcd: Etcd,
     settings: &SidecarSettings,

@@ -1,10 +1,13 @@
-//! Completes transaction results that a node truncated because they did not fit into one response
-//! frame.
+//! Fetches the rest of a transaction's results when a node has truncated them to fit into one
+//! response frame.
 //!
-//! The missing items are read page by page from the store's history. Each operation must get the
-//! state that it saw in the middle of the transaction. A transaction changes a key at most once, so
-//! two revisions are enough to reconstruct that state. Keys that an earlier operation wrote are
-//! read at the revision after the transaction, and all other keys at the revision before it.
+//! The missing items are read page by page from the store's history. An operation's result must
+//! reflect the writes of earlier operations in the same transaction, but the history has no
+//! revision for such an intermediate state. However, a transaction changes each key at most once,
+//! so the state can be reconstructed from two revisions:
+//!
+//! * Keys that an earlier operation wrote are read at the revision after the transaction.
+//! * All other keys are read at the revision before the transaction.
 
 use super::Etcd;
 use crate::store::past::sort;
@@ -15,9 +18,9 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use std::sync::Arc;
 
-/// The limit on the bytes read for a transaction, not counting its largest operation. The exception
-/// allows a single range of any size, while the limit keeps a transaction from reading such a range
-/// thousands of times.
+/// The maximum number of bytes that are fetched to complete one transaction. The operation with the
+/// largest result is exempt. A transaction can therefore read one range of any size, but cannot
+/// read a huge range thousands of times.
 const FURTHER_BYTES_MAX: usize = 128 << 20;
 
 /// A position within a transaction: the revisions before and after the transaction, and the keys
@@ -25,16 +28,18 @@ const FURTHER_BYTES_MAX: usize = 128 << 20;
 struct Point {
     revisions: (u64, u64),
     written: Vec<KeyRange>,
-    /// The bytes read for the current operation, including items that its limit later discards.
+    /// The bytes fetched for the current operation. This includes items that are later discarded
+    /// because they exceed the operation's `limit`.
     bytes: usize,
 }
 
 impl Point {
-    /// Keeps only the items that earlier operations wrote (if `written` is true) or did not write
-    /// (if it is false). `items` must be sorted by key.
+    /// Filters `items`, which must be sorted by key. If `written` is true, keeps the items that
+    /// earlier operations wrote. If it is false, keeps all other items.
     fn retain(&self, items: &mut Vec<Item>, written: bool) {
-        // `steps[i]` is the number of written ranges that start at item `i`, minus the number that
-        // end just before it. The running sum is therefore positive exactly for the written items.
+        // Each written range adds 1 to `steps` at its first item, and subtracts 1 after its last
+        // item. The running sum of `steps` is then the number of written ranges that contain the
+        // current item.
         let mut steps = vec![0_i32; items.len() + 1];
         for keys in &self.written {
             let first = items.partition_point(|item| item.key < *keys.start());

@@ -117,8 +117,8 @@ async fn read(file: &Path) -> Result<Entries, Failure> {
     Ok(users)
 }
 
-/// Reads the password files. Returns the users with their login tokens, and the error for the first
-/// file that could not be used.
+/// Reads the password files, and returns the users with their login tokens. If any file is
+/// unusable, also returns the first error.
 async fn with_passwords(
     entries: &Entries,
     before: &All,
@@ -138,8 +138,8 @@ async fn with_passwords(
                         .get(name)
                         .filter(|(it, _)| is_passing && it.delegation == *delegation);
                     listed.login = known.and_then(|(it, _)| it.login.clone());
-                    // Do not log the path, in case the password itself was entered there by
-                    // mistake.
+                    // Do not log the path. An operator may have put the password itself into
+                    // `password_file` by mistake.
                     fault.get_or_insert(format!("line {line}: its password_file: {why}"));
                 }
             }

@@ -1,9 +1,10 @@
-//! The compact encoding of a command's outcome, for storage and for messages: a kind and one
-//! number.
+//! The compact encoding of a command's outcome, for storage and for messages. It consists of a
+//! *kind* (a one-byte tag) and one number, such as a revision.
 //!
-//! Before cluster version 5, some nodes may know only the kinds of the first release. Newer
-//! outcomes therefore borrow an old kind: transactions and lease grants use `WRITTEN`, and refusals
-//! use `BUNDLE_EPOCH`. The decoder needs the original request to tell which meaning applies.
+//! Before cluster version 5, some nodes may know only the kinds that existed in the first release.
+//! Outcomes that were added later are then encoded with one of those old kinds: transactions and
+//! lease grants use `WRITTEN`, and refusals use `BUNDLE_EPOCH`. This makes the two kinds ambiguous,
+//! so the decoder also needs the original request.
 
 use super::{Budget, Outcome, Refusal, TxnOutcome};
 use crate::store::command::SessionId;
@@ -28,11 +29,13 @@ const BUNDLE_EPOCH: u8 = 12;
 const REQUEST_IDS_FULL: u8 = 13;
 const TXN: u8 = 14;
 const GRANTED: u8 = 15;
-/// The offset that is added to the kind of a refusal.
+/// Refusals have their own kinds, which start at 1. This offset is added to them, so that they do
+/// not collide with the kinds above.
 const REFUSED: u8 = 32;
 
-/// Before cluster version 5, a refusal's kind is packed into the top byte of the number. That byte
-/// is free because revisions stay below 2⁵³.
+/// Before cluster version 5, a refusal's kind is stored in the top byte of `OutcomeCode::number`.
+/// That byte is free, because the largest numbers in such refusals are revisions, which stay below
+/// 2⁵³.
 const REFUSAL_SHIFT: u32 = 56;
 
 /// An encoded outcome.
@@ -79,7 +82,8 @@ impl OutcomeCode {
         OutcomeCode { kind, number }
     }
 
-    /// Decodes the outcome. `request` is the client's request, or `None` for any other operation.
+    /// Decodes the outcome. `request` is the client request that produced it, or `None` if the
+    /// operation was not a client request.
     pub(crate) fn read(self, request: Option<&Request>) -> Outcome {
         let shared = match (self.kind, request) {
             (WRITTEN, Some(Request::Txn { .. } | Request::DeleteRange(_))) => {

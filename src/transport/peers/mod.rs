@@ -1,15 +1,17 @@
 //! Sends messages to peers, and manages the connections (*links*) that carry them.
 //!
-//! This node dials one link to each peer for each [`Lane`], or class of traffic. Links are one-way:
-//! a peer sends its own messages over the links that it dials. Sending never waits and never fails.
-//! A message that cannot be sent is dropped and counted, and the protocol retransmits it.
+//! This node dials one link to each peer for each [`Lane`] (class of traffic). Links are one-way: a
+//! peer sends its own messages over the links that it dials. Sending never waits and never returns
+//! an error. A message that cannot be sent is dropped and counted in a metric, and the protocol
+//! retransmits it.
 //!
 //! * `link` maintains one outgoing link. `outbox` is the link's queue, and `writer` drains the
 //!   queue. `receipts` tracks what the peer has acknowledged.
 //! * `routes` and `last_addresses` provide the addresses to try.
 //! * `dial` opens each connection. If a peer cannot be dialled, `call_back` asks the peer to open
 //!   the TCP connection instead (a *call-back*).
-//! * `presence` identifies the process at the other end, and moves a link away from a clone.
+//! * `presence` identifies the process at the other end. If a link leads to a cloned machine with
+//!   the peer's certificate, it reconnects the link to the real peer.
 //! * `inbound` is the receiving end of a link.
 //! * `gossip` and `samples` use their own short-lived connections.
 
@@ -146,8 +148,8 @@ impl Peers {
         waits.map(|(id, _)| *id).collect()
     }
 
-    /// Returns the acknowledgement status of the bulk lane to `peer`, or `None` if the peer is not
-    /// a member.
+    /// Returns the acknowledgement status of the link that carries large messages to `peer` (the
+    /// bulk lane). Returns `None` if the peer is not a member.
     pub(crate) fn bulk_lane(&self, peer: NodeId) -> Option<BulkLane> {
         let members = self.members.lock().expect("no holder of this lock panics");
         let Member { address, outboxes, .. } = members.get(&peer)?;
@@ -224,8 +226,8 @@ impl Peers {
         self.context.routes.set_listening(self.context.local.id, listen);
     }
 
-    /// Enables call-backs in both directions, and the detection of cloned nodes. Must be called
-    /// before the node's server runs.
+    /// Shares state with the node's SSH server, so that this node can both request and make
+    /// call-backs, and can detect cloned nodes. Must be called before the server runs.
     pub fn share_call_backs(&self, server: &Server) {
         server.share(Arc::clone(&self.context.call_backs), Arc::clone(&self.context.processes));
     }
@@ -236,8 +238,9 @@ impl Peers {
         self.context.processes.is_fenced.send_replace(Some(is_fenced));
     }
 
-    /// Returns each node that has a missing link, or that runs as two processes at once. The result
-    /// may include this node.
+    /// Returns the connection problems that were detected, by node. A problem is either a missing
+    /// link, or two processes that run with the same node identity. The result may include this
+    /// node.
     pub(crate) fn findings(&self) -> BTreeMap<NodeId, LinkFindings> {
         self.context.processes.findings(self.context.local.id)
     }
@@ -253,8 +256,8 @@ impl Peers {
         routes::reach(&self.context, &self.runtime, peer)
     }
 
-    /// Returns the nodes with a Paxos role, as `paxos-ctl` last listed them in the address file.
-    /// Returns an empty list if this node does not offer call-backs.
+    /// Returns the nodes in the address file, in which `paxos-ctl` lists every node that has a
+    /// Paxos role. Returns an empty list if this node does not offer call-backs.
     pub(crate) async fn named_by_controller(&self) -> Vec<PeerAddress> {
         let dials_out = *self.context.call_backs.dials_out.borrow();
         if dials_out { self.context.routes.named().await } else { Vec::new() }
@@ -268,11 +271,12 @@ impl Peers {
         }
     }
 
-    /// Returns the ID and address of each peer that `node` has reached by a direct dial.
+    /// Returns the ID and address of each peer that `node` has dialled directly, without a
+    /// call-back.
     ///
-    /// This is only tracked among the nodes that have call-backs enabled (the `dials_out` setting).
-    /// Other peers are omitted, and the result is `None` if `node` itself is not known to have
-    /// call-backs enabled.
+    /// This is tracked only if both `node` and the peer offer call-backs (the `dials_out` setting).
+    /// Peers that do not offer them are omitted. The result is `None` unless `node` is known to
+    /// offer them.
     pub(crate) fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>> {
         let call_backs = &self.context.call_backs;
         if node == self.context.local.id {
@@ -304,8 +308,8 @@ impl Peers {
         members.get(&peer).map(|member| member.address.borrow().name.clone())
     }
 
-    /// Reports that `peer` is alive, for example because it sent a message. Links that are in
-    /// backoff redial immediately. Links that are up are not affected.
+    /// Notifies the links to `peer` that the peer is alive, for example because it sent a message.
+    /// Links that are waiting to redial do so immediately. Links that are up are not affected.
     pub fn nudge(&self, peer: NodeId) {
         let members = self.members.lock().expect("no holder of this lock panics");
         if let Some(member) = members.get(&peer) {

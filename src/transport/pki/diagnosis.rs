@@ -56,7 +56,7 @@ pub struct Diagnosis {
     pub certificate: Option<CertificateFacts>,
     /// The entry in the trust bundle that revokes the key or certificate, if there is one.
     pub revoked_by: Option<String>,
-    /// The source address that was assumed.
+    /// The client IP address for which the login was checked.
     pub source: IpAddr,
     /// The identity and permissions that a login would get, or the reason why it would be rejected.
     pub verdict: Result<String, Refusal>,
@@ -86,8 +86,9 @@ impl Presented {
     }
 }
 
-/// Reports whether a node with `trust` would accept `presented` from the address `source` at the
-/// time `now`. If `source` is `None`, an address that the certificate allows is assumed.
+/// Reports whether a node would accept the key or certificate `presented` at the time `now`.
+/// `trust` holds the node's trusted CAs and revocations. `source` is the client's IP address. If it
+/// is `None`, the check uses an address that the certificate allows.
 pub fn diagnose(
     trust: &Trust,
     presented: &Presented,

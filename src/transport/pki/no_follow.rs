@@ -2,8 +2,8 @@
 //!
 //! The controller's helper process on a host runs as root, but a node's directory belongs to the
 //! node's account. An attacker who controls the node can change the directory while root works in
-//! it. A symlink could redirect root to another file, a FIFO could block it, and root could be
-//! tricked into transferring ownership of another user's file.
+//! it. A symlink could redirect root to another file, and a FIFO could block the helper. Root could
+//! also be tricked into making the node's account the owner of another user's file.
 //!
 //! The directory is therefore opened once, and each entry is opened relative to that descriptor
 //! with a single path component. Symlinks are not followed, and only regular files are read, up to
@@ -12,8 +12,8 @@
 //! Invariant: nothing outside the directory is read, written or given a new owner, regardless of
 //! concurrent changes to the directory's entries.
 //!
-//! The directory's own path is only as safe as its parent. If the account can also write to the
-//! parent, it can substitute another of its own directories.
+//! This module does not protect the path that leads to the directory. If the node's account can
+//! write to the parent directory, it can replace the whole directory with another one that it owns.
 
 use rand::Rng as _;
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags};
@@ -300,7 +300,7 @@ impl Confined {
     /// Renames an entry, and syncs the directory so that the rename survives a power cut.
     ///
     /// # Errors
-    /// When it cannot be renamed.
+    /// Fails if the rename or the sync fails.
     pub fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         fs::renameat(&self.directory, one(from)?, &self.directory, one(to)?)?;
         self.sync()
@@ -314,10 +314,11 @@ impl Confined {
         Ok(fs::fsync(&self.directory)?)
     }
 
-    /// Removes a file, or a link itself. A missing file is not an error.
+    /// Removes a file. For a symlink, removes the link and not its target. A missing file is not an
+    /// error.
     ///
     /// # Errors
-    /// When it cannot be removed.
+    /// Fails if the entry cannot be removed.
     pub fn remove(&self, name: &str) -> io::Result<()> {
         match fs::unlinkat(&self.directory, one(name)?, AtFlags::empty()) {
             Ok(()) | Err(Errno::NOENT) => Ok(()),

@@ -9,8 +9,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Backpressure starts when more than this much input is unread. The `batch` command consumes far
-/// less at a time, so it still has enough buffered input while the client is slowed down.
+/// Backpressure starts when more than this much input is unread. This is far more than
+/// `paxos batch` reads at a time, so that command does not run out of input while the client is
+/// paused.
 pub(super) const STDIN_HIGH_WATER_BYTES: usize = 256 << 10;
 
 /// The hard limit on unread input. It leaves space for all data that a client may still send after
@@ -21,9 +22,11 @@ pub(super) const STDIN_BYTES_MAX: usize = 4 << 20;
 /// The memory overhead of one buffered chunk.
 const STDIN_PIECE_BYTES: usize = 64;
 
-/// If a channel closes within this time after EOF, the client is assumed to have been killed. A
-/// healthy client keeps the channel open after EOF, to wait for the response. In contrast, when an
-/// `ssh` that uses `ControlMaster` is killed, the master sends EOF and closes the channel at once.
+/// If a channel closes within this time after EOF, the client is assumed to have been killed.
+///
+/// EOF alone does not prove that the input is complete. When an `ssh` process that uses
+/// `ControlMaster` is killed, the master process also sends EOF, and then closes the channel at
+/// once. A healthy client keeps the channel open after EOF, to wait for the response.
 const CLOSE_BEHIND_END: Duration = Duration::from_millis(3);
 
 #[derive(Debug, Default)]
@@ -63,7 +66,8 @@ struct InflowShared {
 
 impl InflowShared {
     fn lock(&self) -> std::sync::MutexGuard<'_, Inflow> {
-        // Ignore poisoning, so that a panic in a sink affects only its own connection.
+        // The callback of `Stdin::divert` runs under this lock. Ignore poisoning, so that a panic
+        // in the callback affects only its own connection.
         self.inflow.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -116,9 +120,11 @@ impl Stdin {
         self.0.lock().is_raw = true;
     }
 
-    /// Passes future input directly to `sink`, which returns the number of bytes that it consumed.
-    /// `sink` runs in the connection's event loop and must not block. If it leaves any bytes, they
-    /// and all later input are buffered until [`Stdin::resume`] is called.
+    /// Passes future input directly to the callback `sink`, which returns the number of bytes that
+    /// it consumed. `sink` runs in the connection's event loop and must not block.
+    ///
+    /// If `sink` consumes only part of a chunk, the rest is buffered. All later input is then
+    /// buffered too, until [`Stdin::resume`] is called.
     pub(crate) fn divert(&self, sink: impl FnMut(&[u8]) -> usize + Send + 'static) {
         self.0.lock().sink = Some(Sink(Box::new(sink)));
     }

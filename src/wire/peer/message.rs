@@ -41,8 +41,9 @@ const HEALTHY: u8 = 0;
 const STALLED: u8 = 1;
 const FULL: u8 = 2;
 
-/// The buffer space reserved for the fixed fields of a message, and again for those of each entry,
-/// so that the buffer is not reallocated during encoding.
+/// An estimate of the encoded size of the fixed fields in a message or an entry. The encoder
+/// reserves this much for the message and for each entry, so that it does not have to reallocate
+/// its buffer.
 const OVERHEAD_BYTES: usize = 64;
 
 type WireEntries<'a> = Vec<WireEntry<'a>>;
@@ -114,7 +115,7 @@ pub fn encode_message(message: &Message<Bytes>) -> Bytes {
     Bytes::from(out)
 }
 
-/// Decodes a message. Commands share the buffer of `input`.
+/// Decodes a message. The commands in the result are slices of `input`, and are not copied.
 ///
 /// # Errors
 /// Fails if the input is not a valid message of a known version.

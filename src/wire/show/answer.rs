@@ -108,7 +108,8 @@ pub(crate) enum Answer {
     },
 }
 
-/// The id that matches a response to its input line in `paxos batch`.
+/// The ID in a response of `paxos batch`. It identifies the input line that the response belongs
+/// to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LineId {
     /// The id that the line specified with `@ID`.
@@ -129,8 +130,8 @@ impl Answer {
         }
     }
 
-    /// Returns the exit status. It is 0 except for bad health, a transaction whose comparisons
-    /// failed, or a `config diff` that found changes.
+    /// Returns the exit status. It is nonzero only if the result reports a health problem, a
+    /// transaction's comparisons failed, or `config diff` found changes.
     pub(crate) fn exit(&self) -> u8 {
         match self {
             Answer::Status(report, ..) => report::status_exit(&report.health),
@@ -140,8 +141,8 @@ impl Answer {
             },
             Answer::Health(report) => report::health_exit(&report.health),
             Answer::Probed(report) => report.exit(),
-            // `config diff` exits with 2 if there are changes, like a deployment plan in
-            // `paxos-ctl`.
+            // `config diff` exits with 2 if there are changes. `paxos-ctl` uses the same status for
+            // a deployment plan that has changes.
             Answer::SettingChanges { report, taken_up: false } => {
                 2 * u8::from(!report.changes.is_empty())
             }

@@ -83,8 +83,8 @@ impl Serialize for Fields {
     }
 }
 
-/// Writes `bytes` as the field `name` if they are UTF-8, and otherwise as base64 in
-/// `{name}_base64`.
+/// Writes `bytes` as a JSON string field. Valid UTF-8 is written to the field `name`. Anything else
+/// is base64-encoded and written to the field `{name}_base64`.
 pub(super) fn write_bytes<M: SerializeMap>(
     name: &str,
     bytes: &[u8],

@@ -267,8 +267,9 @@ pub(super) fn parse_watch(given: &Arguments<'_>) -> Result<Meaning, Failure> {
 /// Returns the child command, or an empty list if there is none. `operands` is the number of
 /// operands that precede the command.
 ///
-/// In `watch -- KEY -- COMMAND`, the flag parser consumes only the first `--`. This function
-/// removes the second one.
+/// A command line may contain `--` twice, as in `watch -- KEY -- COMMAND`, which allows `KEY` to
+/// start with a dash. The flag parser removes only the first `--`, so this function removes the
+/// second.
 pub(super) fn command_after(
     given: &Arguments<'_>,
     operands: usize,

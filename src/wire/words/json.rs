@@ -11,8 +11,10 @@ use std::fmt;
 
 const HINT: &str = "docs/use/coordination.md lists the fields";
 
-/// The maximum number of JSON values in one document. The largest documents are transactions. A
-/// valid transaction has more than six bytes of text per value, so it cannot exceed this limit.
+/// The maximum number of JSON values in one document, including nested values.
+///
+/// The limit never rejects a valid document. The largest documents are transactions, which have at
+/// most `TXN_TEXT_BYTES_MAX` bytes and need more than six bytes per value.
 const VALUES_MAX: usize = TXN_TEXT_BYTES_MAX / 6;
 
 /// The maximum number of fields in an object, which keeps the linear search for a field cheap. The
@@ -161,7 +163,8 @@ impl Object {
         self.take(name, "string", read)
     }
 
-    /// Takes a byte string from the field `name`, or else decodes the field `{name}_base64`.
+    /// Removes the string field `name` and returns its bytes. If that field is absent, removes and
+    /// decodes the field `{name}_base64` instead.
     pub(crate) fn bytes(&mut self, name: &str) -> Result<Option<Vec<u8>>, Failure> {
         if let Some(text) = self.text(name)? {
             return Ok(Some(text.into_bytes()));

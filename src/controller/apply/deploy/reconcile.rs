@@ -1,4 +1,5 @@
-//! The steps that `paxos-ctl k8s reconcile` adds to a deployment so that it can run unattended.
+//! The extra steps of `paxos-ctl k8s reconcile`, which runs a deployment without an operator
+//! present.
 
 use super::operation::DeployOptions;
 use crate::controller::apply::kubernetes::ApplicationSecret;
@@ -110,8 +111,11 @@ impl Application {
         (before != after).then_some(Change { who, before, after })
     }
 
-    /// Issues the application's certificate, unless it already has one with the same permissions.
-    /// That includes a revoked certificate, so an unattended run does not undo a revocation.
+    /// Issues a certificate for the application, unless the application already has one with the
+    /// same permissions.
+    ///
+    /// A revoked certificate also counts as existing. Otherwise, an unattended run would issue a
+    /// new certificate and restore the access that an operator has revoked.
     pub(crate) fn ensure(&self, cluster: &Cluster) -> Result<(), Failure> {
         let name = &self.secret.application;
         if self.change(cluster).is_none() && cluster.existing_keys()?.has_person(name)? {

@@ -19,8 +19,8 @@ pub const FOLDER: &str = "/etc/paxos-client";
 /// Builds the Secret `name` with the credentials of `application`.
 ///
 /// # Errors
-/// Fails if the application's certificate or private key is not in the keys directory, or if its
-/// name is not a valid file name in a Secret.
+/// Fails if the application's certificate or private key is not in the keys directory. Also fails
+/// if `application` contains a character that is not allowed in the file names of a Secret.
 pub fn secret_for(
     keys: &ClusterKeys,
     nodes: &[NodeSpec],

@@ -32,8 +32,8 @@ pub(crate) struct Survivors<'a> {
     /// The nodes that are running but do not respond.
     pub(super) silent: Vec<String>,
     /// A summary of each survivor's log. A running node's log cannot be read, so its summary is
-    /// estimated from its status report. The estimate assumes that the node still has the log with
-    /// which it was registered as a voter.
+    /// estimated from its status report. The estimate assumes that the node's log has not been
+    /// wiped or replaced since the node became a voter.
     pub(super) held: BTreeMap<String, Remains>,
     pub(super) extents: BTreeMap<String, Extent>,
     /// The status of the running nodes.
@@ -42,11 +42,18 @@ pub(crate) struct Survivors<'a> {
     pub(super) state: ClusterState,
 }
 
-/// Inspects the survivors without changing anything. If `lost` is empty, a node counts as lost if
-/// its host is unreachable or has no log.
+/// Inspects the survivors without changing anything.
 ///
-/// Fails if the keys directory has no cluster state, a name is unknown, a lost node is present, a
-/// survivor is absent, or a recovery is unnecessary or cannot help.
+/// `lost` lists the nodes that the operator has declared lost. If the list is empty, a node counts
+/// as lost if its host is unreachable or has no log.
+///
+/// Fails in these cases:
+///
+/// * The keys directory has no cluster state.
+/// * `lost` contains an unknown name.
+/// * A node in `lost` is still running or still has its log.
+/// * A node that is not lost is unreachable or has no log.
+/// * A recovery is unnecessary or cannot help.
 pub(crate) fn look_at_survivors(
     cluster: &Cluster,
     lost: &[String],
@@ -67,8 +74,9 @@ pub(crate) fn look_at_survivors(
     if let Some(open) = open.as_ref().filter(|open| names.contains(&open.from)) {
         names.sort_by_key(|name| *name != open.from);
     } else if seen.silent.is_empty() {
-        // The command that we suggest to the operator recovers from the first node in the list, so
-        // put the nodes from which a recovery is possible first.
+        // A recovery continues from the log of one survivor, but not every log is suitable. Sort
+        // the suitable nodes first, because the command that is suggested to the operator uses the
+        // first node in the list.
         let decide = |name: &String| decide(state, &seen.held, &seen.extents, name, &lost);
         names.sort_by_cached_key(|name| decide(name).is_err());
         grants = decide(&names[0])?.1;
@@ -96,7 +104,8 @@ pub(crate) fn look_at_survivors(
     })
 }
 
-/// Computes a recovery from the log of `from`, and the extra roles that the survivors need.
+/// Plans a recovery that continues from the log of node `from`. Also returns the additional Paxos
+/// roles that the survivors must be given.
 pub(super) fn decide(
     state: &ClusterState,
     held: &BTreeMap<String, Remains>,
@@ -133,7 +142,8 @@ impl Survivors<'_> {
             && able_to_serve(state, &self.extents).iter().any(|name| is_learner(state, name))
     }
 
-    /// Fails if no survivor has an up-to-date store or can rebuild it from the logs.
+    /// Checks that at least one survivor has an up-to-date store, or can rebuild such a store from
+    /// the logs.
     pub(crate) fn must_have_data(&self) -> Result<(), Failure> {
         if !self.silent.is_empty() || !able_to_serve(&self.state, &self.extents).is_empty() {
             return Ok(());
@@ -170,8 +180,8 @@ impl Survivors<'_> {
 }
 
 impl<'a> Recovery<'a> {
-    /// Rejects a recovery that is unnecessary or cannot help. An unfinished recovery may always
-    /// continue.
+    /// Rejects a recovery that is unnecessary or cannot help. The check is skipped when resuming a
+    /// recovery that was interrupted.
     pub(super) fn must_help(&self, seen: &Survivors<'_>) -> Result<(), Failure> {
         if self.state.recoveries.iter().any(|recovery| !recovery.done) {
             return Ok(());
@@ -234,8 +244,8 @@ impl<'a> Recovery<'a> {
         for node in &running {
             let told = answers.get(&node.name).and_then(|answer| answer.as_ref().ok());
             silent.extend(told.is_none().then(|| node.name.clone()));
-            // Treat all nodes that have a leader as equally advanced. Their slots differ only
-            // because they were queried at different times.
+            // For each node that knows a leader, use the highest chosen slot among those nodes.
+            // Their reported slots differ only because they were queried at different times.
             let chosen =
                 told.map_or(0, |told| told.leader.as_ref().map_or(told.chosen_slot, |_| led_to));
             let fenced = !serves && statuses().any(|status| status.voteless.contains(&node.name));
@@ -317,9 +327,12 @@ impl<'a> Recovery<'a> {
     }
 }
 
-/// Returns `state` with the membership that the nodes report, or `None` if no node responded. The
-/// reports lack the IDs of the voters' logs (voter generations), but those are checked only for
-/// stopped nodes.
+/// Returns a copy of `state` with the membership that the nodes report, or `None` if no node
+/// responded.
+///
+/// Status reports do not include voter generations (the IDs of the voters' logs), so the copy has
+/// placeholders for them. This is harmless: generations are checked only for stopped nodes, and
+/// this function is used only if all survivors are running.
 fn as_reported(
     state: &ClusterState,
     answers: &BTreeMap<String, NodeAnswer>,

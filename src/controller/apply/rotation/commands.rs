@@ -36,8 +36,8 @@ impl<'a> KeyManager<'a> {
         Ok(KeyManager { left_out, ..self })
     }
 
-    /// Like [`KeyManager::bundle_issuer`], but also checks for clock skew, as needed to sign
-    /// certificates.
+    /// Opens the keys for signing certificates. Certificates have validity dates, so unlike
+    /// [`KeyManager::bundle_issuer`], this also checks for clock skew.
     pub(crate) fn issuer(&self) -> Result<Issuer, Failure> {
         let issuer = self.bundle_issuer()?;
         self.must_agree_on_time()?;
@@ -47,7 +47,7 @@ impl<'a> KeyManager<'a> {
     /// Opens and locks the existing keys for signing a trust bundle. Bundles have no validity
     /// dates, so clock skew is not checked.
     pub(crate) fn bundle_issuer(&self) -> Result<Issuer, Failure> {
-        // Fail if the keys are missing, because the next call would create them.
+        // Fail here if the keys are missing. Otherwise `open_or_make_keys` would create new keys.
         self.cluster.existing_keys()?;
         self.cluster.open_or_make_keys()
     }
@@ -73,11 +73,11 @@ impl<'a> KeyManager<'a> {
 /// The kinds of signing that commands do. Each kind needs different CA keys.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Signing {
-    /// `keys revoke`, `keys rollback` and `recover` sign a trust bundle. Only the root key is
-    /// loaded, because a revocation is urgent.
+    /// `keys revoke`, `keys rollback` and `recover` sign a trust bundle with the root key. No other
+    /// key is loaded, so that further passphrase prompts do not delay an urgent revocation.
     Bundle,
-    /// `keys renew` without arguments. If the operator's own certificate is due for renewal, the
-    /// operator CA is loaded in advance. No other CA is.
+    /// `keys renew` without arguments. Only the operator CA's key is loaded in advance, and only if
+    /// the operator's own certificate is due for renewal.
     Operator,
     /// `keys renew NODE` signs host and peer certificates.
     Nodes,
@@ -88,13 +88,13 @@ pub(crate) enum Signing {
     NodeKey,
     /// `keys rotate --ca` signs bundles, and issues certificates from the new CA.
     NewCa(CaRole),
-    /// The final stage of `keys rotate --ca`, in which nodes drop a CA. The last bundle is already
-    /// signed, so the root key is not needed.
+    /// The final stage of `keys rotate --ca`, in which the nodes stop trusting a CA. The root key
+    /// is not needed, because the trust bundle for this stage has already been signed.
     DroppedCa(CaRole),
 }
 
 impl Signing {
-    /// Returns the CAs that sign, in the order in which their passphrases are asked for.
+    /// Returns the CAs whose private keys are needed, in the order of their passphrase prompts.
     fn cas(self) -> Vec<CaRole> {
         match self {
             Signing::Operator | Signing::DroppedCa(Root) => vec![],
@@ -114,7 +114,8 @@ impl Issuer {
     /// Fails if a key is unavailable.
     pub(crate) fn prepare(&self, signing: Signing) -> Result<(), KeysError> {
         if let Signing::NewCa(role) = signing {
-            // The new CA gets the passphrase of the old one.
+            // Get the old CA key's passphrase now, because the new CA key will be encrypted with
+            // it.
             self.signers.passphrase(role, self.keys.signing_key(role)?)?;
         }
         self.must_be_able(&signing.cas())?;
@@ -124,8 +125,11 @@ impl Issuer {
         or_later(self.must_be_able(&[Operator]))
     }
 
-    /// Like [`Issuer::prepare`], for all unfinished rotations. A missing key is reported later,
-    /// after the credentials that are already signed have been delivered.
+    /// Like [`Issuer::prepare`], but loads the keys that are needed to resume all unfinished
+    /// rotations.
+    ///
+    /// A missing key is not an error here, so that the command can still deliver the credentials
+    /// that are already signed. The error is reported after that delivery.
     pub(super) fn prepare_to_resume(&self) -> Result<(), KeysError> {
         if let Some((role, phase)) = self.keys.rotating()? {
             let signing =

@@ -125,8 +125,8 @@ fn look(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarState>
     found.users = read(copies::USERS)?;
     found.sources = Some(recorded.clone());
     let Some(setup) = setup else { return Ok(found) };
-    // These files are written only while the sidecar is stopped, so they show the configuration
-    // that a running sidecar uses.
+    // Compare the installed configuration files with `setup`. The files are written only while the
+    // sidecar is stopped, so a running sidecar uses the configuration that is on disk.
     let has_setup = (found.settings.as_ref(), &found.users)
         == (Some(&setup.settings), &setup.users)
         && found.group() == setup.group.as_deref()
@@ -148,8 +148,8 @@ fn prepare(paths: &SidecarPaths, owner: &str) -> io::Result<SidecarState> {
     if paths.is_system_wide() {
         account = Some(system::make_account(ACCOUNT, "/nonexistent")?);
         system::make_public(&paths.settings_directory())?;
-        // Fix the modes of these directories, which were created under sudo's umask when the binary
-        // was uploaded.
+        // Make these directories accessible to all users. They were created when the binary was
+        // uploaded, and sudo's umask may have restricted their modes.
         for directory in paths.program_directory().ancestors().take(2) {
             fs::set_permissions(directory, fs::Permissions::from_mode(0o755))?;
         }
@@ -189,8 +189,8 @@ fn not_working(paths: &SidecarPaths, what: &str) -> Failure {
 
 /// The values that a sidecar's status report should show once it has loaded the installed files.
 struct Expected {
-    /// The minimum value of the sidecar's counter of key reloads. `None` if the counter could not
-    /// be read before the installation.
+    /// The sidecar counts how often it has reloaded its keys. This is the value that the counter
+    /// must reach, or `None` if the counter could not be read before the installation.
     reloads: Option<u64>,
     certificate: Option<Certificate>,
     tls_checksums: Vec<(&'static str, i64)>,
@@ -218,7 +218,8 @@ impl Expected {
     }
 }
 
-/// Waits until the sidecar uses the installed files. A stopped sidecar loads them when it starts.
+/// Waits until the sidecar has loaded the installed files. Returns immediately if the sidecar is
+/// stopped, because it will load the files when it starts.
 fn wait_for_reload(paths: &SidecarPaths, expected: &Expected) -> Result<(), Failure> {
     if expected.reloads.is_none() && paths.identity().find().is_none() {
         return Ok(());

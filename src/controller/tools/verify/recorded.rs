@@ -5,7 +5,7 @@
 
 use crate::wire::show::event::{Moment, ProtocolEvent};
 
-/// How much of an unreadable line is shown.
+/// The number of characters of an invalid line that an error message quotes.
 const LINE_SHOWN: usize = 160;
 
 /// A node's events in order, or the error from fetching them.
@@ -34,7 +34,7 @@ pub struct Marked {
     at: Moment,
 }
 
-/// Returns the mark at the end of these events.
+/// Returns the position of the last event in `events`.
 pub fn mark(events: &[ProtocolEvent]) -> Result<Mark, String> {
     let marked = |event: &ProtocolEvent| {
         event.seq.map(|seq| Marked { seq, at: event.at }).ok_or_else(unnumbered)
@@ -46,8 +46,8 @@ fn unnumbered() -> String {
     "its recorder does not number its events; deploy a newer version there".to_owned()
 }
 
-/// Returns the events after `mark`, or all events if the node has restarted since. Fails if the
-/// recorder has already discarded some of them.
+/// Returns the events after `mark`. If the node has restarted since the mark was saved, returns all
+/// events. Fails if the recorder has already discarded an event that should be returned.
 pub fn after(events: &[ProtocolEvent], mark: Mark) -> Recording {
     let numbers: Vec<u64> =
         events.iter().map(|event| event.seq.ok_or_else(unnumbered)).collect::<Result<_, _>>()?;
@@ -71,13 +71,14 @@ pub fn after(events: &[ProtocolEvent], mark: Mark) -> Recording {
     Ok(events.iter().filter(|event| event.seq > Some(mark.seq)).cloned().collect())
 }
 
-/// Returns whether `events` go back as far as `mark`, or to the node's first event.
+/// Returns whether `events` starts early enough that nothing after `mark` is missing. It must start
+/// at or before `mark`, or with the first event since the node started.
 pub fn reaches(events: &[ProtocolEvent], mark: Mark) -> bool {
     let first = events.first().and_then(|event| event.seq);
     first.is_none_or(|first| first == 0 || mark.is_some_and(|mark| first <= mark.seq))
 }
 
-/// Returns the first slot from `first` to `last` that none of the events covers.
+/// Returns the lowest slot in `first..=last` that is not within the slot range of any event.
 pub fn uncovered<'a>(
     events: impl Iterator<Item = &'a ProtocolEvent>,
     first: u64,

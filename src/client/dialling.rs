@@ -1,9 +1,10 @@
 //! Connects to a node, and distinguishes credential or configuration errors from an unreachable
 //! node.
 //!
-//! A bastion counts failed logins per source address, and eventually blocks everyone at that
-//! address. A failed bastion login is therefore cached for the whole process, and applies to all
-//! nodes that use the same proxy command.
+//! A bastion (SSH jump host) counts failed logins per source address, and eventually blocks
+//! everyone at that address. After a failed bastion login, this process therefore stays away from
+//! the bastion for a while. During that time, connecting to any node through the same proxy command
+//! fails immediately with the cached error.
 
 use super::endpoint::AskError;
 use super::ssh_config::Node;
@@ -15,13 +16,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long to wait before retrying a failed bastion login. For each failed login, sshd adds a time
-/// penalty to the source address (`PerSourcePenalties`). This delay is twice the default penalty,
-/// so each penalty expires before the next is added.
+/// How long to wait before retrying a failed bastion login.
+///
+/// For each failed login, sshd gives the source address a penalty of a few seconds, and it blocks
+/// the address if the penalties accumulate (`PerSourcePenalties`). This delay is twice the default
+/// penalty, so each penalty expires before the next is added.
 const REFUSAL_KEPT: Duration = Duration::from_secs(10);
 
-/// The upper limit on that delay. If several concurrent logins fail, sshd adds a penalty for each,
-/// so each failure extends the delay by [`REFUSAL_KEPT`].
+/// The longest delay before a bastion login is retried. If several concurrent logins fail, sshd
+/// adds a penalty for each. Each failure therefore extends the delay by [`REFUSAL_KEPT`], up to
+/// this limit.
 const REFUSAL_KEPT_MAX: Duration = Duration::from_secs(30);
 
 /// Error messages from `ssh` that indicate that a retry would fail too.
@@ -34,12 +38,13 @@ const FINAL_WORDS: [&str; 4] = [
 
 const NO_LOGIN: &str = "the login at the bastion failed";
 
-/// Whether this process has ever logged in. Once it has, ssh-agent errors are treated as temporary
-/// and retried. Otherwise a restart of the agent could stop a lease's renewals, and the lease would
-/// expire.
+/// Whether this process has ever logged in to a node. After the first successful login, ssh-agent
+/// errors are treated as temporary, and the login is retried. If they were fatal, a mere restart of
+/// the agent could stop this process from renewing a lease, and the lease would expire.
 static HAS_LOGGED_IN: AtomicBool = AtomicBool::new(false);
 
-/// The expiry time and reason of each recent failed login, keyed by proxy command.
+/// Maps each proxy command whose login failed recently to the time when it may be retried, and to
+/// the error message.
 type Refusals = BTreeMap<Vec<String>, (Instant, String)>;
 
 fn recent_refusals() -> MutexGuard<'static, Refusals> {

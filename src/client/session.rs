@@ -1,25 +1,28 @@
 //! Generates the request ids that let the cluster deduplicate retried writes.
 //!
-//! The cluster has to remember each random id for minutes. A client that writes often therefore
-//! opens a session and gives its writes sequence numbers. Each write acknowledges the earlier
-//! writes that have completed, so the cluster only has to remember the outcomes of writes in
-//! flight.
+//! A client's first writes use random ids. These are expensive, because the cluster has to remember
+//! each of them for minutes. A client that writes often therefore opens a *session*, and identifies
+//! its writes by sequence numbers instead.
+//!
+//! Each write in a session also *acknowledges* earlier writes: it reports that the client will not
+//! retry any write below a given sequence number. The cluster can then forget the outcomes of those
+//! writes.
 
 use crate::wire::client_request::ClientSequence;
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How many writes use random ids before a session is opened, so that short-lived clients never
-/// open one.
+/// The number of writes that a client sends with random ids before it opens a session. This keeps
+/// short-lived clients from opening sessions.
 const WRITES_BEFORE_SESSION: u32 = 16;
 
-/// The maximum distance between the oldest and newest sequence numbers in flight. This is half of
-/// the cluster's limit.
+/// The maximum difference between the oldest and newest sequence numbers in flight. This is half of
+/// the difference that the cluster allows (`SESSION_WINDOW`).
 const SPAN_MAX: u64 = 4096;
 
-/// A session that has been idle this long is abandoned. This is half of the time after which the
-/// cluster expires it.
+/// The client abandons a session that has been idle for this long. The cluster expires an idle
+/// session only after twice this time.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Default)]
@@ -33,8 +36,8 @@ struct State {
 struct Open {
     nonce: u128,
     last: u64,
-    /// The sequence numbers in flight. Write 0 opens the session, and no other number is assigned
-    /// until it has succeeded.
+    /// The sequence numbers of the writes in flight. The write with number 0 opens the session. No
+    /// other number is assigned until that write has succeeded.
     under_way: BTreeSet<u64>,
     used: Instant,
 }
@@ -43,8 +46,8 @@ struct Open {
 #[derive(Debug, Default)]
 pub(super) struct Session(Mutex<State>);
 
-/// The sequence number of a write in flight. Dropping it allows the cluster to forget the write's
-/// outcome.
+/// The sequence number of a write in flight. Once this value is dropped, later writes may
+/// acknowledge the write, which lets the cluster forget its outcome.
 pub(super) struct Numbered<'a> {
     session: &'a Session,
     numbers: ClientSequence,
@@ -103,9 +106,11 @@ impl Numbered<'_> {
         self.has_succeeded = true;
     }
 
-    /// Abandons the session. A later write in the same session would acknowledge this write, and
-    /// the cluster would forget its outcome. Without the session, the outcome stays available for a
-    /// retry.
+    /// Abandons the session, for example because the outcome of this write is unknown.
+    ///
+    /// A retry of this write needs the outcome that the cluster has stored. If the session stayed
+    /// in use, a later write would acknowledge this write, and the cluster would forget that
+    /// outcome.
     pub(super) fn end_session(&self) {
         let state = &mut *self.session.lock();
         if state.open.as_ref().is_some_and(|open| open.nonce == self.numbers.nonce) {

@@ -4,8 +4,8 @@
 //!
 //! * Values that all nodes must agree on: how many log slots may be in flight, and the lifetime of
 //!   sessions and request ids.
-//! * Values that could only be changed for the worse, losing either data or speed: when records are
-//!   synced, and the sizes of frames, windows and batches.
+//! * Values for which any change would risk data loss or reduce performance. These are the policy
+//!   for syncing log records to disk, and the sizes of frames, windows and batches.
 //! * Values that are derived from measured latency.
 
 use super::kind::{Bounds, Kind};
@@ -52,8 +52,9 @@ impl Definition {
         self.reloads && self.key.starts_with("ssh.")
     }
 
-    /// Returns true for the quorum sizes. A node takes the real sizes from the replicated log. It
-    /// only compares these settings with the log, and reports any mismatch.
+    /// Returns whether this setting states an expected value without changing the node's behaviour.
+    /// This is true only for the quorum sizes. A node always uses the sizes in the replicated log,
+    /// and reports a mismatch if its settings specify different sizes.
     pub fn is_only_compared(&self) -> bool {
         self.key.starts_with("quorum.")
     }

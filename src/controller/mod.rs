@@ -1,15 +1,16 @@
 //! The controller (`paxos-ctl`), which deploys a cluster from an inventory and operates it.
 //!
-//! It has six layers, listed from the bottom up. Each layer imports only from earlier layers, which
-//! `tests/tidy.rs` enforces.
+//! It has six layers, listed from the bottom up. A layer may import only from the layers listed
+//! before it. `tests/tidy.rs` enforces this rule.
 //!
 //! 1. [`host`] performs operations on the machines that run nodes and sidecars.
 //! 2. [`desired`] parses and validates the whole inventory once. [`keys`], in the same layer,
 //!    manages the directory of CAs and certificates.
 //! 3. [`facts`] reads the current state from the hosts, the nodes and the controller's records.
-//! 4. [`plan`] computes the steps as a pure function of the desired and the current state. Each
-//!    step contains the data that it installs.
-//! 5. [`apply`] makes all changes to hosts. It has no access to the full inventory.
+//! 4. [`plan`] computes the steps of a deployment, as a pure function of the desired and the
+//!    current state. Each step contains the data that it installs.
+//! 5. [`apply`] executes the steps, and is the layer that makes all changes to hosts. It takes the
+//!    data to install from the steps, and has no access to the full inventory.
 //! 6. [`tools`] implements `status`, `check`, `verify`, `bench` and `backup`.
 //!
 //! Invariants:

@@ -47,8 +47,8 @@ struct Extension<'a> {
     value: &'a [u8],
 }
 
-/// A restriction in a certificate that makes etcd reject a client whose chain includes the
-/// certificate.
+/// A reason why a certificate cannot be used for client authentication. etcd rejects a client if
+/// any certificate in the client's chain has such a restriction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Restriction {
     #[error("has an extendedKeyUsage without clientAuth")]
@@ -99,8 +99,8 @@ fn extensions(field: AnyRef<'_>) -> Option<Vec<Extension<'_>>> {
     Some(all)
 }
 
-/// Returns the elements of the extension `id`, whose value is a sequence. Returns `None` if the
-/// extension is absent, and no elements if it is malformed.
+/// Parses the value of the extension `id` as an ASN.1 sequence, and returns its elements. Returns
+/// `None` if the extension is absent. Returns an empty vector if the value is malformed.
 fn sequence<'a>(extensions: &[Extension<'a>], id: &[u8]) -> Option<Vec<AnyRef<'a>>> {
     let value = extensions.iter().find(|it| it.id == id)?.value;
     Some(AnyRef::from_der(value).ok().and_then(parts).unwrap_or_default())
@@ -114,7 +114,8 @@ impl Extension<'_> {
     }
 
     fn forbids_signing(&self) -> bool {
-        // The first byte of a bit string counts its unused bits. etcd ignores an empty key usage.
+        // The key usage is a DER bit string. Skip its first byte, which only holds the number of
+        // padding bits. As in etcd, a key usage with no bits set forbids nothing.
         let bits = || AnyRef::from_der(self.value).ok()?.value().get(1..);
         let forbids = |bits: &[u8]| bits.iter().any(|it| *it != 0) && bits[0] & KEY_CERT_SIGN == 0;
         self.id == KEY_USAGE && bits().is_none_or(forbids)
@@ -139,7 +140,8 @@ impl<'a> Facts<'a> {
         Some(Facts { serial, validity, common_name, may_sign, issuer, subject, key, extensions })
     }
 
-    /// Checks that the certificate may be part of a client's chain, in any position.
+    /// Checks the restrictions that apply to every certificate in a client's chain, whether it is
+    /// the client's own certificate or a CA's.
     pub(crate) fn check_for_clients(&self) -> Result<(), Restriction> {
         let purposes = sequence(&self.extensions, EXTENDED_KEY_USAGE);
         if purposes.is_some_and(|all| !all.iter().any(|it| CLIENT_PURPOSES.contains(&it.value()))) {
@@ -175,7 +177,8 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// Returns whether this certificate issued `other`, comparing names only. A certificate does
+    /// Returns whether this certificate's subject is the issuer of `other`. The signature is not
+    /// checked. Returns false if both have the same subject, so that a self-signed certificate does
     /// not count as its own issuer.
     pub(crate) fn is_issuer_of(&self, other: &Facts<'_>) -> bool {
         other.issuer == self.subject && other.subject != self.subject

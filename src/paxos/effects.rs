@@ -22,7 +22,8 @@ use std::sync::Arc;
 #[doc(hidden)]
 pub use crate::released::renamed::Held;
 
-/// A statement and all of its receivers, so that its frame is built once.
+/// A statement and all of its receivers. Listing the receivers together lets the driver encode the
+/// message only once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outgoing<V> {
     /// The receivers. The list is never empty, and never includes this node.
@@ -34,7 +35,7 @@ pub struct Outgoing<V> {
 /// A pledge that must not be sent before the log is durable up to `after`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PendingPledge<V> {
-    /// This many records must be durable first.
+    /// The number of log records that must be durable before the pledge is sent.
     pub after: LogPosition,
     /// The receivers. The list is never empty, and never includes this node.
     pub to: Vec<NodeId>,
@@ -75,7 +76,8 @@ pub struct LogRead {
     pub first: Slot,
     /// All slots up to and including this slot are chosen and may be sent.
     pub chosen: Slot,
-    /// The maximum number of consecutive chunks to send for this request.
+    /// The entries are sent in consecutive chunks. This is the maximum number of chunks to send for
+    /// this request.
     pub pieces: u32,
 }
 
@@ -125,7 +127,8 @@ pub enum Note {
         ballot: Ballot,
         /// The first slot that is not known to be chosen.
         first_unchosen: Slot,
-        /// Votes in this part of the promise.
+        /// The number of earlier votes that the promise reports. If the promise is split into
+        /// several messages, this counts only the votes in one message.
         votes: u32,
     },
     /// This node's vote for its own proposals is durable, and now counts towards the quorum.
@@ -166,7 +169,7 @@ pub enum StepDown {
     Superseded,
     /// Leadership was transferred: on request, for a shutdown, or because the disk stalled.
     Transferred,
-    /// The leader's own acceptor was fenced, because its log lost a promise or a vote.
+    /// The leader's own acceptor stopped voting, because its log has lost a promise or a vote.
     Fenced,
 }
 
@@ -179,7 +182,8 @@ pub enum Offence {
     ImplausibleBallot,
     /// The sender is not a member.
     Stranger,
-    /// The vote's generation is not the one in the configuration.
+    /// The vote comes from a different log than the configuration lists for this acceptor. Each log
+    /// is identified by its voter generation.
     StaleGeneration,
     /// The message is malformed. For example, a slot number overflows, or a batch is empty or too
     /// far ahead of the chosen prefix.
@@ -232,9 +236,11 @@ impl<V> Effects<V> {
         self.end
     }
 
-    /// Returns the position up to which the log must be synced for the pending pledges. Records
-    /// after that position only store which values are chosen. No message waits for them, so they
-    /// are synced later, together with the next promise or vote.
+    /// Returns the position up to which the log must be synced before all pending pledges can be
+    /// sent.
+    ///
+    /// The records after that position only note which values are chosen. No message depends on
+    /// their durability, so they can be synced later, together with the next promise or vote.
     pub fn awaited(&self) -> LogPosition {
         self.awaited
     }
@@ -255,7 +261,7 @@ impl<V> Effects<V> {
     }
 
     /// Takes the newly chosen entries, in slot order and without gaps. Each entry is returned
-    /// exactly once per process.
+    /// exactly once during the lifetime of the process.
     pub fn take_chosen(&mut self) -> Vec<(Slot, Arc<Entry<V>>)> {
         take_leaving_room(&mut self.chosen)
     }

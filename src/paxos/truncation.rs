@@ -1,5 +1,7 @@
-//! Log truncation and snapshot installation. The log drops the entries that a snapshot covers. A
-//! node that needs entries which its peers have dropped installs a peer's snapshot instead.
+//! Log truncation and snapshot installation.
+//!
+//! A node removes entries from its log once a snapshot covers them. A lagging peer then cannot
+//! fetch those entries, and catches up by installing the snapshot instead.
 
 use super::ballot::{NodeId, Slot};
 use super::effects::{Effects, StepDown};
@@ -32,8 +34,9 @@ impl<V: Value> Replica<V> {
         self.truncation_point
     }
 
-    /// Returns the peer to request a snapshot from, if that peer has truncated entries that this
-    /// node needs.
+    /// Returns the peer from which this node should fetch a snapshot, or `None` if no snapshot is
+    /// needed. A snapshot is needed when a peer has reported that it has truncated the entries that
+    /// this node is missing.
     pub fn needs_snapshot(&self) -> Option<NodeId> {
         let (from, truncation_point) = self.catch_up.truncated?;
         (self.learner.chosen().next() < truncation_point).then_some(from)
@@ -46,8 +49,8 @@ impl<V: Value> Replica<V> {
             return false;
         }
         if self.is_leading() {
-            // The snapshot has entries that were chosen without this node, so a newer leader
-            // exists.
+            // This node believes that it leads, but the snapshot covers slots that it did not know
+            // to be chosen. A newer leader must have had them chosen.
             self.step_down(StepDown::Superseded, effects);
         }
         self.learner.install(point.slot);

@@ -42,7 +42,8 @@ pub(crate) trait Console: Sync {
     /// Resolves when the command is interrupted.
     fn stopped(&self) -> impl Future<Output = ()> + Send;
 
-    /// Reserves memory for the changes that `undo` collects. Waits until the memory is available.
+    /// Reserves memory in which the `undo` command buffers the changes to revert. Waits until the
+    /// memory is available.
     fn hold(&self, _bytes: usize) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
@@ -53,7 +54,8 @@ pub(crate) trait Console: Sync {
         std::future::ready(Err(local_only("writes no files")))
     }
 
-    /// Returns the default note that describes a lock's holder.
+    /// Returns the text that describes this client to other users while it holds a lock. It is used
+    /// if the command does not specify a note.
     fn note(&self) -> String {
         String::new()
     }
@@ -69,8 +71,8 @@ impl Style {
         if let Style::Lines(format) = self { format } else { Format::Json }
     }
 
-    /// Appends one event to `out`. If `id` is set, a client can later resume the stream at revision
-    /// `id + 1`.
+    /// Appends one event to `out`. `id` is set if this event completes a revision, and holds that
+    /// revision. A client that has received the event can resume the stream at revision `id + 1`.
     pub(crate) fn write(
         self,
         out: &mut Vec<u8>,
@@ -119,7 +121,8 @@ pub(crate) async fn run(
             Recipe::Import { with_leased } => {
                 let input = read_all(console).await?;
                 let with_leased = *with_leased;
-                // Parse on another thread. Inside a node, slow work here could stall consensus.
+                // Parse on another thread. If this command runs in a node's process, parsing a
+                // large input here could block the thread that runs the consensus protocol.
                 let parsed =
                     tokio::task::spawn_blocking(move || Import::parse(&input, with_leased));
                 parsed.await.expect("the parser does not panic")?.write(cluster).await?
@@ -204,8 +207,8 @@ async fn hold(
         () = console.stopped() => Ok(Code::Interrupted.exit()),
         () = used => Ok(0),
     };
-    // A disconnected client may still rely on the lock, so let the lease expire instead of
-    // releasing the lock.
+    // If the connection was lost, the client may not have noticed, and may still act as the lock's
+    // holder. In that case, do not release the lock. It is freed when its lease expires.
     if ended.is_ok() && !console.is_cut_off() {
         holder.release(cluster, plan.at_least).await?;
     }

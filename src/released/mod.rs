@@ -1,12 +1,13 @@
-//! Keeps the public API of released versions available.
+//! Keeps code that was written against earlier releases of this crate compiling.
 //!
-//! This module provides the old paths of modules that have moved. It also holds frozen copies of
-//! types that have changed, their conversions to the current types, and the functions that use
-//! them.
+//! If a public module has moved, it is re-exported here under its old name. If a public type has
+//! changed, this module keeps the old definition, its conversions to the current type, and the
+//! functions that use the old definition.
 //!
-//! Each top-level module re-exports its part of this file, hidden from the documentation. The
-//! project's own code uses the new paths. `tests/library/released_paths.rs` lists the paths that
-//! must keep working.
+//! The inline modules below correspond to the crate's top-level modules. For example, `crate::disk`
+//! re-exports the contents of `released::disk`, hidden from the documentation. The project's own
+//! code uses the new paths. `tests/library/released_paths.rs` lists the old paths that must keep
+//! working.
 
 #![allow(clippy::missing_errors_doc, reason = "the functions that these wrap list their errors")]
 

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use std::fmt;
 
-/// The ID of a lease. The cluster allocates positive IDs, and a client may choose any ID except 0.
+/// The ID of a lease. IDs that the cluster assigns are positive. A client may instead choose the ID
+/// itself, and can then use any value except 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(pub i64);
 
@@ -246,13 +247,14 @@ pub enum At {
     Revision(u64),
 }
 
-/// A position in the history of changes. It is valid on every node.
+/// A position in the store's history of changes. A position obtained from one node refers to the
+/// same change on every other node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Position {
     /// The first revision that has not been read completely.
     pub revision: u64,
-    /// The number of that revision's changes already read. It is 0 unless a large revision was
-    /// split across pages.
+    /// How many changes of `revision` have already been read. This is 0 unless the revision had too
+    /// many changes to fit into one response.
     pub offset: u64,
 }
 

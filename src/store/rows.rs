@@ -19,29 +19,30 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The version of the row format, stored in the meta row. Rows of another version must be
-/// converted.
+/// The version of the row format, which is stored in the meta row. This module cannot read rows of
+/// any other version, so changing the format requires converting existing rows.
 const ROWS_VERSION: u8 = 1;
 
-/// The key of the meta row, which changes with every slot. It is in `Space::Meta`, like the keys
-/// below.
+/// The key of the *meta row*, which holds a `Meta` and is updated for every applied slot. This key
+/// and the other `*_KEY` constants belong to `Space::Meta`.
 pub(super) const META_KEY: Bytes = Bytes::from_static(b"meta");
 
-/// The key of the most recently published trust bundle.
+/// The key of the row that holds the most recently published trust bundle.
 pub(super) const BUNDLE_KEY: Bytes = Bytes::from_static(b"bundle");
 
-/// The key of the time at which the store began to timestamp request IDs.
+/// The key of the row that records when the store started to save a timestamp with each request ID.
 pub(super) const IDS_TIMED_KEY: Bytes = Bytes::from_static(b"ids timed");
 
-/// The key of the latest leader term seen in the log. Used at cluster version 4 and later.
+/// The key of the row that holds the latest leader term seen in the log. Used at cluster version 4
+/// and later.
 pub(super) const LEADERSHIP_KEY: Bytes = Bytes::from_static(b"leadership");
 
-/// The key of the history's memory limit and the node that set it. Used at cluster version 5 and
-/// later.
+/// The key of the row that holds the memory limit for the history of changes, and the ID of the
+/// node that set the limit. Used at cluster version 5 and later.
 pub(super) const HISTORY_LIMIT_KEY: Bytes = Bytes::from_static(b"history limit");
 
-/// The key prefix of the records of completed imports. The imported prefix follows it. Used at
-/// cluster version 5 and later.
+/// Each completed import is recorded in a row. The row's key is this constant, followed by the key
+/// prefix that was imported. Used at cluster version 5 and later.
 pub(super) const IMPORTED_KEY: Bytes = Bytes::from_static(b"imported ");
 
 /// The size of an encoded leader term: configuration number, proposal number and incarnation.
@@ -56,7 +57,8 @@ pub(super) const KEY_VALUE_BYTES: usize = 3 * 8;
 /// A flag in the header's version field, which indicates that an 8-byte lease ID follows.
 const HAS_LEASE: u64 = 1 << 63;
 
-/// The size of an encoded outcome: its kind and a number.
+/// The size of an encoded *outcome*, the result of a write that is kept for retries. It consists of
+/// one byte for the kind of result, and a 64-bit number such as a revision.
 const OUTCOME_BYTES: usize = 1 + 8;
 
 /// A buffer for a row or key that contains the name of a *principal*: the node or user that owns a
@@ -65,7 +67,8 @@ pub(super) type Named = SmallVec<[u8; 96]>;
 
 const DAMAGED: &str = "the engine returned a row that the store did not write";
 
-/// The store's progress, and cached totals that would otherwise require a scan.
+/// The contents of the meta row: how far the store has applied the log, and totals such as the
+/// number of keys. Storing the totals avoids a scan to compute them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Meta {
     pub applied: Slot,
@@ -144,7 +147,8 @@ pub fn has_layout(space: Space, key: &[u8], value: &[u8]) -> bool {
             let principal = value.get(2 * 8 + 16..);
             key.len() == 8 && principal.is_some_and(|name| std::str::from_utf8(name).is_ok())
         }
-        // A session that belongs to a client instead of a node also stores the write's digest.
+        // Both nodes and clients can own sessions. In a client's session, each outcome is followed
+        // by an 8-byte digest of the write.
         Space::Outcomes if value.len() == OUTCOME_BYTES + 8 => {
             key.len() == 2 * 8 && is_outcome(&value[..OUTCOME_BYTES])
         }
@@ -276,7 +280,8 @@ impl Item {
 pub(super) struct Session {
     /// The time at which the session expires, unless it is used before then.
     pub expires: ClusterTime,
-    /// The outcomes below this sequence number have been deleted.
+    /// The session's writes with lower sequence numbers will not be retried, and their outcomes
+    /// have been deleted.
     pub acknowledged_below: u64,
     pub nonce: u128,
 }
@@ -332,14 +337,18 @@ pub(super) fn nonce_key(nonce: u128, principal: impl AsRef<[u8]>) -> Named {
     key
 }
 
-/// Returns the key for a request ID, which already includes the user's name. The key omits the
-/// session's principal, because a retry may arrive through another node's session.
+/// Returns the row key for a request ID. `request_id` already includes the user's name, so the IDs
+/// of different users cannot collide.
+///
+/// The key does not depend on which node's session submitted the request. A client may retry at
+/// another node, and the retry must find the same row.
 pub(super) fn request_key(request_id: &str) -> &[u8] {
     request_id.as_bytes()
 }
 
-/// Returns when a request ID was used, given its key in `Space::RequestAges`. Returns `None` for a
-/// key written at cluster version 1, which holds only a slot.
+/// Returns the time at which a request ID was used. `age` is the key of the ID's row in
+/// `Space::RequestAges`, and consists of a slot and that time. Returns `None` for a key written at
+/// cluster version 1, which holds only the slot.
 pub(super) fn decode_request_time(age: &[u8]) -> Option<ClusterTime> {
     (age.len() > size_of::<u64>()).then(|| ClusterTime(decode_pair(age).1))
 }

@@ -26,7 +26,8 @@ impl LoopMetrics {
         register(r, "loop_stalls", "times a loop stood still, by loop", &self.stalls);
     }
 
-    /// Creates the loop's series, so that it is exported as 0 before the first stall.
+    /// Creates the stall counter for the loop called `name`, so that the counter is exported with
+    /// the value 0 even before the loop's first stall.
     pub(super) fn know(&self, name: &str) {
         self.stalls(name);
     }

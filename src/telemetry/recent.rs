@@ -1,5 +1,5 @@
-//! Keeps this node's recent elections and peer connection changes for `paxos top`. Unlike the
-//! node's log file, these events are visible to every client.
+//! Keeps a short list of recent events for `paxos top`: elections, and peer connections going up or
+//! down. Every client may read these events, even a client that may not read the node's log file.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -11,7 +11,8 @@ const EVENTS_MAX: usize = 64;
 #[derive(Debug, Clone)]
 pub(crate) struct RecentEvent {
     pub(crate) at: SystemTime,
-    /// The topic of the event: either a peer or leadership.
+    /// The peer's name for an event about a connection, or empty for an event about leadership. It
+    /// is used to suppress repeated events.
     subject: String,
     pub(crate) text: String,
 }

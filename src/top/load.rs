@@ -33,7 +33,8 @@ pub(super) struct Point {
 
 #[derive(Debug, Default)]
 pub(super) struct Load {
-    /// The last sample of each node, and the interval that ended with it.
+    /// For each node name, the latest sample, and the node's activity between the previous sample
+    /// and the latest sample.
     nodes: BTreeMap<String, (Sample, Option<Interval>)>,
     /// The data points for the graphs, newest first.
     pub(super) points: VecDeque<Point>,
@@ -48,8 +49,8 @@ impl Load {
         let (mut before, mut is_new) = (std::mem::take(&mut self.nodes), false);
         for sample in report.samples() {
             let known = before.remove(&sample.status.node);
-            // If the node's clock went backwards, the node has restarted, so discard the old
-            // sample.
+            // `at_seconds` comes from a monotonic clock, so a lower value means that the node has
+            // restarted. Its counters were then reset, so discard the old sample.
             let entry = match known.filter(|(old, _)| old.at_seconds <= sample.at_seconds) {
                 Some(known) if sample.at_seconds - known.0.at_seconds < INTERVAL_SECONDS_MIN => {
                     known

@@ -3,9 +3,9 @@
 //! Each thread has its own runtime, so a connection never moves between threads. Connections from
 //! peers stay on the node's main thread, which also runs the consensus protocol.
 //!
-//! Waking another thread costs as much as serving a small request, so requests and responses cross
-//! threads in batches. A thread first runs all of its tasks that are ready, and only then wakes the
-//! other threads for which it has produced work.
+//! Waking another thread costs as much as serving a small request, so wake-ups are *deferred*. A
+//! thread first runs all of its tasks that are ready. Only then does it wake the threads for which
+//! those tasks have queued requests or responses. One wake-up thus delivers a whole batch.
 
 use super::settings::PEER_VERSION_LINE;
 use std::cell::{OnceCell, RefCell};
@@ -19,8 +19,10 @@ use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// How long to wait for the remote SSH version string. Peers and OpenSSH send it immediately. A
-/// client that waits for the server's version string first is delayed by this long.
+/// How long to wait for a new connection's SSH version string, which shows whether the connection
+/// comes from a peer or a client. Peers and OpenSSH send the string immediately. If a client
+/// expects the server to send its version string first, that client's login is delayed by this
+/// time.
 const VERSION_LINE_WAIT: Duration = Duration::from_millis(50);
 
 thread_local! {
@@ -64,9 +66,11 @@ impl ClientThreads {
         &self.runtimes
     }
 
-    /// Selects the runtime for a new connection by its SSH version string. Peers get the node's
-    /// runtime, and clients are assigned round-robin. A client gains no permissions by sending a
-    /// peer's version string.
+    /// Selects the runtime for a new connection, based on its SSH version string. Peers are served
+    /// on the node's main thread, and clients are distributed round-robin over the client threads.
+    ///
+    /// A client could imitate a peer's version string. That would only change which thread serves
+    /// the client, and would not grant any permissions.
     pub(super) async fn runtime_for(&self, stream: &TcpStream) -> &Handle {
         let mut line = [0; PEER_VERSION_LINE.len()];
         let _silent_or_gone = tokio::time::timeout(VERSION_LINE_WAIT, stream.peek(&mut line)).await;
@@ -83,8 +87,8 @@ struct Turn {
     ender: Waker,
 }
 
-/// Schedules `waker` to be woken after the tasks that are ready on this thread have run. Returns
-/// `false` if this thread does not defer wake-ups, in which case the caller must wake it.
+/// Defers waking `waker` until all tasks that are ready on this thread have run. Returns `false` if
+/// this thread does not defer wake-ups. The caller must then wake `waker` itself.
 pub(crate) fn wake_after_turn(waker: &Waker) -> bool {
     TURN.with_borrow_mut(|turn| {
         let Some(turn) = turn else { return false };
@@ -118,8 +122,8 @@ async fn end_turns() {
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// A queue of jobs that deliver responses on one client thread. It holds at most one job per
-/// request in flight.
+/// A queue through which other threads pass responses to one client thread. Each job is a closure
+/// that delivers a response. The queue holds at most one job per request in flight.
 #[derive(Default)]
 pub(crate) struct Mailbox(Mutex<(Vec<Job>, Option<Waker>)>);
 

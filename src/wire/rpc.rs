@@ -1,14 +1,18 @@
 //! The binary client protocol, which runs on the SSH subsystems `paxos-rpc` and `paxos-rpc-2`.
 //!
-//! Each request and response is one frame (see `wire/frame.rs`), and its first field is an id that
-//! the client chooses. Many requests can be in flight, and responses may arrive in any order. That
-//! id is unrelated to the optional *request id*, which makes a write safe to retry.
+//! Each request and each response is one frame (see `wire/frame.rs`). Many requests can be in
+//! flight, and responses may arrive in any order. To match them up, each request starts with a
+//! number, `id`, which the client chooses and the response repeats.
+//!
+//! A write may also have a *request id*. This is a separate string, which lets the cluster
+//! recognize a retry and apply the write only once.
 //!
 //! The protocol covers only frequent operations, such as reading and writing keys. For anything
 //! else, a client runs a text command on an exec channel of the same connection.
 //!
-//! On `paxos-rpc-2`, the server first sends a `Hello` frame, called the greeting, and both sides
-//! use the second [`Dialect`]. Clients try that subsystem first, and fall back to `paxos-rpc`.
+//! Each subsystem has its own variant of the protocol, called a [`Dialect`]. On `paxos-rpc-2`, the
+//! server first sends a `Hello` frame, called the *greeting*. Clients try `paxos-rpc-2` first, and
+//! fall back to `paxos-rpc`.
 
 use super::client_request::{self, At, Attach, ClientRequest, Consistency, Detail, Response, Scan};
 use super::error::{Code, Failure, general};
@@ -53,24 +57,26 @@ const FAILED_EXACTLY: u8 = 7;
 /// The variant of the protocol that a channel uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// The original protocol, used up to cluster version 4. It has only the [`general`] error
-    /// codes.
+    /// The original protocol on `paxos-rpc`, used up to cluster version 4. It has only a few broad
+    /// error codes; see [`general`].
     #[default]
     First,
-    /// Adds more specific error codes, and the holders and notes of leases.
+    /// The protocol on `paxos-rpc-2`. It has more specific error codes. Its responses about a lease
+    /// also include who holds the lease, and the holder's note.
     Second,
 }
 
 impl Dialect {
     /// Returns the greeting frame that the server sends first, if this dialect has one.
     ///
-    /// The greeting tells the client which request types it may send. Each request type was
-    /// introduced in some *cluster version*, and the greeting holds the newest version that the
-    /// server supports. The server closes the channel if it receives a newer request type.
+    /// The greeting holds the newest *cluster version* (feature level) that the server supports.
+    /// The client may only send request types that exist in that version. The server closes the
+    /// channel if it receives a newer request type.
     ///
-    /// The cluster's ID follows if the server knows it. If the server is a sidecar proxy, that ID
-    /// can change, and the server then sends another greeting. Older clients ignore both the ID and
-    /// any further greeting.
+    /// The greeting also holds the cluster's ID, if the server knows it. The server may be a
+    /// sidecar, which is a proxy for a cluster. If the cluster behind a sidecar is replaced, the
+    /// sidecar sends another greeting with the new ID. Older clients ignore both the ID and any
+    /// further greeting.
     pub(crate) fn greeting(self, cluster: Option<ClusterId>) -> Option<Bytes> {
         (self == Dialect::Second).then(|| {
             let mut out = Vec::new();
@@ -210,8 +216,9 @@ fn put_frame(kind: FrameKind, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)
     out[start..start + HEADER_BYTES].copy_from_slice(&header);
 }
 
-/// Returns whether a node closed the channel because it is too old to know the request. `said` is
-/// the node's error text, which is compared with the messages of releases up to cluster version 3.
+/// Returns whether a node closed the channel because the node is too old to support the request.
+/// `said` is the node's error message. This function searches it for the wording used by old
+/// releases, which support at most cluster version 3.
 pub(crate) fn is_unknown_to_node(said: &str) -> bool {
     const SAID: [&str; 2] = ["rpc request failed: there is no kind", "\"paxos-rpc\" is no command"];
     SAID.iter().any(|words| said.contains(words))
@@ -257,8 +264,8 @@ pub(crate) fn encode_framed(id: u64, timeout: Duration, asked: &ClientRequest, o
     }
 }
 
-/// Decodes a request's body. Limits are checked later, so that an oversized request can receive an
-/// error response.
+/// Decodes a request's body. This does not check size limits, because a decoding error closes the
+/// whole channel. They are checked later, when an oversized request can get its own error response.
 pub(crate) fn decode_framed(body: &Bytes) -> Result<Framed, DecodeError> {
     use client_request::Request::{Delete, Get, List, Put};
     let (kind, fields) = split(REQUEST, RPC_VERSION, body)?;
@@ -423,7 +430,8 @@ mod tests {
         }
     }
 
-    /// The bytes are the greeting of release 0.4.0. Release 0.3.0 sends an empty body.
+    /// The byte string below is the greeting that release 0.4.0 sends. The greeting of release
+    /// 0.3.0 has an empty body.
     #[test]
     fn greetings_of_releases_are_understood() {
         let (header, body) = b"\0\0\0\x04\x01\x01\0\x06".split_at(HEADER_BYTES);

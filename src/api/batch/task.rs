@@ -20,8 +20,11 @@ use std::time::{Duration, Instant};
 const OUTPUT_BYTES: usize = 64 << 10;
 
 impl<B: Backend> Batch<B> {
-    /// Runs the commands that need an async task. Also fails requests that the node's event loop
-    /// has not completed in time, using a single timer.
+    /// Runs the commands that take several steps and therefore need an async task.
+    ///
+    /// This function also enforces the deadlines of the requests that were submitted directly to
+    /// the node's event loop: an overdue request gets an error response. All of those requests
+    /// share one timer.
     pub(super) async fn run_deferred(&self) -> Infallible {
         let mut running = FuturesUnordered::new();
         let mut timer = std::pin::pin!(tokio::time::sleep(GRACE));
@@ -48,7 +51,8 @@ impl<B: Backend> Batch<B> {
     /// Writes responses in input order, until the input has ended and every response is written.
     pub(super) async fn write_answers(&self) -> Result<(), Gone> {
         while !self.lock().is_finished() {
-            // No timeout is needed here, because every request has a deadline.
+            // This wait needs no timeout. Every request produces a response, at the latest an error
+            // when its deadline has passed.
             self.to_writer.notified().await;
             self.lock().is_writing = true;
             let (mut out, next) = (Vec::new(), || self.lock().pop());
@@ -101,8 +105,10 @@ impl<B: Backend> Batch<B> {
         Ok(Answer::of(words.asked.request, listed?, words.raw))
     }
 
-    /// Appends a large response to `out`. When memory is short, the batch drops the responses to
-    /// reads. If that happened to this response, the read is run again first.
+    /// Appends a large response to `out`.
+    ///
+    /// If memory is short, the batch discards the results of reads that are still waiting to be
+    /// written. If the result of `done` was discarded, this function first executes the read again.
     async fn write_large(&self, done: Entry, mut out: Vec<u8>) -> Vec<u8> {
         let Entry { id, mut result, read, mut held, .. } = done;
         if let (None, Some(line)) = (&result, read) {

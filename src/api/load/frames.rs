@@ -1,5 +1,6 @@
-//! Splits an RPC client's input into frames, accounts for their memory, and classifies them before
-//! they are fully decoded.
+//! Splits an RPC client's input into frames, and counts the buffered bytes towards the connection's
+//! memory budget. Also provides cheap checks for whether a frame is expensive to decode, and
+//! whether it is a lease renewal.
 
 use super::size::INLINE_REQUEST_BYTES_MAX;
 use crate::store::request::Effect;
@@ -16,7 +17,7 @@ const RENEWAL_BYTES_MAX: usize = 64;
 /// Splits the input into request frames.
 pub(in crate::api) struct Reader {
     decoder: FrameDecoder,
-    /// The memory charged for the partially received frame.
+    /// The part of the connection's memory budget that the partially received frame occupies.
     held: Reservation,
 }
 

@@ -1,4 +1,5 @@
-//! Lists the processes that remain in a command's process group, by reading `/proc`.
+//! Finds the processes that are left over from a command run by `paxos lock`. It searches `/proc`
+//! for members of the command's process group.
 
 use crate::wire::show::escape::printable;
 use rustix::process::Pid;

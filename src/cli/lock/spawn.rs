@@ -1,9 +1,9 @@
-//! Starts the helper processes of `paxos lock`, by running the same binary with an internal
-//! subcommand.
+//! Starts the helper processes of `paxos lock`. Each helper is the `paxos` binary itself, run with
+//! an internal subcommand.
 //!
-//! A helper's standard input is a socket that carries messages in both directions. `paxos` stops a
-//! helper through this socket and never with a signal, because the helper may already have been
-//! reaped and its PID reused.
+//! A helper's standard input is a socket that carries messages in both directions. The parent
+//! process stops a helper through this socket, and never with a signal. If the helper had already
+//! exited and been reaped, a signal could hit an unrelated process with the same PID.
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -17,8 +17,9 @@ use tokio::net::UnixStream;
 /// The timeout for a helper to start or respond. It allows for a heavily loaded machine.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
-/// The only message that helpers send. The first occurrence means that the helper is ready. The
-/// meaning of a second occurrence depends on the helper.
+/// The only message that helpers send. Every helper sends it once to report that it is ready. A
+/// helper may send it again later to report an event that is specific to its job, such as having
+/// received an interrupt.
 pub(super) const YES: &[u8] = b"y";
 
 /// Builds the command that starts a helper in a new process group.
@@ -35,7 +36,8 @@ pub(super) fn command(word: &str) -> io::Result<Command> {
 pub(super) async fn start(mut command: Command) -> io::Result<UnixStream> {
     let (near, far) = net::UnixStream::pair()?;
     command.stdin(OwnedFd::from(far)).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    // Dropping `command` closes this process's copy of the helper's end of the socket.
+    // `command` still holds `far`, the helper's end of the socket. Close it in this process, so
+    // that reads from `near` return end-of-file when the helper exits.
     drop(command);
     let mut link = for_runtime(near)?;
     match tokio::time::timeout(ANSWER_LIMIT, says_yes(&mut link)).await {
@@ -44,8 +46,8 @@ pub(super) async fn start(mut command: Command) -> io::Result<UnixStream> {
     }
 }
 
-/// Waits for one byte from the peer. Returns false if the peer closes the socket instead. Cancel
-/// safe.
+/// Waits for one byte from the process at the other end of `link`. Returns false if that process
+/// closes the socket instead. This function is cancel safe.
 pub(super) async fn says_yes(link: &mut (impl AsyncReadExt + Unpin)) -> bool {
     link.read_u8().await.is_ok()
 }
@@ -55,7 +57,8 @@ pub(super) fn for_runtime(link: net::UnixStream) -> io::Result<UnixStream> {
     UnixStream::from_std(link)
 }
 
-/// Reports to `paxos` that the calling helper is ready, and returns the socket.
+/// Runs in a helper process. Reports to the parent process that the helper is ready, and returns
+/// the socket that connects the two.
 pub(super) fn ready() -> io::Result<net::UnixStream> {
     let mut link = net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     link.write_all(YES)?;

@@ -1,8 +1,11 @@
 //! Determines the inventory groups of each host, and the precedence of those groups' variables.
 //!
-//! The rules are the same as in Ansible. Every host is in `all`. A host is in `ungrouped` exactly
-//! if it has no other group. A more deeply nested group takes precedence. Ties are broken by the
-//! higher `ansible_group_priority`, and then by the name that sorts last.
+//! The rules are the same as in Ansible. Every host is in the group `all`. A host that is in no
+//! other group is also in `ungrouped`.
+//!
+//! If several groups of a host set the same variable, the most deeply nested group wins. At equal
+//! depth, the group with the higher `ansible_group_priority` wins. If the priorities are equal too,
+//! the group whose name sorts last wins.
 
 use super::groups::Group;
 use super::problem::Fault;
@@ -54,8 +57,9 @@ impl HostGroups {
             if is_grouped {
                 direct.remove(UNGROUPED);
             } else if groups.contains_key(host) && !direct.contains(UNGROUPED) {
-                // If a host and a group have the same name, Ansible adds the group to `ungrouped`
-                // instead of the host.
+                // This host belongs in `ungrouped`, but a group has the same name as the host.
+                // Ansible then makes that group a child of `ungrouped`, and does not add the host.
+                // Do the same.
                 adopted.push(host.clone());
             } else {
                 direct.insert(UNGROUPED.to_owned());

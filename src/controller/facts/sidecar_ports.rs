@@ -1,12 +1,12 @@
-//! The settings of a sidecar that decide who can use its etcd ports.
+//! The settings that control access to the ports on which a sidecar serves the etcd API.
 
 use crate::controller::host::program::Program;
 use crate::etcd::ports::Listen;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// Identifies the binaries that support multiple etcd ports and ports without TLS. A binary has
-/// these features if the newest cluster version that it supports is at least this number.
+/// The cluster version that introduced multiple etcd ports and ports without TLS. A binary has
+/// these features if it supports this cluster version or a later version.
 const PORTS_VERSION: u16 = 6;
 
 /// Part of a sidecar's settings file. Each field has the name of its setting.
@@ -38,7 +38,8 @@ impl PortSettings {
         })
     }
 
-    /// Describes the ports that are open to trusted networks without TLS, and who can use them.
+    /// Returns two texts for display: the ports that do not use TLS, and who may connect to them.
+    /// Returns `None` if no trusted networks (`etcd_trust_network`) are configured.
     pub(crate) fn plain_ports(&self) -> Option<(String, String)> {
         let ports = Listen::list(self.etcd_listen.as_ref()?, self.etcd_cert.is_some()).ok()?;
         let plain = Vec::from_iter(ports.iter().filter(|it| !it.is_tls).map(Listen::to_string));

@@ -80,12 +80,15 @@ pub(crate) fn home_of(user: u32) -> Option<PathBuf> {
     passwd(user, 5).map(PathBuf::from)
 }
 
-/// Resolves a user or group query that is encoded as a file name starting with [`names::NUMBER_OF`]
-/// or [`names::NAME_OF`]. Returns `None` for any other file name.
+/// Looks up a user or group on behalf of the controller, which sends the query as a request to read
+/// a virtual file. For example, the content of `/getent/passwd/ann` is the UID of the user `ann`.
+///
+/// Returns `None` if `file` starts with neither [`names::NUMBER_OF`] nor [`names::NAME_OF`].
 pub(crate) fn look_up(file: &str) -> Option<io::Result<Option<Vec<u8>>>> {
     let asked = |question, field| Some((file.strip_prefix(question)?.split_once('/')?, field));
     let ((list, name), field) = asked(names::NUMBER_OF, 2).or_else(|| asked(names::NAME_OF, 0))?;
-    // A numeric ID is valid even without a passwd or group entry.
+    // If the name to resolve is already a numeric ID, return it unchanged. Such an ID is valid even
+    // without a passwd or group entry.
     if field > 0 && name.parse::<u32>().is_ok() {
         return Some(Ok(Some(name.into())));
     }
@@ -95,18 +98,18 @@ pub(crate) fn look_up(file: &str) -> Option<io::Result<Option<Vec<u8>>>> {
     }))
 }
 
-/// Creates the directory for the socket through which the host's Unix accounts connect to the node.
+/// Creates the directory for the Unix socket through which local users connect to the node.
 ///
-/// The directory remains after the node exits. This lets a client distinguish a node that is down
-/// from a node that does not offer the socket.
+/// The directory remains after the node exits. A client that cannot connect can therefore tell why:
+/// if the directory exists, the node is down, and otherwise the node does not offer the socket.
 pub(crate) fn open_to_accounts(cluster: &str, account: Account) -> io::Result<()> {
     let directory = accounts_directory(cluster);
     make_public(&directory)?;
     std::os::unix::fs::lchown(&directory, Some(account.user), Some(account.group))
 }
 
-/// Removes the socket for the host's Unix accounts, and its directory unless that contains other
-/// files.
+/// Removes the Unix socket through which local users connect to the node. Also removes the socket's
+/// directory if it is then empty.
 pub(crate) fn close_to_accounts(cluster: &str) {
     let directory = accounts_directory(cluster);
     let _missing = fs::remove_file(directory.join(SOCKET_NAME));
@@ -155,8 +158,8 @@ pub(crate) fn make_public(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Ensures that `account` may enter `directory`. If it already may, the mode is not changed,
-/// because the operator may have chosen it.
+/// Ensures that `account` has permission to enter `directory`. A mode that already grants this
+/// permission is left unchanged, because the operator may have set that mode deliberately.
 fn let_in(directory: &Path, account: Account) -> io::Result<()> {
     match unless_missing(fs::metadata(directory))? {
         Some(found) if !enters(&found, Some(account)) => {
@@ -259,8 +262,8 @@ pub fn adopt(executable: &Path) -> io::Result<()> {
             return Err(io::Error::other(message));
         }
     }
-    // Switch this symlink last, because the planner uses it to decide whether the version is
-    // installed.
+    // Switch `CURRENT` last. Once it points to this version, later deployments consider the version
+    // installed, and would not repeat the steps above.
     replace_link(executable.parent().unwrap_or(executable), Path::new(CURRENT))
 }
 

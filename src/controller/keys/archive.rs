@@ -1,10 +1,12 @@
-//! The file `certificates` in the keys directory, which keeps a copy of every signed certificate.
+//! Maintains the *archive*: the file `certificates` in the keys directory, which holds a copy of
+//! every signed certificate.
 //!
 //! Another file, `issued`, has one summary line per certificate, but omits the signing CA and the
-//! permissions. They cannot be added there, because older releases skip lines with extra fields.
+//! permissions. These two fields cannot be added to `issued`, because older releases of `paxos-ctl`
+//! skip lines with extra fields.
 //!
-//! Older releases do not write `certificates`. A certificate that they signed is archived when this
-//! release replaces it.
+//! Older releases do not write the archive. A certificate signed by an older release is therefore
+//! archived later, just before a new certificate overwrites its file.
 
 use super::files::{append, list, read_certificate, read_optional};
 use super::people::CERTIFICATE;
@@ -16,8 +18,9 @@ use std::path::Path;
 pub(crate) const ARCHIVE: &str = "certificates";
 
 impl ClusterKeys {
-    /// Returns the archived and the current certificates by key ID. Skips damaged certificates and
-    /// unreadable certificate files, so that they cannot prevent a revocation.
+    /// Returns the archived and the current certificates, indexed by key ID. Damaged certificates
+    /// and unreadable certificate files are skipped. Revoking a key calls this function, and must
+    /// not fail because of such a file.
     pub(super) fn certificates(&self) -> Result<BTreeMap<String, Certificate>, KeysError> {
         let mut folders = self.node_directories()?;
         folders.push(self.directory.join("people"));
@@ -34,15 +37,15 @@ impl ClusterKeys {
 }
 
 impl Issuer {
-    /// Archives a new certificate. `replaces` is the path of the certificate that it will
-    /// overwrite, which is archived too if necessary.
+    /// Adds the certificate `new` to the archive. `replaces` is the file that `new` is about to
+    /// overwrite. The old certificate in that file is added too, unless it is already archived.
     pub(super) fn archive(&self, new: &Certificate, replaces: &Path) -> Result<(), KeysError> {
         let path = self.keys.directory.join(ARCHIVE);
         let archived = read_optional(&path)?.unwrap_or_default();
         let old = read_certificate(replaces).ok().flatten();
         let lines = old.iter().chain([new]).map(certify::certificate_line);
         let missing: String = lines.filter(|line| !archived.contains(line.as_str())).collect();
-        // The leading line break ends a line that a crash may have truncated.
+        // A crash may have left the file's last line incomplete, so start on a new line.
         append(&path, &format!("\n{missing}"))
     }
 }

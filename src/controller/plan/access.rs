@@ -1,7 +1,7 @@
 //! Plans changes to the nodes' access lists: people, Unix accounts and external user CAs.
 //!
-//! An invalid inventory entry is skipped and reported, so that it never delays the removal of
-//! someone else's access.
+//! An invalid inventory entry is reported and skipped, and the other changes are still made. The
+//! same deployment may be removing another user's access, and a typo must not delay that.
 
 use crate::controller::desired::Desired;
 use crate::controller::desired::logins::Who;
@@ -18,14 +18,17 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Access {
     pub lists: Lists,
-    /// Whether account names still have to be resolved to numeric IDs. The lookup must wait until
-    /// the host has the binary.
+    /// Whether `lists` still contains account names that have to be resolved to UIDs and GIDs. The
+    /// `paxos` binary on the host performs this lookup, so the binary must be installed first.
     pub has_names: bool,
     pub changes: Vec<Change>,
 }
 
-/// One change that a plan displays. Usually `who` is a person, account, principal or sidecar, and
-/// the values are its permissions. The type is also used for a setting's name and values.
+/// One change to display in a plan.
+///
+/// For a change of access, `who` is a person, account, principal or sidecar, and `before` and
+/// `after` are the old and new permissions. For a changed setting, `who` is the setting's name, and
+/// `before` and `after` are the old and new values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Change {
     pub who: String,
@@ -44,8 +47,9 @@ pub(super) fn changes(before: &Grants, after: &Grants) -> Vec<Change> {
     all.filter(|change| change.before != change.after).collect()
 }
 
-/// Returns the permissions that `lists` grant. Grantee names include the key fingerprint, so a new
-/// key shows up as a change.
+/// Returns the permissions that `lists` grant. The name of a person or principal in the result
+/// includes a key fingerprint. Replacing a key therefore appears as a change in the plan, even if
+/// the permissions stay the same.
 fn grants(lists: &Lists, numbers: Option<&Numbers>) -> Grants {
     let mut grants = Grants::new();
     let mut grant = |who: String, rights: String| {
@@ -88,8 +92,8 @@ pub(super) fn of_cluster(desired: &Desired, facts: &Facts, faults: &mut Vec<Fail
     lists
 }
 
-/// Adds a node's Unix accounts to the cluster-wide `lists`. Returns `None` if the node is up to
-/// date.
+/// Returns the access lists to install on a node: the cluster-wide `lists`, plus the node's own
+/// Unix accounts. Returns `None` if the node already has these lists.
 pub(super) fn of_node(
     desired: &Desired,
     (node, found): (&str, &NodeFacts),
@@ -117,8 +121,12 @@ pub(super) fn of_node(
 /// Returns the account list with names resolved to UIDs and GIDs.
 ///
 /// A name may fail to resolve just because LDAP is down, and that account should keep its access.
-/// The `installed` list has only IDs, so we cannot tell which ID was the account's. We keep every
-/// ID that has the account's permissions and belongs to no resolved name.
+/// The list that is currently `installed` on the node contains only IDs, so it does not show which
+/// entry belongs to the unresolved name. This function therefore keeps every installed entry that
+/// could be the right one, which means:
+///
+/// * Its permissions equal those configured for the unresolved name.
+/// * No other name has resolved to its ID.
 pub(crate) fn numbered(
     lists: &Lists,
     installed: &Lists,

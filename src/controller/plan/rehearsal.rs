@@ -1,7 +1,8 @@
-//! Simulates a plan to find the first step that the cluster would refuse, so that the deployment
-//! fails before it stops a node or installs a file.
+//! Simulates a deployment plan to find the first step that the cluster would refuse. Such a
+//! deployment can then fail early, before it has stopped a node or installed a file.
 //!
-//! A node counts as down only if that is certain. Each step is checked again when it is executed.
+//! The simulation is optimistic: it assumes that a node is up unless the node is known to be down.
+//! This is safe because each step is checked again when it is executed.
 
 use super::blocker::Blocker;
 use super::step::{Action, Plan, Step};
@@ -42,7 +43,7 @@ pub(crate) fn rehearse(topology: &Topology, facts: &Facts, force: bool, plan: &m
     }
 }
 
-/// Returns the members that will be down for certain once the plan has started its nodes.
+/// Returns the members that are known to be down, except those that the plan will start.
 fn down(facts: &Facts, plan: &Plan) -> BTreeSet<String> {
     let is_started = |name: &String| {
         let starts = |step: &&Step| matches!(step.action, Action::Start | Action::Wait);
@@ -71,10 +72,11 @@ fn unresolved(topology: &Topology, facts: &Facts, plan: &Plan) -> Option<Failure
 /// The simulated cluster state between two steps.
 struct Stage {
     members: Membership,
-    /// The current leader, until a step restarts it.
+    /// The current leader. Becomes `None` when a step restarts that node, because the next leader
+    /// cannot be predicted.
     leader: Option<String>,
     down: BTreeSet<String>,
-    /// The acceptors that run but cannot vote.
+    /// The acceptors that are running, but cannot vote because their logs are lost or outdated.
     voteless: BTreeSet<String>,
     last_removed: Vec<String>,
 }
@@ -85,7 +87,8 @@ impl Stage {
         match &step.action {
             Action::Restart => return self.spare(&name, step),
             Action::StartNew => {
-                // An acceptor that lost its log counts as down until the `Replace` step.
+                // This step starts the node with an empty log. If the node is an acceptor, it
+                // counts as down until the `Replace` step readmits it as a voter.
                 if !self.members.votes(&name) {
                     self.down.remove(&name);
                 } else if !self.down.contains(&name) {
@@ -161,8 +164,8 @@ impl Stage {
     }
 
     fn spare(&mut self, name: &str, step: &Step) -> Result<(), Failure> {
-        // Pass the leader along: while it keeps running, no election is needed, and a write
-        // (phase-2) quorum is enough.
+        // Take the current leader into account. Restarting a follower causes no election, so the
+        // remaining nodes only need to form a phase-2 (write) quorum.
         let cluster = Availability { leader: self.leader.as_deref(), ..self.availability() };
         if cluster.can_spare(name) {
             self.leader.take_if(|leader| leader.as_str() == name);
@@ -248,7 +251,8 @@ mod tests {
         assert!(refusal(&[], &[(address, "n1")]).unwrap().contains("is no address"));
     }
 
-    /// Takes one step in a cluster that n1 leads, and whose last `down` nodes are down.
+    /// Simulates one step in a cluster whose leader is n1. `down` is the number of nodes that are
+    /// down, counted from the end of the node list.
     fn take(topology: &Topology, down: usize, action: Action, node: &str) -> Result<(), Failure> {
         let down = topology.nodes.iter().rev().take(down).map(|it| it.name.clone()).collect();
         let (members, leader) = (Membership::from(topology), Some("n1".to_owned()));

@@ -1,8 +1,10 @@
-//! A copy-on-write B+tree that maps byte strings to byte strings. Clones share their nodes, and an
-//! update copies only the shared nodes on its path.
+//! A copy-on-write B+tree that maps byte strings to byte strings. Each key-value pair is called a
+//! *row*. Clones of a tree share their nodes. An update copies only the shared nodes on the path
+//! from the root to the changed leaf.
 //!
-//! In a large store, cache misses dominate the run time. All keys of a node are therefore stored in
-//! one allocation, which copies of the node share, and a search never reads a value.
+//! In a large store, CPU cache misses dominate the run time. To reduce them, a search never reads a
+//! value, and all keys of a node are stored in one allocation. A copy of a node shares that
+//! allocation with the original.
 
 use super::tree_keys::{KeysView, TreeKey, TreeKeys};
 use std::borrow::Cow;
@@ -10,7 +12,8 @@ use std::hint::black_box;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The maximum number of keys in a node. Copying a node increments one reference count per key.
+/// The maximum number of keys in a node. Larger nodes would be more expensive to copy, because a
+/// copy increments the reference count of each value or child.
 const NODE_KEYS_MAX: usize = 16;
 
 /// Adjacent nodes are merged if they have at most this many keys together. This leaves space to
@@ -26,9 +29,11 @@ pub(crate) type Value = Arc<[u8]>;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tree(Arc<TreeNode>);
 
-/// A leaf with one key per value, or an inner node with one key per child. A child's key is a lower
-/// bound for all keys in that child's subtree. The first child is an exception: searches ignore its
-/// key, so that key need not be a lower bound. Only the root can be empty.
+/// A node of the tree. Only the root can be empty.
+///
+/// In a leaf, key `i` belongs to `values[i]`. In an inner node, key `i` is a lower bound for all
+/// keys in the subtree `children[i]`. Key 0 of an inner node is an exception: searches never read
+/// it, so it need not be a valid lower bound.
 #[derive(Debug, Default)]
 struct TreeNode {
     keys: TreeKeys,
@@ -38,9 +43,11 @@ struct TreeNode {
     rows_below: usize,
 }
 
-/// Clones a slice of `Arc`s. The reference counts are read first, to bring them into the cache. The
-/// CPU can wait for several plain reads at once, whereas each atomic increment would wait for its
-/// own cache miss.
+/// Clones a slice of `Arc`s.
+///
+/// Cloning increments each reference count atomically, and the CPU handles the cache misses of
+/// atomic operations one after another. It can overlap the cache misses of plain reads. This
+/// function therefore reads all the counts first, to bring them into the cache.
 fn share<T: ?Sized>(items: &[Arc<T>]) -> Vec<Arc<T>> {
     black_box(items.iter().map(Arc::strong_count).max());
     items.to_vec()
@@ -55,7 +62,7 @@ fn touch<T>(items: &[T], word: impl Fn(&T) -> usize) -> usize {
 
 /// The source of the value that an insert stores.
 pub(crate) trait NewValue {
-    /// What an insert returns about the value that it replaces.
+    /// The information about the replaced value that an insert returns to its caller.
     type Old;
 
     fn replace(self, old: &mut Value) -> Self::Old;
@@ -98,8 +105,8 @@ impl<F: FnOnce(Option<&[u8]>) -> Value> NewValue for Made<F> {
     }
 }
 
-/// Inserts without reserving extra capacity. The usual doubling would leave a third of the memory
-/// unused.
+/// Inserts `item` without reserving extra capacity. `Vec` normally doubles its capacity when it
+/// grows, which would leave about a third of the allocated memory unused.
 fn insert_exactly<T>(items: &mut Vec<T>, at: usize, item: T) {
     items.reserve_exact(1);
     items.insert(at, item);
@@ -193,8 +200,9 @@ impl TreeNode {
         let lowest = self.key(at + 1).into_owned();
         let mut right = Arc::unwrap_or_clone(self.take_child(at + 1));
         if !right.is_leaf() {
-            // The key of a first child need not be a lower bound. The merge moves the right node's
-            // first child to a later position, where its key must be a lower bound.
+            // Key 0 of `right` may not be a valid lower bound, because searches never read key 0.
+            // After the merge, that key has a higher index, and searches do read it. So replace it
+            // with `lowest`, the parent's lower bound for `right`.
             right.splice_keys(0, 1, Some(&lowest));
         }
         let left = Arc::make_mut(&mut self.children[at]);
@@ -421,8 +429,9 @@ mod tests {
 
     type Model = BTreeMap<Vec<u8>, Value>;
 
-    /// Generates keys of several lengths. Some are prefixes of others, some contain zeros, and one
-    /// is empty. Many differ only after the four bytes that `TreeKeys` caches for comparisons.
+    /// Converts a number to a test key. The keys vary in length: some are prefixes of others, some
+    /// contain zero bytes, and one is empty. `TreeKeys` compares four cached bytes of a key first,
+    /// so many of the keys are equal in those bytes and differ only later.
     fn key(number: u32) -> Vec<u8> {
         let bytes = |digit: u8| if digit % 2 == 1 { vec![1, 1, 1, 1, digit] } else { vec![digit] };
         number.to_string().trim_start_matches('0').bytes().flat_map(|d| bytes(d - b'0')).collect()

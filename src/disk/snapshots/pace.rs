@@ -1,11 +1,12 @@
 //! Throttles the writing of a node's own snapshot.
 //!
-//! Each snapshot write delays syncs of the log, and therefore clients. However, until the snapshot
-//! is complete, the log cannot be truncated, and every overwritten row is in memory twice. The
-//! snapshot is therefore written as slowly as the log's growth allows.
+//! Writing a snapshot quickly delays the syncs of the log, and therefore client requests. Writing
+//! it slowly has costs too. Until the snapshot is complete, the log cannot be truncated, and the
+//! old value of every overwritten row must stay in memory. Both costs rise with the clients' write
+//! rate. The snapshot is therefore written slowly by default, and faster if the log grows quickly.
 //!
 //! The pace depends on the *write ratio*: the snapshot bytes written so far, divided by the bytes
-//! appended to the log in the same time.
+//! appended to the log in the same time. A low ratio means that the snapshot has to speed up.
 
 use std::time::Duration;
 
@@ -13,8 +14,9 @@ use std::time::Duration;
 /// one such write.
 const SMALL_WRITE_BYTES: usize = 128 << 10;
 
-/// Below this write ratio, the pace is `Urgent`. Clients are then overwriting rows so quickly that
-/// the old copies, which the snapshot keeps in memory, could reach a tenth of the store's size.
+/// The minimum write ratio for the `Hurried` pace. Below it, the pace is `Urgent`, to limit memory
+/// usage. At such a low ratio, the old values of overwritten rows could grow to a tenth of the
+/// store's size before the snapshot is complete.
 const HURRIED_TIMES: u64 = 16;
 
 /// The minimum write ratio for the `Steady` pace.
@@ -26,18 +28,21 @@ const SLOW_TIMES: u64 = 2 * STEADY_TIMES;
 /// The interval between writes at the `Slow` pace, which results in about 16 MiB/s.
 const SLOW_WRITE_EVERY: Duration = Duration::from_millis(8);
 
-/// The amount of log growth that is ignored, to allow for entries appended before writing began.
+/// This many bytes of log growth are left out of the write ratio. Some entries are appended before
+/// the snapshot's first write, so the ratio would otherwise start at zero.
 const HEAD_START_BYTES: u64 = 1 << 20;
 
-/// If the average throughput falls below this rate, the writer switches to large writes.
+/// If the snapshot's average throughput falls below this rate, the pace is raised to `Hurried`.
 const BYTES_PER_SECOND_MIN: f64 = (4 << 20) as f64;
 
 /// If the log has not grown for this long, no clients are writing, so a faster pace does no harm.
 const QUIET_AFTER: Duration = Duration::from_secs(1);
 
-/// The longest pause between two writes. A pause normally lasts as long as the preceding write. If
-/// a write exceeds this limit, it was mostly waiting for the disk, and an equally long pause would
-/// not help other work.
+/// The longest pause between two writes.
+///
+/// A pause normally lasts as long as the preceding write, to give other work an equal share of the
+/// disk and CPU. A write that takes longer than this limit has spent most of its time waiting
+/// instead of using those resources, so an equally long pause is not needed.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The write size and pause for the next part of a snapshot.
@@ -78,7 +83,8 @@ impl Pace {
 #[derive(Debug)]
 pub(crate) struct Pacer {
     begun: Duration,
-    /// Bytes of entries since the snapshot's slot, and when that number last changed.
+    /// The number of bytes appended to the log after the snapshot's slot, and the time at which
+    /// that number last changed.
     logged: (u64, Duration),
 }
 
@@ -87,8 +93,9 @@ impl Pacer {
         Pacer { begun, logged: (0, begun) }
     }
 
-    /// Chooses the pace from the snapshot bytes `written` and the bytes `logged` since the
-    /// snapshot's slot. `logged` is `None` if the next snapshot is already due.
+    /// Chooses the pace for the next write. `written` is the number of snapshot bytes written so
+    /// far. `logged` is the number of bytes appended to the log after the snapshot's slot, or
+    /// `None` if the next snapshot is already due.
     pub(crate) fn pace(&mut self, written: u64, logged: Option<u64>, now: Duration) -> Pace {
         let Some(logged) = logged else { return Pace::Urgent };
         if logged != self.logged.0 {

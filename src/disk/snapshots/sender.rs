@@ -1,8 +1,10 @@
-//! Serves a node's snapshot files to peers, verifies the files, and deletes old ones.
+//! Serves a node's snapshot files to peers, verifies the files, and deletes old files.
 //!
-//! Chunks are sent without verification, because the receiving peer verifies them. A peer that
-//! finds corruption restarts the transfer, which prompts this node to verify its own file. The
-//! newest file is also verified periodically, which is called *scrubbing* (see `scrub`).
+//! This node sends chunks without verifying them, because the receiving peer does that. A peer that
+//! finds corruption restarts the transfer. So when a peer starts to fetch the same file a second
+//! time, this node verifies its own copy of the file.
+//!
+//! The newest file is also verified periodically, which is called *scrubbing* (see `scrub`).
 
 use super::folder::{SnapshotFolder, failed};
 use super::reader::{Purpose, SnapshotError, SnapshotReader};
@@ -20,9 +22,11 @@ use std::time::Duration;
 /// snapshot before its transfer could finish.
 const PEER_PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// If a peer requests a file that has been marked as damaged for this long, the file is verified
-/// again. A transient read error then cannot block transfers forever, even if the node fails to
-/// write a replacement snapshot.
+/// How long a file stays marked as damaged before a peer's request triggers another verification.
+///
+/// A damaged file is not sent to peers, but the cause may have been a transient read error. Without
+/// a second verification, such an error would block transfers until this node writes a new
+/// snapshot, which may never succeed.
 const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 /// Reads chunks of snapshots for peers.
@@ -43,18 +47,22 @@ struct ServedSnapshot {
     /// The peers that have started a transfer of the file.
     readers: BTreeSet<NodeId>,
     state: FileState,
-    /// Whether the current verification is a periodic scrub, which no peer is waiting for.
+    /// Whether the current verification is a periodic scrub. If false, a peer's request triggered
+    /// the verification.
     is_scrubbed: bool,
-    /// Whether the startup code has removed the file.
+    /// Whether the file has disappeared, because the node found it damaged at startup and renamed
+    /// it.
     is_gone: bool,
 }
 
 enum FileState {
     Sound,
-    /// The file has been verified up to this offset. The reader is created in the first step.
+    /// The file is being verified. The fields are the reader, which is `None` before the first
+    /// chunk, and the offset up to which the file has been verified.
     Checking(Option<Box<SnapshotReader>>, u64),
-    /// The file was found to be damaged at this time. It is kept until a newer snapshot supersedes
-    /// it, because its metadata may still allow the node to start.
+    /// The file is damaged. The field is the time at which this was detected. The file is kept
+    /// until there is a newer snapshot, because the node can still restart from it if its metadata
+    /// is intact.
     Damaged(Duration),
 }
 
@@ -99,8 +107,8 @@ impl SnapshotSender {
         self.is_checking() && checked.all(|held| held.is_scrubbed)
     }
 
-    /// Refreshes the size of each file, because the startup code may have replaced or removed
-    /// files.
+    /// Reads the size of each file again. When the node loads a snapshot at startup, it may replace
+    /// or rename damaged files, which makes the recorded sizes outdated.
     pub(super) fn measure(&mut self) {
         for held in &mut self.held {
             match self.folder.open(held.slot) {
@@ -170,8 +178,9 @@ impl SnapshotSender {
         }
     }
 
-    /// Removes the snapshots that are older than the snapshot the log depends on, unless a peer is
-    /// still reading them.
+    /// Removes obsolete snapshots. The log continues from the newest snapshot at or before the slot
+    /// `needed`, so all older snapshots are obsolete. A snapshot that a peer is still reading is
+    /// kept.
     pub(super) fn remove_before(&mut self, needed: Slot, now: Duration) {
         let Some(needed) = self.slots().rfind(|slot| *slot <= needed) else { return };
         let is_needless = |held: &mut ServedSnapshot| {

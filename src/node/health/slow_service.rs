@@ -1,6 +1,6 @@
-//! Adds slow requests to the node's status: first the measured latencies, and then the likely
-//! cause. The latencies come from *probes*, which are small reads and writes that a node makes to
-//! test the service.
+//! Reports in the node's status that requests are slow. The message lists the measured latencies,
+//! followed by the likely cause. The latencies come from *probes*, which are small reads and writes
+//! that a node makes to test the service.
 
 use super::faults::Evidence;
 use crate::node::observe::node_status::NodeStatus;
@@ -15,12 +15,16 @@ use std::time::Duration;
 /// nodes.
 const NAMED_MAX: usize = 9;
 
-/// Roughly how many disk syncs and round trips a request takes. The disks or the network are blamed
-/// if one sync or round trip takes at least `slow_after / STEPS_PER_REQUEST`.
+/// Roughly how many consecutive steps (disk syncs and network round trips) a request needs.
+///
+/// A request counts as slow if it takes `slow_after`, which leaves `slow_after / STEPS_PER_REQUEST`
+/// for each step. If a sync or round trip takes at least that long, the status reports the disks or
+/// the network as the cause.
 const STEPS_PER_REQUEST: u32 = 4;
 
 impl<W: World, P: Peers> Evidence<'_, W, P> {
-    /// Adds this node's slow probes to the status. The leader also adds those of its peers.
+    /// If this node's probes are slow, adds their latencies to the status. On the leader, also adds
+    /// the latencies of the peers whose probes are slow.
     pub(crate) fn report_slow_service(&self, status: &mut NodeStatus) {
         let shown = |(id, _): &(NodeId, _)| *id == self.node.id() || self.leads();
         let mut slow = self.conditions().filter(shown).filter_map(|(id, it)| self.times(id, it));
@@ -60,8 +64,9 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         Some(format!("{times} at {}", self.node.name(id)))
     }
 
-    /// Returns a cause that affects all nodes alike, and a hint. The faults of single nodes are
-    /// already in the status.
+    /// Looks for a cluster-wide cause of the slow requests, and returns its description and a hint
+    /// for the operator. Faults of individual nodes are not considered, because the status already
+    /// lists them.
     fn likely_cause(&self) -> Option<(String, String)> {
         let Evidence { node, network, service, .. } = self;
         let (replica, step) = (node.replica()?, service.slow_after / STEPS_PER_REQUEST);
@@ -73,7 +78,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let sync = *syncs.get(governing.quorums().phase2() - 1)?;
         let distance = network.outlook.distance(leader, node.now());
         let distance = distance.max(network.outlook.election_distance(governing, node.now()));
-        // A saturated link also has long round trips, so do not blame the distance in that case.
+        // Long round trips normally mean that the nodes are far apart. But they also occur when the
+        // leader's links are saturated, and then distance must not be reported as the cause.
         let is_saturated = self.condition(leader).is_some_and(|it| it.has_moving_batches);
         let (why, next) = if Duration::from_millis(sync) >= step {
             let why = format!("the disks of the fastest quorum take {sync} ms for a sync");

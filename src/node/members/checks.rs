@@ -1,7 +1,8 @@
 //! Checks that the cluster would stay available and keep its data after a membership change.
 //!
-//! The leader runs these checks before it proposes the change. A mistake may be impossible to undo,
-//! because replacing a configuration requires a quorum of that configuration.
+//! The leader runs these checks before it proposes the change, because a bad change may be
+//! impossible to undo. If the new configuration has no quorum, it cannot choose the entry that
+//! would change the membership back.
 
 use crate::node::health::connections::Absence;
 use crate::node::state::network::Network;
@@ -112,12 +113,15 @@ pub(super) fn idle_voter(
     next.member(idle).map(|member| member.name.clone())
 }
 
-/// Returns an error unless enough acceptors of `next` are available to elect a leader. An acceptor
-/// counts if it responds and still has its log. Each log has a random id, the voter generation,
-/// which must match the id listed in `next`.
+/// Returns an error unless enough acceptors of `next` are available to elect a leader.
 ///
-/// This check ignores lag and faulty disks or links. An operator cannot override the check, so a
-/// stricter one would block the very membership changes that repair such faults.
+/// An acceptor is available if it responds and has not lost its log. Every new log gets a random
+/// ID, the *voter generation*. An acceptor has therefore lost its log if it reports a different
+/// generation than `next` lists for it.
+///
+/// An acceptor counts as available even if it lags, or has a faulty disk or link. Repairing such
+/// faults may require a membership change. A stricter check could block that change, and the
+/// operator cannot override this check.
 fn no_quorum(
     next: &Configuration,
     answers: &impl Fn(NodeId) -> bool,
@@ -144,9 +148,11 @@ fn no_quorum(
 
 /// Returns an error if removing a learner could lose data.
 ///
-/// A departing learner drops its store, and the logs may already be truncated. So at least one
-/// remaining learner must respond, have a store, and be caught up. In addition, enough remaining
-/// learners must have a durable copy of the state up to the truncation point.
+/// A removed learner deletes its store (its copy of the data). If the logs have been truncated, the
+/// data cannot be rebuilt from them. Two conditions must therefore hold:
+///
+/// * At least one remaining learner responds, has a store, and is caught up.
+/// * Enough remaining learners have durably applied all entries that were truncated.
 fn last_store(
     now: &Configuration,
     next: &Configuration,
@@ -159,8 +165,8 @@ fn last_store(
         if *id == node.id() {
             return node.applied.store().is_some();
         }
-        // In the first configuration, every learner starts with a store. So assume that a learner
-        // has a store unless it has reported otherwise.
+        // A learner may not have reported yet whether it has a store. If the membership has never
+        // changed, assume that it does, because all initial learners start with a store.
         let is_silent = network.outlook.peer(*id).is_none_or(|peer| peer.keeps_store.is_none());
         let has_one = network.outlook.has_reported_store(*id) || (is_silent && now.number.0 == 1);
         has_one && network.answers(*id, node.now())
@@ -188,9 +194,9 @@ fn last_store(
     let dropped = network.copies.dropped(node);
     let (holding, lacking): (Vec<NodeId>, Vec<NodeId>) =
         staying().partition(|id| has_store(id) && holds(*id, dropped, node, network));
-    // A store is disputed if it differs from another store. While the departing store is disputed,
-    // the other learners cannot get a snapshot, so waiting would not produce more copies. Require
-    // only one copy in that case.
+    // Stores are *disputed* if their contents differ and no majority shows which is correct. During
+    // a dispute, new snapshots are not sent, so a lagging learner cannot obtain the truncated data.
+    // Waiting for more copies would then be futile, so require only one.
     let needed = if is_disputed { 1 } else { copies_needed(next, staying().count()) };
     let is_short = holding.len() < needed && dropped > Slot(0) && !planted!(LastCopyLeaves);
     is_short.then(|| {
@@ -208,11 +214,11 @@ fn last_store(
     })
 }
 
-/// Returns whether a learner has applied `slot` and would still have it after a crash.
+/// Returns whether a learner has applied `slot`, and would not lose that slot in a crash.
 ///
-/// Below cluster version 4, a learner reports the slot of its snapshot, but not how much of its log
-/// is durable. At those versions, a learner that has the slot and a healthy disk is assumed to have
-/// stored it.
+/// Below cluster version 4, a learner reports only the slot of its latest snapshot as durable, even
+/// if later slots are durable in its log. At those versions, `slot` is also assumed to be durable
+/// if the learner knows that it is chosen and the learner's disk is healthy.
 fn holds(id: NodeId, slot: Slot, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
     let is_durable = network.copies.durable(id) >= slot;
     if id == node.id() {

@@ -1,4 +1,5 @@
-//! Converts recorded events to their displayed form, with node names and text.
+//! Converts recorded protocol events to the form that is shown to users. Node IDs are replaced by
+//! names, and the details of each event are described in words.
 
 use super::recorder::{Detail, Recorded};
 use crate::paxos::ballot::NodeId;

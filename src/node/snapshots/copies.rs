@@ -1,11 +1,13 @@
 //! Ensures that enough disks hold the data before logs are truncated.
 //!
-//! A node without a store cannot write a snapshot of the data, so it relies on the snapshots of
-//! other nodes. The leader lets it truncate its log once min(Q2, configured learners) stores hold a
-//! snapshot of the entries. Q2 is the size of a phase 2 quorum.
+//! Only learners have a *store*, which is a copy of the key-value data. A node without a store
+//! cannot write a snapshot of the data. Before such a node may truncate its log, enough learners
+//! must therefore hold a snapshot that covers the entries. The leader checks this. The required
+//! number is the size of a phase-2 quorum, or all configured learners if there are fewer.
 //!
-//! A related rule in `members/checks.rs` lets a learner leave once min(Q2, remaining learners)
-//! stores have durably applied all truncated entries.
+//! `members/checks.rs` has a similar rule for removing a learner. The remaining learners that have
+//! durably applied all truncated entries must be as many as a phase-2 quorum. If fewer learners
+//! remain, all of them must have applied those entries.
 
 use super::comparison::Comparison;
 use crate::node::state::network::Network;
@@ -20,11 +22,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tracing::{error, warn};
 
-/// A truncation point that is not chosen within this time is proposed again.
+/// If the leader's proposal to truncate the logs is not chosen within this time, the leader
+/// proposes it again.
 const PROPOSE_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
-/// How often the leader checks whether nodes without a store may truncate their logs. The interval
-/// is short, because a node that reports low disk space has only half a log segment left.
+/// How often the leader checks whether nodes without a store may truncate their logs. The leader
+/// must react quickly: by the time a node reports low disk space, it can only write another half of
+/// a log segment.
 const RELEASE_EVERY: Duration = Duration::from_millis(100);
 
 /// Decides, on the leader, when nodes without a store may truncate their logs.
@@ -34,8 +38,9 @@ pub(super) struct Release {
     looked: Duration,
     /// The slot of the last proposed truncation, and the time of the proposal.
     proposed: (Slot, Duration),
-    /// Set after a forced truncation, until enough stores hold a snapshot that covers this slot.
-    /// The leader forces a truncation when a node without a store runs out of disk space.
+    /// The slot of the last *forced* truncation. If a node without a store runs out of disk space,
+    /// the leader lets it truncate its log even though too few stores hold a snapshot. This field
+    /// is cleared once enough stores hold a snapshot that covers the slot.
     too_few_copies: Option<Slot>,
 }
 
@@ -45,8 +50,9 @@ impl Release {
         self.too_few_copies.map(|_| (TOO_FEW_COPIES.into(), MORE_COPIES.into()))
     }
 
-    /// On the leader, proposes a truncation point at the newest slot for which enough stores hold
-    /// identical snapshots. `has_room` is whether this node's own log has disk space.
+    /// On the leader, finds the newest slot for which enough stores hold identical snapshots, and
+    /// proposes truncating the logs up to that slot. `has_room` is whether this node has free disk
+    /// space for its own log.
     pub(super) fn tick(
         &mut self,
         has_room: bool,
@@ -84,8 +90,8 @@ impl Release {
         let has_dropped = droppable.max(replica.truncation_point()) > Slot(0);
         let is_single =
             !waiting.is_empty() && stores.len() < 2 && (on_any.is_some() || has_dropped);
-        // Do not truncate during a membership change, which could remove the stores that were
-        // counted.
+        // Do not truncate during a membership change. The change could remove the learners whose
+        // snapshots make the truncation safe.
         let may_move =
             !waiting.is_empty() && !replica.is_changing() && !comparison.dispute().is_open();
         let (proposed, when) = self.proposed;

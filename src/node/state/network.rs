@@ -1,8 +1,9 @@
-//! The driver's interface to its peers. It sends messages, tracks each peer's health, and derives
-//! timeouts from measured delays.
+//! The interface through which a node's event loop communicates with its peers. It sends messages,
+//! tracks each peer's health, and derives timeouts from measured delays.
 //!
-//! It also remembers each acceptor's highest *pledge* (promise or vote). Sending that pledge back
-//! lets the acceptor detect that its log was rolled back.
+//! It also remembers the highest *pledge* (promise or vote) received from each acceptor, and sends
+//! that pledge back to the acceptor after a reconnect. If the pledge is missing from the acceptor's
+//! log, the acceptor knows that its log was rolled back to an older state.
 
 use super::late_heartbeats::LateHeartbeats;
 use super::node::Node;
@@ -28,7 +29,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A peer is suspected after this many election timeouts of silence.
+/// A peer counts as unresponsive after it has been silent for this many election timeouts.
 pub(crate) const SILENT_ELECTIONS: u32 = 2;
 
 /// How often the transport is polled for connection problems, such as one-way links.
@@ -76,7 +77,8 @@ impl<P: Peers> Network<P> {
         self.links.protocol(peer) >= Some(protocol)
     }
 
-    /// Returns whether the peer understands fault reports. Older versions do not.
+    /// Returns whether the peer understands the messages in which nodes report their faults. Peers
+    /// that run an older version do not.
     pub(crate) fn takes_reports(&self, peer: NodeId) -> bool {
         self.supports(peer, CONDITIONS_PROTOCOL)
     }
@@ -94,7 +96,8 @@ impl<P: Peers> Network<P> {
         self.links.backlogged()
     }
 
-    /// Reports the progress of large messages to the replica. Called once per tick.
+    /// Reports to the local replica how far the transfer of large messages has progressed for each
+    /// peer. Called once per tick.
     pub(crate) fn observe_lanes(&self, replica: &mut Replica<Bytes>) {
         replica.observe_lanes(|peer| self.links.bulk_lane(peer));
     }
@@ -105,8 +108,9 @@ impl<P: Peers> Network<P> {
         self.late_heartbeats.heard(from, message, now);
     }
 
-    /// Redelivers a peer's last heartbeat or acknowledgement if other traffic is delaying the next
-    /// one. Called once per tick.
+    /// Prevents needless elections when heartbeats are queued behind other traffic. If a peer's
+    /// next heartbeat or heartbeat acknowledgement is late for that reason, this delivers the
+    /// peer's previous message to the local replica again. Called once per tick.
     pub(crate) fn repeat_late_heartbeats(&mut self, node: &mut Node<impl World>) {
         let (now, links) = (node.now(), &self.links);
         let socket_bytes = |peer| Some(links.bulk_lane(peer)?.socket_bytes);
@@ -115,8 +119,8 @@ impl<P: Peers> Network<P> {
             self.late_heartbeats.take_due(now, self.timing, fills_line, socket_bytes)
         {
             let Some((replica, effects)) = node.protocol() else { return };
-            // A redelivered message may sustain the current leader, but must not revive a former
-            // one.
+            // Repeat a heartbeat only if its sender is still the leader, and an acknowledgement
+            // only if this node still leads. A former leader must not appear to be active again.
             let is_current = match statement {
                 Statement::Heartbeat { .. } => replica.status().leader == Some(from),
                 _ => replica.is_leading(),
@@ -150,7 +154,7 @@ impl<P: Peers> Network<P> {
         self.findings.get(&id).copied().unwrap_or_default()
     }
 
-    /// Returns the number of nodes that are running in more than one process.
+    /// Returns the number of node IDs that are in use by more than one process at once.
     pub(crate) fn duplicated_nodes(&self) -> usize {
         self.findings.values().filter(|it| it.duplicate.is_some()).count()
     }
@@ -174,11 +178,12 @@ impl<P: Peers> Network<P> {
         }
     }
 
-    /// Records an acceptor's highest pledge, to be sent back to it after a reconnect.
+    /// Records an acceptor's highest pledge, to be sent back to the acceptor after a reconnect.
     ///
-    /// If the ballot has changed, the previous pledge is sent back at once, before it is forgotten.
-    /// The acceptor's log may have been rolled back between the two pledges, and only the previous
-    /// pledge can reveal that.
+    /// If `pledge` has a different ballot than the recorded pledge, the recorded pledge is also
+    /// sent back now, because it is about to be overwritten. Suppose that the acceptor's log was
+    /// rolled back between the two pledges. The log then contains the new pledge but lacks the old
+    /// pledge, so only the old pledge reveals the rollback.
     pub(crate) fn remember_pledge(
         &mut self,
         of: NodeId,
@@ -223,8 +228,8 @@ impl<P: Peers> Network<P> {
     /// Adapts the replica's timeouts to the current measurements.
     pub(crate) fn retime(&mut self, replica: &mut Replica<Bytes>, now: Duration) {
         if replica.is_client() {
-            // A node without a role gets few heartbeats, so their spacing does not reflect the
-            // network.
+            // This node is not a proposer, acceptor or learner, so the leader rarely sends it
+            // heartbeats. The long intervals between them must not be mistaken for network delay.
             self.outlook.forget_gap();
         }
         if !replica.is_leading() && replica.passes_on_to().is_some() {

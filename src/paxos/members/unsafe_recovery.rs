@@ -3,26 +3,30 @@
 //! No protocol can do this safely. An operator declares that the lost nodes will never return, and
 //! this module appends the following to the log of one survivor:
 //!
-//! 1. A value for each slot above the chosen prefix. This is the value known to be chosen, or else
-//!    the vote with the highest ballot among the survivors, or else a no-op.
+//! 1. A value for each slot above the chosen prefix. If a value is known to be chosen, it is used.
+//!    Otherwise the survivors' vote with the highest ballot is used. A slot without any vote gets a
+//!    no-op.
 //! 2. A configuration that contains only the survivors.
-//! 3. α no-ops, because a configuration takes effect α slots after it is chosen.
+//! 3. Enough no-ops for that configuration to take effect. A configuration takes effect a fixed
+//!    number of slots after its own slot (α in "Paxos Made Simple").
 //!
 //! The normal protocol then resumes, and the other survivors fetch these entries through catch-up.
 //!
-//! Another survivor may hold chosen values that this log lacks. This happens if it was interrupted
-//! during catch-up, after logging the values but before extending its chosen prefix. Such a value
-//! is passed in as a [`known_chosen`] vote, whose ballot is higher than all others.
+//! Step 1 must also use chosen values that only another survivor knows. A survivor can hold such
+//! values above its own chosen prefix, if it fetched them from a peer and stopped before it could
+//! extend the prefix. The caller passes each such value as a [`known_chosen`] vote, whose ballot is
+//! higher than all others.
 //!
-//! The procedure is phase 1 with only the surviving acceptors ("Paxos Made Simple" §2.2, P2c).
-//! Every chosen value has votes from a phase-2 quorum. So no write is lost if the lost acceptors
-//! are fewer than a phase-2 quorum and all survivors kept their votes. Otherwise, the lost
-//! acceptors may have chosen values that no survivor knows.
+//! The procedure amounts to running Paxos phase 1 with only the surviving acceptors ("Paxos Made
+//! Simple" §2.2, P2c). Every chosen value has votes from a phase-2 quorum. If the lost acceptors
+//! are fewer than a phase-2 quorum, at least one survivor has therefore voted for each chosen
+//! value. No write is then lost, provided that all survivors kept their votes. Otherwise, values
+//! that no survivor knows may have been chosen.
 //!
 //! Recovery must never be applied to two logs of one cluster, or while the lost nodes could still
-//! choose values. This module cannot verify that; [`recovery_records`] rejects only the mistakes
-//! that are visible in the log. Repeating a recovery on the same log, for example after a crash,
-//! gives the same result.
+//! choose values. This module cannot verify either condition; [`recovery_records`] rejects only the
+//! mistakes that are visible in the log. Repeating a recovery on the same log, for example after a
+//! crash, gives the same result.
 
 use crate::paxos::ballot::{
     Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, Slot, VoterGeneration,
@@ -44,19 +48,21 @@ pub struct UnsafeRecovery<V> {
     pub configuration: Configuration,
     /// The highest slot for which any survivor holds a vote or a value.
     pub last: Slot,
-    /// Votes of other survivors that take precedence over this log's votes, and values that those
-    /// survivors know to be chosen.
+    /// The votes collected from the other survivors. They include votes with a higher ballot than
+    /// the vote in the log that is being recovered, and values that are known to be chosen.
     pub votes: Vec<Vote<V>>,
 }
 
-/// Returns the highest possible ballot. No proposer can reach it, because `dispatch` rejects
-/// implausibly high ballots.
+/// Returns the highest possible ballot. No real vote can have this ballot, because nodes reject
+/// messages with implausibly high ballots (see `dispatch`).
 fn above_all() -> Ballot {
     Ballot { number: ProposalNumber::from_raw(u64::MAX), incarnation: Incarnation(u64::MAX) }
 }
 
-/// Represents a chosen value as a vote that outranks every real vote. This lets chosen values be
-/// sent and stored in the existing lists of votes, where older releases also handle them correctly.
+/// Represents a chosen value as a vote whose ballot is higher than that of every real vote.
+///
+/// Messages and the recovery file therefore need no separate field for chosen values. Older
+/// releases handle such a vote correctly too, because they pick the vote with the highest ballot.
 pub fn known_chosen<V>(slot: Slot, entry: Arc<Entry<V>>) -> Vote<V> {
     Vote { slot, ballot: above_all(), entry }
 }
@@ -79,7 +85,7 @@ pub enum UnsafeRecoveryError {
     Fenced,
     /// The log holds slots that the recovery file does not cover.
     HoldsMore {
-        /// The slot that the log reaches.
+        /// A slot beyond `known` for which the log holds a vote or a value.
         holds: Slot,
         /// The last slot that the recovery file covers.
         known: Slot,
@@ -159,7 +165,8 @@ pub fn recovery_records<V: Value>(
         return Err(UnsafeRecoveryError::HoldsMore { holds, known: recovery.last });
     }
     let records = entries_until(recovered, recovery, at, end);
-    // Entries after `recovery.last` are allowed only if an interrupted attempt wrote them.
+    // The log may have entries after `recovery.last` only if an earlier, interrupted attempt at
+    // this recovery wrote them. Such entries are identical to those in `records`.
     let is_ours = |slot: &Slot, entry: &Arc<Entry<V>>| {
         let ours = Record::Learned { slot: *slot, entry: Arc::clone(entry) };
         records.contains(&ours)

@@ -1,11 +1,14 @@
-//! The mark that identifies which leader originally proposed an entry. The `stamps` module adds it
-//! to entries.
+//! Defines the *mark* of a log entry, which identifies the leader that originally proposed the
+//! entry. The `stamps` module adds a mark to new entries. The state machine uses the marks to skip
+//! an old leader's entry if it follows a newer leader's entry in the log.
 
 use crate::paxos::ballot::{Ballot, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
 
-/// A leader's term. Later terms compare higher. The configuration is compared first, because
-/// ballots increase only within a configuration, and may start lower in the next one.
+/// A leader's term. Later terms compare as greater.
+///
+/// Terms are ordered by configuration number first, and then by ballot. The ballot alone would not
+/// be enough, because a leader in a new configuration may have a lower ballot than its predecessor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Leadership {
     /// The configuration that elected the leader.
@@ -19,7 +22,8 @@ pub struct Leadership {
 pub struct Mark {
     /// The leader's term.
     pub leadership: Leadership,
-    /// A slot that the leader had already applied when it proposed the entry. The leader thereby
-    /// asserts that the log up to this slot contains no entry from a newer leader.
+    /// A slot that the leader had already applied when it proposed the entry. The leader guarantees
+    /// that no entry up to this slot comes from a newer leader. A node that has skipped those
+    /// entries can therefore take `leadership` as the latest term, without seeing their marks.
     pub applied: Slot,
 }

@@ -1,6 +1,7 @@
 //! Generates the deployment configuration for a migration from etcd, as a host group in an
-//! Ansible-style inventory. The group replaces each etcd member with a *sidecar*, a proxy that
-//! serves etcd's API on behalf of our cluster.
+//! Ansible-style inventory. The group has one *sidecar* for each etcd member. A sidecar is a proxy
+//! that serves the etcd API in place of that member, and forwards the requests to the Paxos
+//! cluster.
 //!
 //! The generated configuration must never admit a client that etcd would refuse.
 
@@ -18,11 +19,12 @@ const PORT_MIN: u16 = 1024;
 /// The maximum length of a sidecar's host name in the inventory.
 const NAME_BYTES_MAX: usize = 56;
 
-/// Appended to an etcd member's name to form its sidecar's name in the inventory.
+/// The suffix that is appended to an etcd member's name to form its sidecar's name in the
+/// inventory.
 ///
-/// Users often give our nodes the same names as their etcd members. Inventory entries with the same
-/// name share their variables, so without the suffix, the sidecar's address (`ansible_host`) would
-/// overwrite the node's address.
+/// Users often name the new Paxos nodes after their etcd members. Without the suffix, a sidecar and
+/// a node would then have the same name, and the inventory would treat them as one host. The
+/// sidecar's address (`ansible_host`) would overwrite the node's address.
 const HOST_SUFFIX: &str = "-api";
 
 const ABOUT_HOSTS: [&str; 2] = [
@@ -60,9 +62,11 @@ fn urls(member: &Member) -> Vec<Url> {
     urls
 }
 
-/// Returns the addresses that a member listens on. For the member that we connected to, they come
-/// from its command-line flags. For any other member, they are guessed from its advertised URLs,
-/// assuming that it uses the same loopback ports as the first.
+/// Returns the addresses on which `member` listens for clients.
+///
+/// The exact addresses are known only for the etcd member that this command connected to, from that
+/// member's command-line flags. For any other member, the addresses are guessed: they are those of
+/// its advertised URLs, plus the loopback addresses of the connected member.
 fn ports(etcd: &Installation, member: &Member) -> Vec<Listen> {
     let flag = etcd.flag("listen-client-urls").unwrap_or_default();
     let known: Vec<_> = flag.split(',').filter_map(|url| Some(Url::parse(url)?.port)).collect();

@@ -34,7 +34,8 @@ struct Contents {
     identity: (Pem, Pem),
     authorities: Option<Pem>,
     revocations: Option<Pem>,
-    /// The number of currently valid client CAs, which is used to detect that a CA has expired.
+    /// The number of client CAs that were valid at the last reload. When a CA expires, the file
+    /// stays the same but this number changes, which causes the TLS configuration to be rebuilt.
     signers: usize,
 }
 
@@ -46,8 +47,9 @@ fn optional(file: Option<&Path>) -> Result<Option<Pem>, String> {
     file.map(Pem::read).transpose()
 }
 
-/// Replaces `used` with `read` if the content has changed and passes `check`, which receives the
-/// old and the new content. Returns whether it was replaced.
+/// Replaces `used`, the content in use, with `read`, the content that was just read from the file.
+/// This happens only if the two differ and `check(old, new)` succeeds. Returns whether `used` was
+/// replaced.
 fn replace<T: PartialEq, U>(
     used: &mut T,
     read: Result<T, String>,

@@ -1,8 +1,9 @@
 //! A single etcd watch. It tracks its position in the store's history, long-polls the cluster for
 //! pages of events, and converts the events to etcd's format.
 //!
-//! A revision with many events can span several pages. The watch collects all of those pages in
-//! memory before it sends the events, and needs a permit to do so.
+//! A revision with many events can span several pages. The watch buffers all of those pages before
+//! it sends the events to the client. To limit memory usage, a watch must acquire one of a few
+//! shared permits before it buffers such a revision.
 
 use super::memory::Charge;
 use super::requests::key_value;
@@ -22,19 +23,21 @@ use prost::Message;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long a poll waits for an event. If a node hangs, the watch fails over after about this time.
+/// How long a node keeps a poll open while there are no events. If the node hangs, the watch
+/// switches to another node after about this time.
 pub(super) const POLL_WAIT: Duration = Duration::from_secs(4);
 
-/// The timeout of a poll. The cluster client fails over if a node has not responded within a third
-/// of the timeout, so a third must be long enough for `POLL_WAIT`.
+/// The total timeout of a poll, including retries. The sidecar tries another node if it gets no
+/// response within a third of a request's timeout. A healthy node may take `POLL_WAIT` to respond,
+/// so the timeout is three times as long.
 const POLL_TIMEOUT: Duration = POLL_WAIT.saturating_mul(3);
 
 /// How long a watch with `progress_notify` stays idle before it gets a progress notification.
 /// etcd's default is ten minutes; five seconds is the value that kubeadm configures.
 const NOTIFY_AFTER: Duration = Duration::from_secs(5);
 
-/// If the client allows fragments, a new message is started once the current one has reached this
-/// size.
+/// The size at which a response is split into several messages, if the client has set the watch's
+/// `fragment` option.
 const FRAGMENT_BYTES: usize = 512 << 10;
 
 /// Values of `WatchCreate::filters` and of `Event::kind`.
@@ -42,8 +45,8 @@ const NO_PUT: i32 = 0;
 const NO_DELETE: i32 = 1;
 const DELETE: i32 = 1;
 
-/// The result of a poll: the watch's id, the next page, and the permit for a multi-page revision if
-/// the poll acquired one.
+/// The result of a poll. The fields are the watch's ID, the next page of events, and an optional
+/// permit. The permit is present if the poll acquired it in order to buffer a multi-page revision.
 pub(super) type Polled = (i64, Result<Events, Failure>, Option<Place>);
 
 pub(super) struct Watcher {
@@ -141,8 +144,9 @@ impl Watcher {
         Abortable::new(Box::pin(polling), registration)
     }
 
-    /// Consumes a page and advances the position. Returns the events of all complete revisions,
-    /// grouped into one vector per message.
+    /// Processes a page of events, and advances the watch's position. Returns the events of the
+    /// revisions that have now been received completely. Each inner vector becomes one message to
+    /// the client.
     pub(super) fn take(&mut self, Events { events, next }: Events) -> Vec<Vec<etcd::Event>> {
         self.poll.from = next;
         self.partial.extend(events);

@@ -1,4 +1,5 @@
-//! Computes a usage report by scanning the keys that the client may read.
+//! Computes a storage usage report (numbers of keys and bytes) by scanning the keys that the client
+//! has permission to read.
 
 use super::{LeaseUsage, Usage, UsagePart};
 use crate::store::cost::{Meter, work_of_row};
@@ -13,7 +14,9 @@ use bytes::Bytes;
 use std::ops::Bound;
 
 impl<S: ReadEngine> View<S> {
-    /// Returns the usage under `prefix`. If `meter` cancels the scan, the result must be discarded.
+    /// Returns the storage usage of the keys that start with `prefix`. `meter` counts the work
+    /// done, and can cancel the scan. The result is then incomplete, and the caller must discard
+    /// it.
     pub(in crate::store) fn usage(
         &self,
         prefix: &Bytes,

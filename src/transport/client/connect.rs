@@ -23,12 +23,15 @@ const LOOK_UP_SHARE: f64 = 0.8;
 /// the query is forwarded to name servers outside Kubernetes, which may be slow.
 const SERVICE_LOOK_UP_MAX: Duration = Duration::from_millis(500);
 
-/// The interval between attempts to connect to a pod. kube-proxy updates its rules once a second.
+/// The interval between attempts to connect to a pod. A new attempt may succeed as soon as
+/// kube-proxy has updated its routing rules, which it does once a second.
 const NEXT_ATTEMPT_AFTER: Duration = Duration::from_millis(400);
 
 /// If the TCP connection is not established within this time, a client tries the next node in
-/// parallel. The kernel completes the TCP handshake even when the node is busy, so a delay means
-/// that the host is far away or that packets are being dropped.
+/// parallel.
+///
+/// A busy node does not cause such a delay, because its kernel completes the TCP handshake. A delay
+/// therefore means that the host is far away, or that packets are being dropped.
 pub(crate) const SILENT_AFTER: Duration = Duration::from_millis(200);
 
 tokio::task_local! {
@@ -67,7 +70,8 @@ async fn connect(
     limit: Duration,
 ) -> Result<TcpStream, DialError> {
     match service_of_pod(host).filter(|_| is_in_pod()) {
-        // Do not fall back to the last known address, because a recreated pod gets a new address.
+        // Unlike for other hosts, a failed DNS lookup does not fall back to the last known address.
+        // The pod may have been recreated, which gives it a new address.
         Some(service) => {
             let own = look_up(host, limit, names::look_up(host, port));
             connect_to_pod((&service, port), own, target).await
@@ -92,13 +96,14 @@ fn service_of_pod(host: &str) -> Option<String> {
     })
 }
 
-/// Connects to a pod through its Service, and falls back to the pod's own address. The Service is
-/// preferred because its address never changes. A recreated pod has a new address, and DNS caches
-/// return the old address for up to 30 seconds.
+/// Connects to a pod through its Kubernetes Service, and falls back to the pod's own address. The
+/// Service is preferred because its address never changes. A recreated pod has a new address, and
+/// DNS caches return the old address for up to 30 seconds.
 ///
-/// A Service routes all packets of one connection attempt to the same pod, so an attempt hangs if
-/// that pod has been deleted. This function therefore keeps starting parallel attempts, and returns
-/// the result of the first to finish. The dial timeout limits their number.
+/// The Service may still route a connection attempt to a deleted pod. That attempt hangs even after
+/// the new pod is ready, because retransmitted packets follow the same route. This function
+/// therefore starts additional attempts at regular intervals, and returns the result of the first
+/// attempt to finish. The caller's dial timeout limits the number of attempts.
 async fn connect_to_pod(
     service: (&str, u16),
     own: impl Future<Output = Result<impl IntoIterator<Item = SocketAddr>, DialError>>,
@@ -122,9 +127,11 @@ async fn connect_to_pod(
     }
 }
 
-/// Waits for a name lookup, for at most a fraction of the dial timeout `limit`. A resolver can take
-/// much longer than the dial timeout to report an unknown name. Giving up before the whole dial
-/// times out lets the error identify name resolution as the cause.
+/// Waits for the result of a DNS lookup, but gives up shortly before the dial timeout `limit`.
+///
+/// A resolver can take much longer than `limit` to report an unknown name. By giving up first, this
+/// function can report a name resolution error, where the user would otherwise see a generic
+/// timeout.
 ///
 /// A lookup that times out continues in the background, and the next dial uses its result.
 async fn look_up<T>(

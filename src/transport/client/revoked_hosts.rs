@@ -113,8 +113,9 @@ impl Revocations {
 
     fn from_text(text: &str) -> Result<Revocations, RevocationFileError> {
         let mut all = Revocations::default();
-        // Also split at a lone carriage return. Otherwise a file with such line endings would be
-        // read as one line, and only its first key or comment would be seen.
+        // Treat a carriage return without a line feed as a line ending too. Otherwise a file with
+        // such line endings would be read as a single line, and every key after its first line
+        // would be ignored.
         for (number, line) in (1..).zip(text.lines().flat_map(|line| line.split('\r'))) {
             let line = line.split_whitespace().take(2).collect::<Vec<_>>().join(" ");
             if line.is_empty() || line.starts_with('#') {
@@ -142,8 +143,9 @@ impl Revocations {
                 CERTIFICATES => all.certificates.push(RevokedCertificates::parse(section)?),
                 KEYS => all.keys.extend(section.strings()?),
                 SHA1_HASHES | SHA256_HASHES => all.hashes.extend(section.strings()?),
-                // This section has two strings: the signer's key, which was read above, and the
-                // signature. Like OpenSSH, skip the signature without verifying it.
+                // Unlike other sections, a signature section consists of two strings. The first,
+                // the signer's key, is already in `section`. The second is the signature, which is
+                // skipped without verification, as in OpenSSH.
                 SIGNATURE => _ = file.string()?,
                 EXTENSION => section.skip_extension()?,
                 _ => return None,

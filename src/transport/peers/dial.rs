@@ -1,8 +1,9 @@
 //! Connects to a peer, logs in, and exchanges hello frames.
 //!
-//! Every connection between nodes starts in [`LinkContext::log_in`]. The TCP connection is either
-//! dialled directly or made by a *call-back*: a peer that cannot be dialled *offers* to open TCP
-//! connections to this node on request.
+//! Every connection between nodes starts in [`LinkContext::log_in`]. Normally this node dials the
+//! peer directly. A peer that cannot be dialled, for example behind NAT, sends this node an *offer*
+//! to connect in the opposite direction. This node can then request a *call-back*: the peer opens
+//! the TCP connection, and this node logs in over it.
 
 use super::PeerAddress;
 use super::call_back::{Ways, race, request, until_offer};
@@ -57,8 +58,8 @@ pub(crate) struct OpenLink {
     pub(crate) changes: Changes,
     /// Whether the peer's protocol version supports call-backs.
     pub(super) takes_offers: bool,
-    /// The *presence* message that followed the peer's hello frame, which identifies the peer's
-    /// process. Older versions do not send it.
+    /// The *presence* message, which the peer sends after its hello frame to identify its process.
+    /// `None` if the peer's version is too old to send this message.
     pub(super) presence: Option<Presence>,
 }
 
@@ -106,8 +107,10 @@ impl Failure {
         }
     }
 
-    /// Returns whether this failure shows that the peer's process has died. This requires a refused
-    /// connection at `of_link`, the address of the link that broke. A refusal at another address
+    /// Returns whether this failure to reconnect shows that the peer's process has died.
+    ///
+    /// `of_link` is the IP address and port at which the peer was last connected. If that address
+    /// refuses the connection, the process has stopped listening. A refusal at another address
     /// proves nothing, because the peer's name may now resolve to a different host.
     pub(super) fn shows_death(&self, of_link: Option<SocketAddr>) -> bool {
         of_link.is_some_and(|address| self.refused_at.contains(&address))
@@ -132,9 +135,10 @@ impl LinkContext {
             by_way_of: None,
         };
         let keys = self.keys.load_full();
-        // russh rejects an expired certificate before the remote node can check it, so offer the
-        // plain key instead. The remote node knows the keys of members, and decides whether to
-        // accept it.
+        // If this node's certificate has expired, log in with the plain key instead. The SSH
+        // library (russh) would reject the certificate before the peer's own authentication code
+        // could see it. The peer knows the keys of all members, and decides whether to accept the
+        // plain key.
         let identity = if keys.peer_certificate_expired(SystemTime::now()) {
             ClientIdentity::Key(keys.peer_key.clone())
         } else {
@@ -150,9 +154,12 @@ impl LinkContext {
         Ok((connection, endpoint))
     }
 
-    /// Races a direct dial against a call-back. The winner is the first to complete its login, not
-    /// the first to connect. A peer behind a NAT has a private address, so the direct dial may
-    /// connect to an unrelated host that has the same address on this node's network.
+    /// Tries a direct dial and a call-back concurrently, and returns the first connection on which
+    /// the login succeeds.
+    ///
+    /// An established TCP connection is not enough to decide. A peer behind NAT has a private
+    /// address, so the direct dial may connect to an unrelated host that has the same address on
+    /// this node's network.
     async fn by_either_way(
         &self,
         peer: NodeId,
@@ -168,8 +175,8 @@ impl LinkContext {
             let login = Box::pin(log_in_on(stream, endpoint, identity, settings));
             login.await.map_err(|error| error.to_string())
         };
-        // Do not give up on a call-back until the direct dial has failed, because an offer may
-        // still arrive.
+        // This future cancels the call-back if the peer has not offered one. It first waits for the
+        // direct dial to fail, because an offer may still arrive in the meantime.
         let unoffered = async {
             has_failed.cancelled().await;
             until_offer(call_backs, peer, false).await;
@@ -200,8 +207,8 @@ impl LinkContext {
         Ok(connection)
     }
 
-    /// Returns the ID and address of each peer that this node has reached by a direct dial. Only
-    /// peers that have sent a call-back offer are included.
+    /// Returns the ID and address of each peer that has offered call-backs, but that this node was
+    /// able to dial directly.
     pub(super) fn dialled(&self) -> Vec<(NodeId, String)> {
         let offering: Vec<NodeId> = self.call_backs.offers.borrow().keys().copied().collect();
         let linked = self.routes.linked.borrow();
@@ -209,7 +216,7 @@ impl LinkContext {
         dialled.take(DIALLED_MAX).collect()
     }
 
-    /// Dials a peer, and opens this subsystem.
+    /// Dials a peer, and opens a channel to the SSH subsystem `subsystem`.
     pub(crate) async fn open(
         &self,
         address: &PeerAddress,
@@ -261,7 +268,8 @@ impl LinkContext {
         let theirs = frame::decode_hello(&first.body).map_err(|e| e.to_string())?;
         check_hello(&ours, &theirs, peer)?;
         let (protocol, mut presence) = (ours.common_protocol(&theirs), None);
-        // Do not report the version for a gossip connection, which is only temporary.
+        // For a permanent link, read the presence message, and report the negotiated protocol
+        // version to this node's event handler. Skip both for a short-lived gossip connection.
         if let Some(protocol) = protocol.filter(|_| Lane::from_subsystem(subsystem).is_some()) {
             if protocol >= HEALTH_PROTOCOL {
                 let second = read_frame(&channel, &mut unread).await?;

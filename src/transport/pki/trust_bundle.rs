@@ -2,10 +2,12 @@
 //! root key.
 //!
 //! A bundle is a text with one entry per line, followed by an OpenSSH signature (SSHSIG). People
-//! can read it, and `ssh-keygen -Y verify` can check it. Bundles are replicated through the log.
-//! Each node also keeps a copy on disk, because it must authenticate peers before a quorum exists.
-//! The copy with the higher *epoch* (version number) is active, but this module does not make that
-//! choice.
+//! can read it, and `ssh-keygen -Y verify` can check it.
+//!
+//! Bundles are replicated through the log. Each node also keeps a bundle in a file, because the
+//! node must authenticate its peers before a quorum exists. If the log and the file differ, the
+//! node uses the bundle with the higher *epoch* (version number). That selection is implemented
+//! outside this module.
 //!
 //! The only way to parse a [`Bundle`] is through [`Bundle::verify`] and its variants, so an
 //! unsigned bundle is never accepted.
@@ -13,8 +15,8 @@
 //! A bundle also lists the root keys. During a root key rotation, both the old and the new key sign
 //! the bundle, so a node that trusts either key accepts it.
 //!
-//! The custom format needs its own parser. The parser is strict, so that a bundle in a later format
-//! is rejected instead of being partly understood.
+//! The format is specific to this project, and has its own parser. The parser is strict, so that a
+//! bundle in a later format is rejected instead of being partly understood.
 
 use super::ca_key::Signing;
 use super::revoked_names::RevokedName;
@@ -126,7 +128,8 @@ pub enum Revocation {
     Serial(CaRole, u64),
     /// Certificates with this key id.
     KeyId(String),
-    /// A key, by its SHA-256 fingerprint (`SHA256:…`), alone or in any certificate.
+    /// The key with this SHA-256 fingerprint (`SHA256:…`). This revokes the plain key and every
+    /// certificate that contains the key.
     Fingerprint(String),
     /// Every certificate that was issued for a name before this revocation.
     Name(RevokedName),
@@ -153,7 +156,7 @@ pub struct Signature(SshSig);
 pub struct Bundle {
     /// The bundle's version number. A newer bundle always has a higher epoch.
     pub epoch: u64,
-    /// The cluster's name, as in every principal.
+    /// The cluster's name, which is also part of the principals in the cluster's certificates.
     pub cluster: String,
     /// The cluster's identity.
     pub cluster_id: ClusterId,
@@ -217,8 +220,8 @@ pub enum Replay {
         /// The epoch of the active bundle.
         active: u64,
     },
-    /// A different bundle with the same epoch is active. One of the two was signed from an outdated
-    /// copy of the cluster's keys.
+    /// A different bundle with the same epoch is active. This happens if there are two copies of
+    /// the cluster's keys directory, and the outdated copy was used to sign one of the bundles.
     #[error(
         "another bundle of epoch {epoch} is active here, so there are two sets of the cluster's \
          keys; find the newest, and make a bundle of a higher epoch with it"
@@ -255,9 +258,11 @@ impl Bundle {
         CaStage::ALL.into_iter().flat_map(of).map(|ca| &ca.key)
     }
 
-    /// Returns the revocation that matches a certificate by role and serial number, or by key ID.
-    /// Revoked names are not considered. Check the certificate's keys separately with
-    /// [`Bundle::revokes_key`].
+    /// Returns the revocation that applies to a certificate's serial number or key ID, if there is
+    /// one. `role` is the role of the CA that issued the certificate.
+    ///
+    /// This function ignores revocations by name and by key fingerprint. Use
+    /// [`Bundle::revokes_key`] to check the certificate's keys.
     pub fn revokes_issue(&self, role: CaRole, serial: u64, key_id: &str) -> Option<&Revocation> {
         self.revocations.iter().find(|revocation| match revocation {
             Revocation::Serial(of, revoked) => *of == role && *revoked == serial,
@@ -285,8 +290,8 @@ impl Bundle {
         if epoch < active {
             return Err(Replay::Older { epoch, active });
         }
-        // Compare the texts, because `==` on keys includes their comments, which are not part of a
-        // bundle.
+        // Compare the bundles as text. Comparing the structs would also compare the comment field
+        // of each SSH key, which is not part of a signed bundle.
         if epoch > active || other.to_text() == self.to_text() {
             Ok(())
         } else {
@@ -354,7 +359,8 @@ impl Bundle {
     /// Returns the bundle's text after checking that it parses back to the same bundle.
     fn checked_text(&self) -> Result<String, BundleError> {
         let text = self.to_text();
-        // Clear the key comments, because `==` compares them but the text does not contain them.
+        // The text omits the comment field of each SSH key. Clear those fields here too, or the
+        // comparison with the parsed bundle would fail.
         let mut plain = self.clone();
         for ca in &mut plain.ca_keys {
             ca.key.set_comment("");
@@ -397,9 +403,11 @@ impl Bundle {
         parse(text)
     }
 
-    /// Like [`Bundle::verify`], but accepts a signature by `pinned` or by any root key listed in
-    /// the bundle itself. Use this only for a bundle from storage that others cannot write to,
-    /// because anyone can sign a bundle that lists their own key.
+    /// Like [`Bundle::verify`], but also accepts a signature by any root key that the bundle itself
+    /// lists. `pinned` is the root key that the caller already trusts.
+    ///
+    /// Anyone can pass this check by listing their own key in a bundle and signing it. So use this
+    /// function only for a bundle from storage that others cannot write to.
     ///
     /// # Errors
     /// See [`Bundle::verify`].

@@ -1,9 +1,10 @@
 //! Closes the sessions of a client that has lost its access, for example through a revocation.
 //!
-//! A *live view* such as `paxos top` switches the user's terminal to the alternate screen. Simply
-//! aborting the connection would leave the terminal in that state, with no explanation. Such
-//! sessions are therefore sent a terminal reset and an error message first. No requests are served
-//! in the meantime.
+//! A *live view* is a full-screen command such as `paxos top`, which switches the user's terminal
+//! to the alternate screen. Simply aborting the connection would leave the terminal on that screen,
+//! with no explanation. The server therefore first sends each live view a terminal reset and an
+//! error message. The connection stays open briefly for this purpose, but serves no further
+//! requests.
 
 use super::session::Life;
 use super::stdin::RawMode;

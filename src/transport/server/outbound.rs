@@ -21,16 +21,21 @@ const EXIT_UNREAD: u32 = 141;
 /// The SSH extended data type for standard error.
 const STDERR: u32 = 1;
 
-/// Creates a `Shortcut`, which writes small messages directly instead of through [`write_output`].
-/// If `has_reserve` is set, the shortcut leaves the last part of the SSH window unused. A
-/// [`WindowReserve`] needs that part to test whether the client is still reading.
+/// Creates a `Shortcut`, which writes small messages directly to the channel, bypassing the queue
+/// of [`write_output`].
+///
+/// If `has_reserve` is set, the shortcut never uses up the channel's SSH flow-control window. A
+/// [`WindowReserve`] needs the remaining window to send single bytes that test whether the client
+/// is still reading.
 pub(super) fn shortcut_to(write: &Arc<ChannelWriteHalf<Msg>>, has_reserve: bool) -> Arc<Shortcut> {
     Arc::new(if has_reserve { Shortcut::within_window(write) } else { Shortcut::to(write) })
 }
 
-/// Writes a session's queued output to its channel. Apart from `shortcut`, this task is the
-/// channel's only writer, and it is never cancelled while the channel is open. `show` converts the
-/// output for a terminal, if there is one.
+/// Writes a session's queued output to its channel. Only this task and `shortcut` write to the
+/// channel. The task is never cancelled while the channel is open.
+///
+/// `show` is applied to all output before it is sent. If the session has a terminal, `show`
+/// converts the output for display on that terminal.
 pub(super) async fn write_output(
     write: Arc<ChannelWriteHalf<Msg>>,
     shortcut: Option<Arc<Shortcut>>,
@@ -71,14 +76,15 @@ pub(super) async fn write_output(
         write.exit_status(exit).await?;
         write.eof().await
     };
-    // russh does not wake a writer that is waiting for window space when the channel closes, so
-    // watch `life` as well.
+    // Also stop when the session closes. If `writing` is blocked on a full SSH window at that
+    // moment, russh never wakes it, so it would wait forever.
     let written = tokio::select! {
         written = writing => written,
         () = life.closed() => return,
     };
-    // Mark the session as closed before notifying the client. The client may open its next channel
-    // immediately, and this session must not count towards the channel limit by then.
+    // Mark the session as closed before closing the channel. The client may react by opening a new
+    // channel immediately. If this session still counted as open, the new channel could exceed the
+    // connection's channel limit.
     life.close();
     if let Err(error) = written.and(write.close().await) {
         debug!(%error, "a connection ended before its answer was sent");
@@ -108,8 +114,9 @@ async fn send(
     Ok(true)
 }
 
-/// Appends queued output for the same stream (stdout or stderr) to `first`. Also returns the event
-/// that ended the batch, if one was taken from the queue.
+/// Combines `first` with the queued output that follows it on the same stream (stdout or stderr),
+/// and returns the combined bytes. If this takes an event of another kind from the queue, that
+/// event is returned too, and the caller must process it next.
 fn gather(
     first: Bytes,
     stderr: bool,

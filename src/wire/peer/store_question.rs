@@ -1,16 +1,16 @@
 //! The encoding of `Question` and `Answer`. A node that stores no data forwards a client request as
 //! a `Question` to a node that does store the data, and receives an `Answer`.
 //!
-//! Peer protocols 1 and 2 have no messages for these types. With such peers, a legacy form
-//! disguises them as a request to list keys and its result:
+//! Versions 1 and 2 of the peer protocol have no messages for these types. Peers on those versions
+//! use a *legacy form*, which wraps the two types in the existing messages for listing keys:
 //!
 //! * The question is embedded in the key prefix of a `List` query with a limit of 0.
 //! * The answer is embedded in the value of a record with an empty key. A peer that is too old to
-//!   understand the question returns no records.
+//!   recognize the question treats it as an ordinary `List`, and returns no records.
 //! * The user's identity is not sent.
-//! * `Purpose::Check`, which validates a write before it is proposed, cannot be expressed. An empty
-//!   transaction is sent instead. Transactions require cluster version 4, so this checks at least
-//!   that the cluster has been upgraded to that version.
+//! * The legacy form has no equivalent of `Purpose::Check`, which validates a write before it is
+//!   proposed. An empty transaction is sent instead. This does not validate the write. It only
+//!   confirms that the cluster version is at least 4, because transactions fail at lower versions.
 
 use super::store_call::{Found, Query};
 use crate::store::answer::{Answer, Purpose, Question};
@@ -34,8 +34,14 @@ const ASKED: u8 = 0;
 const ANSWERED: u8 = 1;
 const REFUSED: u8 = 2;
 
-/// Fields: request, purpose, user, key ranges that the user may write, which lease holders the user
-/// may see (`Insight`), login name.
+/// The encoding of a `Question`. The fields are:
+///
+/// 1. The request.
+/// 2. The purpose of the question.
+/// 3. The name of the user who sent the request.
+/// 4. The key ranges that the user may write.
+/// 5. The user's permission to see who holds a lease (`Insight`).
+/// 6. The login name that the client reported.
 #[derive(Serialize, Deserialize)]
 pub(super) struct WireQuestion(
     #[serde(with = "RequestMirror")] Request,
@@ -155,7 +161,8 @@ impl WireAnswer {
     }
 }
 
-/// A question in the legacy form. Fields: request, packed `TxnOutcome` (for `Purpose::Results`).
+/// A question in the legacy form. The first field is the request. The second is set only for
+/// `Purpose::Results`, and holds the `TxnOutcome` encoded as one number.
 #[derive(Serialize, Deserialize)]
 struct Listed(#[serde(with = "RequestMirror")] Request, Option<u64>);
 

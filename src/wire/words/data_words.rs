@@ -81,9 +81,12 @@ impl DataWords {
         Ok(())
     }
 
-    /// Moves the value out of the arguments if it has to be sent on standard input, and leaves `-`
-    /// in its place. This is necessary if `fits` rejects the value for the command line, or if the
-    /// value is a literal `-`. Otherwise, returns `None`.
+    /// Prepares the command for forwarding to a node. If the value cannot be passed as an argument,
+    /// this replaces it with `-` and returns it, and the caller must send it on standard input.
+    /// Otherwise returns `None`.
+    ///
+    /// A value cannot be passed as an argument if `fits` returns false for it. Neither can the
+    /// value `-`, which the node would take as an instruction to read standard input.
     pub(crate) fn take_value(&mut self, fits: impl Fn(&[u8]) -> bool) -> Option<Bytes> {
         let value = self.value_mut().filter(|value| **value == STDIN || !fits(value))?;
         Some(std::mem::replace(value, STDIN.to_vec()).into())

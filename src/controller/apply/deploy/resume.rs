@@ -1,8 +1,9 @@
-//! Finds an interrupted `paxos-ctl` run and works out what remains to be done.
+//! Finds an interrupted run (invocation) of `paxos-ctl`, and determines what remains to be done.
 //!
-//! The run's journal records the operation, and the hosts show how far it got. Resuming therefore
-//! repeats the operation, which skips completed work. Only the progress of a rolling restart is
-//! read from the journal, because no host records it.
+//! Each run writes a journal that records the requested operation. Resuming a run repeats that
+//! operation, which inspects the hosts and skips the work that is already complete. A rolling
+//! restart is the exception. The hosts do not record whether the run has restarted them, so the
+//! progress of a restart is read from the journal.
 
 use super::operation::{DeployOptions, Operation, REPEAT};
 use super::restore::is_begun;
@@ -21,9 +22,13 @@ use std::path::Path;
 
 /// What is left of an unfinished run.
 pub(crate) enum Remaining {
-    /// An operation on nodes. A restart lists only the nodes that still need it, so the list may be
-    /// empty. For a deployment, the caller must also wait for the cluster to serve, in case the run
-    /// was interrupted during that final wait.
+    /// An operation on nodes.
+    ///
+    /// For a restart, the operation lists only the nodes that have not been restarted yet, so the
+    /// list may be empty.
+    ///
+    /// For a deployment, the caller must wait until the cluster serves requests, even if no other
+    /// work is left. A deployment ends with that wait, and may have been interrupted during it.
     Nodes(Operation),
     Keys(KeyOperation),
 }
@@ -33,8 +38,8 @@ pub(crate) fn remaining(cluster: &Cluster, run: &Run) -> Result<Remaining, Failu
     if run.verb.starts_with(PREFIX) {
         return KeyOperation::completing(run, epoch(cluster)?).map(Remaining::Keys);
     }
-    // If the state file already records the target binary or backup, a plain deployment finishes
-    // the job.
+    // An upgrade, rollback or restore records the binary or backup to install in the controller's
+    // state file. If the run got that far, an ordinary deployment completes it.
     let deployment = Operation::Deploy(DeployOptions::resumed(&[]));
     Ok(Remaining::Nodes(match Operation::of(run)? {
         Operation::Upgrade { program, .. } | Operation::Rollback { program, .. }
@@ -57,8 +62,8 @@ pub(crate) fn remaining(cluster: &Cluster, run: &Run) -> Result<Remaining, Failu
     }))
 }
 
-/// Returns whether the command `verb` can be resumed. Other commands are journaled only for
-/// auditing.
+/// Returns whether the command `verb` can be resumed. Commands that cannot be resumed write a
+/// journal too, but only for auditing.
 fn is_resumed(verb: &str) -> bool {
     Operation::VERBS.contains(&verb) || verb.starts_with(PREFIX)
 }
@@ -81,8 +86,9 @@ fn unreadable(what: &str, error: &std::io::Error) -> Failure {
 
 /// Returns the newest run of a command that can be resumed. `runs` must be sorted newest first.
 ///
-/// A scheduled certificate renewal must not hide an interrupted deployment that came before it. The
-/// search therefore skips the newest successful renewal and all earlier renewals.
+/// Certificate renewals may run on a schedule, so a renewal can be newer than the interrupted
+/// deployment that the user wants to resume. The search therefore skips successful renewals. It
+/// also skips a failed renewal if a later renewal has succeeded.
 fn last(runs: impl IntoIterator<Item = Run>) -> Option<Run> {
     let mut is_renewed = false;
     runs.into_iter().find(|run| {
@@ -106,7 +112,8 @@ fn leftovers(cluster: &Cluster) -> Result<Leftovers, Failure> {
     Ok(left)
 }
 
-/// Returns those of `runs` that began and still have work left.
+/// Returns the runs that still have work left. A run that was refused before it changed anything is
+/// not included.
 fn with_work_left(cluster: &Cluster, runs: &[Run], left: &Leftovers) -> Vec<Run> {
     let mut runs = unfinished_runs(runs, left);
     runs.retain(|run| match Operation::of(run) {
@@ -132,10 +139,11 @@ fn is_planned(run: &Run) -> bool {
     )
 }
 
-/// Returns the unfinished work to mention next to a plan, such as a key rotation that the plan's
-/// steps will not complete.
+/// Returns the unfinished work of earlier runs, to be reported together with a deployment plan. An
+/// example is an interrupted key rotation, which the deployment will not complete.
 pub(crate) fn unfinished_work(cluster: &Cluster) -> Unfinished {
-    // A problem with these records must not prevent a deployment.
+    // Ignore errors, because an unreadable journal, key or state file must not block the deployment
+    // at this point.
     let runs = journal::runs(&cluster.keys_dir).unwrap_or_default();
     let left = leftovers(cluster).unwrap_or_default();
     let mut unfinished = Unfinished::default();
@@ -149,8 +157,9 @@ pub(crate) fn unfinished_work(cluster: &Cluster) -> Unfinished {
             continue;
         }
         unfinished.notes.push(unfinished_note(cluster, &run));
-        // Do not count a key operation that failed without leaving a rotation unfinished. It only
-        // missed some hosts, and the plan has steps that deliver the keys to them.
+        // A failed key operation does not count as interrupted if no rotation is in progress. In
+        // that case, the operation only failed to reach some hosts, and the deployment plan
+        // delivers the keys to those hosts.
         unfinished.has_key_operation |=
             run.verb.starts_with(PREFIX) && !(run.has_failed() && left.rotations.is_empty());
     }
@@ -165,8 +174,9 @@ fn is_own(run: &Run) -> bool {
 
 /// Chooses the run for a `resume` without arguments. This is the newest run that has work left.
 ///
-/// If there is none, the last run is retried if it failed, because scripts use `resume` to retry a
-/// refused command. Another user's failed run is retried only if its ID is given.
+/// If no run has work left but the last run failed, that run is chosen, because scripts use
+/// `resume` to retry a command that was refused. If another user started the failed run, this
+/// function returns an error instead. Retrying such a run requires `resume RUN_ID`.
 fn default_run(cluster: &Cluster, runs: Vec<Run>) -> Result<Option<Run>, Failure> {
     if let Some(newest) = with_work_left(cluster, &runs, &leftovers(cluster)?).into_iter().next() {
         return Ok(Some(newest));
@@ -232,7 +242,8 @@ fn left_to_restart(cluster: &Cluster, run: &Run) -> Result<Vec<String>, Failure>
     Ok(left)
 }
 
-/// Returns whether the state file selects this binary for the nodes.
+/// Returns whether the controller's state file records `name` as the binary that the nodes should
+/// run.
 fn is_chosen(cluster: &Cluster, name: &str) -> bool {
     let chosen = cluster.state().ok().flatten().and_then(|state| state.program);
     chosen.is_some_and(|program| program.name() == name)

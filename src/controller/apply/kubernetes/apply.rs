@@ -17,14 +17,15 @@ use std::time::{Duration, Instant};
 /// first.
 const APPLY_LIMIT: Duration = Duration::from_secs(60);
 
-/// Error text is redacted if this many consecutive characters match a private key.
+/// A word in an error message is redacted if this many consecutive characters of the word also
+/// occur in a private key.
 const PIECE_CHARS: usize = 8;
 
 /// Limit on kubectl's output. It allows for a 1 MiB Secret plus base64 overhead and metadata.
 const OBJECT_BYTES_MAX: usize = 4 << 20;
 
-/// The annotation in which client-side apply, as used by earlier releases, leaves a copy of a
-/// Secret.
+/// The annotation in which client-side apply stores a copy of the Secret. Earlier releases of
+/// `paxos-ctl` used client-side apply, so existing Secrets may still have this annotation.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// How many trailing lines of kubectl's stderr go into an error message.
@@ -62,8 +63,10 @@ fn parsed(said: &[u8]) -> Result<Value, String> {
     serde_json::from_slice(said).map_err(|_| format!("{KUBECTL} printed no JSON"))
 }
 
-/// Converts `stringData` to `data`. Server-side apply removes a file that we have stopped sending
-/// only if it has recorded us as the file's owner, and it records owners only for `data`.
+/// Moves the Secret's files from `stringData` to `data`, so that they can be deleted later.
+///
+/// When a later update omits a file, server-side apply deletes that file only if `paxos-ctl` is
+/// recorded as its field manager. Kubernetes records this only for files that were sent in `data`.
 fn as_stored(object: &Value) -> Value {
     let mut stored = object.clone();
     let files = stored.as_object_mut().and_then(|fields| fields.remove("stringData"));
@@ -74,8 +77,9 @@ fn as_stored(object: &Value) -> Value {
     stored
 }
 
-/// Returns the error of kubectl, with all content of the object removed. kubectl and admission
-/// webhooks quote whole objects and patches: as JSON, as Go values, and in base64.
+/// Returns kubectl's error message `said`, with the contents of the Secret `object` redacted.
+/// Errors from kubectl and from admission webhooks can quote a whole object or patch, formatted as
+/// JSON, as Go values, or in base64.
 fn reason(said: &str, object: &Value) -> String {
     let values = object["stringData"].as_object().into_iter().flat_map(|files| files.values());
     let keys = values.filter_map(Value::as_str).filter(|text| text.contains("PRIVATE KEY"));
@@ -90,8 +94,9 @@ fn reason(said: &str, object: &Value) -> String {
     lines[lines.len().saturating_sub(REASON_LINES)..].join("\n")
 }
 
-/// Redacts the text between the outermost brackets of a line. If the opening or closing bracket is
-/// missing, redacts from the start or to the end of the line.
+/// Redacts the text between the outermost brackets of a line. If there is no opening bracket, the
+/// redaction begins at the start of the line. If there is no closing bracket, it extends to the end
+/// of the line.
 fn without_objects(line: &str) -> String {
     let (opens, closes) = (line.find(['{', '[']), line.rfind(['}', ']']));
     let first_close = line.find(['}', ']']);

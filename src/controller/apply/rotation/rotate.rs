@@ -1,17 +1,20 @@
 //! Replaces a CA without downtime, in three stages:
 //!
-//! 1. Learning: all nodes accept both CAs, and the old CA signs.
-//! 2. Switched: the new CA signs, and all certificates are reissued.
-//! 3. Dropping old: the nodes stop trusting the old CA, one at a time and the leader last.
+//! 1. `Learning`: all nodes accept both CAs, and the old CA still signs certificates.
+//! 2. `Switched`: the new CA signs, and all certificates are reissued.
+//! 3. `DroppingOld`: the nodes stop trusting the old CA. They do so one at a time, with the leader
+//!    last.
 //!
-//! The trust bundle in the keys directory records the stage (see
-//! [`ca_stages`](crate::controller::keys::ca_stages)), and each node reports which bundle it uses.
-//! Anyone with the keys can therefore resume a rotation by repeating the current stage. A stage
-//! begins only when the previous stage has reached every node that the operator has not excluded. A
-//! rotation can be undone until the first node drops the old CA.
+//! The trust bundle (the signed list of trusted CAs) in the keys directory records the stage; see
+//! [`ca_stages`](crate::controller::keys::ca_stages). Each node reports which bundle it uses.
+//! Anyone with the keys can therefore resume a rotation by repeating the current stage.
 //!
-//! [`steps`] builds the plan. Planning and execution share the `stage` function, so the journal and
-//! `resume` show the planned steps.
+//! A stage begins only after all nodes have received the previous stage's bundle, apart from nodes
+//! that the operator has excluded. A rotation can be undone until the first node drops the old CA.
+//!
+//! [`steps`] builds the plan that is shown to the operator. Both the plan and its execution get
+//! their steps from the function `stage`. The steps in the journal and in the output of `resume`
+//! therefore match the plan.
 //!
 //! A node must never drop a CA that another node still needs, and two nodes must never be
 //! disconnected at once. The checks in [`proof`](super::proof) ensure this.
@@ -33,8 +36,8 @@ use crate::transport::pki::bundle::CaRole;
 use crate::wire::error::{Code, Failure};
 use std::time::{Duration, Instant, SystemTime};
 
-/// Timeout for the test read that confirms a quorum before a CA is dropped. Allows for a few
-/// elections.
+/// Before a CA is dropped, a test read confirms that the cluster has a quorum. This is the timeout
+/// for that read. It is long enough for a few elections.
 const QUORUM_LIMIT: Duration = Duration::from_secs(10);
 
 /// The stage at which a rotation should stop.
@@ -46,7 +49,7 @@ pub(crate) enum Goal {
     Switched,
     /// All nodes have dropped the old CA.
     Done,
-    /// All nodes have dropped the new CA.
+    /// The rotation is rolled back: all nodes have dropped the new CA.
     Undone,
 }
 
@@ -71,8 +74,9 @@ pub(crate) struct Rotated {
     pub(crate) delivered: Vec<Delivered>,
 }
 
-/// Returns the steps of one stage and the next stage, which is `None` at the end. `nodes` is the
-/// order in which nodes drop a CA.
+/// Returns the steps to execute in the stage `phase`. Also returns the stage that follows, or
+/// `None` if `phase` is the last stage to run. `nodes` lists the nodes in the order in which they
+/// drop a CA.
 fn stage(
     role: CaRole,
     phase: Phase,
@@ -107,9 +111,11 @@ fn stage(
     (steps, next)
 }
 
-/// Returns whether the unfinished rotation, given as the first argument, conflicts with the
-/// request. If `role` is `Some`, the request is to rotate that CA. If it is `None`, the request is
-/// to continue the unfinished rotation until `goal`.
+/// Returns whether a command must be refused because a rotation is unfinished. That rotation
+/// replaces the CA `other`, and is in the stage `phase`.
+///
+/// If `role` is `Some`, the command is to rotate the CA with that role. If `role` is `None`, the
+/// command is to continue the unfinished rotation until `goal`.
 fn is_refused((other, phase): (CaRole, Phase), role: Option<CaRole>, goal: Goal) -> bool {
     match role {
         Some(role) => phase != Phase::DroppingNew && (other != role || phase == Phase::Returning),
@@ -129,7 +135,7 @@ fn steps(
     while let Some(phase) = next {
         let (steps, after) = stage(role, phase, goal, epoch, nodes);
         all.extend(steps);
-        // Each stage has a trust bundle of its own.
+        // Each stage issues a new trust bundle, so the epoch (the bundle's version) increases.
         (epoch, next) = (epoch.saturating_add(1), after);
     }
     all
@@ -146,8 +152,8 @@ impl KeyManager<'_> {
         let keys = self.cluster.existing_keys()?;
         let part = |role, phase| {
             let nodes = self.in_turn(&keys, phase);
-            // Finding the leader needs an operator certificate. Without it, use the inventory
-            // order.
+            // `in_turn` queries the nodes to find the leader, which fails without an operator
+            // certificate. In that case, list the nodes in inventory order.
             let nodes = nodes.unwrap_or_else(|_unasked| self.cluster.node_names());
             steps(role, phase, goal, keys.trust_bundle().epoch, &nodes)
         };
@@ -183,8 +189,8 @@ impl KeyManager<'_> {
         let _exclusive = Exclusive::of_all(self.cluster, "keys rotate")?;
         self.must_be_newest(issuer.keys())?;
         if let Some((dropped, Phase::DroppingNew)) = under_way {
-            // First finish the earlier rollback, because some nodes may still accept its abandoned
-            // CA.
+            // An earlier rotation is being rolled back. Finish that rollback first, because some
+            // nodes may still trust the CA that the earlier rotation created.
             self.rotate_on(&mut issuer, dropped, Goal::Done, say)?;
         }
         self.rotate_on(&mut issuer, role, goal, say)
@@ -226,8 +232,9 @@ impl KeyManager<'_> {
             let phase = issuer.keys().phase(role)?;
             let mut nodes = Vec::new();
             if phase.cuts(role) {
-                // Querying the nodes needs the operator's certificate, which may have expired. If
-                // renewal fails, the `Certify` step reports the error.
+                // `in_turn` logs in to the nodes with the operator's certificate, so renew the
+                // certificate if it has expired. An error can be ignored here, because the
+                // `Certify` step will report it.
                 let _unsigned = issuer.ensure_operator(SystemTime::now());
                 nodes = self.in_turn(issuer.keys(), phase)?;
             }
@@ -246,9 +253,9 @@ impl KeyManager<'_> {
                         let brought = self.bring(issuer.keys(), say);
                         delivered = brought.map_err(|failure| certified.beside(failure))?;
                         certified.must_be_all()?;
-                        // Update the sidecars before the next stage. A failure must not block the
-                        // nodes, so it is ignored here. The command retries and reports it at the
-                        // end.
+                        // Update the sidecars before the next stage. If a sidecar cannot be
+                        // updated, the rotation must still continue on the nodes. At the end of the
+                        // command, that sidecar is tried again, and any error is reported.
                         let _missed = sidecars::deliver(self.cluster, issuer, self.left_out, say)?;
                     }
                     CaAction::Switch(_) => issuer.switch(role)?,
@@ -267,8 +274,8 @@ impl KeyManager<'_> {
     }
 
     /// Checks that all running nodes can log in with the new certificates, and that the cluster
-    /// serves a read. The cluster must work before the CA is dropped, so that we can notice if
-    /// dropping it breaks something.
+    /// serves a read. This runs before a CA is dropped. If the cluster were already down, an outage
+    /// caused by dropping the CA would go unnoticed.
     fn prove(&self, keys: &ClusterKeys, delivered: &[Delivered]) -> Result<(), Failure> {
         let running = self.active(delivered);
         if running.is_empty() {
@@ -282,7 +289,8 @@ impl KeyManager<'_> {
         let node_client = self.strict_client(keys)?;
         let leader = self.prove_logins(&node_client, keys, &running, &running);
         let leader = leader.map_err(|why| failure(Code::Internal, why))?;
-        // Send a real read, because the leader that the nodes reported may be out of date.
+        // The nodes may still report a leader that has lost its quorum. Only a successful read
+        // proves that the cluster works.
         let node = running.iter().find(|node| leader.as_ref() == Some(&node.name));
         let node = node.unwrap_or(&running[0]);
         let command = format!("paxos list --limit 1 --timeout {}ms", QUORUM_LIMIT.as_millis());
@@ -300,8 +308,9 @@ impl KeyManager<'_> {
         let answers = manager.client.ask(&nodes, ASK_LIMIT);
         let leader = leader(&answers);
         if leader.is_none() && phase == Phase::DroppingNew {
-            // The cluster is not serving, and no node depends on the abandoned CA, so all nodes can
-            // drop it at once.
+            // This is a rollback, so no node depends on the CA that is being dropped. Without a
+            // leader, there is also no service to interrupt. Return an empty list, which makes all
+            // nodes drop the CA at once in the `Deliver` step.
             return Ok(Vec::new());
         }
         let epoch = keys.trust_bundle().epoch;
@@ -315,19 +324,22 @@ impl KeyManager<'_> {
         Ok(nodes.into_iter().map(|node| node.name.clone()).collect())
     }
 
-    /// Delivers the bundle that removes a CA to each named node, and waits for the node to
-    /// reconnect. The node keeps running and redials at once. Unlike a restart, this is therefore
-    /// allowed even if the quorum depends on the node.
+    /// Makes each node in `names` drop a CA: delivers the new trust bundle, and waits until the
+    /// node has reconnected to its peers.
+    ///
+    /// This is allowed even if the cluster has no quorum without the node. Unlike during a restart,
+    /// the node keeps running and reconnects immediately.
     fn drop_at(&self, keys: &ClusterKeys, names: &[String]) -> Result<(), Failure> {
         for node in self.cluster.named_nodes(names)? {
-            // A node that does not confirm the bundle may have lost its connections. Abort, so that
-            // no second node is affected.
+            // If the node does not confirm that it uses the new bundle, it may have lost its peer
+            // connections. Abort the rotation before a second node can be disconnected.
             let reached = self.deliver_to(keys, node, None, false).map_err(|error| {
                 not_all(keys.trust_bundle().epoch, vec![(error.to_string(), error.hint)])
             })?;
             if reached == Reached::Active {
-                // Once the node confirms the bundle, it has closed the connections that used the
-                // dropped CA. Only later messages prove that it has reconnected.
+                // The node has activated the bundle, and has closed the connections that relied on
+                // the dropped CA. Peer messages from before this moment may have used those
+                // connections, so wait for newer messages as proof that the node has reconnected.
                 let (since, nodes) = (Instant::now(), self.nodes_not_left_out());
                 self.wait_connected(&self.strict_client(keys)?, node, &nodes, since)?;
             }
@@ -363,7 +375,8 @@ mod tests {
     #[test]
     fn a_rotation_takes_the_steps_of_its_plan() {
         let scene = TestCluster::new();
-        // Simulated nodes accept no SSH logins, so stop them to skip the quorum check.
+        // The quorum check logs in over SSH, which simulated nodes do not support. Mark all nodes
+        // as stopped, so that the rotation skips the check.
         scene.cluster.node_names().iter().for_each(|n| scene.at(n, |host| host.running = false));
         for (role, goal) in [
             (Some(CaRole::Peer), Goal::Learned),

@@ -1,5 +1,11 @@
-//! The per-host checks of `paxos-ctl check`. Each check produces a report row: `reach`, `program`,
-//! `look`, `directory`, `mount`, `space`, `sync`, `files` and `memory`.
+//! The per-host checks of `paxos-ctl check`. Each check produces one row of the report:
+//!
+//! * `reach`: the controller can log in to the host.
+//! * `program`: the `paxos` binary runs there.
+//! * `look`: the binary can inspect the host. This row appears only on failure.
+//! * `directory`, `mount`: the data directory is usable, and is on a suitable file system.
+//! * `space`, `sync`: the disk has enough free space, and fsync is fast enough.
+//! * `files`, `memory`: the open file limit and the available memory are sufficient.
 
 use super::report::{Grade, Row, size, span};
 use crate::controller::desired::{Connection, NodeSpec};
@@ -15,12 +21,12 @@ pub const SYNC_WARN: Duration = Duration::from_millis(10);
 /// Failure threshold for p99 fsync latency. A leader with such a slow disk keeps losing leadership.
 pub const SYNC_FAIL: Duration = Duration::from_millis(500);
 
-/// Minimum free space: four log segments. The next segment is always allocated before the current
-/// segment is full.
+/// Minimum free space. A node needs space for several log segments, because it always allocates the
+/// next segment before the current segment is full.
 pub const SPACE_FAIL_BYTES: u64 = 256 << 20;
 
-/// Recommended free space: enough for the log until its first truncation, plus snapshots of a small
-/// store.
+/// Recommended free space. It allows the log to grow until it is first truncated, and also holds
+/// the snapshots of a small store.
 pub const SPACE_WARN_BYTES: u64 = 2 << 30;
 
 /// Minimum free inodes: roughly what a node needs for segments, snapshots, keys and settings.
@@ -32,8 +38,8 @@ pub const FILES_WARN: u64 = 1024;
 /// Minimum open file limit: enough for the peers, the log and a few clients.
 pub const OPEN_FILES_FAIL: u64 = 256;
 
-/// Recommended open file limit: twice a node's connection limit, to allow for the files that
-/// connections use.
+/// Recommended open file limit. It is twice a node's default connection limit, because serving a
+/// connection may require open files in addition to its socket.
 pub const OPEN_FILES_WARN: u64 = 4096;
 
 /// Recommended available memory: roughly enough for a million small keys.
@@ -61,7 +67,8 @@ fn reached(node: &NodeSpec) -> String {
     }
 }
 
-/// Returns the rows of a host that was examined, except for its clock and its links.
+/// Returns the report rows for a host that was examined. The host's clock and its network
+/// connections to other hosts are checked elsewhere.
 pub fn judge_host(node: &NodeSpec, probed: &Probed) -> Vec<Row> {
     let name = node.name.as_str();
     let libc = probed.libc.as_ref().map_or(String::new(), |libc| format!(", {libc}"));
@@ -150,8 +157,8 @@ fn judge_space(name: &str, disk: &Disk) -> Row {
 
 fn judge_syncs(name: &str, disk: &Disk) -> Option<Row> {
     let remedy = "give the node a paxos_data_dir on a faster disk, or one of its own";
-    // Sync latency is not measured if the directory is unusable. The `directory` check reports
-    // that.
+    // `syncs` is `None` if the data directory is unusable. Omit this row in that case, because the
+    // `directory` row already reports the problem.
     match disk.syncs.as_ref()? {
         Ok(syncs) => {
             let verdict =

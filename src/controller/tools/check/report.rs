@@ -53,7 +53,7 @@ pub struct Row {
     pub check: &'static str,
     /// The outcome.
     pub verdict: Grade,
-    /// What was seen.
+    /// A description of what the check found, such as the measured value.
     pub detail: String,
     /// The suggested fix, or `None` if the check passed.
     pub remedy: Option<String>,
@@ -112,7 +112,7 @@ pub struct HostReport {
     pub pid: Option<u32>,
 }
 
-/// The result of a check.
+/// The complete result of `paxos-ctl check`, for all hosts.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
     /// Whether nothing failed.
@@ -155,7 +155,8 @@ impl Report {
         text
     }
 
-    /// Returns each distinct fix, with its check and the affected nodes.
+    /// Groups the rows that suggest the same fix. Each element holds the name of the check, the
+    /// affected nodes, and the fix.
     fn to_do(&self) -> Vec<(&'static str, Vec<&str>, String)> {
         let mut all: Vec<(&'static str, Vec<&str>, String)> = Vec::new();
         for row in &self.rows {

@@ -68,8 +68,8 @@ impl Access {
         Access::of_local(principal, LocalClient::default())
     }
 
-    /// Returns the access of a client, such as a sidecar, that acts on behalf of `user`. Only
-    /// permissions that both of them have apply.
+    /// Returns the access of a proxy (such as a sidecar) that has logged in as `principal` and acts
+    /// on behalf of `user`. A permission applies only if both the proxy and the user have it.
     pub(super) fn for_user(principal: &Principal, user: Delegation) -> Access {
         let mut principal = principal.clone();
         if let Principal::Person { rights, .. } = &mut principal {
@@ -106,16 +106,17 @@ impl Access {
 
     /// Checks whether a local Unix account may run a command.
     ///
-    /// An account that is not listed in the inventory may run only the commands allowed below. The
-    /// check is needed because some commands do not check permissions themselves, so every account
-    /// on the host could otherwise run them.
+    /// Some commands do not check permissions themselves. Without this check, every account on the
+    /// host could run them. An account that is not listed in the inventory may run only the
+    /// commands that the `match` below allows.
     pub(super) fn allow_verb(&self, verb: &Verb) -> Result<(), Failure> {
         use Verb::{Data, Health, Help, Leader, Members, Probe, Status, Version};
         let Some((_, allowance)) = self.account.as_deref() else { return Ok(()) };
         let may_write = self.may(Rights::may_write_any);
         let right = match (allowance, verb) {
-            // Reject an import early. Its keys are authorized only after its input has been read,
-            // and by then it may hold one of the node's few permits for large imports.
+            // Reject an import early. The permissions for the imported keys are checked only after
+            // the input has been read. Until then, an unauthorized import could occupy one of the
+            // node's few permits for large imports.
             (_, Verb::Recipe(Recipe::Import { .. }, _)) if !may_write => "write",
             (Allowance::Rights(_), _)
             | (Allowance::Status, Status | Health | Probe(_) | Members | Leader)
@@ -156,9 +157,10 @@ impl Access {
         )
     }
 
-    /// Warns a Unix account, in an `unknown_outcome` error, that a retry is safe only on this host.
-    /// Request ids are deduplicated per user, and the same account on another host counts as a
-    /// different user.
+    /// Extends the hint of an `unknown_outcome` error if the client is a Unix account. The added
+    /// text warns that a retry is safe only on this host. The same account on another host counts
+    /// as a different user, and request ids are deduplicated per user, so a retry there could apply
+    /// the write twice.
     pub(super) fn advised(&self, mut failure: Failure) -> Failure {
         if self.account.is_some() && failure.code == Code::UnknownOutcome {
             failure.hint += "; an account's request id holds on this host only";
@@ -181,8 +183,8 @@ impl Access {
     }
 
     /// Rejects a request unless the client has permission for everything that the request could
-    /// touch. Access to a particular lease depends on the lease's keys, so the store checks that
-    /// later.
+    /// touch. Access to an individual lease is not checked here. It depends on the keys attached to
+    /// the lease, so the store checks it later.
     pub(super) fn allow(&self, request: &Request) -> Result<(), Failure> {
         if self.may(Rights::admin) {
             return Ok(());
@@ -203,8 +205,9 @@ impl Access {
         allowed
     }
 
-    /// Checks a query for the storage used under `prefix`. The client needs read permission for
-    /// some part of the prefix, even if that part contains no keys.
+    /// Checks that the client may query the storage used under `prefix`. Read permission for any
+    /// range within the prefix is enough, even if that range contains no keys. For example, a
+    /// client that may read `app/a/` may query `app/`.
     fn check_usage(&self, prefix: &[u8]) -> Result<(), Failure> {
         if self.may_read_some(prefix) { Ok(()) } else { self.check_list(prefix) }
     }

@@ -38,8 +38,8 @@ use std::time::Instant;
 use tokio::sync::oneshot;
 
 impl<B: Backend> Executor<B> {
-    /// Runs a self-contained command. It must not be a batch or a stream, and must not need
-    /// standard input.
+    /// Runs a command that has a single response. The command must not be a batch, stream its
+    /// output, or read standard input.
     pub(super) async fn run(
         &self,
         access: &Access,
@@ -110,8 +110,8 @@ impl<B: Backend> Executor<B> {
         Ok(Answer::of(request, result?, raw))
     }
 
-    /// Runs a list request and collects the keys into a single response. Its memory is charged to
-    /// `holder`.
+    /// Runs a list request and collects the keys into a single response. The response counts
+    /// against `holder`, the memory budget of the client's connection.
     pub(super) async fn run_list(
         &self,
         access: &Access,
@@ -190,8 +190,9 @@ impl<B: Backend> Executor<B> {
         Answer::Text { name: "metrics", text }
     }
 
-    /// Raises the cluster version, which selects the formats that nodes may write, by one. The
-    /// caller must give the new version as `to`, so that a retry cannot raise the version twice.
+    /// Raises the cluster version by one. The cluster version determines which formats nodes may
+    /// write. The caller must give the new version as `to`, so that a retry cannot raise the
+    /// version twice.
     async fn raise_version(
         &self,
         access: &Access,

@@ -54,8 +54,8 @@ impl Socket {
     /// # Errors
     /// If the socket cannot be created in the directory.
     pub fn bind(path: &Path, access: Access) -> Result<Socket, SocketError> {
-        // Bind under a temporary name and rename afterwards, so that `path` never has an overly
-        // permissive mode.
+        // A new socket file gets its mode from the umask, which may allow too much. Bind under a
+        // temporary name, set the mode, and only then rename the file to `path`.
         let mut fresh = path.as_os_str().to_owned();
         fresh.push(".new");
         let fresh = PathBuf::from(fresh);

@@ -100,13 +100,14 @@ impl NodeEndpoint {
         }
     }
 
-    /// Returns whether the login may use a certificate with a force-command, which would replace
-    /// the requested command.
+    /// Returns whether the client might log in with a certificate that has OpenSSH's
+    /// `force-command` option. The node would then run the certificate's command instead of the
+    /// requested command.
     pub(crate) fn forces_command(&self) -> bool {
         let NodeEndpoint::Node(node) = self else { return false };
-        // Ignore fallback entries that use the ssh-agent without naming a certificate. The login
-        // skips their force-command certificates, unless the primary identity may force a command
-        // too. That case is covered by checking the primary identity.
+        // Skip fallback identities (`node.others`) that use the ssh-agent without specifying a
+        // certificate. The agent may hold a `force-command` certificate, but the login offers it
+        // only if `may_force_command` is true for `node.identity`. The result is then true anyway.
         let is_known =
             |it: &&ClientIdentity| !matches!(it, ClientIdentity::Agent { certificate: None, .. });
         node.others
@@ -177,8 +178,8 @@ impl OpenEndpoint {
 async fn dial(node: &Node, limit: Duration) -> Result<client::Connection, AskError> {
     let mut settings = Settings::default();
     settings.dial_timeout = match node.identity {
-        // Allow the full time, because the user may have to confirm the key's use or touch a
-        // security key.
+        // Allow all of `limit`, because the ssh-agent may wait for the user to confirm the
+        // signature or to touch a hardware security key.
         ClientIdentity::Agent { .. } => limit,
         _ => (settings.dial_timeout + node.endpoint.start_time()).min(limit),
     };
@@ -208,7 +209,8 @@ async fn ask_node(
     Ok(CommandStream { input: StreamInput::Ssh(channel.sender), output })
 }
 
-/// The login name that this process reports on local sockets. Only the `paxos` command sets it.
+/// The user's Unix login name. This process sends it to the server on a local socket, to be
+/// recorded in the change history. Only the `paxos` command sets it.
 static LOGIN: OnceLock<LoginName> = OnceLock::new();
 
 pub(crate) fn claim_login(name: LoginName) {

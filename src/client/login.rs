@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The text by which a failed host key verification (`DialError::Host`) is recognised in an error
-/// message.
+/// An error message that contains this text reports a failed host key verification
+/// (`DialError::Host`).
 const NOT_TRUSTED: &str = " is not trusted: ";
 
 /// A node's endpoint and the result of the last login there.
@@ -23,10 +23,11 @@ pub(super) struct Login {
     name: String,
     refused_key: AtomicBool,
     logged_in: AtomicBool,
-    /// When host key verification started to fail. Reset by any attempt that has another result.
+    /// When the current series of failed host key verifications began. Reset to `None` when a login
+    /// succeeds or fails for a different reason.
     untrusted_since: Mutex<Option<Instant>>,
-    /// The SSH subsystem name that identifies a user, if the client is a proxy (a sidecar) that
-    /// acts on that user's behalf.
+    /// Set if the client is a proxy (a sidecar) that acts on behalf of a user. Holds the name of
+    /// the SSH subsystem to request, which encodes that user's name and permissions.
     delegation: Option<Arc<str>>,
     /// The group to which each new SSH connection is added, so that all can be closed together.
     group: Option<Arc<ConnectionGroup>>,
@@ -56,7 +57,7 @@ impl Login {
         Login { delegation, group, ..Login::new(NodeEndpoint::Node(Box::new(node))) }
     }
 
-    /// Creates the state for another node of the same client.
+    /// Creates a `Login` for `node` that has the same `delegation` and `group` as `self`.
     pub(super) fn for_node(&self, node: Node) -> Login {
         Login::at(node, self.delegation.clone(), self.group.clone())
     }
@@ -77,7 +78,8 @@ impl Login {
         self.logged_in.load(Ordering::Relaxed)
     }
 
-    /// Returns for how long the node's host key has failed verification, or `None` if it has not.
+    /// Returns how long verification of the node's host key has been failing, or `None` if it did
+    /// not fail in the last login attempt.
     pub(super) fn untrusted_for(&self) -> Option<Duration> {
         self.untrusted_since.lock().unwrap_or_else(PoisonError::into_inner).map(|it| it.elapsed())
     }

@@ -42,9 +42,9 @@ impl Listen {
         Ok(all)
     }
 
-    /// Returns whether the two addresses conflict, as `0.0.0.0:2379` and `127.0.0.1:2379` do. Given
-    /// both, the sidecar would bind the first, and could wait forever for the second to become
-    /// free.
+    /// Returns whether the two addresses cannot both be bound, like `0.0.0.0:2379` and
+    /// `127.0.0.1:2379`. Such a pair must be rejected. Otherwise the sidecar would bind the first
+    /// address, and could then wait forever for a port that it holds itself.
     pub(crate) fn overlaps(self, other: Listen) -> bool {
         let includes = |one: IpAddr, other: IpAddr| {
             one == other || (one.is_unspecified() && (one.is_ipv6() || other.is_ipv4()))

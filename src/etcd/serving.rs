@@ -1,14 +1,21 @@
-//! Records the addresses at which etcd was still serving when its keys were imported.
+//! Records the addresses at which etcd was still serving when its keys were imported. The record
+//! detects a migration whose steps were run in the wrong order. The correct order is:
 //!
-//! In a migration, etcd first leaves the address that its clients use, and the keys are imported
-//! afterwards. A sidecar (a proxy that serves etcd's API) takes over that address. If the sidecar
-//! finds its own address in the record, clients could still write to etcd after the import. The
-//! imported data may then be stale, so the sidecar does not serve it.
+//! 1. etcd stops listening on the address that its clients use, so that they cannot write.
+//! 2. etcd's keys are imported.
+//! 3. A sidecar (a proxy that serves etcd's API) serves the clients at that address.
 //!
-//! The addresses are stored as a space-separated list. Each entry is `IP:PORT`, an advertised URL,
-//! or `IP:PORT@HOSTNAME` for a loopback or wildcard address. The list also has an entry with a
-//! random ID, to tell apart two imports that have the same addresses. Older versions neither write
-//! nor use the ID.
+//! If a sidecar finds its own address in the record, step 1 had not happened at the time of the
+//! import. Clients may have written to etcd afterwards, and the imported data would lack those
+//! writes. The sidecar therefore refuses to serve the data.
+//!
+//! The record is a space-separated list. Each entry is one of:
+//!
+//! * `IP:PORT`.
+//! * `IP:PORT@HOSTNAME`, if the IP is a loopback or wildcard address.
+//! * A URL that etcd advertises.
+//! * A random ID, which tells apart two imports that have the same addresses. Older versions
+//!   neither write nor use the ID.
 
 use std::net::{SocketAddr, UdpSocket};
 
@@ -33,8 +40,9 @@ pub(crate) fn word(address: SocketAddr) -> String {
     }
 }
 
-/// Returns whether a socket bound to `listener` on this machine would receive the connections for
-/// the address in the list entry `text`.
+/// Returns whether `listener` takes over the etcd address in the list entry `text`. That is the
+/// case if a client that connects to the etcd address would reach a socket bound to `listener` on
+/// this machine.
 pub(crate) fn is_replaced_by(text: &str, listener: SocketAddr) -> bool {
     let Some(Ok(address)) = text.split('@').next().map(str::parse::<SocketAddr>) else {
         return false;

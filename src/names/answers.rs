@@ -15,7 +15,7 @@ use tokio::sync::watch;
 /// responds sooner.
 const LAST_ANSWER_AFTER: Duration = Duration::from_millis(500);
 
-/// The capacity of the cache, which exceeds the size of any cluster. When the cache is full, each
+/// The maximum number of cached names. No cluster has this many hosts. When the cache is full, each
 /// new name evicts an entry.
 const NAMES_MAX: usize = 4096;
 

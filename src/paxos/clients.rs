@@ -1,18 +1,20 @@
 //! Heartbeats and catch-up for *clients*, which here means cluster members without a Paxos role.
 //! There may be hundreds of them, so they must add almost no load to the leader.
 //!
-//! A client neither votes nor keeps a log. It receives no proposals, no `Chosen` messages and none
-//! of the heartbeats that confirm reads. It only needs to know which node is the leader, and that
-//! the leader is alive.
+//! A client neither votes nor keeps a log. It only needs to know which node is the leader, and that
+//! the leader is alive. It therefore receives *regular* (periodic) heartbeats, but no proposals, no
+//! `Chosen` messages, and none of the extra heartbeats that the leader sends for linearizable
+//! reads.
 //!
 //! At first, the leader sends a client every regular heartbeat. The client then confirms that it
 //! follows this leader, by putting the leader's ballot in the `hears` field of its acknowledgement.
-//! From then on, it gets about one heartbeat per second. Clients of older releases would time out
-//! at that rate, but they never confirm, so they keep receiving every heartbeat.
+//! From then on, it gets only about one heartbeat per second. A client that runs an older release
+//! would consider the leader dead at that rate. However, such a client never sends the
+//! confirmation, so it keeps receiving every heartbeat.
 //!
-//! Fewer heartbeats mean that a client takes longer to notice a lost leader. If it cannot reach the
-//! new leader, it may send its requests to the old leader for another two seconds. If the old
-//! leader is alive, it forwards them.
+//! With fewer heartbeats, a client takes longer to notice a change of leader. A client that cannot
+//! reach the new leader may keep sending requests to the old leader for two seconds. If the old
+//! leader is alive, it forwards those requests.
 
 use super::ballot::{Ballot, NodeId};
 use super::effects::Effects;
@@ -35,8 +37,9 @@ impl<V: Value> Replica<V> {
         self.election.set_client(!takes_part);
     }
 
-    /// Sends the periodic heartbeat to all members with a role, and to the clients that are due for
-    /// one. Clients are spread over successive heartbeats by their IDs.
+    /// Sends the regular heartbeat to all members with a role, and to the clients that are due for
+    /// one. A client's ID determines which heartbeats it gets, so that the clients are not all due
+    /// at once.
     pub(super) fn regular_heartbeat(&mut self, effects: &mut Effects<V>) {
         let every = u64::from(self.election.timing().heartbeats_per_client());
         let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) else { return };
@@ -63,22 +66,25 @@ impl<V: Value> Replica<V> {
         };
     }
 
-    /// Ensures that the next regular heartbeat goes to `peer`, even if it is a client. The peer may
-    /// have restarted, or may have information to report in its next acknowledgement.
+    /// Ensures that the next regular heartbeat goes to `peer`, even if it is a client. Call this if
+    /// the peer may have restarted, or if the leader needs information from the peer's
+    /// acknowledgement.
     pub fn greet(&mut self, peer: NodeId) {
         if let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) {
             leading.following_clients.remove(&peer);
         }
     }
 
-    /// Returns whether this client should delay fetching chosen entries. All clients fetch after a
-    /// membership change, so their requests are spread over one second by their IDs.
+    /// Returns whether this client, after waiting for `waited` ticks, should wait longer before it
+    /// fetches chosen entries. After a membership change, all clients need to fetch at once. To
+    /// spread the load, each waits for up to one second, depending on its ID.
     pub(super) fn asks_later(&self, waited: u32) -> bool {
         self.is_client() && u64::from(waited) <= self.id.0 % u64::from(CLIENT_HEARTBEAT)
     }
 
-    /// Returns the node to fetch chosen entries from, given that node `reported` has them. Clients
-    /// avoid the leader, and spread their requests over the other nodes.
+    /// Returns the node to fetch chosen entries from. This is normally `reported`, a node that is
+    /// known to have them. If `reported` is the leader, a client picks another node instead, using
+    /// its own ID to spread the load.
     pub(super) fn source_for_client(&self, reported: NodeId) -> NodeId {
         let is_leader = self.election.leader().is_some_and(|(leader, _)| leader == reported);
         if !self.is_client() || !is_leader {

@@ -2,10 +2,10 @@
 //! channel for watches and locks. The sidecar forwards the requests of all clients over its single
 //! channel to a node.
 //!
-//! A channel stays open for as long as its client runs, so it needs one of the permits for
-//! long-lived connections (see `waits.rs`). If no permit is free, the channel serves a single
-//! request, which must renew or revoke a lease, and then closes. By reconnecting for each renewal,
-//! a client can therefore keep its lease even when all permits are taken.
+//! A client's channel stays open for as long as the client runs. The sidecar limits such long-lived
+//! connections with permits (see `waits.rs`). If no permit is free, the channel serves a single
+//! request and then closes. That request is rejected unless it renews or revokes a lease. A client
+//! can therefore keep its lease even when all permits are taken, by reconnecting for each renewal.
 
 use super::budget::{AS_BYTES, Terms};
 use super::cluster::Cluster;
@@ -39,8 +39,8 @@ struct Requests<'a> {
 }
 
 impl Requests<'_> {
-    /// Reads the next request. A large request is returned with its memory reservation. When the
-    /// input ends or cannot be read, the error is the channel's exit status.
+    /// Reads the next request. A large request is returned with its memory reservation. If the
+    /// input ends or cannot be read, returns `Err` with the exit status for the channel.
     async fn next(&mut self) -> Result<(Framed, Option<Charge>), u8> {
         let mut charge = None;
         loop {
@@ -68,8 +68,8 @@ impl Requests<'_> {
     }
 }
 
-/// Serves the channel until the client disconnects, and returns the exit status. Responses are
-/// charged to the `unread` account until the client has read them.
+/// Serves the channel until the client disconnects, and returns the exit status. Each response
+/// counts against the memory account `unread` until the client has read it.
 pub(super) async fn serve(
     (cluster, room, metrics): (&Cluster, &Room, &Metrics),
     place: Result<Loan, Failure>,
@@ -82,9 +82,9 @@ pub(super) async fn serve(
     if let Some(greeting) = dialect.greeting(announced) {
         let _gone = send_all(output, unread.hold_in_pieces(&greeting)).await;
     }
-    // Responses are written one at a time under the `turn` lock. A response stays charged to the
-    // memory account while it waits for the lock. The mutex contains the cluster ID that was last
-    // sent to the client, so that a change of the ID can be announced.
+    // The mutex `turn` ensures that responses are written one at a time. A response already counts
+    // against `unread` while it waits for the mutex. The mutex holds the cluster ID that was last
+    // sent to the client. If the ID changes, the client is sent a new greeting with the new ID.
     let (turn, budget) = (&Mutex::new(announced), &room.budget);
     let refusal = place.as_ref().err();
     let answer = |(Framed { id, timeout, mut asked }, body): (Framed, Option<Charge>)| async move {
@@ -95,7 +95,8 @@ pub(super) async fn serve(
             matches!(asked.request, Request::RenewLease(_) | Request::RevokeLease(_));
         let entered = match refusal {
             Some(busy) if !is_of_holder => Err(busy.clone()),
-            // A watch poll only waits for events, so it does not count against `requests_max`.
+            // A watch request only waits for events, so it is exempt from the limit on concurrent
+            // requests (`requests_max`).
             _ => (!is_poll).then(|| room.enter_for(&asked.request)).transpose(),
         };
         let result = match entered {

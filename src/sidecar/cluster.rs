@@ -1,14 +1,14 @@
 //! The sidecar's connection to the cluster. The sidecar keeps one client connected, and replaces
 //! that client when the credential files change.
 //!
-//! The files are polled instead of watched, because Kubernetes updates a mounted Secret by renaming
-//! a symlink to a directory, and an operator may copy the files one by one. The sidecar keeps using
-//! the old credentials until the new ones can be read and no node rejects them.
+//! The files are polled, because change notifications would be unreliable: Kubernetes updates a
+//! mounted Secret by swapping a directory symlink, and an operator may copy the files one by one.
+//! The old credentials stay in use until the new ones can be read and no node rejects them.
 //!
 //! If the new certificate has the same permissions, running requests keep their connections.
-//! Otherwise, the sidecar closes every connection that it opened with any earlier certificate.
-//! Requests, including the polls of watches and locks, are then repeated with the new certificate.
-//! Forwarded commands, such as `batch`, fail as they do when a node crashes.
+//! Otherwise, the sidecar closes every connection that it opened with any earlier certificate. It
+//! then retries the interrupted requests, including those of watches and locks, with the new
+//! certificate. Commands that run on a node, such as `batch`, fail as if the node had crashed.
 
 use super::credentials::{self, Credentials};
 use super::delegate::Delegate;
@@ -46,12 +46,12 @@ use tracing::{info, warn};
 pub use crate::released::sidecar_calls::cluster::*;
 
 /// How often the sidecar checks the credential files and the cluster's health. This is frequent
-/// enough, because new credentials are issued hours before the old ones expire, and probes arrive
-/// every few seconds.
+/// enough: new credentials are issued hours before the old ones expire, and readiness probes query
+/// the sidecar only every few seconds.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// How often the sidecar checks whether an older cluster has been upgraded to version 4. The
-/// interval is long because the check uses `paxos status`, whose response can be large.
+/// How often the sidecar queries the cluster version, for as long as it is below 4. The interval is
+/// long because the query uses `paxos status`, whose response can be large.
 const STATUS_EVERY: Duration = Duration::from_secs(30);
 
 /// The interval between queries for the member list is this duration times the number of members. A
@@ -98,7 +98,8 @@ struct Login {
     /// Whether [`Login::learn_name`] has succeeded.
     is_named: AtomicBool,
     credentials: Credentials,
-    /// The connections opened since the permissions last changed, including those of etcd users.
+    /// All connections opened since the certificate's permissions last changed. This includes the
+    /// connections opened on behalf of users of the etcd API.
     connections: Arc<ConnectionGroup>,
     files: Vec<Stamp>,
     /// The start and end of the certificate's validity, in Unix seconds.
@@ -156,14 +157,14 @@ impl Login {
         paths.sort_unstable();
         paths.dedup();
         let files = paths.iter().map(|path| stamp(path)).collect();
-        // Read the files again after taking their fingerprints, so that any later replacement is
-        // detected.
+        // A file may have been replaced between the first read and its fingerprint. That change
+        // would never be detected, so read the files again.
         let nodes = Client::nodes_reporting(ssh_config, |_logged_above| ())?;
         let certificate = nodes.iter().find_map(|node| credentials::certificate(&node.identity));
         let dates = certificate.map(|it| (it.valid_after(), it.valid_before()));
         let serial = certificate.map_or(0, Certificate::serial);
-        // Drop the file paths to pin the credentials that were just read. Otherwise a reconnect
-        // would load newer credentials before the sidecar has validated them.
+        // Remove the file paths, so that the client keeps the credentials that were just read. It
+        // would otherwise reread the files on reconnecting, and use unvalidated credentials.
         let nodes: Vec<Node> = nodes.into_iter().map(Node::without_files).collect();
         let credentials = Credentials::of(&nodes);
         let renewed = previous.filter(|old| old.credentials.grants == credentials.grants);
@@ -183,7 +184,7 @@ impl Login {
         })
     }
 
-    /// Determines the user name that the cluster gives these credentials, for use in log messages.
+    /// Finds out under which user name the cluster knows this sidecar, for use in log messages.
     async fn learn_name(&self, is_connected: bool) {
         if self.is_named.load(Ordering::Relaxed) {
             return;
@@ -298,14 +299,15 @@ impl Cluster {
         timeout: Duration,
     ) -> Result<Response, Failure> {
         let (started, mut left) = (Instant::now(), timeout);
-        // The error of an earlier attempt that may have been applied.
+        // Holds the `unknown_outcome` error of an earlier attempt, whose write may have been
+        // applied.
         let mut unknown = None;
         loop {
             let (login, had_id) = (self.login.load_full(), asked.request_id.is_some());
             let client = self.client_of(&login, user);
             let outcome = client.ask(asked, left).await;
-            // Record the client's cluster ID only if it is known to be current. After other errors,
-            // the client may not have reached the cluster. Lease renewals never update the ID.
+            // A success or a failed condition shows that the client reached the cluster, so its
+            // cluster ID is current. Lease renewals are excluded: they never update the ID.
             if outcome.as_ref().err().is_none_or(|it| it.code.general() == Code::ConditionFailed)
                 && !matches!(asked.request, Request::RenewLease(_))
             {
@@ -409,8 +411,8 @@ impl Cluster {
         }
     }
 
-    /// Queries the cluster's id and version. The version determines whether local reads can specify
-    /// a minimum revision. Returns true if the query must be repeated later.
+    /// Queries the cluster's id and version. From version 4, the sidecar can require a minimum
+    /// revision for non-linearizable reads. Returns true if the query must be repeated later.
     async fn learn_cluster(&self) -> bool {
         let login = self.login.load_full();
         if login.is_known.load(Ordering::Relaxed) {
@@ -472,7 +474,7 @@ impl Cluster {
             old.connections.close();
             info!("the permissions have changed; closed all connections that had the old ones");
         }
-        // Update the metrics last, because `paxos-ctl` takes them as proof of the switch.
+        // Update the metrics last: `paxos-ctl` reads them to confirm that the switch is complete.
         self.metrics.connected.set(has_logged_in.into());
         self.metrics.serial_in_use(new.serial);
         self.metrics.keys_reloads.inc();

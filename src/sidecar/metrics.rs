@@ -40,7 +40,8 @@ struct InterfaceLabels {
     interface: &'static str,
 }
 
-/// The checksum of each TLS file in use, by the label `file`.
+/// One gauge for each TLS file in use. The label `file` identifies the file, and the value is its
+/// checksum.
 pub(super) type FileChecksums = Family<[(&'static str, &'static str); 1], Gauge>;
 
 /// The sidecar's metrics and their registry.
@@ -186,9 +187,12 @@ impl Metrics {
         self.certificate_serial.set(i64::try_from(serial).unwrap_or_default());
     }
 
-    /// Returns a callback that records each reload of a file of the etcd API, such as its
-    /// certificate. The callback takes the reload's error, if any, and updates the metric. It logs
-    /// each new error, followed by the text `consequence`, such as "the old users stay in force".
+    /// Returns a callback to call after each attempt to reload `file`, which is one of the etcd
+    /// API's files, such as its certificate. The callback's argument is the error, or `None` on
+    /// success.
+    ///
+    /// The callback updates the metric, and logs the error unless it repeats the previous one.
+    /// `consequence` is appended to the log message, for example "the old users stay in force".
     pub(super) fn reloads(
         &self,
         file: &'static str,

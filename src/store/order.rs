@@ -1,17 +1,19 @@
 //! Prevents an old leader's leftover proposals from taking effect late.
 //!
-//! A leader may crash with proposals that no other node has. If later leaders do not use those
-//! slots, a future phase 1 can recover the old proposals. They are then chosen after newer
-//! commands, long after their clients have given up.
+//! A leader may crash with proposals that only its own log contains. Their slots can stay unused
+//! while later leaders fill lower slots. Once the old leader is back, phase 1 of an election can
+//! find these proposals and get them chosen. They would then be applied after newer commands, long
+//! after their clients have given up.
 //!
 //! At cluster version 4 and later, each entry therefore has a *mark* with the term of the leader
-//! that originally proposed it. An entry is *void* if it comes after an entry from a newer leader.
-//! The command and the timestamp of a void entry are ignored. An unmarked entry counts as older
-//! than any marked entry.
+//! that originally proposed it. A *term* is a configuration number and a ballot, compared in that
+//! order. An entry is *void* if an earlier slot holds an entry with a higher term. The command and
+//! the timestamp of a void entry are ignored. An unmarked entry counts as older than any marked
+//! entry.
 //!
-//! A forced recovery from quorum loss resets the latest term. Terms are ordered by configuration
-//! number first, and the recovered cluster may continue with a lower configuration number than some
-//! recovered entries carry. Without the reset, all of its new entries would be void.
+//! When an operator forces a recovery from quorum loss, the highest term seen so far is forgotten.
+//! For example, the log may contain an entry from configuration 3, while the recovered cluster
+//! continues in configuration 2. All new entries would otherwise have a lower term, and be void.
 
 use super::upkeep::Upkeep;
 use crate::paxos::ballot::Slot;
@@ -30,7 +32,8 @@ pub(crate) enum Verdict {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Order {
     latest: Option<Leadership>,
-    /// The marks up to this slot are not known.
+    /// Set if this node skipped the log up to this slot. The skipped entries may have a higher term
+    /// than `latest`.
     unseen: Option<Slot>,
 }
 
@@ -41,9 +44,11 @@ impl Order {
     }
 
     /// Creates the tracker for a node that skipped the log up to `slot` without receiving the
-    /// store's data. Such a node does not know the latest term. It finds out from the first entry
-    /// whose leader had already applied `slot`, because that leader is at least as new as any in
-    /// the skipped part.
+    /// store's data. Such a node does not know the highest term in the skipped entries.
+    ///
+    /// Each mark also states a slot that its leader had applied. A leader that had applied `slot`
+    /// has a term at least as high as any skipped entry. The first entry from such a leader
+    /// therefore tells this node the latest term.
     pub(crate) fn after_unseen(slot: Slot) -> Order {
         Order { latest: None, unseen: Some(slot) }
     }

@@ -21,7 +21,8 @@ pub struct ConsensusMetrics {
     /// 1 while this node can reach enough acceptors (including itself) to elect a leader and commit
     /// writes.
     pub has_quorum: Gauge,
-    /// The number of reachable acceptors minus the quorum size. Negative if there is no quorum.
+    /// How many more node failures the cluster can tolerate. A value of -N means that N nodes must
+    /// be repaired before the cluster can reliably elect a leader.
     pub quorum_margin: Gauge,
     /// The number of members in the latest configuration.
     pub members: Gauge,
@@ -37,7 +38,7 @@ pub struct ConsensusMetrics {
     pub elections_won: Counter,
     /// The number of times that this node lost leadership to a higher ballot.
     pub preemptions: Counter,
-    /// The number of the highest ballot known; it rises with every change of leader.
+    /// The highest ballot number that this node knows. It rises with every change of leader.
     pub ballot_number: Gauge,
     /// The slot up to which all slots are known to be chosen.
     pub chosen_slot: Gauge,
@@ -60,7 +61,8 @@ pub struct ConsensusMetrics {
     pub fenced: Gauge,
     /// The number of requests in progress.
     pub requests_pending: Gauge,
-    /// Commands that this node proposed as leader, from clients of any node.
+    /// The number of commands that this node proposed as leader, including commands forwarded by
+    /// other nodes.
     pub proposals: Counter,
     /// The number of quorum rounds that confirmed this node's leadership for linearizable reads.
     pub read_rounds: Counter,
@@ -102,7 +104,8 @@ pub struct TimeoutMetrics {
 pub struct AutopilotMetrics {
     /// Acceptors replaced.
     pub replacements: Counter,
-    /// Replacements skipped in a dry run.
+    /// The number of acceptors that the autopilot would have replaced if it were not in dry-run
+    /// mode.
     pub dry_runs: Counter,
 }
 

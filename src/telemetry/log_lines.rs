@@ -12,8 +12,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-/// The capacity of the queue. This is about one megabyte, and more than a node logs during a minute
-/// of elections.
+/// The capacity of the queue. A full queue uses about one megabyte. Even during repeated elections,
+/// a node logs fewer lines than this in a minute.
 const LINES_MAX: usize = 4096;
 
 /// How often the idle writer thread checks whether another process has rotated the log file.
@@ -89,15 +89,16 @@ impl LogLines {
     /// Waits up to `limit` for all previously queued lines to be written.
     fn flush(&self, limit: Duration) {
         let (written, done) = sync_channel(1);
-        // If the queue is full, skip the wait: the marker does not fit, and draining would take too
-        // long.
+        // If the queue is full, the flush marker cannot be added. Return without waiting, because
+        // writing a full queue would take too long anyway.
         if self.queue.try_send(Item::Mark(written)).is_ok() {
             let _too_slow = done.recv_timeout(limit);
         }
     }
 }
 
-/// The `tracing` formatter passes exactly one complete line to each `write` call.
+/// Queues the bytes of each `write` call as one line. This is correct because the `tracing`
+/// formatter passes exactly one complete line per call.
 impl Write for LogLines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.queue.try_send(Item::Line(line.to_vec())).is_err() {

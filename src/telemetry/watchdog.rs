@@ -23,11 +23,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tracing::{error, warn};
 
-/// The interval between checks. It is precise enough for operators, and its cost is negligible.
+/// The interval between checks. It is short enough to report stalls promptly, and long enough that
+/// the checks cost almost nothing.
 pub const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// If a check is at least this late, the whole process was paused: it was stopped or suspended, or
-/// the machine is overloaded. Such a pause does not count as a stall of any loop.
+/// If the watchdog thread itself wakes up at least this late, it assumes that the whole process was
+/// paused. The process may have been stopped or suspended, or the machine may be overloaded. Such a
+/// pause does not count as a stall of any loop.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// The interval at which a continuing stall is logged again, as an error, so that it is not buried
@@ -209,8 +211,8 @@ struct WatchdogState {
     loops: Vec<Arc<Loop>>,
     standing: Vec<Standing>,
     looked: Option<Duration>,
-    /// The end of the last process-wide pause (see [`PAUSE_MIN`]). Earlier time does not count
-    /// towards a stall.
+    /// When the last process-wide pause ended (see [`PAUSE_MIN`]). For an iteration that started
+    /// earlier, the time limit is counted from this moment.
     awake_since: Duration,
 }
 
@@ -288,8 +290,8 @@ impl Watchdog {
         Ok(Watcher { stop, thread: Some(thread) })
     }
 
-    /// Records the start time, so that a process-wide pause before the first check is also
-    /// detected.
+    /// Treats the current time as the time of the previous check. A process-wide pause shows as a
+    /// long gap between checks, so this lets the very first check detect a pause too.
     fn begin(&self) {
         let now = self.now();
         self.state().looked = Some(now);
@@ -411,8 +413,9 @@ impl Drop for Watcher {
         *self.stop.0.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.stop.1.notify_all();
         if let Some(thread) = self.thread.take() {
-            // The join is quick, because at most a log line remains to be written. If the thread
-            // panicked, the panic has already been reported.
+            // The join is quick, because the thread writes at most one more log line before it
+            // exits. Ignore the result: if the thread panicked, the panic has already been
+            // reported.
             let _ended = thread.join();
         }
     }

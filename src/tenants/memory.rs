@@ -16,22 +16,24 @@ use tokio::sync::{Mutex, Notify};
 use tokio::time::{sleep, timeout};
 
 /// Requests and responses up to this size never wait for memory, so that large requests cannot
-/// delay a lease renewal or a health probe. The connection limit bounds their total size: 256
-/// connections use 4 MiB.
+/// delay a lease renewal or a health probe. The memory for small messages is still bounded, because
+/// the number of connections is limited: 256 connections use 4 MiB.
 pub(crate) const SMALL_BYTES: usize = 16 << 10;
 
-/// How long a stalled client may hold memory that other requests are waiting for. This is longer
-/// than the usual request timeout, so that a single burst of load does not disconnect clients.
+/// A client that has stopped sending or reading is disconnected after this long, if other requests
+/// are waiting for the memory that it holds. This is longer than the usual request timeout, so that
+/// a single burst of load does not disconnect clients.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(10);
 
-/// A client counts as stalled if it reads fewer response bytes than this between two checks.
+/// A client counts as stalled if it reads fewer response bytes than this during the `period` given
+/// to `Account::stalled`.
 const TAKEN_BYTES_MIN: usize = 1 << 20;
 
 /// How often to check whether other requests need a stalled client's memory.
 const STALL_CHECK_EVERY: Duration = Duration::from_millis(250);
 
-/// How long a request body waits for memory. This is long enough for stalled clients to be
-/// disconnected first.
+/// How long a request may wait for memory to hold its body. This exceeds `STALL_MAX`, so stalled
+/// clients are disconnected, and their memory is freed, before the wait times out.
 pub(crate) const INTAKE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Responses are written in chunks of this size, so that a client's read progress can be tracked.
@@ -48,7 +50,8 @@ pub(crate) struct Account {
     /// Below this usage, the account admits work even if its parent is full.
     reserve: usize,
     used: AtomicUsize,
-    /// The running total of bytes written or freed, used to detect stalled clients.
+    /// The total number of bytes that have been sent to the client or freed. If it stops growing
+    /// while memory is in use, the client is stalled.
     released: AtomicUsize,
     has_room_again: Notify,
     /// A fair mutex that serves waiting reservations in arrival order.

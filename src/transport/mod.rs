@@ -1,19 +1,21 @@
 //! The SSH transport, which authenticates the remote end and exchanges bytes with it. No other
 //! module uses russh.
 //!
-//! A *link* is an SSH connection on which one node sends frames to another. A node has a separate
-//! link to each peer for each *lane*, or class of traffic.
+//! A *link* is an SSH connection on which one node sends frames to another. Traffic is divided into
+//! classes called *lanes*. A node opens one link per lane to each peer.
 //!
-//! * [`server`] accepts connections and admits the clients that [`pki::identity`] accepts. It
-//!   delivers frames from peers to [`server::PeerEvents`], and requests from users to
-//!   [`server::Sessions`].
+//! * [`server`] accepts connections, and authenticates them with [`pki::identity`]. It delivers
+//!   frames from peers to [`server::PeerEvents`], and requests from users to [`server::Sessions`].
 //! * [`peers`] maintains the outgoing links and sends frames on them. It also contains the
 //!   receiving end of links, and the connections for gossip.
-//! * [`client`] dials nodes on behalf of other nodes and of client programs, and parses ssh_config
-//!   files.
-//! * [`pki`] creates, stores, verifies and reloads keys, certificates and trust bundles.
-//! * `call_backs` lets a node that cannot be dialled open the TCP connection itself.
-//! * `processes` detects cloned nodes, and peers that are connected in only one direction.
+//! * [`client`] is the SSH client that both nodes and client programs use to dial a node. It also
+//!   parses ssh_config files.
+//! * [`pki`] creates, stores, verifies and reloads keys, certificates and trust bundles (signed
+//!   lists of CAs and revocations).
+//! * `call_backs` handles nodes that cannot be dialled, for example behind NAT. A peer asks such a
+//!   node to *call back*, that is, to open the TCP connection for the peer's link.
+//! * `processes` detects two processes that run as the same node, and peers that are connected in
+//!   only one direction. It uses *presence* messages, which identify the sending process.
 //! * `client_threads` spreads client connections over several CPUs.
 //! * [`settings`] holds the limits and timeouts, and [`counters`] holds the metrics.
 //! * `socket` wraps the TCP socket underneath SSH.
@@ -21,14 +23,15 @@
 //! Invariants:
 //!
 //! * Frames flow only from the dialling node to the listening node, because russh would deadlock if
-//!   a link carried bulk data in both directions. The only exceptions are small: requests for a
-//!   call-back, presence messages, and gossip responses.
+//!   a link carried bulk data in both directions. Only a few small messages flow the other way:
+//!   call-back requests, presence messages, and gossip responses.
 //! * russh callbacks never wait, so a slow reader cannot block a connection.
-//! * The sender of a frame is the node ID in the connection's certificate. An identity that a peer
-//!   claims in a message is checked against the certificate.
+//! * The sender of a frame is identified by the node ID in the connection's certificate. An
+//!   identity that a peer claims in a message is checked against the certificate.
 //! * Frames may be lost, duplicated or reordered, and the sender must tolerate that. The transport
 //!   never retries.
-//! * Every queue is bounded in bytes. A peer that stops reading fills only its own queue.
+//! * Every queue is bounded in bytes. If a peer stops reading, only the queue for that peer fills
+//!   up.
 //! * All rejections look the same to an unauthenticated client. The reasons appear only in the
 //!   node's log and counters.
 
@@ -83,7 +86,8 @@ impl Lane {
 /// The subsystem on which clients send binary frames instead of text commands.
 pub const RPC_SUBSYSTEM: &str = "paxos-rpc";
 
-/// The subsystem for binary frames that is used by clients that support cluster version 5.
+/// The subsystem for version 2 of the binary RPC protocol. Clients that support cluster version 5
+/// prefer it to `RPC_SUBSYSTEM`.
 pub(crate) const SECOND_RPC_SUBSYSTEM: &str = "paxos-rpc-2";
 
 /// The subsystem on which a node reports its statistics to a peer, for `paxos top`.

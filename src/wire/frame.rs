@@ -17,8 +17,8 @@ use serde::de::{Error as _, IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
 
-/// The maximum value of the length field. It is enough for a batch of 1 MiB commands. A peer that
-/// sends a larger length is broken or hostile.
+/// The maximum value of the length field. It leaves room for a batch of several commands of 1 MiB
+/// each. A peer that sends a larger length is broken or hostile.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
 
 /// The maximum size of a frame's body.
@@ -31,7 +31,7 @@ pub const FRAME_VERSION: u8 = 1;
 pub const PROTOCOL_VERSIONS: (u16, u16) = (1, HEALTH_PROTOCOL);
 
 /// The first protocol version with gossip messages, and with reports that a node is low on memory
-/// or disk space. Neither is sent to older peers, which would reject the messages and log a
+/// or disk space. These messages are not sent to older peers, which would reject them and log a
 /// warning.
 pub const GOSSIP_PROTOCOL: u16 = 2;
 
@@ -42,19 +42,21 @@ pub(crate) const QUESTIONS_PROTOCOL: u16 = 3;
 /// The first protocol version in which nodes report their own faults to each other.
 pub(crate) const CONDITIONS_PROTOCOL: u16 = 4;
 
-/// The first protocol version with messages about round-trip times and leader placement.
+/// The first protocol version with the messages for choosing the leader's location in a multi-site
+/// cluster, such as reports of round-trip times.
 pub(crate) const SITES_PROTOCOL: u16 = 6;
 
-/// The first protocol version in which a forwarded query includes the name of a user who is
-/// connected through a sidecar proxy.
+/// The first protocol version in which a query forwarded between nodes can include the name of the
+/// end user. This applies to users who connect through a shared proxy (a sidecar).
 pub(crate) const TENANTS_PROTOCOL: u16 = 5;
 
 /// The first protocol version with call-backs: if a peer cannot connect to a node, as with NAT, the
 /// peer asks that node to open the connection instead.
 pub(crate) const CALL_BACKS_PROTOCOL: u16 = 6;
 
-/// The first protocol version with extended fault reports. They add slow health probes, log damage,
-/// unreachable peers, and the peer that relays the node's messages to the leader.
+/// The first protocol version with extended fault reports. A node can then also report that its
+/// health probes are slow, that its log is damaged, which peers it cannot reach, and which peer
+/// relays its messages to the leader.
 pub(crate) const HEALTH_PROTOCOL: u16 = 7;
 
 /// The size of a frame's header.
@@ -252,8 +254,9 @@ impl FrameDecoder {
     }
 }
 
-/// The first message that each node sends on a peer link. It detects incompatible versions and
-/// mismatched clusters immediately. It is not used for authentication, which certificates provide.
+/// The first message that each node sends on a peer link. It lets the receiver detect at once that
+/// the sender has an incompatible version or belongs to another cluster. It plays no part in
+/// authentication, which relies on SSH certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hello {
     /// The oldest and the newest version of the peer protocol that the sender supports.

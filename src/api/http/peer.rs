@@ -1,10 +1,12 @@
 //! Wraps an HTTP client's socket to distinguish a disconnect from a half-close.
 //!
 //! A client may close its sending side after a request and still wait for the response, as `nc -N`
-//! does. However, a watch or a lock request must be cancelled when the client really disconnects.
-//! On a Unix socket, an empty write fails once the client has disconnected. TCP reveals the
-//! difference only after data is sent, so the server probes a half-closed client with single bytes
-//! that do not change the meaning of the response: see [`Filler`].
+//! does. However, a watch or a lock request must be cancelled when the client really disconnects. A
+//! read returns end-of-file in both cases, so the server has to write to tell them apart:
+//!
+//! * On a Unix socket, a write of zero bytes fails if the client has disconnected.
+//! * On TCP, a disconnect causes an error only after data has been sent. The server therefore sends
+//!   single *filler* bytes, which do not change the meaning of the response: see [`Filler`].
 
 use bytes::{Buf, BytesMut};
 use hyper::Version;
@@ -20,9 +22,10 @@ use tokio::time::{sleep, timeout};
 /// How often a half-closed connection is checked.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// How long the connection must be silent before the first filler byte is sent. The delay doubles
-/// for each further byte. Most responses are ready sooner and need no filler. After the last of the
-/// seven filler bytes, only TCP keepalive can detect a disconnect.
+/// How long the server must have written nothing before it sends the first filler byte. Most
+/// responses are ready sooner and need no filler. The delay doubles for each further byte. The
+/// server sends at most seven filler bytes in a row; after that, only TCP keepalive can detect a
+/// disconnect.
 const FILL_AFTER: Duration = Duration::from_millis(500);
 
 /// How much input is read ahead to detect a half-close. The client may have sent a stray line
@@ -30,16 +33,16 @@ const FILL_AFTER: Duration = Duration::from_millis(500);
 /// read.
 const AHEAD_BYTES_MAX: usize = 1 << 10;
 
-/// How long input is read and discarded after the last response: the total time, and the timeout
-/// for each read.
+/// After the last response, the server reads and discards input for at most `LINGER_MAX`. It stops
+/// sooner if nothing arrives for `LINGER_SILENCE_MAX`.
 const LINGER_MAX: Duration = Duration::from_secs(30);
 const LINGER_SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// The bytes that can be sent at the current position of a response without changing its meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Filler {
-    /// The prefix `HTTP/1.`, with which every response starts. Bytes sent early are skipped when
-    /// the response is written.
+    /// The prefix `HTTP/1.`, with which every response starts. When the actual response is written,
+    /// the bytes that were already sent as filler are omitted from it.
     StatusLine,
     /// Leading zeros for the size of the next chunk.
     ChunkSize,
@@ -84,8 +87,8 @@ struct State {
     ahead: BytesMut,
     /// The filler to use while the client waits for output, or `None` if it is not waiting.
     filler: Option<Filler>,
-    /// The number of filler bytes sent since the last real write. `silent_since` is the time of the
-    /// last write of either kind.
+    /// The number of filler bytes sent since response data was last written. The next field,
+    /// `silent_since`, records when response data or filler was last written.
     filled: usize,
     silent_since: Instant,
     /// How many bytes at the start of the next write have already been sent as filler.
@@ -121,10 +124,11 @@ impl Peer {
         (state.filler, state.filled, state.silent_since) = (filler, 0, Instant::now());
     }
 
-    /// Resolves when a waiting client has disconnected.
+    /// Resolves when a client disconnects while it is waiting for output.
     ///
-    /// The HTTP connection calls [`Peer::waits`], which does not wake this future. The task must
-    /// therefore poll this future each time after it has polled the connection.
+    /// The caller must poll this future after each poll of the HTTP connection. Polling the
+    /// connection may call [`Peer::waits`] to mark the client as waiting, and that call does not
+    /// wake this future.
     pub(crate) async fn gone(&self) {
         poll_fn(|context| self.state().poll_end_of_input(context)).await;
         loop {

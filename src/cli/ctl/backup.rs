@@ -35,9 +35,9 @@ use std::time::SystemTime;
 pub(super) const LOCKS_UNKNOWN: &str =
     "locks taken in lost writes are unknown: stop their holders\n";
 
-/// A restored cluster normally skips ahead to a much higher revision, to avoid reusing the
-/// revisions of writes made after the backup. This message is shown if the nodes' binary is too old
-/// to support the skip.
+/// The message shown if the nodes' binary is too old to skip revisions during a restore. The
+/// original cluster may have issued more revisions after the backup was taken. To avoid issuing the
+/// same numbers again, a restored cluster normally continues at a much higher revision.
 const CANNOT_JUMP: &str = "the program in paxos_binary is too old to make revisions jump";
 
 /// A backup's file, and the inventory unless it is given otherwise.
@@ -87,8 +87,8 @@ pub(crate) struct RestoreArgs {
 }
 
 impl FileOf {
-    /// Returns whether the first argument is the inventory, because the user swapped the arguments
-    /// or omitted the backup.
+    /// Returns whether the first argument is the inventory instead of the backup file. This happens
+    /// if the user swapped the two arguments or omitted the backup file.
     fn inventory_is_first(&self) -> bool {
         let is_inventory = |word: &String| word.ends_with(".yaml") || word.ends_with(".yml");
         is_inventory(&self.first) && !self.second.as_ref().is_some_and(is_inventory)
@@ -264,8 +264,8 @@ fn too_small(backup: &CheckedFile, limit: Option<u64>) -> Option<String> {
     ))
 }
 
-/// Saves the temporary copy of a piped or compressed backup to `path`, so that an interrupted
-/// restore can be resumed.
+/// Saves `copy` to `path`, so that an interrupted restore can be resumed from that file. `copy` is
+/// the temporary file into which a piped or compressed backup was unpacked.
 fn keep(mut copy: File, path: &Path) -> Result<(), Failure> {
     let mut store = || -> io::Result<()> {
         let folder = path.parent().unwrap_or(path);

@@ -18,8 +18,9 @@ use crate::wire::error::Failure;
 use crate::wire::words::request::Format;
 use serde_json::json;
 
-/// Resumes the run (an earlier `paxos-ctl` invocation) whose ID is in `runs`. Without an ID,
-/// resumes the newest unfinished run. Afterwards, warns if other runs are still unfinished.
+/// Resumes a *run*, which is an earlier invocation of `paxos-ctl`. `runs` holds the run ID from the
+/// command line. If `runs` is empty, the newest unfinished run is resumed. Afterwards, prints a
+/// warning if other runs are still unfinished.
 pub(super) fn resume(
     cluster: &mut Cluster,
     given: Invocation<'_>,
@@ -56,7 +57,8 @@ fn complete(
         Operation::Rollback { .. } => rollback(cluster, given),
         Operation::Raise(version) => raise(cluster, given, version),
         Operation::Scale(voters) => scale_to(cluster, given, voters),
-        // No nodes remain. Do not call `restart`, which treats an empty list as "all nodes".
+        // Every node has been restarted already. Do not call `restart`, which treats an empty list
+        // as "all nodes".
         Operation::Restart(nodes) if nodes.is_empty() => {
             let text = "all were restarted already\n".to_owned();
             Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": []}) })

@@ -22,8 +22,8 @@ pub(crate) const GATE: &str = "__lock-gate";
 /// in a shell.
 pub(crate) fn run(command: &[OsString]) -> u8 {
     let Some((program, arguments)) = command.split_first() else { return NOT_FOUND };
-    // If `paxos` dies while the gate is suspended, the kernel terminates the orphaned process group
-    // with SIGHUP.
+    // The gate cannot stay suspended forever if `paxos` dies. Its process group then becomes
+    // orphaned, and the kernel sends SIGHUP to an orphaned group that has a stopped process.
     let parent = rustix::process::getppid();
     if kill_process(getpid(), Signal::STOP).is_err() || rustix::process::getppid() != parent {
         return NOT_RUNNABLE;

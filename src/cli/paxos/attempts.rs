@@ -16,8 +16,9 @@ use bytes::Bytes;
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// The timeout for a health check, which a node serves from memory. If the check times out, the
-/// request is sent anyway.
+/// The timeout for `paxos health`, with which the client checks whether an older node has a quorum.
+/// The timeout can be short because a node responds from memory. If the check times out, the user's
+/// command is sent to the node anyway.
 const HEALTH_LIMIT: Duration = Duration::from_secs(1);
 
 /// The maximum amount of output to buffer. An error message is only a few lines long.
@@ -97,8 +98,9 @@ fn with_flags(stderr: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// Where to look for a hint in a node's standard output. The kind of request determines this.
-/// Searching all output for hints could alter a stored value that happens to look like one.
+/// Where to look for a hint in a node's standard output. The location depends on the command and
+/// its output format. Other output is not searched, because a stored value might look like a hint,
+/// and must be printed unchanged.
 #[derive(Clone, Copy)]
 enum HintAt {
     Nowhere,

@@ -37,8 +37,8 @@ const ANSWER_GRACE: Duration = Duration::from_secs(2);
 /// on a slow link.
 const TAKEN_LIMIT_MIN: Duration = Duration::from_secs(1);
 
-/// A new round of connection attempts starts only if this much time remains, enough for one or two
-/// handshakes.
+/// The client makes another pass over the endpoints only if this much of the request's timeout
+/// remains. That is enough for one or two SSH handshakes.
 const ROUND_MIN: Duration = Duration::from_millis(500);
 
 /// How long to wait after Ctrl-C for the node to cancel the command.
@@ -100,8 +100,9 @@ async fn ask(endpoints: &[NodeEndpoint], mut request: Line) -> Result<u8, Failur
     let mut search = Search::new(endpoints, &request);
     while let Some((endpoint, opened)) = search.next(&request.verb).await? {
         let left = timeout.saturating_sub(search.started.elapsed());
-        // For open-ended commands, pass on the full timeout. `paxos batch`, for example, applies it
-        // separately to each request that it reads from standard input.
+        // Send the node the remaining time as its timeout. Commands without an overall deadline get
+        // the full timeout instead. `paxos batch`, for example, applies the timeout separately to
+        // each request that it reads from standard input.
         request.timeout = if is_endless { timeout } else { left.max(Duration::from_millis(1)) };
         let mut printer =
             Printer::new(&request, request.verb.needs_quorum() && endpoints.len() > 1);
@@ -225,16 +226,17 @@ impl<'a> Search<'a> {
         let (wait, elapsed) = (self.backoff.next_wait(), self.started.elapsed());
         (self.trouble.is_over, self.waiting) = (true, self.endpoints.iter().collect());
         let has_passed_over = std::mem::take(&mut self.has_passed_over);
-        // After half the timeout, stop skipping nodes that lack a quorum. Such a node can hold the
-        // request until a leader is elected, or explain the outage. For a batch, stop skipping
-        // after the first round, because its requests may be local reads, which need no quorum.
+        // After half the timeout, send the request even to a node that has no quorum. That node can
+        // hold the request until a leader is elected, or return an error that explains the outage.
+        // A batch is sent to such a node after only one round, because the batch may consist of
+        // local reads, which need no quorum.
         if has_passed_over && (verb.is_batch() || elapsed + wait >= self.timeout / 2) {
             self.wants_quorum = false;
             return true;
         }
         let is_hopeless = !verb.wants_keys() || self.trouble.denied == self.endpoints.len();
-        // Do not start a round just before the deadline. Its attempts would time out, and the user
-        // would see those timeouts instead of this round's more specific errors.
+        // Do not start a new round just before the deadline. Its connection attempts would time
+        // out, and those timeouts would replace the more useful errors collected so far.
         let is_late = elapsed + wait + ROUND_MIN >= self.timeout;
         if !has_passed_over && (is_hopeless || is_late || self.trouble.refusal.is_some()) {
             return false;
@@ -285,7 +287,8 @@ struct Trouble {
     reasons: Vec<String>,
     denied: usize,
     may_be_applied: bool,
-    /// Whether the round is complete. Its errors are kept until the next round produces an error.
+    /// Whether the round that produced these errors has ended. If so, they are cleared when the
+    /// next round records its first error.
     is_over: bool,
     /// The buffered response of the last node that had no quorum.
     refusal: Option<Printer>,
@@ -450,8 +453,8 @@ async fn converse(
     }
 }
 
-/// Sends the command's input, and forwards an interrupt if one occurs. Send errors are ignored,
-/// because the output stream also reports a lost connection.
+/// Sends the command's input, and forwards an interrupt if one occurs. A failure to send is
+/// ignored, because `converse` detects a lost connection when it reads the command's output.
 async fn feed(mut input: StreamInput, given: Input, interrupted: &Notify) {
     let giving = async {
         match given {

@@ -1,6 +1,7 @@
-//! Generates an inventory from a list of `[USER@]HOST[:PORT]` arguments, for `paxos-ctl init`.
+//! Generates an inventory (the YAML file that describes a cluster's hosts) from the
+//! `[USER@]HOST[:PORT]` arguments of `paxos-ctl init`.
 //!
-//! The result is parsed before it is returned, so `paxos-ctl` never writes an inventory that it
+//! The generated text is validated by parsing it, so `paxos-ctl` never writes an inventory that it
 //! cannot read.
 
 use super::groups::Sources;

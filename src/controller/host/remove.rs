@@ -1,4 +1,5 @@
-//! Deletes the files that paxos-ctl or a node created in a directory, and no others.
+//! Cleans up a directory by deleting the files that `paxos-ctl` or a node created there. All other
+//! files are kept.
 
 use super::unless_missing;
 use crate::telemetry::log_file::{OF_NODE, OF_SIDECAR, rotated_names};

@@ -1,15 +1,17 @@
-//! Records checksums of the settings and keys that a running node has loaded.
+//! Records two checksums for a running node: one of the settings and one of the keys that it has
+//! loaded. If the files on disk have different checksums, the node is using outdated files.
 //!
 //! This lets a deployment detect that an earlier deployment wrote new files but was interrupted
 //! before the node loaded them.
 //!
-//! Both checksums are recorded before the node starts, and the checksum of the keys is updated when
-//! the node is signalled to reload them. If the files now have a different checksum, the node is
-//! using outdated files. Settings that a running node reloads automatically are excluded. In a
-//! system-wide installation, the node's own account cannot write the record.
+//! Both checksums are recorded before the node starts. The checksum of the keys is also updated
+//! when the node is signalled to reload them. The checksum of the settings covers only settings
+//! that require a restart, because a running node reloads the others automatically. In a
+//! system-wide installation, the record is not writable by the Unix account that runs the node.
 //!
-//! The record is not updated when a supervisor restarts the node, although the node then reads the
-//! current files. At worst, this causes one unnecessary restart or reload.
+//! When a supervisor such as systemd restarts the node, the node loads the current files, but the
+//! record is not updated. At worst, the next deployment then restarts or reloads the node
+//! unnecessarily.
 
 use super::executable::hex;
 use super::{Layout, NodePaths, in_keys, names};
@@ -39,8 +41,9 @@ impl Sums {
     fn now(paths: &NodePaths) -> io::Result<Sums> {
         let mut keys = names::KEY_FILES.map(in_keys).to_vec();
         let logins = names::LOGIN_FILES.map(in_keys);
-        // Older controllers do not include the optional login files (Unix accounts and user CAs) in
-        // the checksum. Skip these files if they are empty, so that an old record still matches.
+        // Include the optional login files (the lists of Unix accounts and user CAs) only if either
+        // has content. Older controllers never include them, so this keeps the checksums that they
+        // recorded valid.
         if sum(paths, &logins)? != sum_of([Vec::new(), Vec::new()]) {
             keys.extend(logins);
         }
@@ -71,7 +74,8 @@ pub fn note(paths: &NodePaths) -> io::Result<()> {
 }
 
 /// Creates the record for a node in a pod, if it is missing. The kubelet starts such a node without
-/// writing a record, so call this before replacing any of the node's files.
+/// writing a record. Call this before replacing any of the node's files, so that the record
+/// describes the files that the node has loaded.
 pub fn note_first(paths: &NodePaths) -> io::Result<()> {
     let is_due = paths.layout == Layout::Image && !waits(paths);
     if is_due && Sums::noted(paths)?.is_none() { note(paths) } else { Ok(()) }

@@ -2,12 +2,14 @@
 //! operator may have a separate copy of this directory.
 //!
 //! The file `issued` has one line per certificate. The file `revoked` has one line per revocation,
-//! with its reason. It also records each `keys revoke` command, so that resuming the command does
-//! not revoke twice.
+//! with its reason. `revoked` also has a line for each `keys revoke` command, so that an
+//! interrupted command can be resumed without revoking twice.
 //!
-//! Nodes see only the trust bundle: the signed list of CAs and revocations, whose version is called
-//! its epoch. Each record is written before its certificate or revocation is distributed, so a line
-//! that a crash truncated can safely be skipped.
+//! A line is written before its certificate or revocation is distributed. If a crash truncates the
+//! line, nothing has been distributed yet, so readers can safely skip the line.
+//!
+//! Nodes never read these files. They receive only the *trust bundle*, which is the signed list of
+//! CAs and revocations. The bundle's version number is called its *epoch*.
 
 use super::files::{append, read_key, read_optional};
 use super::issuer::{ISSUED, Issuer, RANDOM_SERIALS};
@@ -30,7 +32,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// The file in the keys directory that records the reasons for revocations.
 pub(crate) const REVOKED: &str = "revoked";
 
-/// Margin for clock skew. A certificate that expired longer ago than this needs no revocation.
+/// A certificate needs no revocation once it has been expired for this long. The delay allows for
+/// nodes whose clocks are behind.
 const RAN_OUT_LONG_AGO: Duration = DAY;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,7 +52,8 @@ pub(crate) struct Issued {
     pub(crate) revoked_by: Option<String>,
     /// The reason for the revocation, if one was given.
     pub(crate) reason: Option<String>,
-    /// The permissions. `None` for a node's certificate, or if the certificate was not archived.
+    /// The permissions that the certificate grants. `None` for a node's certificate, or if the keys
+    /// directory has no copy of the certificate.
     pub(crate) rights: Option<Rights>,
     /// Whether the bundle still lists the CA that signed it, or `None` if that is unknown.
     is_ca_trusted: Option<bool>,
@@ -81,12 +85,13 @@ impl Issued {
     }
 }
 
-/// Which certificates the revocation of a person's name covers.
+/// Selects which certificates are revoked when a person is revoked by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Coverage {
     /// The certificates that this copy of the keys directory has recorded.
     Recorded,
-    /// All certificates issued so far, by any copy. This requires cluster version 7.
+    /// All of the person's certificates so far, including those issued from other copies of the
+    /// keys directory. This requires cluster version 7.
     AllCopies,
 }
 
@@ -114,8 +119,8 @@ pub(crate) struct Revoked {
     pub(crate) changed: bool,
     /// The bundle's epoch.
     pub(crate) epoch: u64,
-    /// Whether the target is a person whose certificates from other copies of the keys directory
-    /// stay valid.
+    /// True if a person was revoked, but only the certificates recorded in this copy of the keys
+    /// directory are covered. Certificates issued from other copies then stay valid.
     pub(crate) misses_other_copies: bool,
 }
 
@@ -164,8 +169,8 @@ impl ClusterKeys {
         let notes: Vec<Note> = self.records()?;
         let mut all: Vec<Issued> = text.lines().filter_map(|line| self.issued_line(line)).collect();
         let certificates = self.certificates()?;
-        // Every epoch after the first comes from a revocation or a CA rotation. If revocations
-        // explain all epochs, no CA was ever rotated.
+        // Only a revocation or a CA rotation increases the epoch. If a revocation is recorded for
+        // every epoch after the first, then no CA was ever rotated.
         let revoking: BTreeSet<u64> = notes.iter().map(|note| note.epoch).collect();
         let was_never_rotated = (2..=self.bundle.epoch).all(|epoch| revoking.contains(&epoch));
         for issued in &mut all {
@@ -199,8 +204,9 @@ impl ClusterKeys {
         Ok(theirs)
     }
 
-    /// Returns the person's usable certificates that allow more than `grant`. Certificates with
-    /// unknown permissions are included only if at least one other is known to allow more.
+    /// Returns the usable certificates of `grant.name` that allow more than `grant` does. If there
+    /// are any, the result also includes the person's usable certificates whose permissions are
+    /// unknown.
     pub(crate) fn wider_certificates(
         &self,
         grant: &PersonGrant,
@@ -225,7 +231,8 @@ impl ClusterKeys {
         Ok(text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
     }
 
-    /// Returns what an earlier run of this command revoked, if all of it is in the trust bundle.
+    /// Returns the revocations from an earlier attempt of the command `cause.request`. Returns
+    /// `None` if there was no such attempt, or if the trust bundle lacks any of its revocations.
     pub(crate) fn signed_for(
         &self,
         target: &Target,
@@ -324,11 +331,13 @@ impl ClusterKeys {
         }
     }
 
-    /// Returns the bundle entry that revokes a single certificate. Reuses an existing entry.
+    /// Returns the bundle entry that revokes a single certificate. If the bundle already has such
+    /// an entry, that entry is returned.
     fn revocation_of_one(&self, role: CaRole, serial: u64, key_id: &str) -> Revocation {
         // Older releases took serials from a counter, so two copies of the keys directory may have
-        // given one serial to different people. Revoke such a certificate by its key ID, which
-        // includes the owner's name. A manually signed certificate may lack such a key ID.
+        // given the same serial to different people. To affect only one of them, revoke by key ID
+        // (`NAME@CLUSTER/SERIAL`). A manually signed certificate may have a key ID of another form,
+        // and is then revoked by serial.
         let is_from_counter = serial < RANDOM_SERIALS.start
             && key_id.ends_with(&format!("/{serial}"))
             && !key_id.contains(char::is_whitespace);
@@ -363,8 +372,9 @@ impl ClusterKeys {
         }
     }
 
-    /// Revoking a node's key covers all its certificates. During a key rotation the node has two
-    /// keys. Earlier keys are already revoked.
+    /// Returns the entries that revoke a node's key, and thereby all of its certificates. During a
+    /// key rotation, both the old and the new key are included. Keys from earlier rotations are
+    /// already revoked.
     fn revocations_of_node(&self, name: &str) -> Result<Vec<Revocation>, KeysError> {
         let key = self.node_key(name)?.ok_or_else(|| KeysError::NotIssued(name.to_owned()))?;
         let keys = [Some(key), self.replaced(name)?];
@@ -384,8 +394,8 @@ impl ClusterKeys {
             .map(|issued| self.revocation_of_one(issued.role, issued.serial, &issued.key_id))
             .collect();
         if coverage == Coverage::AllCopies {
-            // An earlier revocation of the name is not enough, because another copy may have issued
-            // a certificate since then.
+            // Add an entry even if the name was revoked before. The earlier entry does not cover
+            // certificates issued since then from another copy of the keys directory.
             let epoch = self.bundle.epoch.saturating_add(1);
             lines.push(Revocation::Name(RevokedName::new(name, epoch)));
         } else if theirs.is_empty() {
@@ -415,8 +425,9 @@ impl Issuer {
         self.revoke_covering(target, Coverage::Recorded, reason.into(), now)
     }
 
-    /// Like [`Issuer::revoke`], with the given coverage if the target is a person. A resumed
-    /// command leaves certificates alone that were issued after its revocation was signed.
+    /// Like [`Issuer::revoke`], but if the target is a person, `coverage` selects which
+    /// certificates are revoked. If an interrupted command has already signed its revocation,
+    /// resuming the command does not revoke certificates that were issued in the meantime.
     pub(crate) fn revoke_covering(
         &mut self,
         target: &Target,
@@ -425,9 +436,9 @@ impl Issuer {
         now: SystemTime,
     ) -> Result<Revoked, KeysError> {
         if let Some(earlier) = self.keys.signed_for(target, cause)? {
-            // If the earlier run could not read the cluster version, it revoked only the recorded
-            // certificates. Widen that to `AllCopies` now, unless the person has since been issued
-            // a new certificate, which must stay valid.
+            // An earlier attempt that could not read the cluster version fell back to
+            // `Coverage::Recorded`. Revoke again with `AllCopies`, unless the person has been
+            // issued a new certificate since then, because that certificate must stay valid.
             let can_widen = earlier.misses_other_copies
                 && coverage == Coverage::AllCopies
                 && !matches!(self.keys.may_revoke(target, now), Ok(true));
@@ -463,7 +474,7 @@ impl Issuer {
     fn record(&self, record: &impl Serialize) -> Result<(), KeysError> {
         let path = self.keys.directory.join(REVOKED);
         let line = serde_json::to_string(record).map_err(std::io::Error::other);
-        // The leading line break ends a line that a crash may have truncated.
+        // Start with a line break, in case a crash left the file's last line unterminated.
         append(&path, &format!("\n{}\n", line.map_err(KeysError::file("write", &path))?))
     }
 }

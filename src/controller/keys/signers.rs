@@ -2,17 +2,18 @@
 //!
 //! 1. An unencrypted key file.
 //! 2. An ssh-agent that holds the key (`SSH_AUTH_SOCK`).
-//! 3. An encrypted key file. Passphrases entered earlier in the run are tried before prompting, and
-//!    each key is unlocked only once per run.
+//! 3. An encrypted key file. Passphrases that the operator has already entered are tried before
+//!    prompting. Each key is decrypted only once per run (invocation of `paxos-ctl`).
 //!
-//! The trust bundle determines which key signs. The operator may change how that key is stored
-//! between runs (`ssh-keygen -p`, `ssh-add`).
+//! A key is looked up by its public key, which comes from the trust bundle (the signed list of the
+//! cluster's CAs). The operator is therefore free to change how the private key is stored between
+//! runs, for example with `ssh-keygen -p` or `ssh-add`.
 //!
-//! A key that other users can read is never used. When an encrypted key is rotated, its successor
-//! is always encrypted with the same passphrase.
+//! A key file that other users can read is never used. When an encrypted key is rotated, the new
+//! key (its *successor*) is always encrypted with the same passphrase.
 //!
-//! A decrypted key and its passphrase stay in this process's memory until the run ends. Signing
-//! through an agent avoids that.
+//! A decrypted key and its passphrase stay in this process's memory until the run ends. With an
+//! ssh-agent, neither enters this process.
 
 use super::KeysError;
 use super::ca_stages::new_ca_file;
@@ -35,13 +36,15 @@ const PASSPHRASE_TRIES: u32 = 3;
 /// The hint for a key that could not be decrypted.
 const UNLOCK: &str = "add it to an ssh-agent with ssh-add, or do this again on a terminal";
 
-/// The hint for when an ssh-agent cannot help, because the passphrase must encrypt a new key.
+/// The hint shown if the old key's passphrase is needed to encrypt a new key. It does not suggest
+/// an ssh-agent, because an agent cannot provide the passphrase.
 const GIVE_PASSPHRASE: &str = "do this again on a terminal, or with SSH_ASKPASS";
 
 /// A passphrase that is erased from memory when dropped.
 pub type Passphrase = Zeroizing<Vec<u8>>;
 
-/// Prompts for a key file's passphrase. The flag is `true` if the previous attempt was wrong.
+/// Prompts for a key file's passphrase. The `bool` argument is `true` if the previously entered
+/// passphrase was wrong.
 pub type AskPassphrase = fn(&Path, bool) -> Result<Passphrase, Unasked>;
 
 /// Why a prompt returned no passphrase.
@@ -58,13 +61,13 @@ pub fn nobody(_path: &Path, _again: bool) -> Result<Passphrase, Unasked> {
     Err(Unasked::Nobody("there is no terminal to ask for it".to_owned()))
 }
 
-/// The private keys of a cluster's CAs, wherever they are.
+/// Provides the private keys of a cluster's CAs, from key files or from an ssh-agent.
 pub(crate) struct Signers {
     directory: PathBuf,
     ask: AskPassphrase,
     /// The ssh-agent's key list, or the error from fetching it. Fetched once per run.
     agent: OnceLock<Result<Agent, String>>,
-    /// The operator's answers in this run.
+    /// The results of the passphrase prompts in this run.
     answers: Mutex<Answers>,
 }
 
@@ -130,8 +133,9 @@ impl Signers {
         }
     }
 
-    /// Signs a trust bundle with each of the keys in `roots`. There are two during a root key
-    /// rotation, because a node may trust only one of them. `path` is used in error messages.
+    /// Signs a trust bundle with each of the keys in `roots`. During a root key rotation, `roots`
+    /// holds both the old and the new key, because some nodes might trust only one of the two.
+    /// `path` is used in error messages.
     pub(crate) fn sign(
         &self,
         bundle: &Bundle,
@@ -159,8 +163,9 @@ impl Signers {
         [ca_file(role), new_ca_file(role)].map(|name| self.directory.join(name))
     }
 
-    /// Returns the file that holds `wanted`, if any. If the key is not found and a file was
-    /// unreadable, returns that error, because the file may hold the key.
+    /// Returns the file that holds the private key for `wanted`, if any. If no readable file holds
+    /// the key and another file could not be read, returns the read error, because the key might be
+    /// in that file.
     fn file_of(&self, role: CaRole, wanted: &PublicKey) -> Result<Option<KeyAt>, KeysError> {
         let mut unusable = Ok(None);
         for path in self.paths(role) {
@@ -171,7 +176,7 @@ impl Signers {
                 Ok(key) if key.public_key().key_data() == wanted.key_data() => {
                     return Ok(Some(KeyAt { path, key }));
                 }
-                // This file holds the other key of the rotation.
+                // During a rotation there are two key files, and only one holds `wanted`.
                 Ok(_) => {}
                 Err(error @ TrustError::Exposed { .. }) => return Err(error.into()),
                 Err(error) => unusable = Err(error.into()),
@@ -193,8 +198,9 @@ impl Signers {
         self.answers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Decrypts a key with an earlier passphrase, or prompts for it. For error messages, `why`
-    /// explains the need for the passphrase and `next` is the hint.
+    /// Decrypts a key with a passphrase that was entered earlier, or else prompts for the
+    /// passphrase. Two arguments are used only in error messages: `why` states why the passphrase
+    /// is needed, and `next` tells the operator what to do.
     fn unlock(
         &self,
         KeyAt { path, key }: &KeyAt,

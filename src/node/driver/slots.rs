@@ -1,5 +1,6 @@
-//! Driver methods that apply chosen slots. Each *turn* (iteration of the event loop) does a limited
-//! amount of work, and the remaining slots wait in a backlog.
+//! The methods with which the driver (the node's event loop) applies chosen slots. Each *turn*
+//! (iteration of the loop) does a limited amount of work, and the remaining slots wait in a
+//! backlog.
 
 use super::Driver;
 use crate::disk::Log;
@@ -16,9 +17,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.node.wake = wake;
     }
 
-    /// Lets tests with small stores reach the work limits. Each turn may spend `turn_work_max`
-    /// units of work on slots, and the same amount on reads. Slots whose number is a multiple of
-    /// `large_every` are applied on another thread, as large slots are.
+    /// Overrides the work limits, so that tests can reach them with little data. Each turn may
+    /// spend `turn_work_max` units of work on slots, and the same amount on reads. A slot whose
+    /// number is a multiple of `large_every` is treated as large, which means that another thread
+    /// applies it.
     #[doc(hidden)]
     pub fn set_pacing(&mut self, turn_work_max: u64, large_every: Option<u64>) {
         self.node.applied.backlog.pacing = Pacing { turn_work_max, large_every };
@@ -57,8 +59,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         chosen.into_iter().for_each(|(slot, entry)| self.node.applied.backlog.push(slot, entry));
     }
 
-    /// Applies slots from the backlog, and returns whether it applied any. The store is modified in
-    /// place, so the readers' view is withdrawn in the meantime.
+    /// Applies slots from the backlog, and returns whether it applied any.
+    ///
+    /// Other threads read the store through a published copy-on-write view. The view is withdrawn
+    /// while slots are applied, so that the store can be modified in place instead of being copied.
     pub(super) fn apply_backlog(&mut self) -> bool {
         let applied = &self.node.applied;
         if applied.backlog.next().is_none() || !applied.has_work() {
@@ -68,9 +72,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         applied.withdraw();
         while let Some(executed) = self.node.apply_next() {
             self.follow_slot(executed);
-            // The history of past revisions is over its limit, so applying the next slot will
-            // compact it. End the turn first, so that this slot's results are read from the history
-            // before they are discarded.
+            // If the store's history of changes exceeds its size limit, applying the next slot will
+            // compact it. That could discard the changes of the slot just applied. End the turn
+            // here, so that those changes are read from the history first.
             if self.store().is_some_and(Store::is_history_over_limit) {
                 self.node.applied.backlog.end_turn_early();
             }

@@ -14,20 +14,23 @@ use crate::paxos::lanes::{BULK_BYTES, Reported};
 use crate::wire::peer::condition::Condition;
 use std::time::Duration;
 
-/// The leader's links count as a cause of slow requests if they delay its heartbeats by this much.
+/// If the network delays the leader's heartbeats by at least this much, slow requests are
+/// attributed to the leader's links.
 ///
-/// Peers end their bandwidth test (see `link_test`) at a shorter delay than this. A peer with
-/// equally slow links therefore stops after its first, smallest transfer, and does not appear
-/// faster than the leader.
+/// This must exceed `LONG_ROUND` in `link_test`. There, a peer measures its bandwidth with
+/// transfers of growing size, and stops when a transfer takes `LONG_ROUND`. If the peer's links are
+/// as slow as the leader's, even the smallest transfer takes that long. The peer then reports a low
+/// bandwidth, and is not mistaken for a faster leader.
 const DELAY_MIN: Duration = Duration::from_millis(500);
 
 impl<W: World, P: Peers> Evidence<'_, W, P> {
-    /// Estimates the most bytes per tick that this leader can send to a quorum. Returns `None`
-    /// unless requests are slow and the leader's links are a cause. `receiving_rate` is in bytes
-    /// per second.
+    /// Estimates the bandwidth from this leader to a quorum, in bytes per tick. Returns `None`
+    /// unless requests are slow and the leader's links contribute to the delay. `receiving_rate` is
+    /// in bytes per second.
     ///
-    /// The estimate is never below the traffic that the links currently carry. Otherwise a busy
-    /// leader would always seem slower than its idle peers.
+    /// The estimate is derived from the heartbeat delay, which also grows when the links are merely
+    /// busy. It is therefore raised to at least the current throughput. Otherwise a busy leader
+    /// would always seem slower than its idle peers.
     pub(crate) fn own_rate(&self, receiving_rate: u64) -> Option<u64> {
         let Evidence { node, network, lag, service, .. } = self;
         let (replica, now) = (node.replica().filter(|it| it.is_leading())?, node.now());
@@ -54,7 +57,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     }
 }
 
-/// Summarizes the peers' fault reports for the replica.
+/// Summarizes the peers' fault reports for the Paxos core.
 pub(crate) fn reported<'a>(
     me: NodeId,
     leader: Option<NodeId>,
@@ -75,8 +78,9 @@ pub(crate) fn reported<'a>(
         let rate = it.line_rate.filter(|_| !is_ailing);
         reported.rates.extend(rate.map(|rate| (id, rate / ticks_in_a_second())));
     }
-    // A node that runs an older version measures only its outgoing bandwidth. Discard a node's
-    // result if a peer has reported that sending to that node stalls.
+    // Discard a node's reported bandwidth if a peer has reported that sending to that node stalls.
+    // The node's own test may have missed the problem, because older versions measure only outgoing
+    // bandwidth.
     reported.rates.retain(|id, _| !unreached.contains(id));
     reported
 }

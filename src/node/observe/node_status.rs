@@ -1,5 +1,8 @@
-//! A node's status. The driver publishes it as a single value, which other threads read without
-//! waiting for the event loop.
+//! A node's status. The driver (the node's event loop) publishes it as a single value, which other
+//! threads read without waiting for the driver.
+//!
+//! The driver does not set the fields marked "Filled in when the status is read". The reading
+//! thread adds them to its copy.
 //!
 //! The status uses only local knowledge, so it is available even without a quorum, a leader or any
 //! reachable peer.
@@ -40,9 +43,10 @@ pub struct NodeStatus {
     pub state: NodeState,
     /// The id and name of the leader, if this node knows one.
     pub leader: Option<(NodeId, String)>,
-    /// The peer through which this node reaches the leader, if its own link does not work.
+    /// The peer that forwards this node's messages to the leader. Set only if the direct link
+    /// between this node and the leader does not work.
     pub relay: Option<String>,
-    /// The highest ballot that this node has promised or leads under.
+    /// The highest ballot that this node has promised, or is using as leader.
     pub ballot: Ballot,
     /// All slots up to this one are known to be chosen.
     pub chosen: Slot,
@@ -60,7 +64,8 @@ pub struct NodeStatus {
     pub acceptors: usize,
     /// How many acceptors are reachable and able to vote, including this node.
     pub reachable: usize,
-    /// How many more nodes the cluster can lose, or `None` if this node knows no members.
+    /// How many more node failures the cluster can tolerate, or `None` if this node does not know
+    /// the membership.
     pub margin: Option<MarginReport>,
     /// The names of the acceptors that cannot vote because their logs are lost or outdated.
     pub voteless: Vec<String>,
@@ -68,7 +73,7 @@ pub struct NodeStatus {
     pub members: Vec<MemberStatus>,
     /// The gossiped state of the non-voting members. Filled in when the status is read.
     pub gossip: Arc<BTreeMap<NodeId, Gossiped>>,
-    /// Whether this node's disk accepts the log's writes.
+    /// Whether writes to the log on this node's disk succeed.
     pub disk: DiskHealth,
     /// The state of this node's snapshots.
     pub snapshots: SnapshotStatus,
@@ -76,15 +81,17 @@ pub struct NodeStatus {
     pub store: Option<StoreStatus>,
     /// Why writes that add data are refused, or `None` if they are accepted.
     pub no_space: Option<String>,
-    /// The state of the autopilot, or `None` if it is off.
+    /// The state of the autopilot, which replaces dead acceptors automatically. `None` if it is
+    /// off.
     pub autopilot: Option<AutopilotStatus>,
     /// Whether the node is shutting down. Filled in when the status is read.
     pub stopping: bool,
     /// The HTTP endpoint for health and metrics, if configured. Filled in when the status is read.
     pub http: Option<HttpStatus>,
-    /// Why reads would fail here although a leader is known.
+    /// Set if this node knows a leader but still cannot serve reads. Holds the reason.
     pub unready: Option<Unready>,
-    /// The reason for the leader's placement, if leadership was transferred deliberately.
+    /// Why leadership was transferred to the current leader: an operator's request, a preferred
+    /// zone, or lower latency. `None` after an ordinary election.
     pub placement: Option<PlacementReport>,
     /// The overall health.
     pub health: Health,
@@ -99,13 +106,16 @@ pub struct NodeStatus {
     /// How long ago the driver published this status. It is usually a tick or two, and longer if
     /// there are hundreds of members or the driver is stuck.
     pub age: Duration,
-    /// The loops that the watchdog found stalled. Filled in when the status is read.
+    /// The processing loops, such as the log writer, that have stopped making progress. Filled in
+    /// when the status is read.
     pub stalled: Vec<Stall>,
-    /// The certificates and the active trust bundle. Filled in when the status is read.
+    /// The node's certificates and its active trust bundle (trusted CAs and revocations). Filled in
+    /// when the status is read.
     pub keys: Option<Standing>,
     /// The version of the running binary.
     pub version: &'static str,
-    /// The cluster version, or `None` if this node has no store.
+    /// The cluster version, which determines the features and formats that nodes may use. `None` if
+    /// this node has no store.
     pub cluster_version: Option<u16>,
 }
 
@@ -160,8 +170,8 @@ impl NodeStatus {
         }
     }
 
-    /// Returns whether a write to the log is hanging. This can also happen while the disk is
-    /// reported as full.
+    /// Returns whether a write to the log is hanging. Checking `disk` is not enough, because a
+    /// write can also hang while that field reports a full disk.
     pub fn disk_hangs(&self) -> bool {
         let is_log = |stall: &Stall| stall.name == LOG_WRITER_LOOP;
         self.disk == DiskHealth::Stalled || self.stalled.iter().any(is_log)
@@ -193,8 +203,9 @@ impl NodeStatus {
         newest.0.saturating_sub(self.applied.0)
     }
 
-    /// Updates the status to `now` on the node's clock, and adds the stalled loops. The thread that
-    /// reads the status calls this, because a stalled driver could not report its own stall.
+    /// Recomputes `age` and `uptime` from `now`, the node's current uptime, and adds the stalled
+    /// loops. This runs on the thread that reads the status, because a stalled driver could not
+    /// report its own stall.
     pub fn seen(mut self, now: Duration, stalled: Vec<Stall>) -> NodeStatus {
         self.age = now.saturating_sub(self.uptime);
         self.uptime = self.uptime.max(now);
@@ -253,8 +264,8 @@ impl NodeStatus {
         self
     }
 
-    /// Adds a problem of this node and its hint. A healthy status becomes degraded, and a worse
-    /// status is kept.
+    /// Adds a problem of this node: `why` describes it, and `next` tells the operator what to do.
+    /// `Healthy` changes to `Degraded`, and any other health value is unchanged.
     pub(crate) fn ails(&mut self, why: &str, next: &str) {
         self.is_ailing = true;
         if self.health == Health::Healthy {

@@ -1,13 +1,15 @@
 //! The flight recorder: an in-memory ring buffer of this node's recent protocol messages and
 //! decisions.
 //!
-//! It is always on, so that incidents can be investigated afterwards. The driver's thread owns it,
-//! so recording takes no lock. A reader sends the driver a request, and receives a copy of a
-//! limited number of events. A message about a batch of slots is a single event. Heartbeats and
-//! read-index messages are not recorded, because they would push everything else out of the buffer.
+//! It is always on, so that incidents can be investigated afterwards. The driver (the node's event
+//! loop) owns the buffer, so recording takes no lock. To read events, another thread asks the
+//! driver for a copy of a limited number of them.
 //!
-//! A node's messages to itself are not recorded either. The exceptions are its own durable promises
-//! and votes, which count towards quorums like those of other nodes.
+//! A message about a batch of slots is recorded as a single event. Heartbeats and read-index
+//! messages are not recorded, because they would push everything else out of the buffer.
+//!
+//! A node's messages to itself are recorded only if they are durable promises or votes. These count
+//! towards a quorum, just like the promises and votes of other nodes.
 
 use crate::paxos::ballot::{Ballot, NodeId, ProposalNumber, Slot};
 use crate::paxos::depths::Depth;
@@ -28,7 +30,8 @@ const _: () = assert!(EVENTS_MAX <= LOG_LINES_MAX, "all that is kept can be aske
 /// microseconds, less than a sync of the log.
 pub const RECALL_EVENTS_MAX: usize = 1024;
 
-/// The other nodes involved in an event. The usual cases need no allocation.
+/// The other nodes involved in an event. Unlike a `Vec`, this type needs no allocation in the
+/// common case of a single node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Peers {
     /// No other node.
@@ -63,10 +66,12 @@ impl Peers {
 pub enum Detail {
     /// No details.
     None,
-    /// For one part of a promise: its number of votes, its index, and the total number of parts.
+    /// Describes one part of a promise, which may be split over several messages. The fields are
+    /// the number of votes in this part, the part's index, and the total number of parts.
     Votes(u32, u32, u32),
-    /// The ballot that the sender has promised, and the ballot of its leader, if any. A candidate
-    /// uses these ballots to decide whether to continue its campaign.
+    /// The ballots in a refusal or a pre-vote response: the ballot that the sender has promised,
+    /// and the ballot of the leader that the sender follows, if any. The receiving candidate uses
+    /// them to decide whether to continue its campaign.
     Promised(ProposalNumber, Option<ProposalNumber>),
     /// The number of commands.
     Commands(u32),
@@ -74,7 +79,7 @@ pub enum Detail {
     StepDown(StepDown),
     /// What was wrong with a message.
     Offence(Offence),
-    /// Whether the autopilot's action was only a dry run.
+    /// Whether the automatic replacement of a dead acceptor was only a dry run.
     DryRun(bool),
 }
 
@@ -99,7 +104,8 @@ pub struct Recorded {
     pub detail: Detail,
 }
 
-/// A page of recorded events. Event numbers start at 0 when the process starts.
+/// A page of recorded events. All events are numbered consecutively, beginning with 0 at each start
+/// of the process.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Recalled {
     /// The number of the first event in this page.
@@ -122,8 +128,8 @@ impl Recalled {
 pub(crate) struct Recorder {
     ring: VecDeque<Recorded>,
     end: u64,
-    /// Events about slots up to this one may be missing. They happened before recording began, or
-    /// have been evicted from the ring.
+    /// The highest slot whose events may be missing, either because they happened before recording
+    /// began or because they were evicted from the ring.
     forgotten: Slot,
 }
 
@@ -200,8 +206,9 @@ impl Recorder {
         self.keep(at, Direction::Local, peers, gist);
     }
 
-    /// Records that the autopilot replaces a dead acceptor with a learner, or would in a dry run.
-    /// Without a learner, the acceptor only loses its vote.
+    /// Records the autopilot's decision to replace the failed acceptor `dead` with `learner`. If
+    /// `learner` is `None`, `dead` stops being an acceptor and is not replaced. If `dry_run` is
+    /// set, the decision is not carried out.
     pub(crate) fn autopilot(
         &mut self,
         at: Duration,

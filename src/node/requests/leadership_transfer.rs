@@ -1,8 +1,9 @@
 //! Leadership transfers, requested by a client or by the node itself, for example at shutdown.
 //!
-//! The request is sent to the leader, and is retried because a message may be lost or the successor
-//! may not be connected yet. It succeeds when this node sees the new leader, and fails at its
-//! deadline. A failed request is not cancelled, so leadership may still move a moment later.
+//! This node sends the request to the leader. It retries, because a message may be lost or the
+//! successor may not be connected yet. The request succeeds when this node sees the new leader, and
+//! fails if its deadline passes first. The leader is not told about the failure, so leadership may
+//! still move a moment later.
 
 use super::table::{Table, Waits};
 use crate::node::state::events::{RequestError, Transfer};
@@ -14,17 +15,18 @@ use crate::paxos::leadership_transfer::Stays;
 use crate::wire::peer::sites::{Placed, Reason};
 use std::time::Duration;
 
-/// The maximum number of pending transfers on one node. Each completes within seconds and there is
-/// only one leader to move, so a long queue means that a client is sending requests in a loop.
+/// The maximum number of pending transfers on one node. A transfer takes only seconds, and a
+/// cluster needs only one at a time. The limit is therefore reached only if a client sends requests
+/// in a loop.
 const TRANSFERS_WAITING_MAX: usize = 64;
 
-/// The wait before the first retry, in election timeouts. It doubles with each retry. Retries are
-/// spaced out because the leader pauses writes during each attempt. If the successor does not
-/// campaign, that pause lasts one election timeout.
+/// The wait before the first retry, as a multiple of the election timeout. It doubles with each
+/// retry. Frequent retries would block clients, because the leader pauses writes during each
+/// attempt. If the successor does not start an election, that pause lasts a whole election timeout.
 const REPEAT_ELECTIONS: u32 = 2;
 
-/// The maximum number of retries. Together they take long enough for a broken link to reconnect.
-/// Further retries could move leadership after the client has given up.
+/// The maximum number of retries. With the doubling wait, they span enough time for a broken link
+/// to reconnect. Further retries could move leadership after the client has given up.
 const REPEATS_MAX: u32 = 3;
 
 struct Waiting {
@@ -51,8 +53,9 @@ impl Waits for Waiting {
 pub(crate) struct Transfers {
     waiting: Table<Waiting>,
     last_token: u64,
-    /// Set when a transfer to a specific node has succeeded. The driver takes it to record the
-    /// reason.
+    /// The new leader's ballot and the reason why it was selected. Set when a transfer to a
+    /// specific node succeeds. The node's event loop takes the value and records it for
+    /// `paxos status`.
     pub(crate) placed: Option<Placed>,
 }
 
@@ -108,7 +111,8 @@ impl Transfers {
                      take over; this node keeps leading: bring acceptors back first"
                 ))));
             }
-            // A leader or a successor may show up before the deadline.
+            // Keep the request pending even if there is no leader or successor now, because that
+            // may change before the deadline.
             Ok(()) | Err(Stays::NoLeader | Stays::NoSuccessor) => {
                 self.last_token += 1;
                 let waiting =
@@ -135,7 +139,8 @@ impl Transfers {
         }
     }
 
-    /// Repeats the requests that are due, unless another node has become leader since.
+    /// Resends each request whose retry delay has elapsed, unless the leader has changed since the
+    /// request was made.
     pub(crate) fn repeat(&mut self, election_timeout: Duration, node: &mut Node<impl World>) {
         self.answer(node);
         let now = node.now();
@@ -150,7 +155,8 @@ impl Transfers {
         }
     }
 
-    /// Stops retrying automatic transfers whose target is no longer wanted.
+    /// Stops retrying the transfers whose target does not satisfy `is_wanted`. Transfers that an
+    /// operator requested are not affected.
     pub(crate) fn keep_moves(&mut self, is_wanted: impl Fn(NodeId) -> bool) {
         for (_, waiting) in self.waiting.rows_mut() {
             if waiting.reason != Reason::Operator && !waiting.transfer.to.is_some_and(&is_wanted) {

@@ -12,29 +12,32 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The maximum number of pending writes of one user.
+/// The maximum number of pending writes of one user. The pool holds a quarter more than this for
+/// all users together.
 ///
-/// The node gives the writes of all users consecutive sequence numbers. The store rejects a number
-/// that is too far ahead of the oldest pending write. This limit keeps the total for all users
-/// below that distance, so that one slow write does not block the rest.
+/// The node numbers the writes of all users consecutively. The store rejects a write whose number
+/// is too far ahead of the oldest pending write. The pool is smaller than the allowed gap, so that
+/// one slow write does not block the rest.
 pub(crate) const WRITES_MAX: usize = 4096;
 
-/// The number of permits reserved for lock releases. Without them, a rate-limited user could not
-/// release a lock while its queued writes held all of its write permits.
+/// The number of permits reserved for lock releases. The queued writes of a rate-limited user may
+/// hold all of that user's write permits. The reserved permits let the user release a lock even
+/// then.
 const RELEASES_MAX: usize = 256;
 
 /// The maximum number of pending reads. Each takes a few hundred bytes.
 pub(crate) const READS_MAX: usize = 16 * 1024;
 
-/// The maximum number of watches. Each watch has at most one pending poll, and takes about half a
-/// kilobyte plus its keys.
+/// The maximum number of watches. It is enforced by counting *polls*, the requests with which
+/// watches wait for events. A watch has at most one pending poll, and uses about half a kilobyte of
+/// memory plus the size of its keys.
 pub(crate) const WATCHES_MAX: usize = 100_000;
 
 /// The maximum number of pending lease renewals: several seconds' worth for 10,000 leases.
 pub(crate) const RENEWALS_MAX: usize = 64 * 1024;
 
-/// Each connection may have this many renewals pending without a pool permit, so that other
-/// connections cannot starve it.
+/// Each connection may have this many lease renewals pending without a pool permit. It can
+/// therefore keep its leases alive even if other connections have exhausted the pool.
 const OWN_RENEWALS_MAX: usize = 4;
 
 /// The maximum memory of pending requests, in bytes.
@@ -101,7 +104,8 @@ impl Default for Pools {
 }
 
 impl Pools {
-    /// Records the request in its tenant's activity, and acquires its permits or returns `busy`.
+    /// Counts the request in the usage statistics of the calling user, and acquires the permits
+    /// that the request needs. Returns `busy` if they are not available.
     pub(crate) fn take(&self, caller: &Caller, request: &Request) -> Result<Places, RequestError> {
         let (effect, bytes) = (request.facts().effect, request.bytes());
         caller.activity().requested(bytes);

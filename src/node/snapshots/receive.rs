@@ -1,16 +1,18 @@
 //! Downloads a snapshot from a peer. A node needs a snapshot if the entries that it is missing have
-//! been truncated from all logs, or if it is a learner without a store. A snapshot consists of a
-//! header and the *rows* of the store. A node that keeps no store needs only the header.
+//! been truncated from all logs, or if it is a learner that has no store yet. A snapshot consists
+//! of a header and the store's data, called its *rows*. A node that keeps no store needs only the
+//! header.
 //!
-//! The snapshot arrives in chunks, with a few in flight at a time. All stores produce identical
-//! files for the same slot, so a download can resume from another peer at the same offset. It does
-//! so if the source goes silent, is much slower than another peer, or has deleted the snapshot. It
-//! restarts only if no peer has that snapshot any more.
+//! The snapshot arrives in chunks, with a few in flight at a time. The peer that sends them is the
+//! *source*. The node switches to another source if the current source stops responding, is much
+//! slower than another peer, or has deleted the snapshot. The download then continues at the same
+//! offset, because all stores produce identical files for the same slot. It restarts from the
+//! beginning only if no peer has that snapshot any more.
 //!
 //! This module only decides which chunks to request, from which peer, and when. The disk thread
 //! writes and verifies them (see [`Snapshots`](crate::disk::snapshots)). Messages may be lost or
-//! duplicated. The node also keeps requesting the missing entries, and cancels the download if a
-//! peer still has them.
+//! duplicated. During the download, the node keeps requesting the missing log entries, and cancels
+//! the download if a peer still has them.
 
 use crate::disk::snapshots::SnapshotPiece;
 use crate::disk::snapshots::reader::lacks_rows;
@@ -30,8 +32,8 @@ use std::time::Duration;
 /// one spare.
 const PIECES_UNDER_WAY: u64 = 4;
 
-/// A download starts only after no slot has been applied for this long. That leaves time to request
-/// the entries from a peer whose log reaches back further.
+/// A download starts only after no slot has been applied for this long. During this delay, the node
+/// may find another peer whose log still has the missing entries.
 const STANDS_STILL: Duration = Duration::from_secs(1);
 
 /// The minimum time that a source may be silent before the download switches to another peer.
@@ -40,18 +42,19 @@ const PATIENCE_MIN: Duration = Duration::from_secs(2);
 /// The maximum time to wait for a chunk. On a 1 Mbit/s link, a chunk takes eight seconds.
 const PATIENCE_MAX: Duration = Duration::from_secs(64);
 
-/// This penalty is added to a peer's measured time per chunk if the peer sent nothing. The peer
-/// then ranks behind every peer that did send a chunk.
+/// Sources are ranked by their time per chunk. If a source times out without sending any chunk,
+/// this penalty is added to its time, so that it ranks behind every peer that did send a chunk.
 const MUTE: Duration = PATIENCE_MAX;
 
-/// The timeout for a chunk is this many times the duration of the previous chunk.
+/// The timeout for a chunk is the time that the previous chunk took, multiplied by this factor.
 const PIECES_PER_PATIENCE: u32 = 4;
 
 /// The number of chunks over which a peer's speed is measured.
 const PIECES_MEASURED: u64 = 16;
 
-/// A source is slow if it takes longer than this per chunk, which is ten times as long as at full
-/// speed. The download then switches to a peer that is untried or more than twice as fast.
+/// A source counts as slow if it takes longer than this per chunk. At full speed, a chunk takes a
+/// tenth of this time. A slow source is replaced if another peer has not been tried yet, or was
+/// more than twice as fast.
 const SLOW_PIECE: Duration = Duration::from_millis(300);
 
 /// The timeout for verifying and loading a complete snapshot. It is a hundred times the time needed
@@ -77,8 +80,8 @@ pub(crate) struct Progress {
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotTransfer {
     current: Option<Incoming>,
-    /// Set if this learner needs a snapshot to build its store, even if its log is current. Holds
-    /// the lowest acceptable slot.
+    /// Set if this learner needs a snapshot to build its store, even if no log entries are missing.
+    /// The snapshot must be at this slot or a later one.
     rows: Option<Slot>,
     /// The peers whose store may be corrupted, and from which no snapshot with rows is accepted.
     shunned: BTreeSet<NodeId>,
@@ -117,7 +120,8 @@ struct Incoming {
     measured: (Duration, u64),
     /// The peer that sent the most recent chunk.
     sender: Option<NodeId>,
-    /// The byte count of the source's snapshot connection, and when it last grew.
+    /// The number of bytes received on the snapshot connection from the source, and when that
+    /// number last changed.
     bytes_seen: (Option<u64>, Duration),
 }
 
@@ -126,8 +130,9 @@ impl Incoming {
         self.slot.is_some() && self.kept == self.file_bytes
     }
 
-    /// Returns how long the source has been silent. Bytes of an incomplete chunk count as activity,
-    /// unless the chunk has already taken longer than `PATIENCE_MAX`.
+    /// Returns how long the source has been silent. Any received bytes end the silence, even if
+    /// they do not complete a chunk. However, once a chunk has taken longer than `PATIENCE_MAX`,
+    /// the whole wait for it counts as silence.
     fn silence(&mut self, now: Duration, network: &Network<impl Peers>) -> Duration {
         let bytes = network.bulk_lane(self.from).map(|lane| lane.snapshot_bytes);
         if bytes != self.bytes_seen.0 {
@@ -182,8 +187,8 @@ impl Incoming {
             && end.is_some_and(|end| end <= self.file_bytes)
     }
 
-    /// Accepts a chunk, and returns the chunks that can now be written in order. If the earliest
-    /// requested chunk is the only one still missing, it is assumed lost and is requested again.
+    /// Accepts a chunk, and returns the chunks that can now be written in order. If all chunks in
+    /// flight have arrived except the first, the first is assumed lost and is requested again.
     fn take_in(
         &mut self,
         piece: SnapshotPiece,
@@ -233,8 +238,9 @@ impl SnapshotTransfer {
     /// Returns the snapshot's slot and the sender of its final chunk, if that chunk has arrived
     /// since the last call. Header-only snapshots are not reported.
     ///
-    /// The chunks may come from several peers, but the final chunk holds the digest of all rows.
-    /// The new store therefore counts as a copy of the store that sent this chunk.
+    /// Nodes compare their stores to detect corruption, and must know which store is a copy of
+    /// which. The chunks may come from several peers, but the final chunk holds the digest of all
+    /// rows. The new store therefore counts as a copy of the store of that chunk's sender.
     pub(super) fn take_source(&mut self) -> Option<(Slot, NodeId)> {
         self.source.take()
     }
@@ -279,7 +285,8 @@ impl SnapshotTransfer {
                 (false, true) => MUTE + incoming.patience,
                 (false, false) => incoming.patience,
             };
-            // Back off only after a timeout. A disconnect does not mean that chunks are slow.
+            // Double the timeout only if it expired. A disconnect does not show that it is too
+            // short.
             if waited > incoming.patience {
                 incoming.patience = (incoming.patience * 2).min(PATIENCE_MAX);
             }
@@ -288,12 +295,13 @@ impl SnapshotTransfer {
     }
 
     fn begin(&mut self, hint: NodeId, node: &Node<impl World>, network: &mut Network<impl Peers>) {
-        // `sources` may be empty if all members known to this node are gone. `hint` is the
-        // fallback.
+        // `sources` may be empty if all members known to this node are gone. The download then uses
+        // `hint`, the peer that reported that the missing entries were truncated.
         let sources = self.sources(node, network);
-        // Prefer a peer with a store even if only the header is needed. This node's log then starts
-        // right after a snapshot that has data. If the node later becomes a learner, it can build
-        // its store from that snapshot and its own log.
+        // Prefer a peer with a store even if this node needs only the header. This node's log will
+        // start right after the snapshot's slot, and such a peer has the rows for that slot. If
+        // this node later becomes a learner, it can build its store from those rows and its own
+        // log.
         let stores = || sources.iter().copied().filter(|id| has_store(*id, node, network));
         let store = stores().find(|id| *id == hint).or_else(|| stores().next());
         let first = sources.iter().position(|id| *id == store.unwrap_or(hint)).unwrap_or(0);
@@ -424,7 +432,8 @@ impl SnapshotTransfer {
         let patience = now.saturating_sub(incoming.since) * PIECES_PER_PATIENCE;
         incoming.patience = patience.clamp(PATIENCE_MIN, PATIENCE_MAX);
         (incoming.kept, incoming.since) = (next, now);
-        // The disk may be ahead of the requests, if it kept data from an earlier download.
+        // `next` may be beyond the chunks requested so far, if the disk thread still has part of
+        // this file from an earlier download. Skip that part.
         incoming.arrived = incoming.arrived.max(next);
         incoming.early = incoming.early.split_off(&incoming.arrived);
         incoming.asked = incoming.asked.max(next);
@@ -458,8 +467,8 @@ impl SnapshotTransfer {
     fn sources(&self, node: &Node<impl World>, network: &Network<impl Peers>) -> Vec<NodeId> {
         let Some(newest) = node.newest() else { return Vec::new() };
         let mut peers: BTreeSet<NodeId> = newest.members().keys().copied().collect();
-        // This node's configuration is outdated, and may list none of the current learners. Also
-        // try the peers that have reported a store.
+        // If this node's configuration is outdated, it may list none of the current learners. In
+        // that case, also try the peers that have reported that they have a store.
         if node.replica().is_some_and(Replica::is_outdated) && !planted!(OnlyKnownStoresAsked) {
             peers.extend(network.outlook.stores());
         }

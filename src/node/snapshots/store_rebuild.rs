@@ -1,15 +1,18 @@
-//! Builds a store on a running learner that has none. This happens after a promotion, after a large
-//! store was dropped to make space for a peer's snapshot, or after a store was discarded because it
-//! differed from the majority.
+//! Builds the key-value store of a learner while the node is running. A learner has no store in
+//! three cases:
+//!
+//! * The node has just been promoted to learner.
+//! * It dropped a large store to make space for a peer's snapshot.
+//! * It discarded its store because the contents differed from the majority of stores.
 //!
 //! During the rebuild, the node keeps voting and serves its clients from a peer's store. If the log
-//! has never been truncated, the new store starts empty. Otherwise it starts from a snapshot,
-//! either a peer's or one left from this node's earlier time as a learner. The remaining entries
-//! come from the local log, which is not truncated in the meantime. The node switches to the new
-//! store when it reaches the last applied slot.
+//! has never been truncated, the new store starts empty. Otherwise it starts from a snapshot. The
+//! snapshot comes from a peer, or from the local disk if this node was a learner before. The later
+//! entries are replayed from the local log, which is not truncated in the meantime. The node starts
+//! to use the new store once the replay reaches the node's last applied slot.
 //!
-//! The progress of a rebuild is not persisted. After a crash, the node starts from its newest
-//! snapshot if that has rows, and otherwise begins the rebuild again.
+//! The progress of a rebuild is not persisted. After a crash, the node loads its newest snapshot if
+//! that snapshot contains the store's data. If it contains only a header, the rebuild starts over.
 
 use super::own::Newest;
 use crate::disk::ReadBack;
@@ -27,12 +30,12 @@ use std::time::Duration;
 /// The delay before a log read is retried. The log's reader drops requests when it is busy.
 const READ_AGAIN: Duration = Duration::from_secs(1);
 
-/// After this many failed reads, the entry is assumed to be damaged, and the rebuild waits for a
-/// snapshot that covers it.
+/// After this many failed attempts to read the same log entry, the entry is assumed to be damaged.
+/// The rebuild then waits for a snapshot that includes the entry's slot.
 const READS_MAX: u32 = 60;
 
-/// How many new entries are buffered during a log read: a tenth of a second at peak load. Any
-/// further entries are read from the log later.
+/// The maximum number of entries in `Replay::recent`. At peak load, this many arrive in a tenth of
+/// a second. Entries that do not fit are read from the log later.
 const RECENT_MAX: usize = 16 * 1024;
 
 /// The stage of a rebuild.
@@ -50,9 +53,9 @@ pub(crate) struct Replay {
     pub(crate) applied: Applied,
     /// The snapshot that the store started from, if any.
     pub(crate) base: Option<Newest>,
-    /// The entries that the node has applied since the pending log read began. Without this buffer,
-    /// each read would miss the entries that arrived during it, and the new store would never catch
-    /// up while clients write.
+    /// The entries that the node has applied since the pending log read began. The read will not
+    /// return them. Without this buffer, they would need another read, during which more entries
+    /// would arrive. The new store would then never catch up while clients write.
     recent: Vec<(Slot, Arc<Entry<Bytes>>)>,
     asked: Option<Duration>,
     unanswered: u32,
@@ -78,7 +81,7 @@ impl StoreRebuild {
         }
     }
 
-    /// Passes an entry that the node has just applied on to the new store.
+    /// Queues `entry` for the new store. Called whenever the node has applied an entry.
     pub(crate) fn applied(&mut self, slot: Slot, entry: &Arc<Entry<Bytes>>) {
         let StoreRebuild::Replaying(replay) = self else { return };
         let backlog = &mut replay.applied.backlog;
@@ -89,8 +92,8 @@ impl StoreRebuild {
         }
     }
 
-    /// Returns the next log read to start, if any. Only one chunk is read at a time, so that the
-    /// rebuild does not hold up this node's votes for long.
+    /// Returns the next log read to start, if any. Each read is limited to one chunk of the log, so
+    /// that it does not delay the writing of this node's votes for long.
     pub(crate) fn next_read(&mut self, node: &Node<impl World>) -> Option<LogRead> {
         let StoreRebuild::Replaying(replay) = self else { return None };
         let (now, first, chosen) = (node.now(), replay.applied.slot().next(), node.applied.slot());

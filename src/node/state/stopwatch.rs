@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 /// A stopwatch for the time spent waiting for a response. While no request is pending, it pauses
-/// instead of resetting. A silent peer is therefore detected even if each request gives up after a
-/// short time.
+/// instead of resetting. For example, five successive requests that each time out after one second
+/// add up to five seconds. An unresponsive peer is therefore detected even if all requests have
+/// short timeouts.
 #[derive(Default)]
 pub(crate) struct Stopwatch {
     since: Option<Duration>,

@@ -12,8 +12,9 @@
 
 use super::change::RoleSet;
 
-/// The maximum number of acceptors for which the margin is exact even if links are broken. That
-/// takes a search of all subsets of the acceptors, so larger clusters get a lower bound instead.
+/// If links are broken, computing the exact margin requires a search of all subsets of the
+/// acceptors. With more acceptors than this, the search is skipped, and the result is a lower
+/// bound.
 const SEARCHED_ACCEPTORS_MAX: usize = 9;
 
 /// The effect of a fault on a member.
@@ -23,7 +24,7 @@ pub(crate) enum Impairment<'a> {
     Unavailable,
     NoVote,
     NoStore,
-    /// The member still works, but the cluster must not come to depend on it.
+    /// The member still works, but has a fault. A cautious estimate counts it as failed.
     Unreliable,
     /// The member may be working, but that could not be confirmed.
     Unconfirmed,
@@ -57,9 +58,9 @@ struct Working<'a> {
 }
 
 impl<'a> Availability<'a> {
-    /// Returns how many arbitrary nodes can fail while the rest can still elect a leader and serve.
-    /// A negative result means that too few nodes are working already: -2 means that two are
-    /// missing.
+    /// Returns how many more nodes can fail, in the worst case, while the rest can still elect a
+    /// leader and serve requests. A negative result means that too few nodes are working already:
+    /// -2 means that two more are needed.
     pub(crate) fn margin(&self) -> i64 {
         let working = self.working(Estimate::Cautious);
         let spare_votes = |proposer: &&str| {
@@ -68,9 +69,11 @@ impl<'a> Availability<'a> {
         let mut spare: Vec<i64> = working.proposers.iter().map(spare_votes).collect();
         spare.sort_unstable_by(|a, b| b.cmp(a));
         let fully_linked = working.acceptors.len() as i64 - self.election_quorum() as i64;
-        // `spare` holds each proposer's votes beyond a quorum, highest first. After `k` failures,
-        // one of the first `k + 1` proposers is still alive, and has lost at most `k` votes. So the
-        // cluster survives if `spare[k] >= k`. This bound is exact if no link is broken.
+        // `spare` holds, for each proposer, how many more acceptors it reaches than an election
+        // needs. It is sorted highest first. Suppose that `k` nodes fail. At least one of the first
+        // `k + 1` proposers survives. That proposer had at least `spare[k]` spare votes, and has
+        // lost at most `k` votes. It can therefore be elected if `spare[k] >= k`. The largest such
+        // `k` is a lower bound on the margin, and is exact if no link is broken.
         let bound = spare.iter().zip(0..).map(|(spare, k)| (*spare).min(k)).max();
         let mut margin = bound.unwrap_or(fully_linked.min(-1));
         if margin >= 0
@@ -95,9 +98,10 @@ impl<'a> Availability<'a> {
 
     /// Returns whether `node` can be restarted without causing an avoidable outage.
     ///
-    /// Returns true if the cluster is already down. Ignores any role for which the configuration
-    /// has no spare node. For example, restarting the only learner always causes an outage, so only
-    /// that node's other roles are checked.
+    /// An outage is unavoidable if the configuration has no spare node for one of `node`'s roles.
+    /// For example, restarting the only learner always causes an outage. Such a role is ignored,
+    /// and only the node's other roles are checked. If the cluster is already down, the result is
+    /// true.
     pub(crate) fn can_spare(&self, node: &str) -> bool {
         let Some(&(node, _)) = self.members.iter().find(|(name, _)| *name == node) else {
             return true;
@@ -134,9 +138,10 @@ impl<'a> Availability<'a> {
             || self.serves_with(&after, self.leader.filter(|leader| *leader != node))
     }
 
-    /// Returns how to count the other members when `node` is stopped. If `node` is faulty itself,
-    /// unreliable members count as working. Otherwise, with two unreliable nodes, neither could be
-    /// stopped for repair.
+    /// Returns the estimate to use when deciding whether `node` can be stopped. If `node` is faulty
+    /// itself, the estimate is optimistic, so other unreliable members count as working. With a
+    /// cautious estimate, two unreliable nodes could each prevent the other from being stopped for
+    /// repair.
     pub(crate) fn estimate_without(&self, node: &str) -> Estimate {
         if self.is_faulty(node) { Estimate::Optimistic } else { Estimate::Cautious }
     }
@@ -200,9 +205,10 @@ impl<'a> Availability<'a> {
         !working.learners.is_empty() && working.proposers.iter().any(can_lead)
     }
 
-    /// Returns the smallest number of node failures that prevents any election. Tries every set of
-    /// failed acceptors, and adds one failure for each surviving proposer that could still reach a
-    /// quorum.
+    /// Returns the smallest number of node failures that prevents any election.
+    ///
+    /// Tries every set of failed acceptors. Any surviving proposer that still reaches a quorum
+    /// would have to fail too, so these proposers are added to the size of the set.
     fn failures_to_prevent_election(&self, working: &Working<'_>) -> i64 {
         let mask = |includes: &dyn Fn(&str) -> bool| -> u32 {
             let acceptors = working.acceptors.iter().enumerate();

@@ -1,5 +1,6 @@
-//! The version 0.4 API of `wire::peer::body`, which defines the messages between nodes. In that
-//! version, health and latency reports have a separate type, `Report`.
+//! Preserves the public API that the module `wire::peer::body` had in release 0.4. It defines the
+//! messages between nodes. In that API, health and latency reports are not variants of
+//! `PeerMessage`, but have their own type, `Report`.
 
 use super::report::Report;
 use crate::paxos::message::Message;
@@ -71,7 +72,8 @@ pub fn encode_peer(message: &PeerMessage, protocol: u16) -> Bytes {
     new::encode_peer(&message.clone().into(), protocol)
 }
 
-/// Decodes a message. Its values are slices of `input` and are not copied.
+/// Decodes a message. The byte strings in the result share the memory of `input` instead of being
+/// copied.
 pub fn decode_peer(input: &Bytes) -> Result<PeerMessage, DecodeError> {
     PeerMessage::of(new::decode_peer(input)?)
         .map_err(|_| DecodeError::Kind { what: "message", found: input[1] })

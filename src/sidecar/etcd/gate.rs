@@ -41,8 +41,9 @@ pub(super) struct Visitor {
     /// The common name in the client's certificate.
     pub(super) name: Option<String>,
     pub(super) has_certificate: bool,
-    /// The last valid login token on this connection. It is exempt from rate limiting, so password
-    /// guessing from the same address does not slow this client down.
+    /// The last valid login token on this connection. Failed logins cause delays for their source
+    /// address, but calls with this token skip the delay. An attacker who guesses passwords from
+    /// the same address therefore does not slow this client down.
     pub(super) login: ArcSwapOption<Vec<u8>>,
 }
 
@@ -59,7 +60,8 @@ pub(super) trait Entrance: Listener {
     /// Whether a client may close its sending side and still receive the response.
     const MAY_HALF_CLOSE: bool = true;
 
-    /// Resolves when the client's certificate stops being trusted for any reason other than expiry.
+    /// Resolves when the client's certificate stops being trusted, for example because it was
+    /// revoked or its CA was removed. Expiry of the certificate does not resolve the future.
     fn distrusted(&self, _stream: &Self::Stream) -> BoxFuture<'static, ()> {
         Box::pin(std::future::pending())
     }
@@ -92,7 +94,7 @@ pub(super) enum Proof {
 /// Authenticates the calls on a port.
 pub(super) struct Guard {
     proof: Proof,
-    /// Whether the common name in a client certificate authenticates that user without a password.
+    /// Whether a client needs no password if the common name in its certificate is a user's name.
     trusts_names: bool,
     delays: Delays,
 }
@@ -111,8 +113,8 @@ impl Guard {
         Guard { proof, trusts_names, delays: Delays::default() }
     }
 
-    /// Returns the API handle of the user that the token `login` belongs to, or `None` if the token
-    /// is invalid.
+    /// Looks up the user that owns the token `login`. Returns the `Etcd` handle that runs calls
+    /// with that user's permissions, or `None` if the token is invalid.
     async fn user(&self, at: &Connection, login: &[u8]) -> Result<Option<Arc<Etcd>>, Status> {
         let user = match &self.proof {
             Proof::Token(token) => token.is_login(login).await?.then(|| Arc::clone(&at.door.etcd)),
@@ -183,9 +185,11 @@ pub(super) async fn authenticate(
 /// How long the content of the token file is cached.
 const READ_EVERY: Duration = Duration::from_secs(1);
 
-/// A shared secret from the token file, which is accepted as the password for any user name. The
-/// login token is a digest of the secret, so it stays valid across sidecar restarts until the
-/// secret changes. Clones share the cached digest.
+/// A shared secret, read from a file, that is accepted as the password for any user name.
+///
+/// The secret is not the same as the login token that `Authenticate` returns. The login token is a
+/// digest of the secret, so it stays valid across sidecar restarts until the secret changes. Clones
+/// share the cached digest.
 #[derive(Clone)]
 pub(in crate::sidecar) struct Token {
     file: PathBuf,

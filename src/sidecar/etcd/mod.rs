@@ -75,11 +75,12 @@ const TIMEOUT: Duration = Duration::from_secs(7);
 /// wait, too little time would remain to make sending it worthwhile.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// How long a request waits for memory for its response. This matches Kubernetes' timeout for a
-/// list request.
+/// How long a request may wait until enough memory is free to hold its response. This matches
+/// Kubernetes' timeout for a list request.
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Calls that require a leader fail once the cluster has had no quorum for this long.
+/// An etcd client can mark a call as requiring a leader (the `hasleader` header). Such calls fail
+/// once the cluster has had no quorum for this long.
 const LEADERLESS_MAX: Duration = Duration::from_secs(3);
 
 /// How often the sidecar probes for a quorum. The probe is skipped if a recent client request
@@ -94,8 +95,8 @@ const WATCHES_MAX: usize = 30_000;
 /// several responses from a node: a large read, or a revision with many watch events.
 const LARGE_ANSWERS_MAX: usize = 2;
 
-/// The member id of a sidecar without `--etcd-advertise`, and the constant Raft term that every
-/// sidecar reports.
+/// Values for etcd's response headers. A sidecar reports `MEMBER_ID` unless it runs with
+/// `--etcd-advertise`. Every sidecar reports the constant `RAFT_TERM`.
 const MEMBER_ID: u64 = 0x7061_786f_7373_7368;
 const RAFT_TERM: u64 = 1;
 
@@ -120,8 +121,8 @@ pub(super) struct Etcd {
     series: Arc<series::Series>,
     stop: CancellationToken,
     has_leader: tokio::sync::watch::Sender<bool>,
-    /// Counts the completed requests that needed a quorum. An increase shows that the cluster has
-    /// one.
+    /// Counts the completed requests that needed a quorum. As long as the count keeps increasing,
+    /// the cluster has a quorum.
     served: Arc<AtomicU64>,
     requests: Arc<Account>,
     strangers: Arc<Account>,
@@ -178,7 +179,8 @@ impl Etcd {
         Status::TOO_MANY_REQUESTS
     }
 
-    /// Waits until the account `answers` has memory for a response.
+    /// Waits until the memory account `answers` is below its limit, so that it can hold another
+    /// response.
     async fn room_in(&self, answers: &Account) -> Result<(), Status> {
         if answers.has_room() {
             return Ok(());
@@ -196,8 +198,8 @@ impl Etcd {
                 let before = self.served.load(Ordering::Relaxed);
                 tokio::time::sleep(LOOK_EVERY).await;
                 // Skip the probe while client requests succeed. Under load, the probe could exceed
-                // its short timeout. The sidecar would then take a healthy node for dead, and move
-                // all requests to another node.
+                // its short timeout. The sidecar would then wrongly conclude that the node is dead,
+                // and move all requests to another node.
                 if self.served.load(Ordering::Relaxed) != before {
                     continue;
                 }
@@ -206,8 +208,8 @@ impl Etcd {
                 let code = failure.as_ref().map(|failure| failure.code);
                 if code != Some(Code::NoQuorum) {
                     self.served.fetch_add(1, Ordering::Relaxed);
-                    // Log the failure with its advice on what to do. etcd clients get only etcd's
-                    // fixed error texts.
+                    // Log the error and its hint for the operator. Clients do not see them, because
+                    // they receive only etcd's standard error messages.
                     if let Some(Failure { message, hint, .. }) = failure.filter(|_| said != code) {
                         warn!("etcd's API cannot be served: {message}; {hint}");
                     }
@@ -246,8 +248,8 @@ impl Etcd {
         };
         let has_leader = self.has_leader.subscribe();
         let mut answer = asking.await;
-        // If the cluster had a quorum the whole time, the request timed out in a queue. Report that
-        // as overload.
+        // A timeout is reported as `NoQuorum`. If the cluster had a quorum the whole time, the real
+        // cause was a long queue, so change the error to `Busy`.
         if let Err(Failure { code: code @ Code::NoQuorum, .. }) = &mut answer
             && started.elapsed() >= QUEUE_WAIT_MAX
             && *has_leader.borrow()
@@ -316,8 +318,8 @@ impl Etcd {
         if self.awaits_import.load(Ordering::Acquire) {
             return Some("this sidecar waits for an import from etcd");
         }
-        // All sidecars in a member list must report the same cluster id, so the id must be known
-        // first.
+        // A sidecar that advertises itself as an etcd member must report the same cluster id as the
+        // other sidecars. It therefore cannot serve calls until a node has sent it the id.
         let lacks_id = self.advertised_id.is_some() && self.cluster.floor().cluster.get().is_none();
         lacks_id.then_some("no node has named the cluster's id yet")
     }
@@ -332,8 +334,9 @@ impl Etcd {
     }
 
     fn header(&self) -> Option<Header> {
-        // Clients expect at least revision 1, but an empty store may still be at revision 0. Adjust
-        // only the header: `header_at(1)` would record that the store has reached revision 1.
+        // Clients expect at least revision 1, but an empty store may still be at revision 0. Do not
+        // call `header_at(1)` in that case, because it would also raise the highest revision that
+        // the sidecar has seen to 1. Change only the returned header.
         let header = self.header_at(self.revision())?;
         Some(Header { revision: header.revision.max(1), ..header })
     }

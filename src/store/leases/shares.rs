@@ -1,11 +1,11 @@
 //! Tracks how much memory the leases of each tenant use, for admission control.
 //!
-//! A *tenant* is a client identity: a certificate, or one of several users that share a certificate
-//! through a proxy (a sidecar).
+//! A *tenant* is a client identity. It is normally a certificate. If several users share the
+//! certificate of a proxy (a sidecar), each of those users is a separate tenant.
 //!
-//! The totals are derived from the rows that record each lease's holder, and are computed again
-//! when a store is loaded. They are not replicated, and must never affect the outcome of a log
-//! entry.
+//! The store records the holder of each lease. The totals are derived from those records, and are
+//! recomputed when a store is loaded. The totals themselves are not replicated, so they must never
+//! affect the outcome of a log entry.
 
 use super::scope::LoginName;
 use crate::store::tenant::{Stake, Tenant};
@@ -13,18 +13,20 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
-/// The key under which memory is totalled, either for one tenant or for all users of a certificate.
-/// It is a hash of the names, so that long, made-up user names cannot bloat the table.
+/// Identifies one memory total, which covers either one tenant or all users of a certificate. It
+/// holds a hash of the certificate and user names instead of the names themselves. A client
+/// therefore cannot bloat `LeaseShares` by inventing long user names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Account(u64);
 
-/// Returns the accounts of a tenant and of its certificate.
+/// Returns two accounts: the tenant's own, and the one shared by all users of its certificate.
 fn accounts(certificate: &[u8], user: Option<&str>) -> [Account; 2] {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     [hasher.hash_one((certificate, user)), hasher.hash_one(certificate)].map(Account)
 }
 
-/// The memory of one lease without its keys, and the accounts that it counts against.
+/// The memory that one lease uses, excluding the keys attached to it, and the two accounts to which
+/// that memory is added.
 #[derive(Clone, Copy)]
 pub(super) struct Charge {
     accounts: [Account; 2],

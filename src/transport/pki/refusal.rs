@@ -20,7 +20,7 @@ pub enum Refusal {
         key_id: String,
         /// Fingerprint of the signer.
         ca: String,
-        /// The role that the CA would need.
+        /// The kind of CA that must sign such a certificate, for example "host".
         role: &'static str,
         /// The name of this cluster.
         cluster: String,
@@ -109,7 +109,8 @@ pub enum Refusal {
         /// The algorithm's name.
         algorithm: String,
     },
-    /// A plain key that is not listed.
+    /// The client presented a key without a certificate, and the key is not in the node's list of
+    /// authorized keys.
     #[error("key {0} is not listed and came without a certificate; issue one, or list the key")]
     UnknownKey(String),
 }
@@ -155,7 +156,7 @@ mod tests {
     use super::*;
     use std::net::Ipv4Addr;
 
-    /// An unlisted kind would be missing from the metrics.
+    /// A kind that is missing from `Refusal::KINDS` would be missing from the metrics.
     #[test]
     fn every_kind_is_listed_once() {
         let text = String::new;

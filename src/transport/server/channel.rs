@@ -1,18 +1,19 @@
-//! The state of one channel of an accepted connection, and backpressure on its input.
+//! The state of one channel of an accepted connection, and backpressure on its input. Without
+//! backpressure, the server would have to abort a `batch` command whose input is a large file.
 //!
-//! The server does not use russh's per-channel queue (see [`super::connection`]), so russh extends
-//! the SSH window as soon as data arrives. The server can only control the size of the window:
-//! after each extension, russh asks the handler which size to use for the next extension. That size
-//! applies to all channels of the connection.
+//! An SSH server normally slows a client down by not extending the channel's flow-control window.
+//! That is not possible here. The server bypasses russh's per-channel queue (see
+//! [`super::connection`]), so russh extends the window as soon as data arrives. However, after each
+//! extension, russh asks the server's connection handler for the window size to use next time. That
+//! size applies to all channels of the connection.
 //!
 //! While any channel has too much unread input, the handler returns [`TRICKLE_WINDOW`], which is
-//! two bytes. Whenever the client has sent those two bytes, russh asks the handler again, so the
-//! handler can restore the full window once the input has been read. Socket reads are also
-//! throttled, which limits this exchange to a few hundred small packets per second. The other
-//! channels keep working, and at most two windows of data are buffered.
+//! two bytes. Each time the client has sent two more bytes, russh asks the handler again. This
+//! gives the handler the chance to restore the full window once the input has been read.
 //!
-//! Without this backpressure, the server would have to abort a `batch` command whose input is a
-//! large file.
+//! The server also pauses between socket reads, so that the client sends only a few hundred of
+//! these tiny packets per second. The other channels keep working, and the buffered input never
+//! exceeds twice the full window size.
 
 use super::session::Life;
 use super::stdin::StdinFeed;
@@ -25,8 +26,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// The exit status of a session whose client ignored flow control. It is the exit status of the
-/// `busy` error.
+/// The exit status of a session that is aborted because its client ignored flow control. The `busy`
+/// error uses the same status.
 pub(super) const EXIT_OVERFLOW: u32 = 75;
 
 /// The window size during backpressure. russh extends a window when less than half of it remains.

@@ -1,19 +1,20 @@
-//! Detects that the process reading an OpenSSH client's output has exited, for example when the
-//! user quits a pager.
+//! Detects that the process reading an OpenSSH client's output has exited. For example, in
+//! `ssh node paxos logs | less`, this *reader* is `less`.
 //!
-//! OpenSSH reports this only to servers that identify themselves as OpenSSH (`chan_send_eow2` in
-//! its `nchan.c`), so this server has to infer it from the SSH window. After the reader exits, the
-//! client discards output in two ways:
+//! OpenSSH reports the reader's exit only to servers that identify themselves as OpenSSH
+//! (`chan_send_eow2` in its `nchan.c`). This server has to infer it from the SSH flow-control
+//! window. After the reader exits, the client discards all output:
 //!
-//! * Output that was already buffered is discarded without a window adjustment. A server that has
-//!   used the whole window would therefore wait forever.
-//! * Output that arrives later is discarded, and its window space is returned to the server
-//!   (`channel_input_data` in `channels.c`).
+//! * For output that it had already buffered, the client sends no window adjustment. A server that
+//!   has used the whole window would therefore wait forever.
+//! * For output that arrives later, the client does send a window adjustment (`channel_input_data`
+//!   in `channels.c`).
 //!
-//! The server therefore keeps the end of the window (half a packet) in reserve. When only the
-//! reserve is left, the server sends single bytes of output as *probes*. If the reader has only
-//! paused, the client buffers each probe and the window shrinks. If the reader has exited, the
-//! client restores the window after each probe.
+//! The server therefore leaves part of the window unused. This *reserve* is half the maximum packet
+//! size. When only the reserve is left, the server sends the output one byte at a time, and each
+//! byte acts as a *probe*. If the reader has only paused, the client buffers each probe and the
+//! window shrinks. If the reader has exited, the client discards each probe and adjusts the window,
+//! so the window keeps its size.
 
 use russh::ChannelWriteHalf;
 use russh::server::Msg;
@@ -26,23 +27,26 @@ use tokio::time::{Instant, timeout_at};
 /// the session is closed.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 
-/// If only the reserve has been left for this long, the server sends one early byte, before the
-/// regular probes start. A client whose reader has exited only returns window space when another
-/// packet arrives, and the early byte provides that packet. Without it, the output would stall
-/// until the next probe after each full window.
+/// Once only the reserve is left, the server waits this long and then sends one *early byte*,
+/// before the regular probes start.
+///
+/// A client whose reader has exited delays its window adjustment until another packet arrives. The
+/// early byte triggers that adjustment. Without it, the server would have to wait for `PROBE_EVERY`
+/// each time it had used up the window.
 const PROMPT_AFTER: Duration = Duration::from_millis(10);
 
-/// The number of probes after which the window is compared with its earlier size. An unchanged
-/// window means that the reader has exited. A reader that had resumed would have enlarged the
-/// window by at least one pipe page.
+/// After this many probes, the window is compared with its size before the probes. If it is
+/// unchanged, the reader has exited. This cannot be confused with a reader that has resumed: that
+/// reader would free at least one memory page of its pipe, and the window would grow by as much.
 const PROBES_COMPARED: u32 = 6;
 
-/// The window counts as unchanged if it differs by at most this many bytes. The adjustments for the
-/// latest probes may still be missing, because OpenSSH only sends them with its next packet.
+/// The window counts as unchanged if it differs by at most this many bytes. This tolerance is
+/// needed because OpenSSH delays a window adjustment until its next packet, so the adjustments for
+/// the latest probes may not have arrived yet.
 const PROBES_LATE: usize = 2;
 
-/// Returns whether the client is OpenSSH. Other clients get no reserve, because they might not
-/// extend the window until it is exhausted.
+/// Returns whether the client is OpenSSH. The server keeps no reserve for other clients. They might
+/// extend the window only when it is completely used up, so a reserve could stall their output.
 pub(super) fn is_needed_for(version_line: &[u8]) -> bool {
     version_line.starts_with(b"SSH-2.0-OpenSSH")
 }

@@ -17,7 +17,8 @@ const MEMBERS: &str = "message about the members";
 /// The format version. There is only one so far.
 const VERSION: u8 = 1;
 
-// Kind bytes must be unique among all peer messages.
+// The *kind* byte identifies a message's type. Its values must be unique among all peer messages,
+// including those of other modules.
 const KNOWN: u8 = 64;
 const CHANGE: u8 = 65;
 const PROGRESS: u8 = 66;
@@ -103,8 +104,9 @@ impl MembersChanged {
 /// The state of a membership change at the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChangeProgress {
-    /// The change is valid, but has not been started. To start it, the caller must resend
-    /// `MemberMessage::Change` with this configuration number in the field `follows`.
+    /// The change is valid, but has not been started. Holds the number of the configuration that
+    /// would be changed. To start the change, the requesting node must resend
+    /// `MemberMessage::Change` with this number in the field `follows`.
     Follows(ConfigurationNumber),
     /// The change is in progress or cannot be proposed yet, for the given reason.
     Waits(String),
@@ -121,11 +123,12 @@ pub enum MemberMessage {
     Known(KnownMembers),
     /// Asks the leader to change the membership.
     Change {
-        /// An id that matches the response to this request.
+        /// A request id, which the leader copies into its response.
         token: u64,
         /// The number of the configuration to change. It is `None` in the first request, and the
-        /// leader responds with the number to use. The leader changes only this exact
-        /// configuration, so a retried request takes effect at most once.
+        /// leader responds with the number to use. The leader changes only the configuration with
+        /// this number. A successful change creates a new number, so a retried request cannot take
+        /// effect twice.
         follows: Option<ConfigurationNumber>,
         /// The requested change.
         change: MemberChange,
@@ -137,10 +140,12 @@ pub enum MemberMessage {
         /// The state of the change.
         progress: ChangeProgress,
     },
-    /// Tells a node that is being promoted to acceptor to create a *voter generation*. This is a
-    /// random id of the node's log, without which its votes do not count.
+    /// Tells a node to create a *voter generation*, in preparation for its promotion to acceptor. A
+    /// voter generation is a random id of the node's log. A vote counts only if it carries the
+    /// generation listed in the configuration, so a node that loses its log cannot keep voting.
     BecomeVoter,
-    /// Reports the sender's capacity. It is sent while space is low, and for a short time after.
+    /// Reports the sender's capacity. A node sends it while it is low on memory or disk space, and
+    /// for a short time after the shortage has ended.
     Space(MemberSpace),
 }
 
@@ -161,8 +166,11 @@ struct WireChange<'a>(u8, &'a str, &'a str, u64, u64);
 #[derive(Serialize, Deserialize)]
 struct WireAsked<'a>(u64, Option<u64>, #[serde(borrow)] WireChange<'a>);
 
-/// Fields: token, kind, configuration number, and three strings. The strings hold the reason for
-/// `WAITS`, the member to restart for `DONE`, and the error code, message and hint for `REFUSED`.
+/// Fields: token, kind, configuration number, and three strings. The strings depend on the kind:
+///
+/// * `WAITS`: the first string is the reason for waiting.
+/// * `DONE`: the first string is the member to restart, if any.
+/// * `REFUSED`: the strings are the error code, the message and the hint.
 #[derive(Serialize, Deserialize)]
 struct WireProgress<'a>(u64, u8, u64, &'a str, &'a str, &'a str);
 

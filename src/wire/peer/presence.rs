@@ -1,11 +1,12 @@
-//! The message with which a process identifies itself to the other end of a link. It lets nodes
-//! detect two processes that run as the same node, and connections that work in only one direction.
-//! It requires version 7 of the peer protocol.
+//! The message with which a process identifies itself to the other end of a link (an SSH connection
+//! between nodes). It requires version 7 of the peer protocol. It lets nodes detect two faults: two
+//! processes that run as the same node, and a pair of nodes of which only one can connect to the
+//! other.
 //!
-//! A node that accepts a link sends a [`Presence`] directly after the handshake. If the link
-//! carries Paxos messages, the node that opened it then sends a `Presence` periodically, and gets a
-//! `Presence` in response. The response uses the same connection, so it arrives even if no
-//! connection can be opened in the opposite direction.
+//! Suppose that node A opens a link to node B. B sends a [`Presence`] directly after the handshake.
+//! If the link carries Paxos messages, A then sends a `Presence` periodically, and B responds with
+//! its own. B responds on the same connection, so the response arrives even if B cannot connect to
+//! A.
 
 use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
@@ -33,7 +34,7 @@ pub(crate) enum DialFault {
     LoginFailed,
 }
 
-/// Where a process was seen.
+/// The network address at which a node has observed a peer's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Location {
     /// The process was dialled at this address.
@@ -54,13 +55,14 @@ impl fmt::Display for Location {
 /// The identity of the sending process, and its view of the receiving node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Presence {
-    /// A random id that the process generates at startup. `None` if the process runs only an SSH
-    /// server, and opens no links to peers.
+    /// A random id that the process generates at startup. `None` if the process only accepts SSH
+    /// connections and never connects to peers itself.
     pub(crate) incarnation: Option<NonZeroU64>,
     pub(crate) is_fenced: bool,
     /// The sender's monotonic clock, in microseconds.
     pub(crate) clock: u64,
-    /// The latest `clock` that the sender has received on this connection, or zero.
+    /// The `clock` value of the last `Presence` that the sender received on this connection, or
+    /// zero if there was none.
     pub(crate) echo: u64,
     /// Set if the sender's attempts to open its own link to the receiver are failing.
     pub(crate) dial_fault: Option<DialFault>,

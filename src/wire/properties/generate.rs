@@ -42,8 +42,9 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Returns 64 random bits from SplitMix64. The algorithm is implemented here so that a
-    /// dependency update cannot change the stored fuzz seeds.
+    /// Returns 64 random bits from SplitMix64. The corpus in `fuzz/seeds` is generated from these
+    /// bits. The algorithm is implemented here, because a library's output could change in an
+    /// update and make that corpus outdated.
     fn bits(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mix = |bits: u64, shift: u32, factor| (bits ^ (bits >> shift)).wrapping_mul(factor);
@@ -83,8 +84,9 @@ impl Source {
     }
 }
 
-/// Calls `check` with random values and the variants that each contains, until every variant of `T`
-/// and its nested types has occurred. Panics if some variant never occurs.
+/// Calls `check` repeatedly, passing a random value and the list of enum variants in that value.
+/// Continues until every variant of `T` and of its nested types has occurred. Panics if some
+/// variant never occurs.
 pub(super) fn for_all<T: Generate>(seed: u64, mut check: impl FnMut(T, &[Variant])) {
     let mut source = Source { state: seed, ..Source::default() };
     for case in 1..=CASES_MAX {
@@ -168,7 +170,8 @@ conversions! {
     i64 = |(bits, is_inverted): (u64, bool)| if is_inverted { !bits } else { bits }.cast_signed();
     u128 = |(high, low): (u64, u64)| u128::from(high) << 64 | u128::from(low);
     Arc<str> = |text: String| text.into();
-    // Limit durations to `u32` microseconds, so that no format has to clamp them.
+    // Limit durations to `u32::MAX` microseconds, so that every wire format can encode them without
+    // clamping.
     Duration = |micros: u32| Duration::from_micros(micros.into());
 }
 
@@ -186,7 +189,7 @@ impl Generate for Bytes {
     }
 }
 
-/// Generates at most 64 bytes, which is within the length limit of every kind of name.
+/// Generates at most 64 bytes, so that the string is short enough for any field that holds a name.
 impl Generate for String {
     fn generate(source: &mut Source) -> String {
         let letters = ['a', 'Z', '0', ' ', '"', '\\', '\n', '\0', 'é', '\u{85}', '語', '𝄞', '𐍈'];

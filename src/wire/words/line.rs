@@ -87,8 +87,9 @@ fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<Line, Fa
     Ok(Line { verb, timeout, format })
 }
 
-/// Checks that the child command of `watch` or `register` comes after a `--`. Without this check,
-/// forgetting the quotes in `watch my key` would watch `my` and run the command `key`.
+/// `watch` and `register` can run another program. Checks that this program is separated from the
+/// other arguments by `--`. Otherwise, a user who typed `watch my key` instead of `watch "my key"`
+/// would watch the key `my` and run the program `key`.
 fn check_command(spec: &VerbSpec, words: &[Vec<u8>], operands: &[Vec<u8>]) -> Result<(), Failure> {
     let (own, _) = spec.operands;
     let behind = words.iter().skip_while(|word| *word != b"--").skip(1).count();
@@ -142,8 +143,8 @@ fn names_program(word: &[u8]) -> bool {
     word.rsplit(|&byte| byte == b'/').next() == Some(b"paxos")
 }
 
-/// Parses a line of a batch into its optional `@ID` and its command. Returns `None` for a blank
-/// line or a comment.
+/// Parses one input line of `paxos batch`. Returns the line's optional label, written as `@ID` at
+/// its start, and its command. Returns `None` for a blank line or a comment.
 ///
 /// `timeout` applies unless the line has its own `--timeout`.
 pub(crate) fn of_batch(
@@ -154,7 +155,8 @@ pub(crate) fn of_batch(
     let line = line.strip_prefix(MARK).unwrap_or(line).trim_ascii();
     let is_blank = || std::str::from_utf8(line).is_ok_and(|text| text.trim().is_empty());
     match line.first() {
-        // A file with CR-only line endings arrives as one line. Do not skip it all as a comment.
+        // A file with CR-only line endings arrives as one line. If it starts with `#`, the whole
+        // file would be skipped as a comment, so report an error instead.
         Some(b'#') if line.contains(&b'\r') => {
             return Some((None, Err(not_cut(WordsError::Return))));
         }

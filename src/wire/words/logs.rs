@@ -4,7 +4,7 @@ use super::grammar::Sorted;
 use super::request::parse_number;
 use crate::wire::error::Failure;
 
-/// The default of `--lines`, which fills a few screens.
+/// The default value of `--lines`. This many lines fill a few terminal screens.
 pub const LOG_LINES_DEFAULT: usize = 100;
 
 /// The maximum of `--lines`. It equals the number of protocol events that a node keeps in memory.

@@ -75,9 +75,11 @@ pub(crate) enum SnapshotCommand {
         /// Whether the snapshot must be linearizable, or may be stale.
         consistency: Consistency,
     },
-    /// Saves a snapshot to a file or directory. This runs in the local `paxos` process.
+    /// Saves a snapshot to a file or directory. The `paxos` client writes the file on its own
+    /// machine.
     SaveTo(SaveTo),
-    /// Records that a backup has just been verified and stored.
+    /// Tells the node that the client has just verified and stored a backup, so that `paxos status`
+    /// can show it.
     Confirm,
 }
 
@@ -134,7 +136,7 @@ pub(crate) enum Verb {
         /// The slot to trace.
         slot: u64,
     },
-    /// Shows how the latest write to a key was chosen.
+    /// Like `Trace`, for the slot that holds the latest write to this key.
     TraceKey(Bytes),
     /// Inspects or reloads the settings.
     Config(ConfigVerb),
@@ -144,7 +146,7 @@ pub(crate) enum Verb {
     Version,
     /// Raises the cluster version, which enables newer features and formats.
     RaiseVersion {
-        /// The new version, which must be the successor of the current version.
+        /// The new version, which must be the current version plus one.
         to: u16,
     },
     /// Shows the active trust bundle, which lists the trusted CAs and the revocations.
@@ -214,12 +216,14 @@ impl Verb {
     }
 
     /// Returns whether the command accesses the cluster's data, rather than inspecting one node. If
-    /// no node is available, the client waits for one instead of failing such a command at once.
+    /// no node is reachable, the client retries such a command until its timeout. Other commands
+    /// fail at once.
     pub(crate) fn wants_keys(&self) -> bool {
         self.is_write() || matches!(self, Verb::Data(_) | Verb::Usage(_) | Verb::TraceKey(_))
     }
 
-    /// Adapts the command for interactive use: a range deletion then also prints how to undo it.
+    /// Adapts the command for use at a terminal. A range deletion is replaced with a variant that
+    /// also prints how to undo the deletion. Other commands are unchanged.
     pub(crate) fn at_terminal(self) -> Verb {
         match self {
             Verb::Data(DataWords {
@@ -246,7 +250,8 @@ impl Verb {
         }
     }
 
-    /// Returns whether the command needs a node that has a quorum, but can run on any such node.
+    /// Returns whether the command needs a quorum and can run on any node that has one. If a node
+    /// refuses such a command for lack of a quorum, the client tries another node.
     pub(crate) fn needs_quorum(&self) -> bool {
         match self {
             Verb::Data(words) => {

@@ -1,17 +1,17 @@
 //! Refuses a deployment plan if the hosts have changed since the plan was computed.
 //!
-//! No lock is held while an operator reads a plan. A step writes whole files, so it would silently
-//! undo what a colleague has changed in the meantime, such as the removal of a user. To prevent
-//! that, each "entry" (an access list, a certificate, the settings or a node's membership) is read
-//! again and compared with what the planner saw:
+//! The hosts are not locked while an operator reviews a plan, so a colleague may change them in the
+//! meantime, for example by removing a user. The plan's steps overwrite whole files, and would
+//! silently undo that change. To prevent this, each *entry* (an access list, a certificate, the
+//! settings or a node's membership) is read again and compared with what the planner saw:
 //!
-//! * All entries are compared as soon as the hosts are locked. At that point, the run has at most
-//!   uploaded binaries.
-//! * A step that overwrites permissions compares them again, because the locks may have expired
-//!   while `paxos-ctl` was suspended.
+//! * All entries are compared as soon as the hosts are locked. The only step that may run before
+//!   this comparison is the upload of binaries.
+//! * Permissions are compared a second time, just before a step overwrites them. The locks may have
+//!   expired since the first comparison, if the `paxos-ctl` process was suspended.
 //!
-//! The entries are read from the hosts, so the checks also detect changes that were made with
-//! another copy of the keys directory.
+//! Each operator may have a separate copy of the cluster's keys directory. The entries are read
+//! from the hosts, so a change is detected whichever copy it was made with.
 
 use super::{Deployer, changed_since, has_settings_too_new};
 use crate::controller::apply::rotation::commands::KeyManager;
@@ -52,7 +52,8 @@ impl Deployer<'_> {
             unchanged(&host, "certificate", &one.newest_certificate, &newest)?;
             unchanged(&host, "certificate", &one.is_revoked, &revoked)?;
             let Ok(planned) = &one.found else { return Ok(()) };
-            // An unreachable sidecar must not block the other hosts. Its own steps check it again.
+            // An unreachable sidecar must not block the deployment to other hosts. It is checked
+            // later, by `check_sidecar_step`, before a step overwrites its entries.
             let Ok(now) = one.sidecar.read_installed(cluster, keys) else {
                 return Ok(());
             };
@@ -68,7 +69,8 @@ impl Deployer<'_> {
         compare_lists(&node.name, &self.facts.nodes[&node.name].lists, &now)
     }
 
-    /// Checks the entries of a sidecar that `action`, which is one of `steps`, will overwrite.
+    /// Checks the sidecar's entries that `action` is about to overwrite. `steps` is the list of
+    /// steps that `action` belongs to.
     pub(super) fn check_sidecar_step(
         &self,
         sidecar: &Sidecar,
@@ -84,13 +86,15 @@ impl Deployer<'_> {
             SidecarAction::Certify(_) | SidecarAction::Install { .. } if !planned.lacks_program => {
                 compare_certificate(&host, planned, &look()?)
             }
-            // Compare only if the planner could read the sidecar's setup. Otherwise the plan listed
-            // every user as new, so the operator has already approved the whole list.
+            // Skip the comparison if the planner could not read the sidecar's settings. In that
+            // case the plan showed every user as new, so the operator has approved the complete
+            // list of users that will be written.
             SidecarAction::SetUsers(_) | SidecarAction::Start { .. }
                 if planned.settings.is_some() =>
             {
                 let (mut expected, now) = (planned.clone(), look()?);
-                // An earlier step of this run may have written the users.
+                // Accept a changed list of users if a step of this plan writes exactly that list,
+                // because the step may have run already.
                 let written = SidecarAction::SetUsers(now.users.clone().unwrap_or_default());
                 let mut actions = steps.iter().filter_map(Step::of_sidecar);
                 if actions.any(|(of, action)| of.name() == name && *action == written) {
@@ -125,7 +129,8 @@ fn compare_node(name: &str, planned: &NodeFacts, now: &NodeFacts) -> Result<(), 
     }
     if let Some((why, hint)) = &now.out_of_reach {
         let message = format!("{name} became unreachable since the plan was made: {why}");
-        // A host on which nothing is installed has no entries. Its own steps report the failure.
+        // Accept an unreachable host if nothing was installed on it, because it has no entries to
+        // compare. The steps that deploy to this host will report the connection error.
         let is_empty = planned.installed_settings.is_none() && !planned.log;
         return if is_empty {
             Ok(())
@@ -136,8 +141,8 @@ fn compare_node(name: &str, planned: &NodeFacts, now: &NodeFacts) -> Result<(), 
     compare_lists(name, &planned.lists, &now.lists)?;
     let keys = |node: &NodeFacts| (node.keys, node.revoked, node.newer_bundle);
     unchanged(name, "keys or trust bundle", &keys(planned), &keys(now))?;
-    // Settings that are too new for the binary were replaced by this run before it sent the binary,
-    // so they are expected to differ.
+    // If the new binary might not support the node's settings, this deployment has already replaced
+    // the settings, just before it uploaded the binary. A difference is then expected.
     if has_settings_too_new(planned) {
         return Ok(());
     }
@@ -154,8 +159,9 @@ fn compare_lists(name: &str, planned: &Lists, now: &Lists) -> Result<(), Failure
 /// Fails if the membership that the nodes report has changed. Skips the comparison if there is no
 /// leader, because the reports may be outdated.
 ///
-/// A change that one of `steps` would make anyway is accepted. It can come from a killed earlier
-/// run, whose last request took effect only after this plan was made.
+/// A difference is accepted if one of `steps` would make the same change anyway. For example, an
+/// earlier `paxos-ctl` process may have been killed after it requested the change, and the request
+/// may have taken effect only after this plan was made.
 fn compare_members(planned: &Facts, now: &Facts, steps: &[Step]) -> Result<(), Failure> {
     let reported = |facts: &Facts| facts.told.clone().filter(|_| facts.leader.is_some());
     let Some((planned, now)) = reported(planned).zip(reported(now)) else { return Ok(()) };

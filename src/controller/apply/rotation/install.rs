@@ -1,8 +1,9 @@
 //! Delivers credentials to one node: writes the changed files, triggers a reload, and waits for the
 //! node to confirm.
 //!
-//! This uses the host's deployment login and the node's local socket, so it works without a quorum
-//! and with expired certificates.
+//! The controller logs in to the host as it does for a deployment, and queries the node through its
+//! local Unix socket. Delivery therefore works even if the cluster has no quorum or its
+//! certificates have expired.
 
 use super::commands::KeyManager;
 use super::delivery::Reached;
@@ -34,9 +35,9 @@ impl KeyManager<'_> {
         key_in(&self.look_at(node)?, node)
     }
 
-    /// Delivers the newest trust bundle and the node's certificates. During a node key rotation,
-    /// `next_key` is the new public key. `reload` forces a reload even if the node seems up to
-    /// date.
+    /// Delivers the node's certificates and the newest trust bundle (the signed list of CAs and
+    /// revocations). While the node's key is being rotated, `next_key` is its new public key.
+    /// `reload` forces a reload even if the node seems up to date.
     pub(crate) fn deliver_to(
         &self,
         keys: &ClusterKeys,
@@ -53,8 +54,8 @@ impl KeyManager<'_> {
         };
         let line = next_key.unwrap_or(&own_key);
         let serials = keys.node_serials(&node.name, line).map_err(unreadable)?;
-        // Do not deliver certificates that are not yet valid. They were signed with a wrong clock
-        // and must be renewed.
+        // Do not deliver certificates that are not yet valid. The signing machine's clock was wrong
+        // when they were issued, so they must be renewed.
         let is_early = keys.node_is_early(&node.name, SystemTime::now()).map_err(unreadable)?;
         let serials = serials.filter(|_| !is_early);
         let files = match serials {
@@ -122,8 +123,8 @@ impl KeyManager<'_> {
         if !reload && is_active()? {
             return Ok(Reached::Active);
         }
-        // Reload even if the node was stopped earlier. It may have started since and read the old
-        // files.
+        // Request a reload even if the node was not running when its host was inspected. The node
+        // may have started after the inspection, and read the files before they were replaced.
         if host.reload(&paths)?.is_none() {
             return Ok(Reached::AtItsStart);
         }
@@ -165,8 +166,8 @@ impl Expected {
     }
 }
 
-/// Implements [`KeyManager::key_of`]. An installed node without a key is an error, so that it is
-/// not skipped like an empty host.
+/// Implements [`KeyManager::key_of`]. Fails if the node is installed but its key is missing.
+/// Returning `None` in that case would make callers skip the node as not installed.
 fn key_in(found: &HostState, node: &NodeSpec) -> Result<Option<String>, HostError> {
     if found.node_key.is_some() || (found.running.is_none() && !found.log) {
         return Ok(found.node_key.clone());

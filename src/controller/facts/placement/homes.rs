@@ -1,9 +1,10 @@
-//! Detects local nodes that exist somewhere other than where the controller expects them.
+//! Detects local nodes whose data or process is not where the controller (`paxos-ctl`) expects it.
 //!
-//! A local node keeps its data under the home directory of the user who deployed it. With a
+//! A *local* node is one that the controller manages on its own machine, without SSH. It keeps its
+//! data under the home directory of the user who deployed it. If the controller later runs with a
 //! different `HOME`, for example under `sudo` or cron, the node appears to be missing. The
-//! controller must never change or delete anything because of such a mistake. So before it treats a
-//! node as missing, it checks:
+//! controller must not change or delete anything on that basis. Before it treats a node as missing,
+//! it therefore checks:
 //!
 //! * which process holds the node's port,
 //! * which data directory was recorded at deployment, and
@@ -113,8 +114,8 @@ fn place(cluster: &Cluster, node: &NodeSpec, found: &HostState) -> Option<Locati
     if let Some(user) = &found.other_user {
         return Some(Location::User(user.clone()));
     }
-    // The node's process or log is at the expected location, so there is no need to search. Even if
-    // another process holds the port, that process is not this node.
+    // The node's process or write-ahead log is at the expected location, so the node has been
+    // found. If a different process holds the node's port, that is an ordinary port conflict.
     if found.running.is_some() || found.log {
         return None;
     }
@@ -158,7 +159,8 @@ pub(crate) fn noted_directory(cluster: &Cluster, node: &str) -> Option<PathBuf> 
     Some(PathBuf::from(text.trim_end_matches('\n')))
 }
 
-/// Transfers the files that root created in the keys directory to the directory's owner.
+/// Changes the owner of root-owned files in the keys directory to the user who owns the directory.
+/// Running `paxos-ctl` under `sudo` creates such files.
 pub(crate) fn give_back_keys(cluster: &Cluster) {
     let names = key_names();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -195,14 +197,16 @@ pub(crate) fn note_directories(cluster: &Cluster) {
     }
 }
 
-/// Returns whether a node might be running even though its process was not found. That is possible
-/// if its log is missing, or if an unidentified process holds its port.
+/// Returns whether a node might be running even though its process was not found. There are two
+/// signs of that: the expected directory has no write-ahead log, or an unidentified process holds
+/// the node's port.
 fn is_unexplained(found: &HostState) -> bool {
     !found.log || found.held.iter().any(|holder| holder.process.is_none())
 }
 
-/// Strips the last component (normally the node's name) from both paths if it is the same. This
-/// lets nodes with a common parent directory be reported together.
+/// Returns the parents of both paths if the paths end in the same component, which is normally the
+/// node's name. Otherwise returns the paths unchanged. This lets one message report the nodes in
+/// `/a/n1` and `/a/n2` as being in `/a`.
 fn above(directory: &Path, wanted: &Path) -> (PathBuf, PathBuf) {
     let is_alike = directory.file_name() == wanted.file_name();
     let above = |path: &Path| path.parent().filter(|_| is_alike).unwrap_or(path).to_owned();

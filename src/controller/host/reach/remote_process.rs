@@ -1,4 +1,5 @@
-//! The `ssh` or `kubectl` process of a connection to a host.
+//! Manages the local `ssh` or `kubectl` child process through which the controller runs a command
+//! on a host or in a pod.
 
 use super::child;
 use super::child::Tethered;
@@ -29,10 +30,11 @@ pub(crate) enum Destination {
 /// A running `ssh` or `kubectl` process, which is killed when this value is dropped.
 pub(crate) struct RemoteProcess {
     target: Destination,
-    /// The process's standard input. This field is dropped before `child`, because closing it makes
-    /// the remote command exit.
+    /// The process's standard input. Closing it makes the remote command exit. The field is
+    /// declared before `child`, so that it is closed before the local process is killed.
     input: Option<ChildStdin>,
-    /// The local process. It is killed on drop, because it could hang if the host is unreachable.
+    /// The local process. It is killed on drop, because it might never exit by itself if the host
+    /// is unreachable.
     pub(super) child: Tethered,
     pub(crate) output: Inlet,
     complaints: Complaints,

@@ -1,8 +1,8 @@
-//! A connection to an SSH host or a pod.
+//! The controller's connection to an SSH host or a Kubernetes pod.
 //!
-//! A session normally talks to the agent, which is the `paxos` binary running as the controller's
-//! helper. If an SSH host does not have the binary yet, the session talks to a bootstrap shell
-//! script that can install it. In a pod, the image always provides the binary.
+//! The remote end of a session is normally the *agent*: a `paxos` process on the host that executes
+//! the controller's calls. If an SSH host does not have the `paxos` binary yet, the remote end is a
+//! bootstrap shell script that can install it. In a pod, the image always provides the binary.
 
 use super::bootstrap::{Bootstrap, LoginError, unreadable};
 use super::connect_error::ConnectError;
@@ -21,12 +21,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The default timeout for a call. It must exceed the time that the agent waits for a node to exit.
+/// The default timeout for a call. When a call stops a node, the agent waits for the node to exit,
+/// so this timeout must be longer than that wait.
 const CALL_LIMIT: Duration = Duration::from_secs(60);
 
-/// The timeout for quick calls, which only inspect, signal or lock. The slowest of them computes an
-/// executable's checksum. Revoking a key makes such calls on every host, so a long timeout would
-/// let one hung host delay the revocation.
+/// The timeout for quick calls, which only read the host's state, signal a process, or manage a
+/// lock. The slowest such call computes an executable's checksum. The timeout is short because a
+/// key revocation makes these calls on every host, and one hung host must not delay the revocation
+/// for long.
 const LOOK_LIMIT: Duration = Duration::from_secs(15);
 
 /// How long to retry a login that the sshd rejected because too many logins were in progress.
@@ -71,8 +73,8 @@ impl Session {
         }
     }
 
-    /// Logs in, and runs the first existing executable in `agents` with the hidden subcommand
-    /// `word`.
+    /// Logs in to the host and starts the agent, using the first path in `agents` that exists
+    /// there. `word` is the hidden subcommand that makes the executable run as an agent.
     pub(crate) fn over_ssh(
         login: &Login,
         private: bool,
@@ -120,7 +122,8 @@ impl Session {
         Ok(executable)
     }
 
-    /// Uploads `source` to the path `executable`, and runs it with the hidden subcommand `word`.
+    /// Uploads `source` to the path `executable` and starts it. `word` is the hidden subcommand
+    /// that makes the executable run as an agent.
     pub(crate) fn put(
         session: &mut Option<Session>,
         login: &Login,
@@ -134,8 +137,9 @@ impl Session {
         let mut bootstrap = match session.take() {
             Some(Session::Bare(bootstrap)) => *bootstrap,
             older => {
-                // Close the old session first. Otherwise the new login would share its SSH
-                // connection and be closed along with it.
+                // Close the old session first. Otherwise OpenSSH's `ControlMaster` would run the
+                // new session over the old session's connection, and closing the old session would
+                // close both.
                 drop(older);
                 log_in(login, private, &[])?
             }
@@ -207,8 +211,8 @@ pub(super) fn log_in(
     logged_in.ok_or_else(|| rejected.expect("it tried at least once"))
 }
 
-/// Reads the agent's `Hello`. The inner error means that the executable did not start as an agent.
-/// The outer error means a timeout or a protocol version mismatch.
+/// Reads the agent's `Hello`. Returns `Ok(Err(_))` if the executable did not start as an agent.
+/// Returns `Err(_)` after a timeout, or if the agent uses a different protocol version.
 fn greet(
     mut agent: RemoteProcess,
 ) -> Result<Result<Box<RemoteProcess>, ConnectError>, ConnectError> {

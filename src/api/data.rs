@@ -1,6 +1,8 @@
-//! Runs data requests from any client interface: checks permissions, submits the request to the
-//! node, and converts the result into a response. The code is generic over request types, and
-//! dispatches on the properties returned by `Request::facts`.
+//! Runs data requests, such as `get` and `put`, from any client interface: checks permissions,
+//! submits the request to the node, and converts the result into a response.
+//!
+//! The code has no branch per command. It branches on the properties that `Request::facts` returns,
+//! such as whether the request reads or writes.
 
 use super::access::Access;
 use super::executor::{Attempt, Executor, failure, in_time};
@@ -24,11 +26,12 @@ impl<B: Backend> Executor<B> {
         access.allow(&asked.request)
     }
 
-    /// Starts a request that has passed `admit`. `done` is called once, on any thread, and must not
-    /// block.
+    /// Starts a request that has passed `admit`, and returns `None`. The `done` callback later
+    /// receives the result. It is called once, on any thread, and must not block.
     ///
-    /// A request that needs an async task is not started. It is returned instead, and the caller
-    /// must pass it to [`Executor::finish`].
+    /// If the request needs an async task (see `needs_task`), this function returns the request
+    /// without starting it, and never calls `done`. The caller must then pass the request to
+    /// [`Executor::finish`].
     pub(super) fn start(
         &self,
         access: &Access,
@@ -155,8 +158,9 @@ impl<B: Backend> Executor<B> {
     }
 }
 
-/// Returns whether a request needs an async task, because it is a paginated list or its response
-/// must be filtered.
+/// Returns whether a request needs an async task. A list needs one to read page after page. A
+/// request for the keys of a lease needs one to remove from the response the keys that the client
+/// may not read.
 pub(super) fn needs_task(access: &Access, asked: &ClientRequest) -> bool {
     asked.request.facts().scan().is_some() || access.filters_answer(&asked.request)
 }

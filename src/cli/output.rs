@@ -95,8 +95,9 @@ fn has_reader_left() -> bool {
 pub fn stderr(bytes: &[u8]) {
     progress_view::beside(|| {
         let mut err = io::stderr().lock();
-        // Block SIGTTOU so that the write succeeds in the background, even with `stty tostop`.
-        // Otherwise each attempt would raise the signal, run our handler, and restart, forever.
+        // With `stty tostop`, a background process that writes to the terminal gets SIGTTOU. If the
+        // process has a handler for that signal, the write is restarted and raises the signal
+        // again, forever. With SIGTTOU blocked, the write succeeds instead.
         let before = SigSet::from(Signal::SIGTTOU).thread_swap_mask(SigmaskHow::SIG_BLOCK);
         let _nobody_left = err.write_all(bytes).and_then(|()| err.flush());
         let _is_valid = before.and_then(|mask| mask.thread_set_mask());

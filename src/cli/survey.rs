@@ -56,9 +56,9 @@ pub(super) fn remains(data: &Path, owner: &LogOwner) -> Outcome<Remains> {
 /// Returns the highest cluster version (the version of the cluster's data formats) recorded in the
 /// log or the newest snapshot.
 ///
-/// Entries that this node has accepted count even if it has not seen them committed, because the
-/// other nodes may have committed them. The log is only scanned and not replayed, because replaying
-/// an entry may be what crashed the node.
+/// A log entry that raises the version is included even if this node has only accepted it, because
+/// the other nodes may have committed it. The entries are decoded but not applied to a store,
+/// because applying one of them may be what crashed the node.
 pub(super) fn cluster_version(data: &Path, owner: &LogOwner) -> Outcome<u16> {
     let mut logged = None;
     let mut visit = |record: &Record<Bytes>| logged = logged.max(version_in(record));
@@ -87,7 +87,7 @@ fn version_in(record: &Record<Bytes>) -> Option<u16> {
     }
 }
 
-/// Returns the time since a file in the directory was last modified.
+/// Returns the time since the most recent modification of any file in the directory.
 fn written(directory: &Path) -> Option<Duration> {
     let entries = fs::read_dir(directory).ok()?.flatten();
     let newest = entries.filter_map(|entry| entry.metadata().ok()?.modified().ok()).max()?;

@@ -30,9 +30,9 @@ use tokio_util::sync::DropGuard;
 
 /// The maximum timeout of a call.
 ///
-/// The limit ensures that every retry is deduplicated. The client retries for at most one minute,
-/// and a node may take another minute to propose the last retry. The cluster remembers a request id
-/// for those two minutes.
+/// The cluster remembers a request id for two minutes, and could apply a later retry a second time.
+/// This limit keeps all retries within that period: the client retries for at most one minute, and
+/// a node may take another minute to propose the last retry.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// How long watches and lock waits keep retrying when host key verification fails for every node.
@@ -66,8 +66,9 @@ const UNTRUSTED_WAIT_MAX: Duration = Duration::from_secs(30);
 pub struct Client {
     cluster: Arc<Cluster<Login>>,
     session: Arc<Session>,
-    /// The guard of the member discovery task, which starts on the first call. `None` if discovery
-    /// is disabled.
+    /// A guard that stops the background task that refreshes the member list when the last clone is
+    /// dropped. The task starts with the client's first request. `None` if member discovery is
+    /// disabled.
     following: Option<Arc<OnceLock<DropGuard>>>,
     timeout: Duration,
     request_id: Option<String>,
@@ -144,9 +145,10 @@ impl Client {
         Client::through(endpoints.into_iter().map(Login::new).collect())
     }
 
-    /// Creates a client whose connections belong to `group`. A sidecar (a proxy for applications)
-    /// passes `subsystem` to act on behalf of one of its users. It is an SSH subsystem name that
-    /// encodes the user's name and permissions.
+    /// Creates a client whose connections belong to `group`.
+    ///
+    /// A sidecar (a proxy for applications) sets `subsystem` to act on behalf of one of its users.
+    /// The value is an SSH subsystem name that encodes that user's name and permissions.
     pub(crate) fn in_group(
         nodes: &[Node],
         group: &Arc<ConnectionGroup>,
@@ -168,7 +170,8 @@ impl Client {
         Client { following: Some(Arc::default()), ..self }
     }
 
-    /// Queries the member list, for callers that call [`Client::learn`] on their own schedule.
+    /// Queries the member list once. A caller that does not use periodic discovery can pass the
+    /// result to [`Client::learn`].
     pub(crate) async fn ask_members(&self) -> Option<Vec<Member>> {
         self.cluster.ask_members().await
     }
@@ -307,8 +310,8 @@ impl Client {
     /// Validates a request and sends it to the cluster. A write without a request id is given one,
     /// so that it can be retried after a node failure and is still applied only once.
     ///
-    /// A client that writes often opens a session in the cluster, and numbers its writes within
-    /// that session. Other writes get random ids.
+    /// Once a client has made many writes, it opens a session in the cluster, and the ids are
+    /// sequence numbers within that session. Writes outside a session get random ids.
     pub(crate) async fn ask(
         &self,
         asked: &mut ClientRequest,
@@ -332,8 +335,8 @@ impl Client {
                     numbered.end_session();
                     return answered;
                 }
-                // Like a success, these two errors come from applying the write. They therefore
-                // prove that the cluster has opened the session.
+                // The cluster returns these two errors only when it has executed the write. Like a
+                // success, they therefore prove that the session is open.
                 Ok(_) | Err(Code::ConditionFailed | Code::NotFound) => {
                     numbered.succeeded();
                     return answered;
@@ -364,8 +367,9 @@ impl Client {
 
 impl Ask for Client {
     async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        // Leave the errors of a lease renewal unchanged, so that the caller keeps retrying for as
-        // long as the lease may be alive.
+        // If the host keys stay untrusted, `no_quorum` is turned into a permanent error below.
+        // Lease renewals are exempt, so that the caller keeps retrying for as long as the lease may
+        // be alive.
         let is_renewal = matches!(request, Request::RenewLease(_));
         Client::ask(self, &mut request.into(), timeout).await.map_err(|failure| {
             if is_renewal
@@ -415,7 +419,8 @@ mod tests {
     use crate::transport::pki::certify;
     use crate::wire::client_request::{KeyRange, Kind, Op, Txn};
 
-    /// The match is exhaustive, so adding a request kind forces a decision about its client method.
+    /// The match is exhaustive, so a new request kind does not compile until its client method is
+    /// tested here or the kind is explicitly skipped.
     #[tokio::test]
     async fn each_request_has_a_method_that_refuses_a_long_key_before_it_dials() {
         let (host, host_principal, check) =

@@ -114,8 +114,9 @@ impl Finder {
     /// Parses the text of a settings file and adds its values.
     ///
     /// # Errors
-    /// Fails if the text is not a settings file at all, in which case no other error is worth
-    /// reporting. Errors in single settings are added to `problems` instead.
+    /// Fails only if the whole text is unusable: it is invalid YAML, not a mapping, or a Kubernetes
+    /// manifest. No other error is worth reporting then. An error in an individual setting is added
+    /// to `problems` instead.
     pub(super) fn file(&mut self, text: &str) -> Result<(), Problem> {
         let root = yaml::parse(text)
             .map_err(|error| Problem::new(Location::Line(error.line), error.fault.to_string()))?;

@@ -47,13 +47,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long records may stay queued if no sync is requested. If a crash loses them, the node
-/// fetches the information from its peers again.
+/// How long records may stay queued if no sync is requested. Such records are safe to lose in a
+/// crash, because the node can learn their contents from its peers again.
 pub const LAZY_SYNC: Duration = Duration::from_secs(1);
 
-/// The watchdog reports the log's writer as stalled if one step takes longer than this. A sync on a
-/// healthy disk stays below the limit. So does waiting for work, because an idle writer wakes at
-/// least once per [`LAZY_SYNC`].
+/// The watchdog reports the log's writer as stalled if one iteration of its loop takes longer than
+/// this. A sync on a healthy disk takes less time. An idle writer does not reach the limit either,
+/// because it wakes at least once per [`LAZY_SYNC`].
 const WRITER_TURN_MAX: Duration = Duration::from_secs(2);
 
 /// The name of the log's writer in the watchdog.
@@ -97,8 +97,9 @@ pub trait Log: Send {
     /// Returns whether the write queue is so long that the node should reject proposals.
     fn is_full(&self) -> bool;
 
-    /// Returns whether there is disk space for the next segment. If not, the node should reject new
-    /// data, and keep the rest of the current segment for commands that delete keys.
+    /// Returns whether there is disk space for the next segment. If not, the node should reject
+    /// writes that add data. The space left in the current segment is then available for logging
+    /// the commands that delete keys.
     fn has_room(&self) -> bool {
         true
     }
@@ -131,12 +132,13 @@ pub trait Log: Send {
     /// allows truncation.
     ///
     /// From now on, each new segment starts with a checkpoint that summarizes the earlier segments.
-    /// Only segments before a checkpoint can be deleted. Checkpoints are written in advance,
-    /// because the disk may be too full for a new segment by the time the log is truncated.
+    /// Only segments before a checkpoint can be deleted. Writing a checkpoint only when the log is
+    /// truncated would be too late: it needs a new segment, and by then the disk may be full.
     fn expect_truncation(&mut self) {}
 
-    /// Informs the log that the cluster version allows sparse segments, a format that reduces write
-    /// amplification for large values.
+    /// Informs the log that the cluster version allows sparse segments. Unlike a regular segment, a
+    /// sparse one is not filled with a pattern in advance, so the space for a large value is
+    /// written only once.
     fn allow_sparse_segments(&mut self) {}
 
     /// Returns any known damage in a segment that the log still needs.
@@ -148,7 +150,8 @@ pub trait Log: Send {
 /// Describes an unreadable segment. The segment is deleted once a snapshot covers its entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogDamage {
-    /// The highest slot that could not be read for a peer, or 0 if there is none.
+    /// The highest slot whose entry was unreadable when a peer requested it, or 0 if no such read
+    /// has failed.
     pub(crate) unreadable: Slot,
     /// The slot that a snapshot must cover before the segment can be deleted. It is `None` until a
     /// later segment starts with a checkpoint.

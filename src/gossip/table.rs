@@ -11,15 +11,15 @@ use std::sync::Arc;
 /// changing it requires a new message format.
 ///
 /// Two nodes compare their tables by exchanging a digest, which has one hash per bucket and takes
-/// 128 bytes. If a bucket's hashes differ, the versions of all records in that bucket are sent:
-/// about 31 in a table of a thousand records.
+/// 128 bytes. If their hashes for a bucket differ, they compare the version number of every record
+/// in that bucket. In a table of a thousand records, a bucket has about 31.
 pub const BUCKETS: usize = 32;
 
 /// A record, and when its node was last alive.
 #[derive(Debug, Clone)]
 pub(super) struct Known {
     pub(super) record: Arc<Record>,
-    /// When the node was last alive, on this node's clock.
+    /// When the node that `record` describes was last known to be alive, on the local clock.
     pub(super) alive: u64,
 }
 
@@ -61,8 +61,8 @@ impl Table {
         self.buckets[bucket_of(id)].records.get(&id)
     }
 
-    /// Stores `record` and advances the time at which its node was last alive. Does nothing if the
-    /// table already holds a newer record of that node.
+    /// Stores `record`, and notes that the node it describes was alive at time `alive`. Does
+    /// nothing if the table already holds a newer record of that node.
     pub(super) fn learn(&mut self, record: Arc<Record>, alive: u64) {
         let Bucket { digest, records } = &mut self.buckets[bucket_of(record.id)];
         let added = fingerprint(&record);

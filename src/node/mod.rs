@@ -1,10 +1,12 @@
-//! A cluster node. One driver owns all of the node's state, and changes it in response to events.
+//! A cluster node. Its event loop, the *driver*, owns all of the node's state, and changes it in
+//! response to events.
 //!
 //! The [`driver`] passes events to the Paxos core and carries out the effects that the core
 //! returns. It runs on one thread, never blocks, and is used unchanged by the simulator. Only
 //! [`runtime`] is asynchronous.
 //!
-//! Each part of the state is defined in its own file, and is modified only there:
+//! The state is divided among these modules. Each part is modified only in the file that defines
+//! it.
 //!
 //! * [`state`] holds the Paxos roles, the store, the log and the state of the peers.
 //! * [`requests`] tracks pending client requests.
@@ -14,7 +16,7 @@
 //! * [`observe`] produces status reports, metrics and traces.
 //! * `health` determines whether the node and its peers are healthy.
 //! * `admission` checks writes against resource limits before they are proposed.
-//! * `sites` places the leader in a cluster that spans several sites.
+//! * `sites` chooses which node should lead in a cluster that spans several sites.
 
 mod admission;
 pub mod driver;

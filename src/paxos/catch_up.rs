@@ -5,17 +5,19 @@
 //! timeout. This is necessary even if the first peer is alive, because a peer can send heartbeats
 //! while it is unable to read old entries from its disk.
 //!
-//! A response consists of several chunks (`Piece`) of one frame each, so that the link is not idle
-//! for a round trip after every chunk. The number of chunks is limited because the peer reads them
-//! all from disk at once.
+//! One request yields several chunks (`Piece`), each in its own message. With one request per
+//! chunk, the link would be idle for a round trip after every chunk. The number of chunks is
+//! limited because the peer reads them all from disk at once.
 //!
 //! Two rules avoid fetching entries that are already in transit:
 //!
-//! * The node fetches only after its chosen prefix has not grown for a request timeout. Under load,
-//!   the notification that a slot is chosen often arrives before the slot's value.
-//! * The node waits while data is arriving from the peer that should send the entries, because on a
-//!   slow link they may be queued for seconds. If newer proposals arrive first, they have
-//!   *overtaken* the missing entries, and the node concludes that those were lost.
+//! * Under load, the notification that a slot is chosen often arrives before the slot's value. The
+//!   node therefore fetches only after its *chosen prefix* (the chosen entries that it has without
+//!   a gap) has stopped growing for the length of a request timeout.
+//! * On a slow link, entries may be queued for seconds. The node therefore keeps waiting while it
+//!   receives data from the peer that should send them. If proposals for later slots arrive
+//!   instead, they have *overtaken* the missing entries, and the node concludes that the missing
+//!   entries were lost.
 
 use super::ballot::{NodeId, Slot};
 use super::configuration::ConfigurationNumber;
@@ -31,14 +33,17 @@ use std::sync::Arc;
 /// The maximum number of times that the timeout doubles as successive peers fail to respond.
 const DOUBLINGS_MAX: u32 = 3;
 
-/// The maximum number of chunks, of about 1 MiB each, in a response. With a one-way latency of 40
-/// ms, one chunk per round trip gives only 12 MiB/s, and a leader may write faster than that. Four
-/// chunks can be read from disk within a heartbeat interval, even with a cold cache.
+/// The maximum number of chunks, of about 1 MiB each, in a response.
+///
+/// One chunk would be too few. With a round trip of 80 ms it gives only 12 MiB/s, and the node
+/// would never catch up with a leader that writes faster. Four chunks are still few enough to read
+/// from disk within a heartbeat interval, even with a cold cache.
 const PIECES_MAX: u32 = 4;
 
-/// A fetch response is considered lost once this many newer large batches have arrived. Large
-/// messages arrive in order, but the leader may have sent several batches before it received the
-/// fetch request. Those batches arrive ahead of the response even if nothing is lost.
+/// A fetch response is considered lost once this many large batches of newer proposals have arrived
+/// instead. Large messages arrive in the order in which they were sent, so a batch that was sent
+/// after the response proves the loss. The limit allows for the batches that the leader had already
+/// sent when it received the fetch request.
 const OVERTAKEN_MAX: usize = 2 * BATCHES_IN_FLIGHT_MAX;
 
 /// The state of a node's catch-up.
@@ -46,7 +51,8 @@ const OVERTAKEN_MAX: usize = 2 * BATCHES_IN_FLIGHT_MAX;
 pub(super) struct CatchUp {
     /// Ticks until the next fetch request.
     pub(super) left: u32,
-    /// The first missing slot as of the last request or useful response; 0 if no fetch is active.
+    /// The first slot that the active fetch is waiting for, or 0 if no fetch is active. It advances
+    /// as chunks arrive.
     pub(super) asked: Slot,
     /// The first slot of the last request.
     since: Slot,
@@ -60,18 +66,19 @@ pub(super) struct CatchUp {
     known: Slot,
     /// Ticks since the last request was sent or the last chunk arrived.
     age: u32,
-    /// Ticks since the last chunk arrived, or since the first request after a complete response.
-    /// Unlike `age`, this timer keeps running when a request is retried.
+    /// Like `age`, but not reset when a request is retried. It is reset only when a chunk arrives,
+    /// or when a new request follows a complete response.
     quiet: u32,
     /// The longest time that a recent chunk took to arrive, in ticks.
     pace: u32,
-    /// The ticks per chunk of each peer that has been slow since this node was last up to date.
+    /// The peers that have been slow during the current catch-up, each with the number of ticks
+    /// that it takes to deliver a chunk.
     slow_sources: BTreeMap<NodeId, u32>,
-    /// Whether the node has been up to date since its last request. If so, it expects the following
-    /// entries from the leader.
+    /// Whether the node has been fully caught up at some time since its last fetch request. If so,
+    /// the entries that it lacks now are recent, and the leader may still be sending them.
     was_level: bool,
-    /// Counts the batches that have overtaken the missing entries. Holds the slot above which a
-    /// batch counts as newer, and the number of such large batches received.
+    /// A slot, and the number of large batches received for higher slots. These batches have
+    /// overtaken the missing entries.
     overtaken: (Slot, usize),
     /// The last peer that reported having truncated the requested entries, and the first slot that
     /// its log still holds.
@@ -81,15 +88,16 @@ pub(super) struct CatchUp {
 /// The node switches peers when a chunk takes this many times as long as recent chunks did.
 const PACES: u32 = 2;
 
-/// The cap on the measured time per chunk, in request timeouts, so that a dead peer does not delay
-/// the node for long.
+/// The upper limit on `CatchUp::pace`, as a multiple of the request timeout. The wait for a chunk
+/// grows with `pace`, so without a limit the node could wait very long for a peer that has died.
 const PACE_REQUESTS_MAX: u32 = 16;
 
-/// Each faster chunk reduces the estimated time per chunk by `1 / PACE_DECAY`.
+/// When a chunk arrives sooner than `CatchUp::pace` predicts, that estimate shrinks by at most the
+/// fraction `1 / PACE_DECAY`.
 const PACE_DECAY: u32 = 8;
 
-/// The node leaves a slow peer for one that it has not tried yet, or for one that was measured to
-/// be at least this many times as fast.
+/// The node switches from a slow peer to an already measured peer only if that peer was at least
+/// this many times as fast. It may always switch to a peer that it has not measured.
 const FASTER_TIMES: u32 = 4;
 
 /// A chunk of chosen entries in a peer's response.
@@ -149,7 +157,8 @@ impl<V: Value> Replica<V> {
         }
         let first = self.learner.chosen().next();
         if self.catch_up.asked == first && self.catch_up.sources >= self.holders().count() {
-            // No peer has the slot. If it really is chosen, a peer will report it again.
+            // Every peer has been tried, and none supplied the slot. Discard the report that the
+            // slot is chosen. If the report was true, a peer will repeat it.
             self.learner.forget_rumour();
             self.catch_up.asked = Slot(0);
             self.catch_up.left = self.patience();
@@ -182,8 +191,11 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Records a peer's chosen prefix and newest configuration. The peer may be a new member that
-    /// this node does not know yet, and whose heartbeats it would therefore reject.
+    /// Records the end of a peer's chosen prefix, and the number of its newest configuration.
+    ///
+    /// Heartbeats are not always enough for a node to learn that it is behind. The peer may have
+    /// joined in a configuration that this node has missed, and this node rejects heartbeats from
+    /// unknown members.
     pub(crate) fn on_peer_progress(
         &mut self,
         by: NodeId,
@@ -221,7 +233,8 @@ impl<V: Value> Replica<V> {
         let source = next.unwrap_or(source);
         let sources = match failed {
             Some(_) => self.catch_up.sources + 1,
-            // `source` may be a member without a role, which has no log and does not count.
+            // Count `source` among the peers tried only if it holds a log. A member without a Paxos
+            // role does not.
             None => usize::from(self.holders().any(|id| id == source)),
         };
         self.catch_up = CatchUp {
@@ -243,9 +256,11 @@ impl<V: Value> Replica<V> {
         effects.say(source, Statement::Fetch { first });
     }
 
-    /// Returns the ticks to wait before sending a request. The wait is longer while a response is
-    /// outstanding: on a slow link, a large chunk takes longer than most requests, and a duplicate
-    /// response would use half of the bandwidth.
+    /// Returns the ticks to wait before sending a fetch request.
+    ///
+    /// The wait is longer before a retry than before the first request. On a slow link, a large
+    /// chunk can take longer than the normal request timeout. An early retry would produce a second
+    /// response, which would take half of the bandwidth from the first.
     fn patience(&self) -> u32 {
         let CatchUp { asked, sources, pace, .. } = self.catch_up;
         let request = self.election.timing().request;
@@ -304,7 +319,8 @@ impl<V: Value> Replica<V> {
     ) -> Result<(), Offence> {
         let Piece { first, entries, chosen, more, truncation_point } = piece;
         let end = first.0.checked_add(entries.len() as u64);
-        // A peer that is further behind than this node responds without entries.
+        // A response must not contain entries beyond the sender's chosen prefix. An empty response
+        // is exempt, because a peer sends one if it is further behind than this node.
         let is_beyond = |end: u64| !entries.is_empty() && end - 1 > chosen.0;
         if first.0 == 0 || end.is_none_or(is_beyond) {
             return Err(Offence::Malformed);
@@ -318,9 +334,10 @@ impl<V: Value> Replica<V> {
         }
         self.learner.on_fetched(first, &entries, self.configurations.window());
         if more && first > self.learner.first_missing() && self.relay() == Some(from) {
-            // This is not a fetch response. The relay (the peer through which this node reaches the
-            // leader) pushed these entries, and earlier ones are missing. Chunks of any size arrive
-            // in order, so this chunk has overtaken the missing entries.
+            // The relay (the peer through which this node reaches the leader) sent this chunk
+            // without a request, and there is a gap before it. Count the chunk as having overtaken
+            // the missing entries. Its size does not matter, because small and large chunks all
+            // arrive in order.
             let (after, batches) = &mut self.catch_up.overtaken;
             *batches += usize::from(first > *after);
             return Ok(());
@@ -353,7 +370,8 @@ impl<V: Value> Replica<V> {
             let source = self.fastest_source(from, took);
             self.fetch(source, missing, effects);
         } else if missing > self.catch_up.asked {
-            // Treat the following chunks as requested, and restart the timeout.
+            // More chunks of this response are on their way. Wait for them without sending a new
+            // request, and restart the timeout.
             self.catch_up.asked = missing;
             self.catch_up.sources = 1;
             self.catch_up.left = self.patience();
@@ -361,8 +379,11 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
-    /// Selects the next peer to fetch from, given that the final chunk from `last` took `pace`
-    /// ticks. It is called only after a complete response, so that no entries are sent twice.
+    /// Selects the peer for the next request. `last` is the peer that has just responded, and
+    /// `pace` is the number of ticks that its final chunk took.
+    ///
+    /// Call this only after a complete response. After a switch in the middle of a response, both
+    /// peers would send the same entries.
     fn fastest_source(&mut self, last: NodeId, pace: u32) -> NodeId {
         if pace < self.stalled_after() / 2 {
             return last;
@@ -392,9 +413,11 @@ impl<V: Value> Replica<V> {
         true
     }
 
-    /// Handles a chunk that belongs to an earlier request. The response to the latest request is
-    /// queued behind this chunk, so the node keeps waiting. Sending another request would only add
-    /// duplicates to a saturated link, and would rely on outdated information about the peer's log.
+    /// Handles a late chunk that responds to an earlier request to the same peer.
+    ///
+    /// The response to the latest request is queued behind this chunk, so the node keeps waiting
+    /// and sends no new request. A new request would only add duplicates to a saturated link. It
+    /// would also be based on what this chunk reports about the peer's log, which is outdated.
     fn took_an_earlier_piece(&mut self, missing: Slot) {
         self.took_a_piece(self.catch_up.quiet);
         self.catch_up.asked = self.catch_up.asked.max(missing);

@@ -8,12 +8,13 @@
 //! A leader hands over leadership in three cases:
 //!
 //! * A batch of proposals is *stuck*: it has waited for a long time, and it needs votes from
-//!   acceptors whose lanes are stalled. A large value that is still moving over a slow link is not
-//!   stuck. Neither is a value that has arrived and is waiting for disks.
+//!   acceptors whose lanes are stalled. A batch is not stuck while it is still being transferred
+//!   over a slow link, or while the acceptors are writing it to disk.
 //! * A batch is *blocked*: the leader cannot vote because its disk hangs or is full, and stalled
 //!   lanes keep it from reaching enough other acceptors. Another node may be able to reach them.
-//! * The leader is *outpaced*: its links delay requests, and another node has measured much higher
-//!   bandwidth to a quorum that excludes the leader.
+//! * The leader is *outpaced*: its links are slow enough to delay requests, and another node could
+//!   replicate much faster. To show this, each node measures its bandwidth to a quorum that does
+//!   not include the leader.
 //!
 //! A follower whose lanes to the leader are stalled sends its requests through a peer, its *relay*.
 
@@ -24,41 +25,45 @@ use super::replica::Replica;
 use super::timing::IdleWaits;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Messages above this size use the bulk lane. On the main consensus connection, a message of this
-/// size delays heartbeats and votes by 50 ms at 10 Mbit/s, which is one heartbeat interval.
+/// Messages above this size use the bulk lane, so that they do not hold up heartbeats and votes. At
+/// 10 Mbit/s, a message of this size occupies the consensus lane for 50 ms, which is one heartbeat
+/// interval.
 pub(crate) const BULK_BYTES: usize = 64 << 10;
 
-/// A lane is stalled after this many election timeouts without an acknowledgement. That is two
-/// seconds on a fast network, enough for a 100 KB/s link to deliver six SSH packets.
+/// A lane is stalled after this many election timeouts without an acknowledgement. With the
+/// election timeout of a low-latency network, that is two seconds. A lane that is merely slow does
+/// not reach the limit: even at 100 KB/s, six SSH packets are delivered in that time.
 const STALLED_ELECTIONS: u32 = 8;
 
-/// The time in which a 100 KB/s link delivers one SSH packet, in election timeouts. A peer is
-/// considered to be still sending for this long after its last bytes arrived.
+/// A peer is considered to be still sending for this many election timeouts after its last bytes
+/// arrived. This covers the gap between two SSH packets on a 100 KB/s link.
 const PACKET_ELECTIONS: u32 = 2;
 
-/// How long to wait for the rest of a partly received message, in election timeouts. TCP either
-/// delivers it or closes the connection, but a saturated link with packet loss can pause for
-/// seconds.
+/// How long to wait for the rest of a partly received message, in election timeouts. A long wait is
+/// justified, because TCP eventually delivers the rest or closes the connection. It is also needed,
+/// because a saturated link with packet loss can pause for seconds.
 const MESSAGE_ELECTIONS: u32 = 32;
 
-/// A batch counts as delayed by the network after this many election timeouts in flight. The
-/// election timeout grows under load, so its value for idle links is used here.
+/// A batch counts as delayed by the network after this many election timeouts in flight. The unit
+/// is the election timeout that applies when the links are idle. The current timeout grows when
+/// they are congested, which would hide the delay.
 const SLOW_ELECTIONS: u32 = 4;
 
 /// The minimum bytes in flight for a delay to be attributed to low bandwidth. With less data, the
 /// cause must be latency or packet loss.
 const SLOW_BYTES_MIN: usize = 8 << 10;
 
-/// A lane counts as moving for this many ticks (four seconds) after an acknowledgement. The node's
-/// readiness check depends on this time, so it is fixed instead of growing with the round-trip
-/// time.
+/// `has_moving_batches` treats a lane as working until it has waited this many ticks (four seconds)
+/// for an acknowledgement. Unlike the limits above, this one does not grow with the round-trip
+/// time, because the node's readiness check depends on it.
 const MOVING_TICKS: u32 = 400;
 
-/// How many times as fast another node must be to outpace the leader. The margin is large because
-/// both rates are rough estimates.
+/// The leader is outpaced if another node's bandwidth is more than this many times the leader's.
+/// The factor is large because both bandwidths are rough estimates.
 pub(crate) const FASTER_TIMES: u64 = 4;
 
-/// How often the timeout for a stuck batch may double. It reaches half a minute on a fast network.
+/// The time after which a batch is stuck doubles with each recent step-down of this node, at most
+/// this many times. On a low-latency network, it then reaches half a minute.
 const STUCK_DOUBLINGS_MAX: u32 = 4;
 
 /// How long a node remembers that it stepped down because of its lanes, in ticks (one minute).
@@ -76,8 +81,9 @@ pub struct BulkLane {
     pub receipts: u64,
     /// Whether the lane is down or has unacknowledged data.
     pub is_waiting: bool,
-    /// Bytes of Paxos messages received from the peer. A partly received message of any kind is
-    /// counted until it is complete and its kind is known.
+    /// Bytes of Paxos messages received from the peer. The kind of a message is unknown until it is
+    /// complete, so a partly received message is always included. Its bytes are subtracted again if
+    /// it turns out not to be a Paxos message.
     pub received_bytes: u64,
     /// Whether a message has been only partly received.
     pub is_in_message: bool,
@@ -124,8 +130,8 @@ impl Sending {
 struct Progress {
     consensus: Sending,
     bulk: Sending,
-    /// The highest value of [`BulkLane::received_bytes`] so far. That value drops whenever a
-    /// non-Paxos message is completed.
+    /// The highest value of [`BulkLane::received_bytes`] so far. That counter can decrease, when a
+    /// partly received message turns out not to be a Paxos message.
     received_bytes: u64,
     /// The remaining ticks for which the peer is considered to be still sending.
     arriving: u32,
@@ -144,10 +150,11 @@ pub(crate) struct Reported {
     pub(crate) relayed: BTreeSet<NodeId>,
     /// Each peer's measured bandwidth to a quorum that excludes the leader, in bytes per tick.
     pub(crate) rates: BTreeMap<NodeId, u64>,
-    /// An upper bound on this leader's own bandwidth, while its links make the service slow.
+    /// An upper bound on this node's own bandwidth. Set only while this node is the leader and its
+    /// links are slowing down client requests.
     pub(crate) own_rate: Option<u64>,
-    /// A score for how well each peer's location suits a leader; lower is better. Empty in a
-    /// single-site cluster.
+    /// The cost of having each peer as the leader, given the site that the peer is at. Lower is
+    /// better. Empty in a single-site cluster.
     pub(crate) costs: BTreeMap<NodeId, u64>,
 }
 
@@ -172,8 +179,9 @@ impl Lanes {
         self.peers.get(&peer).map_or(0, |it| it.bulk.waited.max(it.consensus.waited))
     }
 
-    /// Returns the multiplier for the stuck and outpaced thresholds. It doubles with each recent
-    /// step-down.
+    /// Returns the factor by which this node raises its thresholds for being stuck or outpaced. The
+    /// factor doubles with each recent step-down, so that a re-elected leader is slower to step
+    /// down again.
     fn reluctance(&self) -> u32 {
         1 << self.gave_way.map_or(0, |(times, _)| times.min(STUCK_DOUBLINGS_MAX))
     }
@@ -184,8 +192,11 @@ impl Lanes {
     }
 
     /// Resets the stall timers after `peer` reconnects, so that the outage does not count as a
-    /// stall. The timers keep running while this node uses a relay: a link that drops large packets
-    /// can still reconnect, and the node must not switch back to such a link.
+    /// stall.
+    ///
+    /// The timers are not reset while this node uses a relay, because that would make it return to
+    /// the direct link. A reconnect does not prove that the link works: it also succeeds on a link
+    /// that drops large packets.
     pub(super) fn linked(&mut self, peer: NodeId) {
         if self.detour.is_none() {
             self.peers.entry(peer).and_modify(|it| (it.bulk.waited, it.consensus.waited) = (0, 0));
@@ -212,15 +223,18 @@ impl<V: Value> Replica<V> {
                 (progress.received_bytes, progress.arriving) = (lane.received_bytes, arriving);
             }
         }
-        // Remember the rate, because the slow batch may be chosen before peers report their rates.
+        // Keep the rate of a slow batch for one election timeout. It has to be compared with the
+        // peers' rates, which may arrive only after the batch has been chosen.
         let older = self.lanes.slow_batch.map(|(rate, since)| (rate, since + 1));
         let older = older.filter(|(_, since)| *since < election && self.is_leading());
         self.lanes.slow_batch = self.rate_of_slow_batch().map(|rate| (rate, 0)).or(older);
     }
 
-    /// Returns the peers to which messages are queued or in transit. A retransmission to such a
-    /// peer would only queue behind those messages. A stalled bulk lane is ignored, because a small
-    /// retransmission can still get through on the consensus lane.
+    /// Returns the peers to which messages are queued or in transit. Retransmitting to such a peer
+    /// is pointless, because the copy would only queue behind those messages.
+    ///
+    /// Messages on a stalled bulk lane are not considered. A retransmission can help in that case,
+    /// because a small one takes the consensus lane.
     pub(crate) fn receiving_peers(&self) -> impl Iterator<Item = NodeId> {
         let is_busy = |(peer, it): &(&NodeId, &Progress)| {
             it.consensus.busy > 0 || (it.bulk.busy > 0 && self.stalled_for(**peer).is_none())
@@ -233,8 +247,8 @@ impl<V: Value> Replica<V> {
         self.lanes.peers.get(&peer).is_some_and(|it| it.consensus.busy > 0)
     }
 
-    /// Returns whether this node is the leader and is saturating a link. A lane that is only
-    /// waiting for a probe to be acknowledged does not count.
+    /// Returns whether this node is the leader and is saturating a link. A lane is not saturated if
+    /// its only unacknowledged data is a probe that tests the connection.
     pub(crate) fn leads_with_busy_lane(&self) -> bool {
         let Some(Phase::Leading(leading)) = self.proposer.as_ref().map(|it| &it.phase) else {
             return false;
@@ -265,7 +279,8 @@ impl<V: Value> Replica<V> {
     }
 
     /// Returns whether the oldest batch has waited for a long time, and too few acceptors have
-    /// working lanes to complete its quorum. No further vote is expected from node `without`.
+    /// working lanes to complete its quorum. If `without` is set, that acceptor is assumed to be
+    /// unable to vote, unless it has already voted.
     fn old_batch_lacks_votes(&self, without: Option<NodeId>) -> bool {
         let Some(proposer) = &self.proposer else { return false };
         let Phase::Leading(leading) = &proposer.phase else { return false };
@@ -330,8 +345,9 @@ impl<V: Value> Replica<V> {
         let is_full = |id| self.lanes.peers.get(&id).is_some_and(has_queue);
         let is_slow =
             age >= u64::from(bound) && self.lacks_quorum(|id| !batch.awaits(id) || !is_full(id));
-        // Peers measure their rates with at least `BULK_BYTES`. Latency makes a smaller transfer
-        // look slower, so round up to that size for a fair comparison.
+        // This rate is compared with rates that peers measure by sending at least `BULK_BYTES`. A
+        // smaller transfer would get an unfairly low rate, because more of its time is latency. So
+        // treat it as if it had that size.
         is_slow.then(|| bytes.max(BULK_BYTES) as u64 / age)
     }
 
@@ -365,12 +381,16 @@ impl<V: Value> Replica<V> {
     }
 
     /// Returns whether this node would probably fail to replicate large values, and so should let
-    /// another node lead. Stalled lanes are ignored if the current leader has requested the
-    /// takeover. The lanes of all nodes may be stalled, and then no node would accept.
+    /// another node lead.
+    ///
+    /// Stalled lanes matter only if there is no leader. If there is one, it has asked this node to
+    /// take over. Refusing could then leave it without a successor, because the lanes of all other
+    /// nodes may be stalled too.
     pub(super) fn would_be_stuck(&self) -> bool {
         let governing = self.governing();
-        // Use a shorter limit than the stall timeout, which may not be reached because a peer's
-        // restart resets the timer. A false positive is harmless: it only delays a campaign.
+        // A peer's restart resets its lane's timer, so a broken lane may not reach `stalled_after`.
+        // Use a shorter limit here. Mistaking a working lane for a broken one is harmless: it only
+        // delays a campaign.
         let wait_max = self.election.timing().election.saturating_mul(PACKET_ELECTIONS);
         let reached = governing.acceptors().filter(|id| self.lanes.waited(*id) < wait_max).count();
         let is_cut_off = reached < governing.quorums().phase2() && self.election.leader().is_none();

@@ -1,10 +1,10 @@
 //! The snapshot metadata that the protocol needs: the snapshot's last slot, and the configurations
-//! for the slots after it. The protocol never reads a snapshot's data.
+//! (members and quorums) that apply to later slots. The protocol never reads a snapshot's data.
 
 use super::ballot::Slot;
 use super::configuration::Configuration;
 
-/// A snapshot's slot, and the configurations after it.
+/// The position of a snapshot in the log, and the configurations that apply from there on.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SnapshotPoint {
     /// The last slot that the snapshot includes.

@@ -21,11 +21,11 @@ use std::time::Duration;
 /// lease.
 const SHOWN_MAX: u64 = 100;
 
-/// The timeout for looking up the holder to include in a "not acquired" error.
+/// A "not acquired" error shows who holds the lock. This is the timeout for looking up that holder.
 const NAMING_MAX: Duration = Duration::from_secs(2);
 
-/// Returns a warning if `item` is an unrelated key that blocks the lock because it is under
-/// `NAME/`. Returns `None` for a real contender.
+/// Returns a warning if `item` is not a contender for the lock `name`, but an unrelated key that
+/// happens to be under `NAME/`. Such a key blocks the lock just as a contender does.
 pub(super) fn intrusion(name: &[u8], item: &Item) -> Option<String> {
     let what = match lock_of(&item.key).filter(|_| item.lease.is_some()) {
         Some((lock, _)) if lock == name => return None,
@@ -143,8 +143,9 @@ impl Entry {
     }
 }
 
-/// Adds details to a failure to acquire a lock. A `not_acquired` error gets the current holder, if
-/// the lookup is quick enough. A `no_space` error gets a statement that the lock was not taken.
+/// Adds details to the error from a failed attempt to acquire a lock. For `not_acquired`, adds the
+/// current holder if it can be looked up within `NAMING_MAX`. For `no_space`, adds that the lock
+/// was not taken.
 pub(super) async fn explained(
     cluster: &impl Ask,
     plan: &LockPlan,

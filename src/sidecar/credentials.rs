@@ -1,5 +1,6 @@
-//! Describes the sidecar's SSH credentials, so that a reload can distinguish a renewed certificate
-//! from a change of permissions.
+//! Summarises the sidecar's SSH credentials. When the sidecar reloads its credentials, it compares
+//! the old and new summaries to tell whether a certificate was merely renewed or its permissions
+//! have changed.
 
 use crate::client::ssh_config::Node;
 use crate::tenants::person_name;
@@ -22,8 +23,9 @@ impl Credentials {
     pub(super) fn of(nodes: &[Node]) -> Credentials {
         let mut all = Credentials::default();
         let identities = nodes.iter().flat_map(|node| {
-            // Ignore fallback identities that are plain keys. A renewed certificate may come with a
-            // new key, and that key's new fingerprint would look like a change of permissions.
+            // A node's entry in the ssh_config has one main identity, and may have fallbacks. Leave
+            // out the fallbacks that are plain keys. A renewal may replace the key along with the
+            // certificate, and the new fingerprint would be mistaken for a change of permissions.
             let fallbacks = node.others.iter().filter(|other| certificate(other).is_some());
             fallbacks.chain([&node.identity])
         });

@@ -1,5 +1,5 @@
-//! The data that a node sends for one frame of `paxos top`. These types also define the output of
-//! `paxos top -o json`, to which later versions may add fields.
+//! The data that a node sends for one screen refresh (frame) of `paxos top`. These types also
+//! define the output of `paxos top -o json`, to which later versions may add fields.
 
 use crate::wire::error::Failure;
 use crate::wire::show::event::{Moment, ProtocolEvent};
@@ -75,8 +75,8 @@ pub(crate) struct Event {
 /// they are long.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Keys {
-    /// The listed prefix. For a client with restricted permissions, it defaults to the first prefix
-    /// that the client may read.
+    /// The prefix whose keys are listed. If the client requested none and may not read all keys,
+    /// this is the first prefix that it may read.
     pub(crate) prefix: String,
     pub(crate) revision: u64,
     pub(crate) more: bool,

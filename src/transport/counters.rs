@@ -1,7 +1,8 @@
 //! Monotonic counters of network events.
 //!
-//! They are plain atomics that are read when metrics are published. One value also has another use:
-//! the number of bytes received from a peer is reported to the consensus protocol.
+//! They are plain atomics that are read when metrics are published. Only one counter affects the
+//! node's behaviour: the consensus code uses the number of bytes received from a peer to monitor
+//! the link to that peer.
 
 use super::pki::refusal::Refusal;
 use crate::telemetry::labelled::Labelled;

@@ -1,5 +1,6 @@
-//! Rejects partial or compressed HTTP request bodies. The server does not decode them, so it would
-//! otherwise silently store the fragment or the compressed bytes as the value.
+//! Rejects partial or compressed HTTP request bodies. The server neither reassembles nor
+//! decompresses a body. Without this check, it would silently store the fragment or the compressed
+//! bytes as the key's value.
 
 use hyper::header::{CONTENT_ENCODING, CONTENT_RANGE, HeaderName, TRANSFER_ENCODING};
 use hyper::{HeaderMap, Method, StatusCode};
@@ -7,15 +8,16 @@ use hyper::{HeaderMap, Method, StatusCode};
 /// Returns an error status and message if the headers declare a partial or encoded body.
 pub(crate) fn refusal(method: &Method, headers: &HeaderMap) -> Option<(StatusCode, &'static str)> {
     let mut transfer = codings(headers, TRANSFER_ENCODING);
-    // hyper has checked that the last coding is `chunked`, and decodes no other coding (RFC 9112,
-    // 6.1).
+    // hyper has already checked that the last transfer coding is `chunked` (RFC 9112, 6.1), and
+    // decodes only that coding. If there is a second one, as in `gzip, chunked`, the body is still
+    // encoded.
     if transfer.nth(1).is_some() {
         return Some((StatusCode::NOT_IMPLEMENTED, "the only Transfer-Encoding here is chunked"));
     }
     if ![Method::PUT, Method::POST].contains(method) {
         return None;
     }
-    // RFC 9110, 14.5 and 15.5.16.
+    // For the status codes, see RFC 9110, 14.5 (partial PUT) and 15.5.16 (unsupported media type).
     if headers.contains_key(CONTENT_RANGE) {
         return Some((StatusCode::BAD_REQUEST, "Content-Range is not supported: a body is whole"));
     }

@@ -2,8 +2,10 @@
 //! work through the host's own sshd.
 //!
 //! The kernel reports the client's UID and groups, and the inventory (the cluster's deployment
-//! file) maps them to permissions. Nothing that the client sends can add a permission. Ordinary
-//! accounts have separate connection limits, so they cannot lock root out.
+//! file) maps them to permissions. Nothing that the client sends can add a permission.
+//!
+//! The connections of root are counted separately, so root can still connect when ordinary accounts
+//! have reached their connection limit.
 
 use super::credentials::Credentials;
 use super::{ACCEPT_PAUSE, CONNECTIONS_MAX, converse};
@@ -33,19 +35,20 @@ use tokio_util::sync::CancellationToken;
 /// The connection limit per account. It is enough for a few terminals, locks and watches.
 pub(crate) const OF_ACCOUNT_MAX: usize = 16;
 
-/// The total connection limit for all accounts except root and the node's own account. Each
-/// connection may hold a 1 MiB command line.
+/// The total connection limit for all accounts except root and the node's own account. It bounds
+/// memory use, because each connection may buffer a command line of up to 1 MiB.
 pub(crate) const OF_ALL_MAX: usize = 128;
 
-/// How many over-limit connections are sent an error message concurrently. Any others are closed
-/// without a message.
+/// A client that exceeds a connection limit is sent an error message. This is the maximum number of
+/// such clients that are handled at once. Further connections are closed without a message.
 const REFUSALS_MAX: usize = 16;
 
 /// How long an over-limit client may take to send its command and read the error.
 const REFUSAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// How much standard input is buffered before the command consumes it. The buffer is smaller than
-/// on the node's other socket, which only root and the node's own account can open.
+/// The size of the buffer for standard input that a client has sent and its command has not yet
+/// read. The node's private socket, which only root and the node's own account can open, has a
+/// larger buffer.
 const READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// A socket that is bound and not yet served.

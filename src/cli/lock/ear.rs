@@ -53,8 +53,10 @@ fn listen() -> io::Result<()> {
     };
     let mut interrupts = Interrupts::new([Signal::SIGINT as i32])?;
     let mut stopped = Signals::new(stops.map(|signal| signal as i32))?;
-    // Handle SIGINT only on the main thread, which also sends the final report. If the handler ran
-    // on the other thread, the report could be sent before the signal was recorded.
+    // Block all signals before spawning the thread below, which inherits the mask, so that only the
+    // main thread handles SIGINT. The main thread is also the one that reports to `paxos` whether
+    // Ctrl-C was pressed. If another thread handled SIGINT, that report could be sent before the
+    // handler had recorded the signal.
     SigSet::all().thread_block()?;
     std::thread::Builder::new().spawn(move || {
         let _never_fails = stops.into_iter().collect::<SigSet>().thread_unblock();
@@ -70,9 +72,9 @@ fn listen() -> io::Result<()> {
     let parent = parent.as_raw_pid();
     let mut link = spawn::ready()?;
     io::copy(&mut link, &mut io::sink())?;
-    // Report a SIGINT unless our parent (`paxos`) sent it, in which case the parent already knows.
-    // A SIGINT from any other process is treated as Ctrl-C: it may come from a nested `paxos lock`
-    // that received the keypress and passed it on.
+    // Report to our parent (`paxos`) whether Ctrl-C was pressed. A SIGINT that the parent itself
+    // sent does not count. A SIGINT from any other process does count, because the command may be
+    // another `paxos lock` that received the Ctrl-C and forwarded it to this process group.
     if interrupts.pending().any(|origin| origin.process.is_none_or(|from| from.pid != parent)) {
         link.write_all(YES)?;
     }

@@ -23,8 +23,9 @@ use tokio::time::{Instant, sleep_until};
 /// failure.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
-/// Stores the command's input in an unnamed file. With a pipe, the command would read truncated
-/// input if `paxos` were killed.
+/// Stores the command's input in an unnamed file, so that the input is complete before the command
+/// starts. With a pipe, the command would read truncated input if `paxos` were killed while
+/// writing.
 fn input(bytes: &[u8]) -> io::Result<File> {
     #[cfg(target_os = "linux")]
     let mut file = File::from(rustix::fs::memfd_create("paxos", rustix::fs::MemfdFlags::CLOEXEC)?);
@@ -106,8 +107,8 @@ async fn follow(
                         running.replace(run);
                         continue;
                     }
-                    // If the command has never started, its name is probably mistyped, so do not
-                    // retry.
+                    // The very first attempt to start the command failed. Its name is probably
+                    // mistyped, so do not retry.
                     Err(status) if !has_run => return Ok(status),
                     Err(status) => status,
                 }

@@ -28,8 +28,9 @@ use tokio::sync::{Mutex, mpsc};
 struct Patient {
     client: Client,
     is_waiting: AtomicBool,
-    /// Whether host key verification had failed for every node at the last retry. The user must fix
-    /// that problem, so it gets its own message even if an outage has already been reported.
+    /// True if, at the last retry, the client trusted the host key of no node. Unlike an outage,
+    /// this needs action by the user. A message is therefore printed when the flag becomes true,
+    /// even if an outage has already been reported.
     is_untrusted: AtomicBool,
 }
 
@@ -69,7 +70,8 @@ struct Terminal {
     /// Chunks of standard input. The reader thread starts on first use.
     stdin: Mutex<Option<mpsc::Receiver<Bytes>>>,
     signals: Mutex<Signals>,
-    /// The exit status caused by a signal or a failed write, or 0 if neither has occurred.
+    /// The status that the process should exit with because it received a signal or could not write
+    /// to standard output. It is 0 if neither has happened.
     exit: AtomicU8,
 }
 

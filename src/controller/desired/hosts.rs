@@ -8,8 +8,8 @@ pub const HOSTS_MAX: usize = 10_000;
 
 /// The maximum length of a pattern that contains a range. A DNS name has the same limit.
 ///
-/// The limit bounds the width of zero-padded numbers. It also bounds the recursion depth, which
-/// grows with each range.
+/// The limit bounds the padding width in a range such as `[001:100]`. It also bounds the stack
+/// depth, because `ranges` recurses once for each range in the pattern.
 pub const PATTERN_BYTES_MAX: usize = 253;
 
 /// The order of letters in a range. It matches Python's `string.ascii_letters`, which Ansible uses.
@@ -49,8 +49,8 @@ fn split_port(pattern: &str) -> Option<(&str, Option<u64>)> {
     is_host_name(host).then_some((host, Some(port).filter(|port| *port != 0)))
 }
 
-/// Returns whether `text` is a valid host name that may contain ranges. Each range counts as one
-/// digit, so `db[1:3]` is checked as `db0`.
+/// Returns whether `text` is a valid host name, apart from any ranges in it. For this check each
+/// range is replaced with a digit, so `db[1:3]` is checked as `db0`.
 fn is_host_name(text: &str) -> bool {
     let mut plain = String::new();
     let mut rest = text;

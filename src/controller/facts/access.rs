@@ -40,10 +40,11 @@ impl Lists {
     }
 }
 
-/// Resolves the `named` accounts to numeric IDs, and the `numbered` accounts to names, on a host.
+/// Looks up users and groups on a host. Finds the UID or GID for each name in `named`, and the name
+/// for each UID or GID in `numbered`.
 ///
-/// Returns `None` if names must be resolved but the host's `paxos` binary is missing or too old to
-/// do so.
+/// Returns `None` if `named` is not empty and the host's `paxos` binary is missing or too old to
+/// perform lookups.
 pub(crate) fn look_up(
     host: &dyn Host,
     paths: &NodePaths,
@@ -54,8 +55,9 @@ pub(crate) fn look_up(
     if named.is_empty() && numbered.is_empty() {
         return Ok(Some(numbers));
     }
-    // To find out whether the host's binary supports lookups, also look up UID 0, which exists on
-    // every host. The result is stored under the key `Who::All`.
+    // A binary that does not support lookups responds as if the account did not exist. To detect
+    // such a binary, also look up UID 0, which exists on every host. `Who::All` serves as the
+    // placeholder for this extra lookup.
     let asked = numbered.iter().map(|who| (names::NAME_OF, who));
     let asked = asked.chain(named.iter().chain([&Who::All]).map(|who| (names::NUMBER_OF, who)));
     let files = Vec::from_iter(asked.clone().map(|(question, who)| match who {
@@ -76,8 +78,8 @@ pub(crate) fn look_up(
 }
 
 impl ClusterKeys {
-    /// Builds the `Trust` that a node would use to authenticate logins, from these keys, the public
-    /// keys in `people`, and the members recorded in `state_dir`.
+    /// Builds the `Trust` that a node would use to authenticate logins. It combines the trust
+    /// bundle in `self`, the public keys in `people`, and the members recorded in `state_dir`.
     pub fn trust(&self, state_dir: &Path, people: &[PlainKey]) -> Result<Trust, KeysError> {
         let state = ClusterState::load(state_dir, &self.bundle.cluster);
         let state = state

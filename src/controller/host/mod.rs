@@ -118,14 +118,15 @@ pub mod names {
     /// Optional files in the keys directory. A missing file is equivalent to an empty file.
     pub(crate) const LOGIN_FILES: [&str; 2] = [logins::ACCOUNTS, logins::USER_CAS];
 
-    /// Returns `KEY_FILES` followed by `LOGIN_FILES`, in the order in which the controller requests
-    /// them from a host.
+    /// Returns the names in `KEY_FILES` followed by those in `LOGIN_FILES`. The controller requests
+    /// the files from a host in this order.
     pub(crate) fn delivered() -> impl Iterator<Item = &'static str> {
         KEY_FILES.into_iter().chain(LOGIN_FILES)
     }
 
-    /// The prefix of a virtual file that resolves a user or group name with the host's `getent`.
-    /// Reading `/getent/passwd/NAME` returns the UID, and `/getent/group/NAME` returns the GID.
+    /// The path prefix of virtual files that resolve a user or group name. These files do not exist
+    /// on disk. When the controller asks to read one, the `paxos` binary on the host runs `getent`
+    /// instead. `/getent/passwd/NAME` returns the UID, and `/getent/group/NAME` returns the GID.
     ///
     /// The lookup takes the form of a file read for backward compatibility. An older binary on the
     /// host would fail on an unknown type of request, but it simply reports this file as missing.
@@ -138,7 +139,8 @@ pub mod names {
     /// `u16`.
     pub(crate) const CLUSTER_VERSION: &str = "/survey/cluster-version";
 
-    /// The node's copy of the newest trust bundle (CA keys and revocations) that it has activated.
+    /// The file in which the node saves the newest trust bundle (CA keys and revocations) that it
+    /// has put into effect.
     pub const BUNDLE: &str = crate::transport::pki::keyring::KEPT;
     /// The node's local Unix socket.
     pub const SOCKET: &str = crate::wire::local::SOCKET_NAME;
@@ -166,7 +168,8 @@ pub mod names {
 /// The arrangement of a node's files on its host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Layout {
-    /// All files are in the data directory and belong to the login account.
+    /// All files are in the data directory, and belong to the account that the controller logs in
+    /// as.
     Own,
     /// The files are installed system-wide, like a package. See [`system`].
     System {
@@ -278,8 +281,9 @@ impl NodePaths {
         }
     }
 
-    /// Returns the paths from which the node's binary can be read, in order of preference. The
-    /// running process comes first, because its binary may differ from the installed file.
+    /// Returns the paths from which the node's binary can be read, in order of preference.
+    /// `running` is the node's pid, if it is running. `/proc/PID/exe` then comes first, because the
+    /// installed file may have been replaced since the node started.
     pub(crate) fn program_sources(&self, running: Option<u32>) -> Vec<PathBuf> {
         let of_process = running.map(|pid| PathBuf::from(format!("/proc/{pid}/exe")));
         of_process.into_iter().chain([self.executable()]).collect()
@@ -331,8 +335,8 @@ pub struct HostState {
     pub files: Vec<Option<Vec<u8>>>,
     /// The node's listen addresses that another process is using.
     pub held: Vec<PortHolder>,
-    /// The user that the node runs as. Set only if the controller lacks permission to signal the
-    /// node.
+    /// The user that the node runs as. Set only if the controller's account is not permitted to
+    /// send signals to the node's process.
     #[serde(default)]
     pub other_user: Option<String>,
     /// Which files have changed since the running node loaded them.
@@ -352,7 +356,7 @@ pub struct Wanted<'a> {
 /// How to stop a node's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Halt {
-    /// Send SIGTERM, so that the node transfers any leadership and exits.
+    /// Send SIGTERM. The node exits, after transferring leadership if it is the leader.
     Gently,
     /// Kill the node immediately with SIGKILL.
     AtOnce,

@@ -53,12 +53,14 @@ pub(crate) fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Fa
     }
 }
 
-/// Checks that the remaining acceptors form a quorum, which is needed to admit a replacement voter.
-/// Without a quorum, the replaced node would get an empty log but never a vote. That empty log
-/// would also hide the fact that its real log was lost.
+/// Checks that the acceptors that still have their logs form a quorum. `--replace` starts a node
+/// with an empty log, and then needs a quorum to make that node a voter again. Without a quorum,
+/// the node would never vote. It would also have a log again, which would hide the fact that its
+/// original log was lost.
 ///
-/// A node that is still running after losing its log counts as remaining, because it votes until it
-/// is stopped. The `rehearsal` module checks whether it can be stopped.
+/// A node whose log is gone but whose process still runs is counted towards the quorum, because it
+/// votes until it is stopped. The `rehearsal` module checks separately whether it is safe to stop
+/// that node.
 fn must_have_quorum_to_replace(facts: &Facts) -> Result<(), Failure> {
     let Some(now) = facts.members().filter(|_| !facts.options.replace.is_empty()) else {
         return Ok(());
@@ -81,8 +83,9 @@ fn must_have_quorum_to_replace(facts: &Facts) -> Result<(), Failure> {
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// Returns a new node that is blocked from joining, if any. Removals wait for it, so that the
-/// cluster does not become smaller than the inventory.
+/// Returns a node of the inventory that is not a member yet and cannot be deployed to, if any. No
+/// member is removed while there is such a node, so that the cluster does not end up with fewer
+/// nodes than the inventory lists.
 fn awaited<'a>(topology: &'a Topology, now: &Membership, usable: &[&str]) -> Option<&'a str> {
     let mut names = topology.nodes.iter().map(|node| node.name.as_str());
     names.find(|name| now.member(name).is_none() && !usable.contains(name))
@@ -98,8 +101,8 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
     let nodes = topology.nodes.iter().filter(|node| usable.contains(&node.name.as_str()));
     let nodes: Vec<&NodeSpec> = nodes.collect();
     let is_short = waits_for_voter(topology, &now, usable).is_some();
-    // First update the addresses of nodes that need no restart to move. Until the log has a node's
-    // real address, other membership changes consider that node unavailable.
+    // Start with the address changes that need no restart. As long as the membership lists an
+    // outdated address for a node, all other membership changes treat that node as unavailable.
     let is_there =
         |node: &&NodeSpec| !facts.nodes.get(&node.name).is_some_and(NodeFacts::restarts_to_move);
     let (there, to_restart): (Vec<&NodeSpec>, Vec<&NodeSpec>) =
@@ -129,8 +132,8 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
         if votes_again {
             step(Action::Replace);
         }
-        // `SetRoles` also waits for a node with an empty log to catch up, so it can be needed even
-        // if the roles match.
+        // The `SetRoles` step also waits until the node has caught up. A node that starts with an
+        // empty log therefore gets this step even if its roles do not change.
         let is_awaited = has == wanted && begins_anew && !votes_again;
         let keeps_vote = is_short && has.acceptor && !wanted.acceptor;
         if is_awaited || has.with(wanted) != has {
@@ -147,8 +150,9 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
     let mut removals = Vec::from_iter(leaving.map(|name| Step::of(Action::RemoveMember, name)));
     removals.sort_by_key(is_healthy);
     more.extend(removals);
-    // Stop the removed nodes only after all removals. Each stop first queries a quorum of the
-    // members, and a member that is still awaiting removal may be unreachable for us.
+    // Stop the removed nodes only after all removals. Before `paxos-ctl` stops a node, it queries a
+    // quorum of the current members. That query could fail while the members still include nodes
+    // that are to be removed, because `paxos-ctl` may be unable to reach them.
     let purge = facts.options.purge;
     for name in &going {
         let found = facts.leaving.get(*name).and_then(|found| found.as_ref().ok());
@@ -158,9 +162,12 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
     with_quorums(more, topology, &now)
 }
 
-/// Returns a node that should be an acceptor but cannot be promoted now, if any. While such a node
-/// exists, no acceptor is demoted. An extra acceptor is probably its substitute, promoted by an
-/// operator or by the autopilot (automatic voter replacement).
+/// Returns a node that the inventory lists as an acceptor, but that does not vote and cannot be
+/// deployed to, if any.
+///
+/// While there is such a node, no acceptor is demoted. An acceptor that the inventory lists as a
+/// non-voter has probably been promoted to stand in for that node, by an operator or by the
+/// autopilot (automatic voter replacement).
 fn waits_for_voter<'a>(
     topology: &'a Topology,
     now: &Membership,
@@ -171,7 +178,8 @@ fn waits_for_voter<'a>(
     names.find(|name| !now.votes(name) && !usable.contains(name))
 }
 
-/// Returns the demotions of nodes on unreachable hosts. A demotion needs only the other nodes.
+/// Returns the steps that remove roles from nodes whose hosts are unreachable. The other members
+/// can commit such a change without the affected node.
 fn demotions_out_of_reach(topology: &Topology, facts: &Facts, now: &Membership) -> Vec<Step> {
     let step = |node: &NodeSpec| {
         let is_lost = facts.nodes.get(&node.name).is_some_and(|n| n.out_of_reach.is_some());
@@ -230,9 +238,11 @@ pub(super) fn notes_on_members(topology: &Topology, facts: &Facts, usable: &[&st
     substitutes.chain(left_out.filter_map(|member| note(&member.name))).collect()
 }
 
-/// Returns the address change steps in the order of a rolling restart. Nodes that accept no inbound
-/// connections come last. The leader may be unable to verify their new addresses, so it needs to
-/// reach all other nodes at their correct addresses first.
+/// Returns the address change steps in the order of a rolling restart, except that nodes that
+/// accept no inbound connections come last.
+///
+/// The leader may be unable to verify the new address of such a node. It then has to rely on all
+/// other nodes being reachable, so their addresses must already be correct.
 fn moves(nodes: &[&NodeSpec], facts: &Facts, now: &Membership) -> Vec<Step> {
     let moves = |node: &&&NodeSpec| is_moving(node, facts, now);
     let mut moving: Vec<&NodeSpec> = nodes.iter().filter(moves).copied().collect();
@@ -287,10 +297,11 @@ fn with_quorums(mut steps: Vec<Step>, topology: &Topology, now: &Membership) -> 
     steps
 }
 
-/// Returns the desired quorum sizes for a cluster with this many `acceptors`.
+/// Returns the desired phase 1 and phase 2 quorum sizes for a cluster with this many `acceptors`.
 ///
-/// The inventory's default sizes fit only its own number of acceptors. For any other number,
-/// explicitly configured sizes are used if they are valid, and `otherwise` is the fallback.
+/// If the inventory has the same number of acceptors, its sizes apply. If it has a different
+/// number, for example because it omits a member, only the sizes that it sets explicitly apply, and
+/// the rest come from `otherwise`. If that combination is invalid, `otherwise` is returned.
 fn wanted_sizes(
     topology: &Topology,
     acceptors: usize,
@@ -325,7 +336,7 @@ mod tests {
         plan.steps.iter().map(ToString::to_string).collect()
     }
 
-    /// Returns five nodes that run.
+    /// Returns the facts for a cluster of five running nodes.
     fn five() -> Facts {
         settled(|f| {
             f.state = Some(state(&some_nodes(5, ""), &["n1", "n2", "n3", "n4", "n5"]));
@@ -357,8 +368,9 @@ mod tests {
         facts.told = Some(told);
         let found = steps(&some_nodes(4, ""), &facts);
         assert_eq!(found[found.len() - 2..], joins("n4")[1..]);
-        // The controller was killed after n4 got the genesis file from which it creates its log.
-        // The plan must stay the same, and not treat n4 as one of the cluster's initial members.
+        // The controller was killed after it delivered the genesis file to n4, and before n4
+        // created its log from that file. The plan must not change. In particular, the genesis file
+        // must not make n4 look like one of the cluster's initial members.
         at(&mut facts, "n4").genesis_waiting = true;
         facts.version = Some(crate::wire::build::CLUSTER_VERSIONS.1);
         assert_eq!(steps(&some_nodes(4, ""), &facts), found);

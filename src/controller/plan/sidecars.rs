@@ -1,5 +1,5 @@
-//! Plans the sidecar steps. They run after the node steps, and a sidecar problem never blocks a
-//! node.
+//! Plans the deployment steps for sidecars. These steps run after the steps for nodes, and a
+//! problem with a sidecar never prevents a node from being deployed.
 
 use super::access::{Change, Grants, changes};
 use super::blocker::Blocker;
@@ -34,9 +34,12 @@ pub(super) fn add_sidecars(specs: &[SidecarSpec], facts: &Facts, plan: &mut Plan
     }
 }
 
-/// Adds warnings about TLS client CAs whose certificates the sidecar would reject. A CA that is
-/// rejected entirely is always reported. An X.509 path length constraint is common and usually
-/// harmless, so it is reported only when the sidecar's binary or setup changes.
+/// Adds a warning for each TLS client CA that has a restriction which makes the sidecar reject
+/// clients.
+///
+/// If all clients of the CA would be rejected, every plan shows the warning. An X.509 path length
+/// constraint only affects clients with long certificate chains. It is common and usually harmless,
+/// so its warning is shown only when the sidecar's binary or setup changes.
 fn warn_about_cas(one: &SidecarFacts, plan: &mut Plan) {
     let Ok(found) = &one.found else { return };
     let wanted = one.program.1.as_ref().ok().map(|program| &program.sum);
@@ -52,7 +55,8 @@ fn step(one: &SidecarFacts, action: SidecarAction, changes: Vec<Change>) -> Step
 
 /// Returns the change, if any, to the permissions in the sidecar's certificate.
 fn new_rights(one: &SidecarFacts, rights: Option<&Rights>) -> Vec<Change> {
-    // The certificate on the host may come from another copy of the keys directory.
+    // Prefer the certificate on the host to the one in our keys directory. It may have been issued
+    // from another copy of the directory, with different permissions.
     let installed = one.found.as_ref().ok().and_then(|found| one.sidecar.rights_in(&found.files));
     let current = installed.as_ref().or(one.rights.as_ref());
     let [before, after] = [current, rights].map(|it| it.map(Rights::to_string));
@@ -83,13 +87,15 @@ fn deploy(
         return refused("its certificate is revoked");
     }
     let (setup, rights) = (setup(paths, spec), &spec.rights);
-    // An error such as an invalid TLS file blocks the restart. Users who were removed from the
-    // inventory still lose their access.
+    // After an error such as an invalid TLS file, the sidecar is not restarted. The error is only
+    // returned at the end, so that the plan still revokes the access of users who were removed from
+    // the inventory.
     let fault = found.fault(name).or_else(|| too_old(one, &setup.settings));
     let sends = fault.is_none() && needs_program(one, found.program.as_ref(), plan)?;
     let starts = fault.is_none() && (found.pid.is_none() || sends || !found.is_current);
-    // If the restart is blocked, the sidecar's permissions may shrink but not grow. It keeps its
-    // old settings, which may admit clients that were never meant to get the wider permissions.
+    // If an error prevents the restart, the sidecar keeps its old settings. Those may let in
+    // clients that the new settings exclude. Such clients must not gain permissions, so the
+    // sidecar's certificate may then lose permissions but not gain any.
     let may_change = fault.is_none() || one.rights.iter().all(|old| old.covers(&spec.rights));
     let certifies = may_change && (!one.is_certified || one.rights.as_ref() != Some(&spec.rights));
     let refuses_keys = found.report.as_ref().is_some_and(|report| report.refuses_keys);
@@ -136,8 +142,11 @@ fn changed_trust_files(found: &SidecarState) -> impl Iterator<Item = Change> {
     })
 }
 
-/// Plans the revocation of the certificates that allow more than the inventory does, or warns that
-/// they stay valid. `switches` is true if the sidecar will run with the inventory's permissions.
+/// Plans the revocation of the sidecar's old certificates that grant more permissions than the
+/// inventory does. If they cannot be revoked now, adds a warning instead.
+///
+/// `switches` is true if, after this deployment, the sidecar runs with a certificate that matches
+/// the inventory.
 fn revoke_wider(one: &SidecarFacts, switches: bool, facts: &Facts, plan: &mut Plan) {
     let name = one.sidecar.name();
     for id in &one.wider_certificates {
@@ -186,8 +195,9 @@ fn parse(users: &Option<String>) -> BTreeMap<String, Map<String, Value>> {
     users.as_ref().and_then(|text| serde_saphyr::from_str(text).ok()).unwrap_or_default()
 }
 
-/// Returns the installed users that are still in the inventory, with their new permissions and old
-/// passwords.
+/// Returns the `installed` list of etcd users, reduced to the users that are also in the
+/// inventory's list, `wanted`. Each user gets the permissions from the inventory, but keeps the
+/// installed password.
 fn remaining(installed: &Option<String>, wanted: &Option<String>) -> Option<String> {
     let (mut users, wanted) = (parse(installed), parse(&wanted.clone().or(installed.clone())));
     users.retain(|name, _| wanted.contains_key(name));

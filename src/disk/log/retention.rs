@@ -12,22 +12,23 @@
 //! 2. *A segment is complete before it is visible.* It is renamed into place after its header and
 //!    checkpoint are durable, and records are appended after the rename is durable. A checkpoint is
 //!    therefore never torn.
-//! 3. *A checkpoint contains everything except values.* This includes the members, which are
-//!    uncertain while a membership change is accepted but not yet chosen. A segment that is created
-//!    during that time gets no checkpoint, so deletion has to wait for a later segment.
+//! 3. *A checkpoint contains everything except values.* In particular, it must list the members.
+//!    That is impossible while a membership change is accepted but not yet chosen. A segment that
+//!    is created during that time gets no checkpoint, so deletion has to wait for a later segment.
 //! 4. *Deletion depends only on durable state.* The segments before a checkpoint are deleted once
 //!    all of their values are below a durable truncation point. Truncation points only increase, so
 //!    an obsolete segment stays obsolete. Only chosen slots can be below a truncation point, so the
 //!    votes for undecided slots are always kept.
-//! 5. *Deleted segments may reappear.* Deletions are not synced, so after a power failure any
-//!    deleted segment may exist again, possibly damaged. Recovery must therefore find out whether a
-//!    missing or damaged segment was obsolete. For this purpose, each checkpoint records the
+//! 5. *Deleted segments may reappear.* Deletions are not synced, so after a power failure some
+//!    deleted segments may exist again, possibly damaged. A missing or damaged segment is therefore
+//!    an error only if it is still needed. To let recovery decide this, each checkpoint records the
 //!    highest slot in the segments before it. If that slot is below the truncation point, those
-//!    segments were obsolete.
+//!    segments are obsolete.
 //!
 //! Deletion runs outside the log's writer thread and performs no sync, so it never delays a promise
-//! or a vote. Only the writer syncs the directory, once per new segment, so the writer sees every
-//! failure of a directory sync.
+//! or a vote. This also leaves the writer as the only thread that syncs the directory, which it
+//! does once per new segment. A sync error thus cannot go to another thread and be missed by the
+//! writer.
 
 use super::queue::slot_of;
 use super::segment::{SegmentHeader, segment_path};
@@ -63,7 +64,7 @@ impl From<&SegmentHeader> for SegmentFile {
 pub(crate) struct Retention {
     /// All files, oldest first.
     held: VecDeque<SegmentFile>,
-    /// The state that results from the records so far.
+    /// The Paxos state after all records so far, from which the next checkpoint is made.
     summary: Summary,
     /// The highest slot for which the log has ever held a value.
     highest: Slot,
@@ -102,9 +103,11 @@ impl Retention {
 
     /// Returns the checkpoint for the next segment, and the highest slot that has a value so far.
     ///
-    /// Returns `None` while a membership change is undecided (rule 3 above). Also returns `None`
-    /// until checkpoints are enabled, either by `expects_truncation` or by the log's first
-    /// truncation.
+    /// Returns `None` if the segment gets no checkpoint, which happens in two cases:
+    ///
+    /// * A membership change is undecided (rule 3 in the module comment).
+    /// * The log has never been truncated, and `expects_truncation` is false. That flag is set once
+    ///   the cluster version allows truncation.
     pub(crate) fn checkpoint(&self, expects_truncation: bool) -> Option<(&Checkpoint, Slot)> {
         let checkpoint = self.summary.checkpoint()?;
         let may_end = expects_truncation || checkpoint.truncation_point > Slot(1);
@@ -133,8 +136,9 @@ impl Retention {
         held.highest_before.is_some_and(|highest| highest < needed_from)
     }
 
-    /// Returns the number of the first segment, or `None` if a missing earlier segment is still
-    /// needed.
+    /// Checks that nothing is missing at the start of the log. Returns the number of the oldest
+    /// existing segment if it is segment 1, or if all segments before it are obsolete. Otherwise
+    /// returns `None`.
     pub(super) fn whole_from(&self) -> Option<u64> {
         let first = self.held.front()?;
         (first.number == 1 || self.may_begin(first)).then_some(first.number)
@@ -168,7 +172,8 @@ impl Retention {
     }
 }
 
-/// Deletes obsolete segments. Segments that it leaves behind are deleted after the next restart.
+/// A task that deletes obsolete segments. If it fails or is interrupted, the remaining segments are
+/// deleted after the next restart.
 pub struct Removal {
     directory: PathBuf,
     /// The segments to delete, oldest first.

@@ -4,9 +4,11 @@
 //! Like [`crate::disk::log::writer`], the worker is driven by its caller. [`SnapshotWorker::step`]
 //! is called by a thread in production, and by the simulator in tests.
 //!
-//! An error only aborts the file that is being written, because the log does not depend on a
-//! snapshot until it is complete and durable. Each chunk is synced before the next is written, so a
-//! sync of the log never waits for more than one chunk.
+//! An I/O error is not fatal: the worker just abandons the unfinished file. That is safe because
+//! the log is truncated only after a snapshot is complete and durable.
+//!
+//! Each chunk is synced before the next is written. When the log syncs to the same disk, it
+//! therefore waits for at most one chunk of snapshot data.
 //!
 //! A snapshot consists of a *head* (metadata) and the store's *rows*. The head alone is enough for
 //! a node to start and vote.
@@ -31,14 +33,16 @@ use std::time::Duration;
 /// pause, the node has probably caught up by other means and abandoned the transfer.
 const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// The delay before a failed snapshot is retried, unless a newer snapshot supersedes it. The likely
-/// cause is a full disk. Retrying matters because the node is degraded until a snapshot succeeds,
-/// and a quiet cluster may not take another for days.
+/// The delay before the worker retries a snapshot that it could not write, most likely because the
+/// disk was full. There is no retry if a newer snapshot is requested first.
+///
+/// The node reports itself as degraded until a snapshot succeeds. Without retries that could last
+/// for days, because a cluster with few writes rarely takes snapshots.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// A snapshot of at least this size preallocates its disk space, and then releases rows from memory
-/// as they are written. If a write still fails, the released rows are not available for a retry, so
-/// the node waits for the next snapshot.
+/// The size from which a snapshot is not kept in memory for a retry. Instead, its disk space is
+/// preallocated to make a failure unlikely, and its rows are freed as they are written. If the
+/// write fails anyway, the node has to wait until the next snapshot is taken.
 const RESERVED_FROM_BYTES: u64 = 64 << 20;
 
 /// Performs the background file I/O for a node's snapshots.
@@ -57,8 +61,9 @@ pub struct SnapshotWorker {
     part_bytes: usize,
     /// Whether the node is rebuilding its store. See [`RebuildStep`].
     is_rebuilding: bool,
-    /// The results of comparing the store with those of peers, if saving them failed. Each step
-    /// retries the write.
+    /// The store notes, if writing them to disk failed. Each step retries the write. The notes
+    /// record whether this node's store was copied from a peer, and which peers' stores differ from
+    /// it.
     unwritten_notes: Option<StoreNotes>,
 }
 
@@ -321,8 +326,9 @@ impl SnapshotWorker {
                 while self.requests.next_piece().is_some() {}
                 self.folder.remove_unfinished(RECEIVED);
                 if was_damaged && let Err(error) = self.drop_rows() {
-                    // A snapshot of the damaged store remains on disk. If the node restarts from
-                    // it, comparing digests with the peers reveals the damage again.
+                    // A snapshot of the damaged store remains on disk, and a restart may load it.
+                    // This is tolerable, because the node detects the damage again when it compares
+                    // its store's digest with those of its peers.
                     tracing::warn!(%error, "a snapshot of the damaged store stays on the disk");
                 }
                 self.folder.remove_unfinished(WRITTEN);
@@ -442,7 +448,8 @@ impl SnapshotWorker {
             }
         };
         receiving.since = now;
-        // If chunks are queueing up, the disk is too slow for small writes, so use large writes.
+        // Small writes are the default. If more chunks are already queued, the disk is not keeping
+        // up, so switch to large writes.
         let [_, _, more_wait] = self.requests.waiting();
         let pace = if more_wait { Pace::Hurried } else { Pace::Steady };
         if offset != receiving.next || !receiving.add(&self.folder, &bytes, pace)? {
@@ -463,8 +470,8 @@ impl SnapshotWorker {
             if loaded.store.is_none() {
                 return Err(refused(&self.folder, 0, "it comes from a node without a store"));
             }
-            // Write the notes first, so that after a restart the node knows that this store was
-            // copied from a peer.
+            // The notes record that this store was copied from a peer. Write them before installing
+            // the snapshot, so that a crash cannot leave the snapshot without that record.
             self.write_notes()?;
             self.folder.take_into_use(RECEIVED, slot, self.is_rebuilding)?;
             self.held.add(slot, file_bytes);

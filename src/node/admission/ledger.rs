@@ -1,11 +1,16 @@
-//! Per-tenant accounting of request ids, stored write outcomes, and locks taken while the store is
-//! full.
+//! Tracks how much each tenant uses of three limited resources, so that one tenant cannot exhaust
+//! them:
 //!
-//! A tenant is a client certificate, or one user behind a certificate. The store's rows do not
-//! record the user, so each node keeps this ledger in memory and updates it as it applies commands.
+//! * the request ids that the store remembers to deduplicate retries;
+//! * the write outcomes that the store keeps for client sessions;
+//! * the *lock reserve*, extra memory with which locks can still be taken when the store is full.
 //!
-//! A restart loses the ledger, so some earlier usage is no longer counted. A tenant that had
-//! already used its share can then take a new share of the capacity that is still free.
+//! A tenant is either a client certificate, or one user of a sidecar (a proxy whose users share one
+//! certificate). The store does not record which of those users created a row, so each node keeps
+//! this ledger in memory and updates it as it applies commands.
+//!
+//! The ledger is empty after a restart. A tenant that had reached its limit can then use more,
+//! because only its new usage is compared with the remaining capacity.
 
 use crate::disk::engine::MemoryEngine;
 use crate::store::Store;
@@ -17,8 +22,8 @@ use crate::tenants::shares::Shares;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// The length of a counting period, in nanoseconds. All request ids that a user adds during one
-/// period share one ledger entry.
+/// Request ids are counted in time intervals of this length, in nanoseconds. All ids that one user
+/// adds during an interval share one ledger entry, and expire from the ledger together.
 const ID_PERIOD: u64 = REQUEST_ID_KEPT_MIN / 12;
 
 /// The maximum number of entries in one `Book`. An entry takes about 200 bytes.
@@ -27,7 +32,7 @@ const ENTRIES_MAX: usize = 32 * 1024;
 /// How many entries of each `Book` are checked for expiry per tick.
 const SWEPT_MAX: usize = 64;
 
-/// A row that is charged to the lock reserve, the extra memory that locks may use in a full store.
+/// A lease or a lock key that was created while the store was full, and so uses the lock reserve.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LockRow {
     Lease(LeaseId),
@@ -90,7 +95,7 @@ impl<K: Ord + Clone> Book<K> {
 
 #[derive(Default)]
 pub(crate) struct Ledger {
-    /// The number of request ids per period and tenant. Only the users behind a certificate are
+    /// The number of request ids per time interval and tenant. Only the users of sidecars are
     /// tracked here, because the store itself counts the ids of each certificate.
     ids: Book<(u64, Tenant)>,
     /// The number of stored outcomes of each session, keyed by the session's nonce.
@@ -106,8 +111,9 @@ impl Ledger {
         self.ids.set(key, Entry { tenant, amount, noted });
     }
 
-    /// Counts one more stored outcome for a session. The count is capped at the session's number of
-    /// unacknowledged writes.
+    /// Counts one more stored outcome for a session. The store deletes the outcomes that the client
+    /// has acknowledged, so the count is capped at the number of writes that are still
+    /// unacknowledged.
     pub(crate) fn note_outcome(&mut self, tenant: Tenant, numbers: ClientSequence, noted: u64) {
         let ahead = numbers.sequence.saturating_sub(numbers.acknowledged_below);
         let amount = ahead.min(self.outcomes.remove(&numbers.nonce) as u64) as usize + 1;
@@ -134,8 +140,9 @@ impl Ledger {
         });
     }
 
-    /// Returns how many ids the tenant holds. Ids with no known user are attributed to the
-    /// certificate.
+    /// Returns how many of the store's request ids belong to the tenant, and how many to its
+    /// certificate as a whole. For a tenant that is a certificate, its own ids are those that the
+    /// ledger does not attribute to any of the certificate's users.
     pub(crate) fn ids(&self, tenant: &Tenant, store: &Store<MemoryEngine>) -> Stake {
         let (noted, all) = (self.ids.stake(tenant), store.request_ids_of(&tenant.certificate));
         let own = match tenant.user {

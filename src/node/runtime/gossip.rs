@@ -1,8 +1,10 @@
-//! The async task that drives the `gossip` state machine: it passes incoming messages in, and sends
-//! the resulting messages.
+//! The async task that runs the gossip protocol, which spreads the status of non-voting nodes. The
+//! task passes incoming messages to the `gossip` state machine, and sends the resulting messages.
+//! At a fixed interval, called a *round*, it starts an exchange with one peer.
 //!
-//! The driver is not involved. The task reads the driver's published status, and publishes the
-//! gossiped state as a single value, which [`NodeHandle::node_status`] reads.
+//! The task runs independently of the node's event loop. It only reads the status that the event
+//! loop publishes. It stores what it has learned about other nodes in a shared map, which
+//! [`NodeHandle::node_status`] reads.
 //!
 //! Incoming messages go through a short queue, and the task handles a limited number per round.
 //! Messages that do not fit into the queue are dropped, which bounds the cost of a flood.
@@ -34,8 +36,8 @@ use tracing::debug;
 const ARRIVALS_MAX: usize = 64;
 
 /// The maximum number of messages handled per round. This is forty times the usual number, and
-/// takes a few milliseconds. The limit can be reached if a thousand nodes start at once. A node
-/// whose message is dropped then tries another peer.
+/// handling them takes a few milliseconds. The limit can be reached if a thousand nodes start at
+/// once. The queue then overflows, and the senders of the dropped messages try other peers.
 const TAKEN_PER_ROUND_MAX: u32 = 128;
 
 const ROUND: Duration = Duration::from_secs(ROUND_SECONDS);
@@ -209,8 +211,9 @@ fn report(status: &NodeStatus, listening: &[SocketAddr]) -> Report {
     }
 }
 
-/// Returns the address at which other hosts can probably reach this node. If the node listens on a
-/// wildcard address, the host part of its registered address is used.
+/// Returns the address at which other hosts can probably reach this node. `registered` is the
+/// node's address in the member list. If the node listens on a wildcard address such as `0.0.0.0`,
+/// the result combines the host from `registered` with the listening port.
 fn address(listening: &[SocketAddr], registered: &str) -> String {
     let Some(listens) = listening.iter().min_by_key(|address| address.ip().is_loopback()) else {
         return registered.to_owned();

@@ -1,19 +1,23 @@
-//! Measures the 95th percentile of the round-trip time to each proposer. Unlike the minimum, it
-//! reveals packet loss, because TCP delays a lost packet until it has been retransmitted.
+//! Measures the 95th percentile of the round-trip time to each proposer, which is used to choose
+//! the best leader.
+//!
+//! Packet loss raises this percentile, because a lost probe arrives only after TCP has
+//! retransmitted it. The minimum round-trip time would not show the loss.
 
 use crate::paxos::ballot::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// How long a probe is included in the percentile. There is only one probe per second. With too few
-/// samples, the percentile would equal the maximum, and a single delay could decide which node
-/// becomes the leader.
+/// The percentile is computed over the probes sent within this period, at one probe per second. A
+/// much shorter period would give so few samples that the 95th percentile equals the maximum. A
+/// single delayed probe could then decide which node becomes the leader.
 const PROBE_COUNTS: Duration = Duration::from_secs(60);
 
 /// The maximum number of probes that are kept for each peer.
 const PROBES_MAX: usize = 64;
 
-/// A probe without a response after this long counts as a round trip of this length.
+/// A probe is considered lost if it has no response after this time. The percentile then uses this
+/// value as the probe's round-trip time.
 const LOST_AFTER: Duration = Duration::from_secs(2);
 
 const PERCENTILE: usize = 95;

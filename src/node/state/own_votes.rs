@@ -1,13 +1,16 @@
 //! Periodically reports the leader's own votes to the other nodes.
 //!
-//! A leader counts its own votes without sending a message. Its peers would therefore be unable to
-//! detect that its log was restored to an older state (see [`rollback`](crate::paxos::rollback)).
-//! To close this gap, the leader sends its newest durable vote as an ordinary `Accepted` message.
-//! The first vote of a ballot is sent at once, and later votes at most once per [`TELL_EVERY`]. An
-//! idle cluster sends nothing.
+//! Nodes remember the highest *pledge* (promise or vote) that they have received from each
+//! acceptor, and echo it back. An acceptor that does not recognise the pledge learns that its log
+//! was restored to an older state (see [`rollback`](crate::paxos::rollback)).
 //!
-//! A vote must never be reported after the acceptor has sent a *pledge* (a promise or a vote) with
-//! a higher ballot.
+//! A leader counts its own votes without sending a message, so this check would miss the loss of
+//! those votes. The leader therefore sends its newest durable vote as an ordinary `Accepted`
+//! message. The first vote of a ballot is sent at once, and later votes at most once per
+//! [`TELL_EVERY`]. An idle cluster sends nothing.
+//!
+//! A vote must never be reported after this node has sent a pledge with a higher ballot. `take_due`
+//! explains why.
 
 use crate::paxos::ballot::{Ballot, NodeId};
 use crate::paxos::configuration::Configuration;
@@ -28,7 +31,8 @@ pub(crate) struct OwnVotes {
     untold: Option<Pledge<Bytes>>,
     /// The ballot of the last reported vote, and the time of the report.
     told: Option<(Ballot, Duration)>,
-    /// The highest ballot among the pledges that the acceptor sent through the normal protocol.
+    /// The highest ballot among the pledges that this node has sent, not counting the reports made
+    /// by this module.
     pledged: Option<Ballot>,
 }
 
@@ -38,17 +42,18 @@ impl OwnVotes {
         self.untold = Some(vote);
     }
 
-    /// Records a pledge that the acceptor sends through the normal protocol.
+    /// Records a pledge that this node sends as part of Paxos itself, rather than as a report from
+    /// this module.
     pub(crate) fn pledged(&mut self, pledge: &Pledge<Bytes>) {
         self.pledged = self.pledged.max(Some(HighestPledge::of(pledge).ballot));
     }
 
     /// Takes the vote to report now, if any.
     ///
-    /// The vote is discarded if a pledge with a higher ballot was already sent. The rollback check
-    /// ignores outgoing pledges below its highest ballot, so it would keep no record of this vote.
-    /// If a peer later echoed the vote, the acceptor would wrongly conclude that its log had been
-    /// rolled back, and stop voting.
+    /// The vote is discarded if this node has already sent a pledge with a higher ballot. The
+    /// rollback check records the pledges that this node sends, but skips any whose ballot is lower
+    /// than an earlier one's. If a peer echoed such a vote, this node would not recognise it. It
+    /// would wrongly conclude that its log had been rolled back, and stop voting.
     pub(super) fn take_due(&mut self, now: Duration) -> Option<Pledge<Bytes>> {
         let ballot = HighestPledge::of(self.untold.as_ref()?).ballot;
         if self.pledged > Some(ballot) {
@@ -62,15 +67,16 @@ impl OwnVotes {
         self.untold.take()
     }
 
-    /// Discards the unreported vote. Called when a rollback is detected, or when the acceptor gets
-    /// a new voting identity.
+    /// Discards the unreported vote. Called when a rollback is detected, or when this node is
+    /// readmitted as a new voter.
     pub(crate) fn forget(&mut self) {
         self.untold = None;
     }
 }
 
-/// Returns the peers to which the leader reports its votes: the proposers and learners. Only these
-/// peers may report a rollback to it.
+/// Returns the peers to which the leader reports its votes: the proposers and learners. Reporting
+/// to other peers would be useless, because the rollback check does not accept echoed pledges from
+/// them.
 pub(crate) fn witnesses(me: NodeId, configuration: &Configuration) -> Vec<NodeId> {
     let reports = |id: &NodeId| {
         let roles = configuration.member(*id).map(|member| member.roles);

@@ -27,13 +27,15 @@ pub trait Peers {
     /// Returns whether a node (possibly this node) is reachable at the given address, or `None` if
     /// the transport cannot test that. Never blocks.
     fn reach(&self, peer: &PeerAddress) -> Option<Reach>;
-    /// If `node` is a dial-out node, returns the other dial-out nodes that it has successfully
-    /// dialled, with their addresses. Otherwise returns `None`. `node` may be this node.
+    /// Returns the dial-out nodes to which `node` has successfully connected, with their addresses.
+    /// A *dial-out* node is configured to open its connections itself, because peers may be unable
+    /// to connect to it, for example behind NAT.
     ///
-    /// A *dial-out* node opens its connections itself, for example because it is behind NAT.
+    /// Returns `None` unless `node` is itself a dial-out node. `node` may be the local node.
     fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>>;
-    /// Sets whether this node is *fenced*: barred from voting because its log has lost data. If two
-    /// processes run as the same node, peers prefer the process that is not fenced.
+    /// Tells the transport whether this node is *fenced*: barred from voting because its log has
+    /// lost data. Peers use this flag if two processes claim to be the same node. They then prefer
+    /// the process that is not fenced.
     fn set_fenced(&self, _is_fenced: bool) {}
     /// Returns the problems that the transport has observed with each node, such as a missing
     /// connection, or two processes running as the same node.

@@ -5,17 +5,19 @@ use crate::paxos::message::{Entry, Value, Vote};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Returns the entries to propose from slot `start` onwards: the values in `found`, with no-ops in
-/// the gaps, followed by one final no-op.
+/// Returns the entries that a new leader proposes from slot `start` onwards: the values of the
+/// votes in `found`, a no-op for each slot between them that has no vote, and one final no-op.
 ///
-/// At most `window` empty slots are filled. A vote that would need more is invalid, and is left in
-/// `found`. Without this limit, one vote with a huge slot number could exhaust memory.
+/// At most `window` slots are filled with no-ops in this way. Otherwise one vote with a huge slot
+/// number could exhaust memory. A vote that has more empty slots than that before it is invalid. It
+/// is not proposed, and stays in `found`.
 ///
-/// Valid votes never exceed the limit, for two reasons:
+/// The limit never excludes a valid vote:
 ///
-/// * A chosen slot is never a gap. Quorums intersect, so at least one promise comes from an
-///   acceptor that voted for the slot.
-/// * Earlier leaders proposed at most `window` slots beyond the slots that were already chosen.
+/// * Only a slot that is not chosen can be empty. Quorums intersect, so phase 1 finds at least one
+///   vote for every chosen slot.
+/// * At most `window` slots before a valid vote are not chosen, because a leader never proposes
+///   further than that beyond the chosen slots.
 pub(super) fn fill_gaps<V: Value>(
     start: Slot,
     found: &mut BTreeMap<Slot, (NodeId, Vote<V>)>,

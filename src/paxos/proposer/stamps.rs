@@ -1,4 +1,4 @@
-//! Adds a timestamp and a leader's mark to each new entry.
+//! Adds two things to each new entry: a timestamp, and a *mark* that identifies the leader's term.
 //!
 //! Timestamps advance the cluster's replicated clock, which determines when leases expire. An idle
 //! leader advances the clock with *time-only entries*, which hold no command. In two situations, a
@@ -6,13 +6,13 @@
 //!
 //! * Until it has applied the no-op that starts its term. Its clock must first catch up with the
 //!   timestamps of all earlier leaders.
-//! * While it applies a large entry. Leases cannot be renewed during that time, so they must not
-//!   run down either.
+//! * While it applies a large entry. Clients cannot renew their leases during that time, so the
+//!   clock must not advance and expire them.
 //!
 //! At cluster version 4 and later, commands, time-only entries and the first no-op carry a
-//! [`Mark`], which identifies the leader's term. Phase 1 treats marked entries like any other
-//! value. The state machine uses the mark to skip stale entries of earlier leaders; see
-//! `store::order`.
+//! [`Mark`]. Paxos itself ignores marks, so a new leader re-proposes a marked entry from phase 1
+//! like any other value. The state machine uses the mark to skip stale entries of earlier leaders;
+//! see `store::order`.
 
 use super::mark::{Leadership, Mark};
 use super::{Leading, Phase, Proposer};
@@ -54,8 +54,11 @@ impl<V: Value> Leading<V> {
         stamps.has_marks.then(|| V::marked(command, Mark { leadership, applied })).flatten()
     }
 
-    /// Adds the mark to the leader's first no-op. Call this right after the election: the leader
-    /// detects a rival by comparing its pending entries with chosen ones, so they must be final.
+    /// Adds the mark to the no-op that starts the leader's term.
+    ///
+    /// Call this right after the election. The leader compares each chosen entry with its own
+    /// pending entry for that slot, and takes a difference as proof of another leader. The no-op
+    /// must have its final form before any such comparison.
     pub(crate) fn mark_first_noop(&mut self, stamps: Stamps) {
         let Some(mark) = self.marked(None, Slot(0), stamps) else { return };
         if let Some(first_noop) = self.recovered.back_mut() {
@@ -69,8 +72,9 @@ impl<V: Value> Leading<V> {
         let marked = match &payload {
             Payload::Command(command) => self.marked(Some(command), stamps.applied, stamps),
             Payload::Noop => self.marked(None, stamps.applied, stamps),
-            // These payloads cannot carry a mark, so the state machine could not tell whether their
-            // timestamp comes from a stale leader. Once marks are in use, they get no timestamp.
+            // These payloads cannot carry a mark. In a cluster that uses marks, they get no
+            // timestamp either, because the state machine could not tell whether the timestamp
+            // comes from a stale leader.
             Payload::Configuration(_) | Payload::TruncationPoint(_) => {
                 let is_stamped = !stamps.has_marks && self.may_stamp(stamps);
                 let stamp = if is_stamped { stamps.now } else { ClusterTime(0) };

@@ -104,8 +104,9 @@ pub struct Read {
 
 /// A read that this node must forward to a learner.
 pub struct Lookup {
-    /// Identifies an immutable view of the store, and is unique until the node restarts.
-    /// Consecutive lookups with the same token read the same view.
+    /// Groups lookups that must read the same state of the store, such as the pages of one list.
+    /// The learner keeps an immutable view of its store for each token. This node does not reuse a
+    /// token until it restarts.
     pub token: u64,
     /// Whether the view must include every previously acknowledged write.
     pub linearizable: bool,
@@ -192,7 +193,7 @@ pub enum Event {
     },
     /// A client requested a write.
     Write(Write),
-    /// A client request that has no variant of its own.
+    /// A client sent a request that none of the more specific variants covers.
     Ask(Asked),
     /// Another thread requests a read-only view of the store, because no cached view is available.
     /// The reply is `None` if this node stores no data.
@@ -201,8 +202,8 @@ pub enum Event {
     Read(Read),
     /// A client requested a read that this node must forward to a learner.
     Lookup(Lookup),
-    /// A client has finished its forwarded reads. The token identifies the view of the store that
-    /// the learner kept for those reads, and can now release.
+    /// A client has finished the lookups with this token (see `Lookup::token`). The learner can now
+    /// release the view of the store that it kept for them.
     Leave(u64),
     /// A node that stores no data sent a request to this learner.
     StoreCall(NodeId, StoreCall),
@@ -307,7 +308,8 @@ pub(crate) fn adapt<T, E, F: From<E>>(
     Box::new(move |result| reply(result.map_err(F::from)))
 }
 
-/// Converts, in both directions, requests that differ only in the error type of their `reply`.
+/// Implements `From` in both directions between the released and the current version of each
+/// request type. The two versions differ only in the error type of their `reply`.
 macro_rules! convert_requests {
     ($($name:ident { $($field:ident)* })*) => {$(
         impl From<$name> for new::$name {

@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 /// The size of a history row without its value: two revisions, a version and a lease ID.
 const ROW_BYTES: usize = 32;
 
-/// The size counted for each key in addition to its name and value. It is roughly the overhead of a
-/// line in an export.
+/// The bytes that each key adds to the plan's size, apart from its name and value. This is roughly
+/// the overhead of one line in the output of `paxos export`.
 const KEY_OVERHEAD_BYTES: usize = 64;
 
 /// The changes to undo.
@@ -62,10 +62,11 @@ pub struct Undo {
     read: Option<Lookback>,
     steps: BTreeMap<Bytes, Step>,
     bytes: usize,
-    /// How many bytes the history, and the store as a whole, can grow before the changes to undo
-    /// are compacted. Taken from the first page.
+    /// Two limits in bytes, as reported with the first page of history: how much the history can
+    /// grow, and how much history and data together can grow. If either is exceeded, compaction
+    /// discards the changes that are being undone.
     room: Option<(u64, u64)>,
-    /// The user and the login name of the first change.
+    /// Who made the first of the changes to undo: the user, and the login name if one was recorded.
     author: Option<(String, Option<String>)>,
 }
 
@@ -100,8 +101,9 @@ impl Undo {
         }
     }
 
-    /// Returns a request for the changes after `revision`, in the narrowest range that covers the
-    /// plan.
+    /// Returns the history request that finds out whether the plan's keys changed again after
+    /// `revision`. It reads the longest common prefix of those keys, or just the key if there is
+    /// only one.
     fn later_changes(&self, revision: u64) -> Option<Lookback> {
         let (first, last) = (self.steps.keys().next()?, self.steps.keys().next_back()?);
         let shared = first.iter().zip(last).take_while(|(one, other)| one == other).count();
@@ -175,8 +177,8 @@ impl Undo {
     pub fn parts(&self) -> Vec<Part> {
         let (mut parts, mut bytes) = (Vec::<Part>::new(), 0);
         for (key, step) in self.writes() {
-            // The key appears three times: in the comparison and in both branches. Count it four
-            // times for safety.
+            // The transaction contains the key three times: in the comparison, in the write, and in
+            // the read that runs if the comparison fails. Count it four times to leave a margin.
             let value = step.wanted.as_ref().map_or(0, |it| it.value.len());
             let more = 4 * (PART_BYTES + key.len()) + value;
             let fits = |it: &Part| it.0.len() < TXN_OPERATIONS_MAX && bytes + more <= TXN_BYTES_MAX;
@@ -196,7 +198,9 @@ impl Undo {
 pub struct Part(pub Vec<(Bytes, Step)>);
 
 impl Part {
-    /// Builds a transaction that writes all keys if none has changed, and reads them otherwise.
+    /// Builds a transaction that writes all keys if none has changed since the plan was made.
+    /// Otherwise the transaction reads their revisions, so that `remove_changed` can find the
+    /// changed keys.
     pub fn txn(&self) -> Txn {
         let compare = |(key, step): &(Bytes, Step)| match step.present {
             Some((revision, _)) => Compare::revision(key, revision),

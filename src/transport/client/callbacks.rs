@@ -27,14 +27,14 @@ const LAST_WORDS: Duration = Duration::from_millis(200);
 #[derive(Default)]
 pub(crate) struct Shared {
     inboxes: Mutex<HashMap<ChannelId, Arc<Inbox>>>,
-    /// The host certificate that was accepted, with the principal and the time it was checked
-    /// against.
+    /// The host certificate that was accepted, the principal that it had to contain, and the time
+    /// of the check.
     pub(crate) host: OnceLock<DialledHost>,
     /// Why the host was refused.
     distrust: Mutex<Option<String>>,
     /// The text of the host's SSH disconnect message.
     last_words: OnceLock<String>,
-    /// The counters in which re-keys are recorded.
+    /// The transport's counters, which the handler uses to count SSH key re-exchanges.
     pub(crate) counters: OnceLock<Arc<Counters>>,
     /// Why the connection closed. It is set before `over` is cancelled.
     end: Mutex<Option<String>>,

@@ -9,15 +9,19 @@ use tokio::time::Instant;
 /// time measured on the connection.
 const ROUND_TRIPS: u32 = 2;
 
-/// Extra time that a receipt may take because of scheduling delays. It is less than the leader's
-/// shortest timeout for resending a proposal.
+/// Extra time that a receipt may take because of scheduling delays.
+///
+/// The leader does not resend a proposal to a peer whose receipt is overdue, because the proposal
+/// is probably still queued. This value is less than the leader's shortest resend timeout, so that
+/// a queue is detected before the first resend.
 const SLACK: Duration = Duration::from_millis(40);
 
 #[derive(Debug, Default)]
 pub(super) struct Receipts {
     /// The number of receipts so far, across reconnects.
     pub(super) count: u64,
-    /// When each outstanding receipt was requested. The channel's window limits their number.
+    /// When each outstanding receipt was requested, oldest first. The list is bounded, because SSH
+    /// flow control limits how much data can be in flight.
     outstanding: VecDeque<Instant>,
     /// The shortest time that a receipt has taken on the current connection.
     quickest: Option<Duration>,
@@ -35,7 +39,7 @@ impl Receipts {
             (self.count + 1, Some(took.min(self.quickest.unwrap_or(took))));
     }
 
-    /// Forgets the connection, which has closed or was replaced.
+    /// Resets everything except `count`. Called when the connection has closed or was replaced.
     pub(super) fn reset(&mut self) {
         *self = Receipts { count: self.count, ..Receipts::default() };
     }

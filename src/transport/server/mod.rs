@@ -4,8 +4,9 @@
 //! keys. This loop backs off after errors, enforces [`limits`], and uses the current keys and CAs
 //! for each new connection, so key rotation needs no restart.
 //!
-//! A *link* is a connection between nodes for one *lane* (class of traffic). A *call-back* is a TCP
-//! connection that a node opens at the request of a peer that cannot dial it.
+//! A *link* is a connection between nodes for one *lane* (class of traffic). If node A cannot
+//! connect to node B, it asks B to open the TCP connection instead. On such a *call-back*, A is
+//! still the SSH client and B is the SSH server.
 //!
 //! [`limits`]: limits
 
@@ -180,9 +181,9 @@ impl Advise for BindError {
     }
 }
 
-/// The limit on output that a connection buffers while the kernel's send buffer is full. It can be
-/// small because clients keep reading while they write, so a blocked write cannot deadlock. This
-/// holds for both OpenSSH and this crate's client (see `socket.rs`).
+/// How much output a connection buffers while the kernel's send buffer is full. Further writes
+/// block, which would deadlock if the client also stopped reading during a blocked write. OpenSSH
+/// and this crate's client (see `socket.rs`) keep reading, so the limit can be small.
 const WRITE_BEHIND_BYTES: usize = 4 << 20;
 
 /// The initial and maximum backoff after `accept` fails. The usual cause is running out of file
@@ -210,7 +211,7 @@ struct Shared {
     keys: Arc<ArcSwap<NodeKeys>>,
     admission: Arc<Admission>,
     farewell: Farewell,
-    /// The threads that serve clients. If unset, connections stay on the accepting runtime.
+    /// The threads that serve clients. If unset, the runtime that accepts a connection serves it.
     threads: OnceLock<Arc<ClientThreads>>,
 }
 
@@ -453,8 +454,9 @@ async fn serve_calls(shared: Arc<Shared>, stop: CancellationToken) {
     while connections.join_next().await.is_some() {}
 }
 
-/// Serves an accepted connection. If the connection is a call-back, passes it to the task that
-/// requested it instead. A call-back counts as unauthenticated until its first line has been read.
+/// Serves an accepted connection, unless its first line identifies it as a call-back. A call-back
+/// is handed to the task that requested it. Until then, it counts towards the limit on
+/// unauthenticated connections.
 async fn serve_accepted(
     mut stream: TcpStream,
     source: SocketAddr,
@@ -560,7 +562,7 @@ async fn say_goodbye(
     match tokio::time::timeout(STOP_GRACE, goodbye).await {
         Ok(ended) => ended,
         Err(_) => {
-            // Make the stream fail, so that the session finishes immediately.
+            // The client did not close in time. Force an I/O error, so that the session ends now.
             control.cut();
             session.await
         }

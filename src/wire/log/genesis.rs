@@ -49,8 +49,9 @@ impl Restored {
 pub struct GenesisFile {
     /// The cluster's id, initial configuration and window.
     pub genesis: Genesis,
-    /// The receiving node's voter generation, a random id that ties its votes to its current log.
-    /// `None` if the node is not an acceptor.
+    /// The voter generation of the node that receives this file, or `None` if that node is not an
+    /// acceptor. It is a random id for the node's log. Votes carry the id, so that a node that has
+    /// lost its log cannot vote as the same acceptor.
     pub generation: Option<VoterGeneration>,
     /// The backup that the cluster is restored from, or `None` if the cluster starts empty.
     pub restored: Option<Restored>,
@@ -78,8 +79,9 @@ struct GenesisText {
     generation: Option<String>,
     phase1: u16,
     phase2: u16,
-    /// Releases that cannot restore backups reject this field as unknown. That is intended: if they
-    /// ignored the field, they would start with an empty store.
+    /// Present only if the cluster is restored from a backup. An old release that cannot restore
+    /// backups rejects the file because of this unknown field. That is intended: if it ignored the
+    /// field, it would start with an empty store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     restored: Option<Restored>,
     /// The revision at which the store of a restored cluster continues.

@@ -28,8 +28,8 @@ const LEARNED: u8 = 3;
 const CHOSEN: u8 = 4;
 const TRUNCATION_POINT: u8 = 5;
 const FENCED: u8 = 6;
-/// This kind and the following kinds may be written only after the cluster has been upgraded to
-/// [`crate::wire::build::SNAPSHOTS_VERSION`].
+/// Records of the kinds `INSTALLED`, `CHECKPOINT` and `VOTER` may be written only after the cluster
+/// has been upgraded to [`crate::wire::build::SNAPSHOTS_VERSION`].
 const INSTALLED: u8 = 7;
 const CHECKPOINT: u8 = 8;
 const VOTER: u8 = 9;
@@ -153,7 +153,8 @@ pub fn encode_record(record: &Record<Bytes>, out: &mut Vec<u8>) {
     }
 }
 
-/// Decodes a record. A command in the record shares the buffer of `input`.
+/// Decodes a record. If the record contains a command, its bytes are not copied but refer to the
+/// buffer of `input`.
 ///
 /// # Errors
 /// Fails if the input is not a valid record of a known version.

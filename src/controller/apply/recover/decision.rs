@@ -40,7 +40,7 @@ pub(super) struct Decided<'a> {
     pub(super) last: u64,
 }
 
-/// The state of the most advanced store.
+/// The cluster version and revision of the surviving key-value store that is furthest ahead.
 #[derive(Clone, Copy)]
 struct Stored {
     version: u16,
@@ -48,8 +48,9 @@ struct Stored {
 }
 
 impl<'a> Recovery<'a> {
-    /// Builds the recovery. Returns `None` if an earlier run already delivered it to `from`,
-    /// whether or not the node has applied it.
+    /// Builds the contents of the recovery file. `from` is the survivor that is to apply the file.
+    /// Returns `None` if an earlier run already delivered the file to that survivor, whether or not
+    /// the survivor has applied it.
     pub(super) fn decision(
         &self,
         begun: Option<&Begun>,
@@ -71,7 +72,8 @@ impl<'a> Recovery<'a> {
         let stored = self.stored(seen, say)?;
         let revision = self.revision_to_continue_at(stored, seen)?;
         let held = self.stop_and_read(&seen.nodes, say)?;
-        // Whether the log of `from` already contains the recovery.
+        // Checks whether `from` has applied the recovery file of an earlier run. If it has, its log
+        // contains that file's configuration or a later one.
         let knows = |open: &RecoveryRecord| {
             held.get(&from.name).is_some_and(|log| log.configuration >= open.configuration)
         };
@@ -116,9 +118,11 @@ impl<'a> Recovery<'a> {
         read.map(|(node, remains)| Ok((node.name.clone(), remains?))).collect()
     }
 
-    /// Returns the cluster version and revision of the most advanced surviving store. Only a
-    /// running node can report them, so the node is started if necessary. It is not started if it
-    /// has a pending recovery file, which it would apply at startup.
+    /// Returns the cluster version and revision of the surviving store that is furthest ahead.
+    ///
+    /// Only a running node can report these values, so the node with that store is started if
+    /// necessary. A node with a pending recovery file is left stopped, because starting it would
+    /// apply the file.
     fn stored(&self, seen: &Survivors<'a>, say: Say<'_>) -> Result<Option<Stored>, Failure> {
         let of = |status: &StatusReport| {
             Some(Stored { version: status.cluster_version?, revision: status.revision? })
@@ -137,11 +141,12 @@ impl<'a> Recovery<'a> {
         Ok(manager.client.ask(&[node], ASK_LIMIT).values().flatten().find_map(of))
     }
 
-    /// Returns the revision at which the store should continue. The store jumps ahead to it, so
-    /// that the revisions of lost writes are not reused.
+    /// Returns the revision at which the store should continue after the recovery. A log entry
+    /// makes the store skip ahead to this revision, so that the revisions of lost writes are not
+    /// reused.
     ///
-    /// Returns `None` if the cluster version is known to be too old for such a jump. If the version
-    /// is unknown, a revision is still returned, because an old cluster simply ignores the jump.
+    /// Returns `None` if the cluster version is known to be too old for that entry. If the version
+    /// is unknown, a revision is still returned, because an old cluster simply ignores the entry.
     fn revision_to_continue_at(
         &self,
         stored: Option<Stored>,
@@ -156,14 +161,16 @@ impl<'a> Recovery<'a> {
         if self.revision.is_none() {
             KeyManager::of(self.cluster).must_agree_on_time()?;
         }
-        // If no store survives, assume that every chosen slot created a revision.
+        // If no store survives, the last revision is unknown. Estimate it by assuming that every
+        // chosen slot created a revision.
         let slots = || seen.extents.values().map(|extent| extent.chosen).max().unwrap_or(0);
         next_revision(self.revision, stored.map_or_else(slots, |s| s.revision), SystemTime::now())
             .map(Some)
     }
 
-    /// Prepares a non-voter to become a voter during the recovery. Older binaries cannot do that,
-    /// so this first installs the binary that a deployment would install.
+    /// Prepares a non-voter to become a voter during the recovery. Older `paxos` binaries do not
+    /// support this promotion, so the node is sent the binary that `paxos-ctl deploy` would
+    /// install.
     fn prepare_new_voter(
         &self,
         node: &NodeSpec,
@@ -191,8 +198,8 @@ impl<'a> Recovery<'a> {
     }
 }
 
-/// Lists the IDs of lost and previously removed nodes as removed in the new configuration, if the
-/// cluster version supports that list.
+/// Fills in the new configuration's list of removed node IDs, if the cluster version supports that
+/// list. The list gets the lost nodes and the nodes that were removed earlier.
 fn list_removed(
     decision: &mut Decision,
     state: &ClusterState,

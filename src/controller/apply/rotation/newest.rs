@@ -2,13 +2,14 @@
 //! the hosts. A trust bundle is the signed list of trusted CAs and revocations, and nodes use the
 //! bundle with the highest epoch (version number).
 //!
-//! A bundle signed from an outdated directory lacks recent revocations. If it reached the highest
-//! epoch, nodes would accept revoked keys again. `paxos-ctl` therefore runs this check before
-//! signing, and never overwrites a newer bundle. Unreachable hosts cannot be checked, so some risk
-//! remains.
+//! A bundle signed from an outdated directory lacks recent revocations. If such a bundle got a
+//! higher epoch than the current one, nodes would switch to it and accept revoked keys again.
+//! `paxos-ctl` therefore runs this check before signing, and never overwrites a newer bundle.
+//! Unreachable hosts cannot be checked, so some risk remains.
 //!
-//! A single compromised node must not be able to block its own revocation by claiming to have newer
-//! keys.
+//! A failed check prevents signing, so a compromised node could block its own revocation by falsely
+//! claiming to have newer keys. A claim is therefore believed only if a signed bundle proves it, or
+//! if a majority of the reachable hosts make such a claim.
 
 use super::commands::KeyManager;
 use crate::controller::host::NodePaths;
@@ -22,15 +23,17 @@ use crate::wire::show::report::StatusReport;
 
 pub use crate::controller::keys::newer::Newer;
 
-/// The hint for an old copy of the keys.
+/// The hint in the error that reports an outdated keys directory.
 pub(super) const NEWEST_COPY: &str = "use the newest copy of the keys directory (--keys-dir)";
 
-/// A host's evidence of newer keys. The flag is true if a bundle signed by a known root key proves
-/// it. Unproven evidence could come from a compromised node.
+/// The result of checking one host, which is `Some` if the host claims to have newer keys than the
+/// keys directory. The flag is true if the host proves its claim with a bundle signed by a known
+/// root key. An unproven claim could come from a compromised node.
 type Look = Option<(Newer, bool)>;
 
-/// Returns evidence of newer keys if any host proves it, or if a majority of the reachable hosts
-/// claim it.
+/// Decides whether the keys directory is outdated, and if so returns a host with newer keys and its
+/// claim. One proven claim is enough. Unproven claims must come from a majority of the reachable
+/// hosts.
 fn judge<T>(looks: Vec<(T, Look)>) -> Option<(T, Newer)> {
     let is_agreed = looks.iter().filter(|(_, look)| look.is_some()).count() * 2 > looks.len();
     let mut found = looks.into_iter().filter_map(|(of, look)| Some((of, look?)));
@@ -46,13 +49,16 @@ pub(crate) struct Compared {
 }
 
 impl Compared {
-    /// Returns how to revoke a person's name. If the nodes support it, the bundle revokes the name
-    /// itself, which covers certificates from all copies of the keys directory. Otherwise it
-    /// revokes only the certificates recorded in this copy.
+    /// Returns which certificates are affected when a person is revoked by name.
+    ///
+    /// If the nodes support revoked names, the bundle lists the name itself. That revokes the
+    /// person's certificates no matter which copy of the keys directory issued them. Otherwise the
+    /// bundle revokes only the certificates recorded in this copy.
     pub(super) fn coverage(&self, keys: &ClusterKeys) -> Coverage {
         let nodes = || self.statuses.iter();
-        // Also check that every binary supports revoked names. A compromised node could report a
-        // false cluster version, to make us sign a bundle that older nodes reject.
+        // One node's report of the cluster version is not enough. A compromised node could report
+        // too high a version, to make us sign a bundle that older nodes reject. Every responding
+        // node must therefore also run a binary that supports revoked names.
         let is_raised = nodes().any(|node| node.cluster_version >= Some(REVOKED_NAMES_VERSION))
             && nodes().all(|node| node.cluster_versions.1 >= REVOKED_NAMES_VERSION);
         if is_raised || keys.trust_bundle().revoked_names().next().is_some() {

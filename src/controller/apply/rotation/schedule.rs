@@ -1,8 +1,8 @@
-//! The systemd units that renew a cluster's certificates or back up its data: a service that runs
-//! `paxos-ctl`, and the timer that starts it.
+//! Generates the systemd units that renew a cluster's certificates or back up its data. Each job
+//! has a service that runs `paxos-ctl`, and a timer that starts the service.
 //!
-//! They are for the machine with the keys directory. The service runs as the owner of that
-//! directory, with the ssh settings of that user.
+//! The units are installed on the machine that has the cluster's keys directory. The service runs
+//! as the owner of that directory, and uses that user's ssh settings.
 
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::host::agent::ownership;
@@ -16,8 +16,8 @@ use std::time::Duration;
 /// renew the largest cluster even if every host times out.
 const RUN_LIMIT: Duration = Duration::from_secs(3600);
 
-/// Maximum random delay after midnight, to avoid running together with other daily jobs and other
-/// clusters' renewals.
+/// The renewal starts at midnight plus a random delay of at most this length. The delay keeps it
+/// from coinciding with other daily jobs and with the renewals of other clusters.
 const DELAY_MAX: Duration = Duration::from_secs(6 * 3600);
 
 /// The systemd directory for administrator-installed units.

@@ -1,13 +1,15 @@
 //! Renews sidecar certificates and delivers changed credentials to sidecars.
 //!
-//! A sidecar's host is contacted only if our local record shows that its credentials are outdated.
-//! An unreachable sidecar therefore does not fail an unrelated command, such as revoking a person.
-//! A renewal also contacts hosts to refresh their TLS and password files.
+//! `paxos-ctl` records which credentials it last delivered to each sidecar, and contacts the
+//! sidecar's host only if they are outdated. An unreachable sidecar therefore does not fail an
+//! unrelated command, such as revoking a person. Renewal is the exception: it also contacts hosts
+//! with current credentials, to refresh their TLS and password files.
 //!
-//! A certificate contains the sidecar's permissions. Another operator may have changed them, using
-//! another copy of the keys directory, and a renewal must not undo that change. We therefore read
-//! the certificate on the host twice: before signing a new one, and before delivering it. See
-//! [`current_rights`].
+//! A sidecar's certificate contains its permissions, and is stored both in the keys directory (the
+//! *local* certificate) and on its host. The two can differ if another operator has changed the
+//! permissions, using another copy of the keys directory. A renewal must not undo that change. We
+//! therefore read the certificate on the host twice: before signing a new one, and before
+//! delivering it. See [`current_rights`].
 
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::sidecar_files::{
@@ -23,19 +25,20 @@ use crate::transport::pki::rights::Rights;
 use crate::wire::error::{Code, Failure};
 use std::time::SystemTime;
 
-/// Pairs of a sidecar's certificate name and its error.
+/// The sidecars for which an operation failed. Each entry is the name in the sidecar's certificate,
+/// and the error.
 type Failures = Vec<(String, Failure)>;
 
 /// The result of [`renew`].
 #[derive(Default)]
 pub(crate) struct RenewedSidecars {
-    /// The names in the new certificates.
+    /// The sidecars that were renewed, identified by the names in their certificates.
     pub(crate) renewed: Vec<String>,
     pub(crate) missed: Failures,
     pub(crate) next_due: Option<SystemTime>,
 }
 
-/// Returns whether any sidecar was deployed with these keys.
+/// Returns whether any sidecar has been deployed from the cluster's keys directory.
 pub(crate) fn are_deployed(cluster: &Cluster) -> bool {
     record::folder(cluster).is_dir()
 }
@@ -104,7 +107,7 @@ pub(crate) fn renew(
 /// Warns about each sidecar that is not renewed because its certificate is revoked. This is not an
 /// error, because an operator may have revoked it on purpose.
 fn warn_about_revoked(cluster: &Cluster, keys: &ClusterKeys, say: Say<'_>) -> Result<(), Failure> {
-    // `certified` reports the files that cannot be read.
+    // Read errors are ignored here, because `renew` collects them when it calls `certified`.
     for sidecar in Sidecar::installed(cluster).unwrap_or_default() {
         if matches!(sidecar.certificate(keys), Ok(Some(newest)) if is_revoked(keys, &newest)) {
             say(&format!(
@@ -127,8 +130,9 @@ fn conflict_warning(sidecar: &Sidecar) -> String {
     )
 }
 
-/// Returns the error to report instead of [`conflict_warning`] when the certificate on the host is
-/// due for renewal.
+/// Returns the error for a sidecar whose local certificate and installed certificate have no
+/// permission in common. Until the installed certificate is due for renewal, only
+/// [`conflict_warning`] is printed.
 fn conflict_error(sidecar: &Sidecar) -> Failure {
     let name = sidecar.name();
     let message = format!(
@@ -144,13 +148,16 @@ fn needs_certificate(keys: &ClusterKeys, installed: &Files) -> bool {
     certificate_in(installed).is_none_or(|on_host| is_due(keys, &on_host))
 }
 
-/// Returns the permissions for a sidecar's next certificate, given its `local` certificate in the
-/// keys directory and the files on its host. Returns `None` if no permission is safe to grant.
+/// Returns the permissions for a sidecar's next certificate. Compares the `local` certificate in
+/// the keys directory with the certificate among the files `installed` on the sidecar's host.
 ///
-/// If the host's certificate has fewer permissions than `local`, they are always adopted.
-/// Additional permissions need proof, or a compromised host could regain removed permissions with a
-/// forged or superseded certificate. The host's certificate counts as proof if it is valid, is at
-/// least as new as `local`, and was signed with another copy of the keys directory.
+/// If the host's certificate has a subset of the local permissions, that subset is returned.
+///
+/// If the host's certificate has additional permissions, it may be a forged or superseded
+/// certificate with which a compromised host tries to regain removed permissions. Its permissions
+/// are therefore returned only if it is valid, is at least as new as `local`, and was signed with
+/// another copy of the keys directory. Otherwise the result is the permissions that both
+/// certificates have, or `None` if they have none in common.
 fn current_rights(
     keys: &ClusterKeys,
     sidecar: &Sidecar,
@@ -180,8 +187,8 @@ fn current_rights(
     })
 }
 
-/// Contacts each sidecar's host, and returns its [`current_rights`]. Fails for a host that needs a
-/// new certificate when no permission is safe to grant.
+/// Contacts each sidecar's host, and returns the result of [`current_rights`] for it. A result of
+/// `None` becomes an error if the certificate on the host is missing or due for renewal.
 fn read_rights(
     cluster: &Cluster,
     keys: &ClusterKeys,
@@ -207,22 +214,26 @@ fn sign_again(
     sidecar.certify(issuer, &key, rights)
 }
 
-/// The sidecars whose local certificates may have outdated permissions.
+/// The sidecars whose local certificates were not updated from their hosts, and so may have
+/// outdated permissions. Either the operator excluded the sidecar, or the update failed.
 #[derive(Default)]
 pub(super) struct Unchecked {
-    /// The names in these certificates, which must not be renewed. A renewed certificate would be
-    /// newer than the one on the host, so [`current_rights`] would prefer its outdated permissions.
+    /// The names in the certificates of these sidecars. The caller must not renew the certificates.
+    /// Renewal would make the local certificate newer than the one on the host, so
+    /// [`current_rights`] would take the host's certificate for the outdated one.
     pub(super) names: Vec<String>,
-    /// The errors of the sidecars that the operator did not exclude.
+    /// The error of each update that failed. Excluded sidecars have no entry.
     pub(super) failures: Failures,
 }
 
 /// Updates the local certificates of the selected sidecars to match the permissions on their hosts.
-/// Sidecar certificates are stored like those of people, so call this before re-signing people's
-/// certificates.
 ///
-/// A caller that re-signs without changing the validity dates may ignore the result, because
-/// [`deliver`] repeats the comparison and reports its errors.
+/// Call this before re-signing people's certificates. The keys directory stores a sidecar's
+/// certificate like that of a person, so it is re-signed too.
+///
+/// The result lists the certificates that were not updated. A caller whose re-signing keeps the
+/// validity dates may ignore it, because [`deliver`] compares the permissions again and reports any
+/// errors.
 pub(super) fn adopt_permissions(
     cluster: &Cluster,
     issuer: &Issuer,
@@ -290,7 +301,8 @@ pub(crate) fn deliver(
         }
     }
     let results = in_parallel(&ready, |(sidecar, files)| {
-        // If `files` has no certificate, the sidecar stays outdated and the next run checks again.
+        // Record the checksum of the files that are actually sent. If the certificate was withheld,
+        // this differs from the checksum of the complete credentials, so the next run tries again.
         let delivered = Some(checksum(files));
         let task = Task::Install { files: files.clone(), reload: true, refresh: false };
         sidecar.ask(cluster, Some(keys), task)?;
@@ -303,9 +315,9 @@ pub(crate) fn deliver(
 
 /// Returns the credentials to deliver to a sidecar whose host has the files `installed`.
 ///
-/// If the host's certificate has permissions that `current_rights` does not accept, it is left in
-/// place until it is due for renewal. This gives the operator time to deploy the intended
-/// permissions.
+/// If a new certificate would change the permissions that the sidecar has now, the result omits the
+/// certificate until the installed one is due for renewal. This gives the operator time to deploy
+/// the intended permissions.
 fn files_to_deliver(
     issuer: &Issuer,
     sidecar: &Sidecar,
@@ -340,7 +352,8 @@ fn is_as_delivered(sidecar: &Sidecar, installed: &Files) -> bool {
     sidecar.record.iter().any(|record| record.delivered == Some(checksum(installed)))
 }
 
-/// Refreshes a sidecar's TLS and password files from the source paths of the last deployment.
+/// Copies a sidecar's TLS and password files again from their originals on its host. The last
+/// deployment recorded the paths of the originals.
 fn refresh(
     cluster: &Cluster,
     keys: &ClusterKeys,

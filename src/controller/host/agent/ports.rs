@@ -1,8 +1,9 @@
 //! Finds the processes that hold a node's listen addresses, and detects whether they are other
 //! `paxos` nodes.
 //!
-//! Any user can see which user listens on a port, and the arguments of every process. So a node is
-//! recognised even if it runs as another account or was started from another home directory.
+//! The detection needs no privileges, because `/proc` shows the owner of each listening socket and
+//! the arguments of each process to all users. A node is therefore recognised even if it runs as
+//! another account or was started from another home directory.
 
 use crate::controller::host::found::{OtherNode, PortHolder};
 use crate::controller::host::process;
@@ -83,8 +84,8 @@ fn hidden(port: u16, node: &str) -> Option<(u32, String)> {
 fn node_of(pid: u32) -> Option<OtherNode> {
     let settings = process::settings_of(pid)?;
     let (cluster, name) = named(&settings)?;
-    // The data directory is the process's working directory. If that cannot be read, use the parent
-    // of the settings file on its command line.
+    // A node's working directory is its data directory. If the working directory cannot be read,
+    // assume that the data directory is the one that contains the node's settings file.
     let directory = fs::read_link(format!("/proc/{pid}/cwd")).ok().filter(|path| path.is_dir());
     let directory = directory.or_else(|| settings.parent().map(Path::to_owned))?;
     let user = process::user_of(pid).map(user_name)?;
@@ -149,8 +150,8 @@ impl SettingsOwner {
     }
 }
 
-/// Returns the cluster name and node name from a settings file. If the file cannot be read, derives
-/// them from its path.
+/// Returns the cluster name and node name from a settings file. If the file cannot be read, takes
+/// the names from its path, which is assumed to end in `CLUSTER/NODE/config.yaml`.
 fn named(settings: &Path) -> Option<(String, String)> {
     let read = no_follow::read(settings).ok();
     if let Some(SettingsOwner { cluster, node, .. }) = SettingsOwner::of(read.as_deref()) {
@@ -177,8 +178,8 @@ mod tests {
         let by_name = format!("localhost:{}", socket.local_addr().unwrap().port());
         assert_eq!(held(&[by_name], "n1").len(), 1);
         drop(socket);
-        // Retry, because a child process forked by another test shares the socket until it calls
-        // `exec`.
+        // The port may stay in use for a moment, so retry. If another test has just forked, its
+        // child holds a copy of the socket until the child calls `exec`.
         let free = |_| held(std::slice::from_ref(&address), "n1").is_empty();
         assert!((0..1000).any(free), "the port is free");
     }

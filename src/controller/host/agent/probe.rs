@@ -1,12 +1,11 @@
-//! Measures this host for `paxos-ctl check`.
+//! Collects measurements of this host, such as available memory and fsync latency, for
+//! `paxos-ctl check`. The [`machine`](crate::controller::tools::check::machine) module evaluates
+//! them.
 //!
-//! This module only collects the measurements;
-//! [`machine`](crate::controller::tools::check::machine) evaluates them. The only change to the
-//! host is a temporary file for measuring the [`disk`](super::disk).
-//!
-//! The disk measurement performs about 200 small fsyncs, for at most two seconds. For a node on the
-//! same disk, this load is similar to 200 extra writes. If an fsync hangs, the controller's usual
-//! call timeout applies.
+//! The only change to the host is a temporary file for measuring the [`disk`](super::disk). That
+//! measurement performs about 200 small writes, each with an fsync, for at most two seconds. A node
+//! that runs on the same disk is slowed down about as much as by 200 extra client writes. If an
+//! fsync hangs, `paxos-ctl` gives up after the timeout that it uses for every call to a host.
 
 use super::directory::nearest;
 use super::lifecycle::is_unit;
@@ -24,8 +23,8 @@ use std::process::Command;
 /// The pid of systemd when it is the init system.
 const SYSTEMD: u32 = 1;
 
-/// Measures this machine as the host of the given node. Fails if one of the node's files exists but
-/// cannot be read.
+/// Collects the measurements of this machine, which hosts or will host the node described by
+/// `paths`. Fails if one of the node's files exists but cannot be read.
 pub(crate) fn probe(paths: &NodePaths) -> Result<Probed, HostError> {
     let came = wall_clock();
     let telling = TELLING.map(str::to_owned);
@@ -80,8 +79,8 @@ fn open_files_of(paths: &NodePaths, running: Option<u32>) -> Option<u64> {
     }
 }
 
-/// Returns the unit's limit on open files, capped at the hard limit of the systemd process. In a
-/// container, systemd cannot exceed that hard limit.
+/// Returns the limit on open files that a node gets when systemd starts it. The unit file requests
+/// `FILES_MAX`, but in a container systemd cannot grant more than its own hard limit.
 fn unit_open_files(of_systemd: Option<Limits>) -> u64 {
     let most = of_systemd.and_then(|limits| limits.at_most).unwrap_or(u64::MAX);
     most.min(unit::FILES_MAX.into())

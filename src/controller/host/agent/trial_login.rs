@@ -5,12 +5,14 @@
 //! and the handshake are the same as between real nodes, so a network that passes this test also
 //! works for the cluster.
 //!
-//! If the target node is already running, the test connects to the node itself, using the keys of
-//! the local node if they are installed. After logging in, the test sends more than a full packet
-//! of data to detect a wrong MTU.
+//! If the target node is already running, the test connects to the node itself. It then logs in
+//! with the keys of the node on the connecting host, if those keys are installed.
 //!
-//! Private keys never leave this process. The cost is one handshake in each direction for every
-//! pair of hosts.
+//! After logging in, the test sends enough data to fill a maximum-size packet. If the MTU is
+//! misconfigured, that packet is lost although the login succeeded.
+//!
+//! Private keys never leave this process. The whole test takes two handshakes for every pair of
+//! hosts, one in each direction.
 
 use crate::controller::host::error::HostError;
 use crate::controller::host::probed::{DIAL_LIMIT, Dial, Dialled, Outcome};
@@ -25,9 +27,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-/// The maximum number of concurrent connection attempts from one host. It is high enough to test a
-/// few hundred hosts in one call, and low enough that no handshake waits longer than [`DIAL_LIMIT`]
-/// for the CPU.
+/// The maximum number of concurrent connection attempts from one host. It is high enough for one
+/// call of `dial_all` to test a few hundred hosts. With many more, the handshakes would compete for
+/// the CPU and could exceed their timeout, [`DIAL_LIMIT`].
 const DIALS_AT_ONCE: usize = 32;
 
 /// The minimum time to wait for the peer to acknowledge the large packets of the MTU test.
@@ -259,8 +261,8 @@ mod tests {
         let taken = TestListener::open(listen, "n3", "c", &callers);
         assert!(taken.is_err_and(|reason| reason.contains(&address)), "the port is taken");
         drop(test_listener);
-        // Retry, because a child process forked by another test shares the socket until it calls
-        // `exec`.
+        // The port may stay open for a moment, so retry. If another test has just forked, its child
+        // holds a copy of the socket until the child calls `exec`.
         let is_refused = |_| outcome(right.clone()) == Outcome::Refused;
         assert!((0..100).any(is_refused), "{:?}", outcome(right.clone()));
         let again = TestListener::open(listen, "n2", "c", &[]).unwrap();

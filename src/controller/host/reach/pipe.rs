@@ -17,7 +17,8 @@ const PIECE_BYTES: usize = 64 << 10;
 /// The maximum number of buffered chunks.
 const PIECES_MAX: usize = 16;
 
-/// The maximum length of a line. Valid responses are shorter, so a longer line is an error.
+/// The maximum length of a line that `read_line` accepts. No valid response from the other process
+/// has a longer line.
 const LINE_BYTES_MAX: usize = 16 << 10;
 
 /// The number of bytes to keep from the end of a process's standard error.

@@ -57,8 +57,8 @@ fn expiry(name: &str, file: &Pem) -> Option<u64> {
     }
 }
 
-/// Prevents replacing a working certificate file with an unusable file. `name` is the installed
-/// copy, and `new` is its replacement.
+/// Fails if installing `new` would replace a working certificate file with an unusable one. `name`
+/// is the name of the installed file in the sidecar's directory.
 fn check_replacement(paths: &SidecarPaths, name: &str, new: &Pem) -> Result<(), String> {
     let kind = if name == CERT { CertificateFile::Server } else { CertificateFile::ClientCas };
     Pem::read(&paths.file(name)).map_or(Ok(()), |old| kind.check_replacement(&old, new))
@@ -139,8 +139,9 @@ pub(super) fn replace(paths: &SidecarPaths, setup: &Setup, contents: &Contents) 
     if setup.copies.is_empty() {
         return Ok(());
     }
-    // Root copies every file in the list of sources to where the sidecar can read it. So the
-    // sidecar's account must not own the list, or it could add a file such as `/etc/shadow`.
+    // Unlike the other files, the list of sources must not belong to the sidecar's account. A
+    // refresh runs as root, and copies every listed file to where the sidecar can read it. If the
+    // sidecar could edit the list, it could obtain any file, such as `/etc/shadow`.
     Confined::open_own(&paths.settings_directory())?.write(
         SOURCES,
         &serde_json::to_vec(&setup.copies)?,

@@ -12,15 +12,16 @@ use crate::wire::error::Code;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// The name of the account that runs sidecars. Its group and the sidecars' directories have the
-/// same name.
+/// The name of the Unix account that runs sidecars. It is also used for the account's group, and
+/// for directories such as `/etc/paxos-sidecar`.
 pub(crate) const ACCOUNT: &str = "paxos-sidecar";
 
 pub(crate) const SETTINGS: &str = "sidecar.yaml";
 /// The file that records the sidecar's Unix group, as a [`GroupRecord`](super::call::GroupRecord).
 ///
-/// Older releases do not know this file, but must delete it when they remove the sidecar. They
-/// delete temporary files named `.sidecar.yaml.*`, so the name follows that pattern.
+/// The name deliberately looks like that of a temporary file. When an older release removes a
+/// sidecar, it deletes temporary files that match `.sidecar.yaml.*`. It thus deletes this file too,
+/// without knowing about it.
 pub(crate) const GROUP_RECORD: &str = ".sidecar.yaml.group";
 pub(crate) const SSH_CONFIG: &str = "ssh_config";
 pub(crate) const KNOWN_HOSTS: &str = "known_hosts";
@@ -36,8 +37,9 @@ pub(crate) const ETCD_SOCKET: &str = "etcd.sock";
 pub(crate) const LOG: &str = crate::telemetry::log_file::OF_SIDECAR;
 pub(crate) const PID: &str = "sidecar.pid";
 
-/// The sidecar's files, in the order of removal. The binary comes last because it performs the
-/// removal, and is needed again if an interrupted removal is retried.
+/// The sidecar's files, in the order in which they are deleted when the sidecar is removed. The
+/// `paxos` binary does the deleting. It deletes itself last, so that an interrupted removal can be
+/// retried.
 pub(crate) const ALL: [&str; 13] = [
     SOCKET,
     HTTP_SOCKET,

@@ -4,9 +4,9 @@
 //! its node goes down. [`loops`] generates the load, [`latencies`] records the latencies, and
 //! [`report`] formats the result.
 //!
-//! Each run writes under its own key prefix and deletes its keys at the end, even if interrupted.
-//! Keys left by a killed run are deleted only by `clean_up`, because they cannot be told apart from
-//! those of a concurrent run.
+//! Each benchmark run writes under its own key prefix, and deletes its keys at the end, even after
+//! Ctrl-C. If the process is killed, its keys remain until `clean_up` deletes them. Later runs
+//! leave such keys alone, because they might belong to a benchmark that is still running.
 
 pub mod latencies;
 pub mod loops;
@@ -28,20 +28,22 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 
-/// The prefix of all keys of all runs.
+/// The key prefix for benchmarks. Each run appends a random ID to form its own prefix.
 pub const PREFIX: &str = "_bench/";
 
 /// Maximum concurrent logins. By default, a bastion's sshd starts rejecting connections when ten
 /// logins are pending.
 const LOGINS_AT_ONCE: usize = 8;
 
-/// Unmeasured time at the start, in which connections and batching reach a steady state.
+/// How long requests are sent before the measurement starts, so that connections and batching can
+/// reach a steady state.
 const WARM_UP: Duration = Duration::from_millis(500);
 
 /// Maximum concurrent writes during setup and cleanup.
 const WRITES_AT_ONCE: usize = 256;
 
-/// Maximum value bytes in flight during setup: a quarter of a node's queue limit.
+/// The maximum total size of the values in flight while the keys are first written. It is a quarter
+/// of what a node is willing to queue.
 const BYTES_AT_ONCE: usize = 16 << 20;
 
 /// Page size for listing keys.
@@ -152,7 +154,8 @@ pub(crate) fn run(
         let measured = runtime.block_on(measure(clients.clone(), options, is_stopped));
         must_have_answers(measured, options)
     });
-    // `say` fails after an interrupt, but the keys must still be deleted.
+    // Printing progress with `say` returns an error once the user has pressed Ctrl-C. Ignore the
+    // error, because the keys must still be deleted.
     let _asked_to_stop = say("delete the keys");
     let left =
         runtime.block_on(delete_keys(&clients)).err().map(|why| LeftKeys::new(&prefix, &why));
@@ -211,7 +214,8 @@ async fn connect(
         let cluster = Arc::new(ClusterClient::new(in_turn));
         let mut client = BenchClient { cluster, prefix: Arc::clone(&prefix), value: value.clone() };
         async move {
-            // The key does not exist yet, so `NotFound` also shows that the connection works.
+            // Send one read to open and test the connection. No key has been written yet, so
+            // `NotFound` is the expected response.
             match client.request(Kind::Get, 0).await {
                 Err(failure) if failure.code != Code::NotFound => Err(failure),
                 _ => Ok(client),
@@ -221,7 +225,7 @@ async fn connect(
     stream::iter((0..clients).map(client)).buffered(LOGINS_AT_ONCE).try_collect().await
 }
 
-/// Writes each key once, so that gets find it.
+/// Writes each key once, so that the benchmark's reads do not fail with `NotFound`.
 async fn write_keys(
     clients: &[BenchClient],
     options: &BenchOptions,

@@ -5,11 +5,12 @@ use crate::controller::host::examine::Examined;
 use crate::transport::pki::certify::BACKDATE;
 use std::time::Duration;
 
-/// Skew that triggers a warning. Beyond it, merged logs can show effects before their causes.
+/// The clock skew above which the check warns. With more skew, logs from several nodes that are
+/// merged by timestamp can show an effect before its cause.
 pub const CLOCK_WARN: Duration = Duration::from_millis(500);
 
-/// Skew that fails the check. Certificates are backdated by this much, so a host that is further
-/// behind rejects new certificates.
+/// The clock skew above which the check fails. A certificate's validity starts this long before it
+/// is issued. A host whose clock is further behind rejects a new certificate as not yet valid.
 pub const CLOCK_FAIL: Duration = BACKDATE;
 
 /// The name under which the report lists the controller's own clock.
@@ -36,8 +37,10 @@ impl Offset {
     }
 }
 
-/// Returns the reference offset, which is the median of the hosts' offsets. With two hosts, the
-/// controller's clock is the tie-breaker. With one host, the controller's clock is the reference.
+/// Returns the offset that is taken to be the correct time: the median of the hosts' offsets.
+///
+/// With two hosts, the controller's clock (offset 0) is added as a third value. With one host, the
+/// controller's clock is taken to be correct.
 fn consensus(offsets: &[i64]) -> i64 {
     let mut all = offsets.to_vec();
     match all.len() {
@@ -71,7 +74,8 @@ pub fn judge_clocks(offsets: &[(&str, Offset)]) -> Vec<Row> {
         rows.push(judge(node, offset.micros.saturating_sub(common), offset.uncertain, remedy));
     }
     if offsets.len() > 1 {
-        // Use the smallest error bound of any host.
+        // The controller's clock has no measurement of its own, so use the smallest error bound
+        // among the hosts.
         let uncertain = offsets.iter().map(|(_, offset)| offset.uncertain).min().unwrap_or(0);
         let remedy = "set the clock of this machine: it dates the certificates";
         rows.push(judge(CONTROLLER, common.saturating_neg(), uncertain, remedy.to_owned()));

@@ -16,7 +16,8 @@ pub enum Tried {
     Dialled(Vec<Dialled>),
     /// The host could not attempt any connection.
     Failed(HostError),
-    /// Skipped, because the temporary test listeners were about to time out.
+    /// The host made no attempts, because the check had already taken too long. The temporary
+    /// servers that stand in for nodes that are not running were about to shut down.
     TooLate,
 }
 
@@ -84,8 +85,9 @@ fn has_no_way(outcome: &Outcome) -> bool {
     matches!(outcome, Refused | Silent | Unresolved(_) | Unreachable(_) | Stranger(_))
 }
 
-/// Grades a connection from `peer` that did not reach `node`. The failure is acceptable if `node`
-/// is configured as outbound-only (`paxos_dials_out`) and can itself connect to `peer`.
+/// Returns the report row for a failed attempt by `peer` to connect to `node`. The check still
+/// passes if `node` is configured as outbound-only (`paxos_dials_out`) and can itself connect to
+/// `peer`.
 fn judge_pair(node: &NodeSpec, peer: &NodeSpec, dialled: &Dialled, tried: &[(&str, Tried)]) -> Row {
     let (name, from) = (&node.name, &peer.name);
     if node.dials_out() && node.roles().is_empty() && peer.roles().is_empty() {
@@ -94,7 +96,8 @@ fn judge_pair(node: &NodeSpec, peer: &NodeSpec, dialled: &Dialled, tried: &[(&st
     let back = of(peer, tried).find(|(caller, _)| caller == name);
     let mut row = judge_link(node, from, dialled);
     match (back.map(|(_, back)| !has_no_way(&back.outcome)), node.dials_out()) {
-        // `node` reaches `peer`. If its login there fails, that is reported in a separate row.
+        // The opposite direction works: `node` reaches `peer`. If `peer` rejected the login, a row
+        // under `peer` reports that.
         (Some(true), true) => {
             return Row::pass(name, "link", format!("{from} cannot dial it, so it calls back"));
         }
@@ -144,9 +147,10 @@ fn one_way_remedy(node: &NodeSpec, direct: &str) -> String {
     }
 }
 
-/// Returns the remedy for two nodes that cannot connect in either direction. Normally this is
-/// `direct`, such as opening a port. For a private address, it also suggests a VPN or port
-/// forwarding, because the nodes may be at different sites.
+/// Returns the remedy for two nodes that cannot connect in either direction.
+///
+/// `direct` is the usual remedy, such as opening a port. If `node` has a private address, the two
+/// nodes may be at different sites, so the result also suggests a VPN or port forwarding.
 fn no_way_remedy(node: &NodeSpec, peer: &NodeSpec, direct: String) -> String {
     let (name, host, from) = (&node.name, &node.host, &peer.name);
     let is_host_name = host.parse::<IpAddr>().is_err();

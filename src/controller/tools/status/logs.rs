@@ -18,8 +18,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
-/// How long a line is buffered for reordering. Nodes poll their logs more often than this, so
-/// earlier lines from other nodes have time to arrive.
+/// How long a line is buffered before it is printed, so that older lines from other nodes can still
+/// be sorted in ahead of it. This is longer than the interval at which a node checks its log for
+/// new lines to send.
 const HOLD: Duration = Duration::from_millis(300);
 
 /// How often the reorder buffer is checked for lines to print.
@@ -161,7 +162,8 @@ struct LastShown {
     newest: Option<Moment>,
     /// The last line that had a timestamp.
     last: Option<Body>,
-    /// The number of later lines without a timestamp, such as panic output.
+    /// The number of lines shown after `last`. None of them has a timestamp; panic output is an
+    /// example.
     untimed: usize,
 }
 
@@ -174,8 +176,9 @@ impl LastShown {
         self.newest = self.newest.max(own);
     }
 
-    /// Returns whether everything shown so far is older than the given line. Compares the line's
-    /// timestamp `own` and, for a protocol event, its sequence number.
+    /// Returns whether the line `body`, whose timestamp is `own`, is newer than every line shown so
+    /// far. A protocol event is also newer if its sequence number is higher than that of the last
+    /// event shown.
     fn is_older_than(&self, own: Option<Moment>, body: &Body) -> bool {
         let by_number = match (&self.last, body) {
             (Some(Body::Event(last)), Body::Event(event)) => event.seq > last.seq,
@@ -185,8 +188,9 @@ impl LastShown {
     }
 }
 
-/// The lines to skip after a reconnect, when the node resends the end of its log. Lines that were
-/// not shown yet must be kept, because they may explain a crash.
+/// Which lines to skip after a reconnect. The node then resends the end of its log, which overlaps
+/// with what has been shown. Only the overlap is skipped, because the lines after it may explain
+/// why the node crashed.
 #[derive(Debug)]
 enum Skip {
     /// Skip up to and including this position.
@@ -258,7 +262,8 @@ impl Source {
 
     fn command(&self) -> String {
         let LogRequest { lines, protocol, follow } = self.request;
-        // Also fetch the lines from while the node was unreachable.
+        // After a reconnect, request as many past lines as possible, to include those that the node
+        // logged while it was unreachable.
         let lines = if self.seen.last.is_some() { LOG_LINES_MAX } else { lines };
         let protocol = if protocol { " --protocol" } else { "" };
         let follow = if follow { " --follow" } else { "" };
@@ -363,7 +368,8 @@ impl ReorderBuffer {
         self.lines.insert((line.at, self.count), (line, now));
     }
 
-    /// Removes and returns the lines that were held long enough, and all earlier ones.
+    /// Removes and returns the lines that are ready to print: each line that has been buffered for
+    /// `HOLD`, and all lines with earlier timestamps.
     fn ripe(&mut self, now: Instant) -> Vec<NodeLine> {
         let ripe = self.lines.iter().rev().find(|(_, (_, came))| now.duration_since(*came) >= HOLD);
         let mut last = ripe.map(|(key, _)| *key);

@@ -63,8 +63,8 @@ pub struct Overview {
     pub why: String,
     /// The suggested next command.
     pub next: String,
-    /// Whether the cluster may exist. False if neither the keys directory nor any host has a trace
-    /// of it.
+    /// False if the cluster appears never to have been deployed, because neither the keys directory
+    /// nor any host has files for it.
     pub exists: bool,
     /// Every node of the inventory.
     pub nodes: Vec<NodeOverview>,
@@ -81,7 +81,7 @@ pub struct Observed {
     pub starting: BTreeMap<String, String>,
     /// Nodes installed under another user or home directory.
     pub elsewhere: Vec<Elsewhere>,
-    /// Whether any trace of the cluster may exist, locally or on its hosts.
+    /// False if neither this machine nor any host has files for the cluster.
     pub exists: bool,
     /// Problems that would block a deployment.
     pub blockers: Vec<Blocker>,
@@ -206,7 +206,8 @@ fn node_overview(spec: &NodeSpec, seen: &Observed) -> NodeOverview {
     let on_host = seen.found.get(name);
     let found = seen.on_host(name);
     let elsewhere = seen.elsewhere(name);
-    // A node under another home directory is found through the process that holds its port.
+    // If the node is installed under another home directory, its files are not where we looked.
+    // Take its pid and directory from the process that listens on its port.
     let other = found.and_then(|found| found.held.iter().find(|holder| holder.node.is_some()));
     let other = other.filter(|_| elsewhere.is_some());
     let pid = found.and_then(|found| found.running);
@@ -267,7 +268,8 @@ fn is_are(names: &[&str]) -> String {
     }
 }
 
-/// Returns advice if a node responds to the controller, while another node reports it as down.
+/// Returns advice to check the network if one node reports a peer as down, although that peer
+/// responds to `paxos-ctl`.
 fn link_advice(seen: &Observed) -> Option<String> {
     let mut members = seen.answers.values().flatten().flat_map(|status| &status.members);
     members.any(|it| it.state == "down" && seen.status(&it.name).is_some()).then(|| {

@@ -24,9 +24,11 @@ use tokio::sync::Notify;
 /// the usual five-second timeout.
 const NEXT_AFTER: Duration = Duration::from_secs(1);
 
-/// The maximum number of concurrent attempts. More could overload a bastion, whose sshd starts
-/// dropping connections at ten concurrent logins. With fewer, all attempts could be stuck on dead
-/// nodes of a working cluster: a cluster of nine nodes can have four nodes down.
+/// The maximum number of concurrent attempts.
+///
+/// A cluster of nine nodes still works with four nodes down, so five attempts are needed to be sure
+/// that one goes to a live node. A higher limit could overload a bastion, whose sshd starts
+/// dropping connections at ten concurrent logins.
 const AT_ONCE: usize = 5;
 
 /// The result of the attempts: the first success, if any, and the failures before it.
@@ -46,11 +48,11 @@ where
     first_preferring(endpoints, usize::MAX).await
 }
 
-/// Like `first`, for a list that starts with `preferred` good endpoints and ends with endpoints
-/// that failed recently.
+/// Like `first`, but only the first `preferred` endpoints are believed to be healthy. The remaining
+/// endpoints have failed recently.
 ///
-/// The `SILENCE` signal never starts one of the failed endpoints early. Otherwise a failed endpoint
-/// could be chosen just because the good ones have high latency.
+/// An attempt on a recently failed endpoint is never started early because of the `SILENCE` signal.
+/// A healthy endpoint with high latency also causes that signal, and should still be preferred.
 pub(super) async fn first_preferring<T, E, F>(
     endpoints: impl IntoIterator<Item = F>,
     preferred: usize,

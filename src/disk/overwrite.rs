@@ -1,9 +1,9 @@
 //! Makes btrfs overwrite the log's files in place.
 //!
-//! The log fills each of its files in advance, so that it can still overwrite that space when the
-//! disk is full. Copy-on-write defeats this, because btrfs needs new blocks for every change. The
-//! file attribute `C` of chattr(1) turns copy-on-write off. It also turns off the checksums of
-//! btrfs, but the log has its own checksums.
+//! The log reserves disk space by filling each of its files in advance. It then writes records over
+//! that filler, which works even if the disk has become full. But btrfs is copy-on-write by
+//! default, and needs free blocks even to overwrite data. The file attribute `C` of chattr(1) turns
+//! copy-on-write off. It also turns off the checksums of btrfs, but the log has its own checksums.
 
 use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
 use std::fs::File;
@@ -33,8 +33,8 @@ fn set_attribute(directory: &Path) -> io::Result<()> {
     }
     let flags = ioctl_getflags(&directory)?;
     if !flags.contains(IFlags::NOCOW) {
-        // Clear the compression attributes. Compression requires copy-on-write, so btrfs rejects
-        // them in combination with `NOCOW`.
+        // Compression requires copy-on-write, and btrfs rejects `NOCOW` in combination with either
+        // of the two compression attributes. Clear both.
         let others = flags.difference(IFlags::COMPRESSED | NOT_COMPRESSED);
         ioctl_setflags(&directory, others | IFlags::NOCOW)?;
     }

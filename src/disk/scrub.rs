@@ -20,15 +20,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The minimum pause between two passes. Files that a busy node replaces within this time are never
-/// scrubbed.
+/// The minimum pause between two passes. On a busy node, a file may be created and deleted within
+/// one pause, and is then never scrubbed.
 const PASS_PAUSE_MIN: Duration = Duration::from_secs(30);
 
-/// After a pass, the scrubber pauses for one second per this many bytes read. This limits the
-/// average rate to about 1% of a slow disk's throughput.
+/// The limit on the average rate of scrubbing, which is about 1% of a slow disk's throughput. For
+/// example, a pass that read 600 MiB is followed by a pause of 600 seconds.
 const BYTES_PER_SECOND: u64 = 1 << 20;
 
-/// The minimum pause between two checks of the segments' names.
+/// The minimum pause between two checks that the directory still lists all segments.
 const NAMES_PAUSE_MIN: Duration = Duration::from_secs(3);
 
 /// A step reads about this many bytes.
@@ -118,9 +118,9 @@ impl LogScrub {
         };
         let segment = pass.left.first_segment;
         let has_more = self.read(&mut pass).unwrap_or_else(|error| {
-            // If the whole directory is missing, do not mark the segment as damaged. It could not
-            // be repaired without the directory, and may be intact once the directory is moved
-            // back.
+            // If the whole directory is missing, it may only have been moved, so do not mark the
+            // segment as damaged. The segment may be intact when the directory is moved back, and
+            // could not be repaired until then anyway.
             self.check_names();
             if !self.shared.is_directory_missing() {
                 self.shared.found_damage(segment, None, &error);
@@ -146,7 +146,8 @@ impl LogScrub {
         self.shared.set_directory_missing(names.as_ref().is_err_and(|error| {
             matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
         }));
-        // Other errors, such as a lack of file descriptors, say nothing about the files.
+        // If listing fails for another reason, such as a lack of file descriptors, that does not
+        // mean that a segment is missing.
         let Ok(names) = names.map(BTreeSet::from_iter) else { return };
         for number in (first_segment..=last_segment).rev() {
             let path = segment_path(&self.directory, number);

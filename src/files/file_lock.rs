@@ -1,9 +1,10 @@
 //! An advisory lock on a file, using flock(2).
 //!
-//! The lock is released explicitly on drop, because closing the file is not enough. The lock
-//! belongs to the open file description, not to the process. If another thread is spawning a child,
-//! the child holds a copy of every descriptor between fork and exec, even those marked
-//! close-on-exec, and its copy would keep the lock alive. Unlocking releases it for all copies.
+//! The lock is released explicitly on drop. Closing the file is not enough, because the kernel
+//! keeps the lock until every copy of the file descriptor is closed. A copy exists whenever another
+//! thread is spawning a child process: between fork and exec, the child has all of the parent's
+//! descriptors, even those marked close-on-exec. An explicit unlock takes effect regardless of such
+//! copies.
 
 use std::fs::{File, TryLockError};
 use std::io;

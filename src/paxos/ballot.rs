@@ -2,10 +2,13 @@
 //!
 //! A [`Ballot`] is a pair of a proposal number and an incarnation. The proposal number is
 //! `counter × 100 + proposer id`, and the incarnation is a random number generated at process
-//! start. "Paxos Made Simple" §2.2 requires only that proposers choose their ballots from disjoint
-//! sets, and the pair guarantees this without a disk write before `Prepare`. A proposer that
-//! restarts, is cloned or accidentally shares its ID has a different incarnation, so it never
-//! reuses a ballot.
+//! start.
+//!
+//! "Paxos Made Simple" §2.2 requires only that proposers choose their ballots from disjoint sets. A
+//! proposer would normally have to save its ballot to disk before sending `Prepare`, so as not to
+//! reuse the ballot after a restart. The incarnation makes that write unnecessary, because a
+//! restarted process has a different incarnation. It also keeps ballots unique if a proposer is
+//! cloned, or if two proposers accidentally have the same ID.
 //!
 //! The trade-off is that a ballot takes 16 bytes instead of 8. Two clones of a proposer cannot
 //! corrupt the log, but they compete for leadership until an operator intervenes.
@@ -26,14 +29,16 @@ pub struct Slot(pub u64);
 
 /// Replicated time, in nanoseconds since the cluster was created. It is unrelated to calendar time.
 ///
-/// An entry with time zero has no timestamp. A node that applies entries keeps the highest
-/// timestamp that it has seen.
+/// Log entries carry this time as a timestamp, where zero means that the entry has none. A node's
+/// current replicated time is the highest timestamp among the entries that it has applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct ClusterTime(pub u64);
 
-/// A random ID of an acceptor's log. A vote counts only if it carries the generation that the
-/// configuration lists for the acceptor. A node that loses its disk gets a new generation, so it
-/// cannot cast votes that contradict those it has forgotten.
+/// A random ID of an acceptor's log. A vote counts towards a quorum only if it carries the
+/// generation that the configuration lists for the acceptor.
+///
+/// A node that loses its disk has forgotten its earlier votes, and might contradict them. Its new
+/// log has a new generation, so its votes are ignored until a configuration lists that generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct VoterGeneration(pub u64);
 

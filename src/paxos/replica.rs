@@ -87,7 +87,8 @@ pub struct Replica<V> {
     pub(super) learner: Learner<V>,
     pub(super) election: Election,
     pub(super) reads: Reads,
-    /// Whether follower reads may skip the heartbeat round. See `direct_read`.
+    /// Whether the leader may confirm a follower's linearizable read without a round of heartbeats.
+    /// See `direct_read`.
     pub(super) has_direct_reads: bool,
     /// Whether the links have high latency. See `two_votes`.
     pub(super) are_lines_long: bool,
@@ -110,7 +111,8 @@ pub struct Replica<V> {
     /// Peers to which this node has no link.
     pub(super) unreachable: BTreeSet<NodeId>,
     pub(super) lanes: Lanes,
-    /// The backoff for leadership transfers caused by this node's disk or network problems.
+    /// A leader with disk or network problems tries to transfer its leadership. This is the backoff
+    /// between those attempts.
     pub(super) relief: Relief,
     pub(super) stamps: Stamps,
     pub(super) durable: LogPosition,
@@ -132,7 +134,8 @@ impl<V: Value> Replica<V> {
         let first = recovered.chosen.next();
         let proposes = |open: &Configuration| open.member(start.id)?.roles.proposer;
         let proposer = configurations.from(first).find_map(proposes);
-        // Create the acceptor even if no configuration lists it. Receivers validate its votes.
+        // Create the acceptor even if no configuration lists this node as an acceptor. That is
+        // safe, because a node that receives a vote checks it against the configuration.
         let generation = recovered.generation.filter(|_| !recovered.fenced);
         let highest = recovered.promised;
         let mut replica = Replica {
@@ -193,7 +196,8 @@ impl<V: Value> Replica<V> {
             }
             let (_, pledge) = self.loopback.held.pop_front().expect("the front is there");
             let (Pledge::Promise { ballot, .. } | Pledge::Accepted { ballot, .. }) = pledge;
-            // Report only pledges for this node's own ballot. The others are reported when sent.
+            // A pledge to this node's own proposer never goes over the network, so record a
+            // protocol event for it here. Other pledges are recorded when they are sent.
             if self.configurations.is_proposer(self.id, ballot.number.proposer()) {
                 effects.note(Note::of_own(&pledge));
             }
@@ -318,8 +322,8 @@ impl<V: Value> Replica<V> {
         }
         let timing = self.election.timing();
         let Some(proposer) = &mut self.proposer else {
-            // This node cannot lead, but it has requests to forward. The pre-vote finds an acceptor
-            // that can relay them while this node cannot reach the leader.
+            // This node cannot lead, so it uses the pre-vote only to find a relay: an acceptor that
+            // can forward this node's requests while this node cannot reach the leader.
             if let Some(Call::PreVote(round)) = self.election.tick() {
                 effects.note(Note::PreVoting);
                 self.request_pre_votes(round, effects);
@@ -386,8 +390,8 @@ impl<V: Value> Replica<V> {
             self.relief.leads_anew();
             self.heartbeat(effects);
         } else if let Some((source, last)) = missing_at {
-            // Record that this node is behind, so that a lost fetch request is retried. The promise
-            // may be the only message that reports the missing slots.
+            // An acceptor's promise shows that this node lacks chosen slots. No other message may
+            // report them, so record the gap now. The fetch below is then retried if it is lost.
             if self.learner.behind().is_none() {
                 self.learner.hear(source, last);
             }
@@ -419,8 +423,11 @@ impl<V: Value> Replica<V> {
         self.heartbeat_to(self.configurations.participants().clone(), effects);
     }
 
-    /// Sends a round of heartbeats to `to`, and records the chosen prefix as announced. The caller
-    /// may therefore omit a member with a role only if that member was already sent this prefix.
+    /// Sends a round of heartbeats to `to`.
+    ///
+    /// Heartbeats carry the end of the chosen prefix, so no `Chosen` message will be sent for this
+    /// prefix afterwards. `to` must therefore include every member that has a role and has not been
+    /// sent this prefix yet.
     pub(super) fn heartbeat_to(&mut self, to: BTreeSet<NodeId>, effects: &mut Effects<V>) {
         let chosen = self.learner.chosen();
         let newest = self.configurations.newest();
@@ -452,7 +459,7 @@ impl<V: Value> Replica<V> {
         }
         self.reads.start(leading.round + 1, index);
         if leading.told < chosen {
-            // Send to all members with a role, because this heartbeat replaces a `Chosen` message.
+            // This heartbeat also announces newly chosen slots, so all members with a role need it.
             self.heartbeat(effects);
         } else {
             // Only acceptors can confirm that no other node leads.
@@ -474,7 +481,8 @@ impl<V: Value> Replica<V> {
         effects.say_to_all(participants.filter(|id| *id != self.id).collect(), statement);
     }
 
-    /// Delivers this node's messages to itself, outputs chosen entries, and checks the invariants.
+    /// Delivers the messages that this node's roles have sent to each other, outputs chosen
+    /// entries, and checks the invariants.
     pub(super) fn settle(&mut self, effects: &mut Effects<V>) {
         loop {
             self.advance(effects);
@@ -523,7 +531,8 @@ impl<V: Value> Replica<V> {
     pub(super) fn confirm_reads(&mut self, effects: &mut Effects<V>) {
         let Some(awaited) = self.reads.awaited() else { return };
         if self.is_changing() && !planted!(ReadsDuringChange) {
-            // The new configuration's acceptors could elect a leader without this round noticing.
+            // During a membership change, the new acceptors could have elected another leader.
+            // Acknowledgements from the old acceptors would not reveal that.
             return;
         }
         let governing = self.configurations.governing(self.learner.chosen().next());

@@ -1,5 +1,5 @@
-//! Backward-compatible versions of `api::Api` and `api::backend`, which adapt the released
-//! signatures to the current implementation.
+//! Backward-compatible versions of `api::Api` and `api::backend`. They keep the signatures that
+//! earlier releases of this crate exposed, and call the current implementation.
 
 use super::node_event::newer_than_adapter;
 use super::settings::live::LiveSettings;
@@ -209,8 +209,8 @@ impl Backend for NodeHandle {
     }
 }
 
-/// Adapts a released [`Backend`] to the current trait. Rejects the request types that were added
-/// after the release.
+/// Implements the current `node::Backend` trait for a type that implements the older [`Backend`].
+/// Requests that the older trait cannot express are rejected.
 #[derive(Debug, Clone)]
 struct Adapter<B>(B);
 

@@ -27,8 +27,9 @@ pub struct Command {
     pub acknowledged_below: u64,
     /// The client's name. Only the principal that opened a session may use it.
     pub principal: String,
-    /// An idempotency key that outlives the session, so that a manual retry returns the original
-    /// outcome. Reusing the id for a different operation is rejected.
+    /// An idempotency key. The store remembers it even after the session has closed, so a user who
+    /// repeats the command with the same id gets the original outcome. Reusing the id for a
+    /// different operation is rejected.
     pub request_id: Option<String>,
     /// The operation to apply.
     pub operation: Operation,
@@ -69,9 +70,9 @@ pub enum Operation {
     /// Distribute a trust bundle (the signed list of trusted CAs) to all nodes. The bundle may be
     /// outdated or forged, so each node verifies it independently.
     ///
-    /// The store itself does not verify bundles, and keeps whichever was published last. If it kept
-    /// the one with the highest version number instead, a forged bundle that claimed the maximum
-    /// version could never be replaced.
+    /// The store itself does not verify bundles. It keeps the bundle that was published last, and
+    /// not the bundle with the highest version number. Otherwise a forged bundle that claimed the
+    /// maximum version could never be replaced.
     PublishBundle {
         /// The bundle's epoch (its version number).
         epoch: u64,
@@ -109,9 +110,9 @@ pub enum Outcome {
     /// Not executed again: the client has already acknowledged this command's outcome, and the
     /// store has discarded that outcome.
     SequenceAcknowledged,
-    /// Not executed: the sequence number is [`SESSION_WINDOW`] or more ahead of the session's
-    /// acknowledgements. The client should acknowledge earlier outcomes and retry with the same
-    /// sequence number.
+    /// Not executed: the sequence number exceeds the session's `acknowledged_below` by
+    /// [`SESSION_WINDOW`] or more. The client should acknowledge earlier outcomes and retry with
+    /// the same sequence number.
     WindowFull,
     /// Not executed: the request id was already used for a different operation.
     RequestIdReused,

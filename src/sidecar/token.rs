@@ -31,8 +31,8 @@ pub(super) async fn read_secret(file: &Path) -> io::Result<Vec<u8>> {
 /// Checks an `Authorization` header against the token in `file`.
 ///
 /// # Errors
-/// `denied` if the token is missing or wrong, always with the same message. `bad_settings` if the
-/// file is unreadable or empty.
+/// Returns `denied` if the request's token is missing or wrong; the message does not reveal which.
+/// Returns `bad_settings` if the file is unreadable or empty.
 pub async fn check(file: &Path, authorization: Option<&[u8]>) -> Result<(), Failure> {
     let expected = read(file).await?;
     let given = authorization.and_then(|given| {

@@ -21,9 +21,11 @@ use super::versions::BUDGET_VERSION;
 use super::writer::Writer;
 use bytes::Bytes;
 
-/// Adds a write to `digest`, which detects a request ID that is reused for a different write.
-/// Digests are stored, so this encoding must never change. The first word identifies the kind of
-/// write. The values 0, 1, 2, 5 and 6 are taken by `operation_digest`.
+/// Hashes a write into `digest`. The digest is stored with the request ID, in order to detect an ID
+/// that is reused for a different write. This encoding must therefore never change.
+///
+/// The first word identifies the kind of write. `operation_digest` already uses the values 0, 1, 2,
+/// 5 and 6.
 pub(super) fn digest(request: &Request, digest: &mut Digest) {
     match request {
         Request::Put { key, value, condition, lease } => {
@@ -131,7 +133,7 @@ impl<E: Engine> Writer<'_, E> {
             }
             Request::RevokeLease(id) => self.revoke(*id).map(written),
             Request::Compact(revision) => {
-                // As in etcd, each compaction must go further than the last.
+                // As in etcd, the revision must be higher than that of the previous compaction.
                 let checked = check_revision(*revision, self.oldest + 1, self.meta.revision);
                 checked.map(|()| self.compact(*revision)).map(|()| written(*revision))
             }
@@ -163,8 +165,9 @@ impl<E: Engine> Writer<'_, E> {
         note: &str,
     ) -> Result<TxnOutcome, Refusal> {
         let id = contender.lease();
-        // The lock key's name contains the lease ID. An existing key of that name is left over from
-        // an earlier lease, and would be mistaken for this client's position in the lock's queue.
+        // The name of the client's lock key contains the lease ID. If that key already exists, it
+        // is left over from an earlier lease with the same ID. Refuse the ID in that case too,
+        // because the client would otherwise inherit the old key's position in the lock's queue.
         if self.lives(id) || self.peek(Space::Keys, contender.key(), |_| ()).is_some() {
             return Err(Refusal::LeaseExists);
         }

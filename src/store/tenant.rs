@@ -10,8 +10,9 @@ pub(crate) const LOCAL: &str = "local";
 /// The prefix of the user names for other Unix accounts on a node's host.
 const ACCOUNT: &str = "unix:";
 
-/// Returns the tenant name of a person. A person called `local` becomes `person:local`, to differ
-/// from `LOCAL`. That cannot collide with another person, because real names contain no colon.
+/// Returns the tenant name of a person. A person called `local` becomes `person:local`, so as not
+/// to be confused with `LOCAL`. No other person can have that name, because a person's name cannot
+/// contain a colon.
 pub(crate) fn person_name(name: &str) -> &str {
     if name == LOCAL { "person:local" } else { name }
 }
@@ -22,7 +23,8 @@ pub(crate) fn person_name(name: &str) -> &str {
 pub(crate) struct Tenant {
     /// The user that authenticated to the node.
     pub(crate) certificate: Arc<str>,
-    /// The sidecar's user. The name is not verified: any certificate may claim any name.
+    /// The sidecar's user. The node does not verify this name, so any authenticated client can
+    /// claim to act for any user.
     pub(crate) user: Option<LoginName>,
 }
 
@@ -97,17 +99,21 @@ pub(crate) struct Stake {
 }
 
 impl Stake {
-    /// The usual value for the `times` parameter of `is_below`. A tenant may then hold eight times
-    /// as much as remains free: 8/9 of the table if it is alone, or 8/17 each for two tenants.
+    /// The usual value for the `times` parameter of `is_below`. A tenant's usage may then grow to
+    /// eight times the table's remaining free capacity. For example, a single tenant can fill 8/9
+    /// of the table, which leaves 1/9 free. Two equally busy tenants can fill 8/17 each, which
+    /// leaves 1/17 free.
     pub(crate) const USUAL_TIMES: u64 = 8;
 
     pub(crate) fn alone(own: u64) -> Stake {
         Stake { own, of_certificate: own }
     }
 
-    /// Returns whether the tenant may use more: the mean of `own` and `of_certificate` must be
-    /// below `times × free`. The heaviest users therefore reach their limit first, which leaves
-    /// capacity for other users and certificates.
+    /// Returns whether the tenant may use more of the table, whose remaining capacity is `free`.
+    /// The mean of `own` and `of_certificate` must be below `times × free`.
+    ///
+    /// This threshold falls as the table fills. The heaviest users therefore reach it first, which
+    /// leaves capacity for other users and certificates.
     pub(crate) fn is_below(self, times: u64, free: u64) -> bool {
         self.own.midpoint(self.of_certificate) < free.saturating_mul(times)
     }

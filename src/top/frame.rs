@@ -88,8 +88,8 @@ pub(super) fn draw(view: &mut View, area: Rect, is_live: bool) -> Buffer {
 }
 
 /// Splits `area` from top to bottom into parts with the given heights, clipping the parts that do
-/// not fit. This avoids ratatui's `Layout`, whose constraint solver takes longer than all the
-/// drawing.
+/// not fit. ratatui's `Layout` could do this too, but its constraint solver takes longer than
+/// drawing the whole frame.
 pub(super) fn stacked<const N: usize>(mut area: Rect, heights: [u16; N]) -> [Rect; N] {
     heights.map(|height| {
         let part = Rect { height: height.min(area.height), ..area };
@@ -192,8 +192,8 @@ pub(super) fn grouped(number: u64) -> String {
     }
 }
 
-/// Creates a table cell. Control characters are escaped here, even if the node that sent the text
-/// should already have escaped them.
+/// Creates a table cell, and escapes any control characters in `text`. The node that sent the text
+/// should already have escaped them, but this function does not rely on that.
 pub(super) fn cell(text: impl AsRef<str>) -> Span<'static> {
     Span::raw(one_line(text.as_ref()))
 }

@@ -6,11 +6,13 @@
 //! * russh's session loop does not read while it flushes. If both ends have more to send than the
 //!   kernel's buffers hold, they deadlock. The wrapper therefore buffers the data that the kernel
 //!   does not accept, so the loop can keep reading. Every later read, write or flush also drains
-//!   this buffer, and a write only waits when the buffer is full. A buffer that can hold a full SSH
-//!   window for every channel never fills up. Such a buffer at one end is enough to prevent the
-//!   deadlock.
+//!   this buffer, and a write only waits when the buffer is full.
 //! * russh makes two system calls to read each packet. With read-ahead, one call reads many
 //!   packets.
+//!
+//! SSH flow control allows each channel only one window of outstanding data. A write buffer with
+//! space for one window per channel therefore never fills up. Only one end of the connection needs
+//! such a buffer: that end always keeps reading, so the other end's writes complete too.
 //!
 //! A [`SocketControl`] can throttle reads for backpressure (see [`BRAKE_PAUSE`] and
 //! `server/channel.rs`). It can also abort the connection by making the stream fail, which is the
@@ -48,8 +50,8 @@ const HANG_UP: Duration = Duration::from_secs(2);
 /// short enough that the connection's other channels are barely affected.
 pub(super) const BRAKE_PAUSE: Duration = Duration::from_millis(2);
 
-/// The pause between reads during backpressure if the node is low on memory. The longer pause
-/// leaves the client's data in the kernel's buffers.
+/// The pause between reads during backpressure if the node is low on memory. With a longer pause,
+/// more of the client's data waits in the kernel's buffers instead of in this process's memory.
 pub(super) const TIGHT_BRAKE_PAUSE: Duration = Duration::from_millis(50);
 
 /// A write buffer that has grown beyond this capacity is freed once it is empty.
@@ -134,7 +136,7 @@ pub(super) struct Socket<S> {
     behind: Vec<u8>,
     behind_from: usize,
     behind_max: usize,
-    /// Accounts for the memory of the write buffer `behind` while it holds data.
+    /// Charges the write buffer (`behind`) to the connection's memory budget while it holds data.
     held: Option<Reservation>,
     control: SocketControl,
     cut: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -207,9 +209,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         taken
     }
 
-    /// Polls `work`, or fails if the connection has been aborted. Checking for an abort is cheap,
-    /// but registering a waker for it is not. The waker is therefore only registered if `work` is
-    /// pending and the same waker is not registered already.
+    /// Polls `work`, or fails if the connection has been aborted.
+    ///
+    /// If `work` is pending, the task must also be woken by a later abort. Registering a waker for
+    /// that is expensive, so it is skipped if `work` is ready or the same waker is already
+    /// registered.
     fn unless_cut<T>(
         &mut self,
         context: &mut Context<'_>,

@@ -22,20 +22,24 @@ use tokio::sync::Mutex;
 /// How long collected statistics are cached.
 pub(super) const SHARED_FOR: Duration = Duration::from_millis(500);
 
-/// How long a refresh waits for the peers. This is enough for an SSH login on a local network. A
-/// late response appears in the next refresh.
+/// How long one refresh of the statistics waits for the peers' responses. This is enough for an SSH
+/// login on a local network. A response that arrives later is shown by the next refresh.
 const PEERS_LIMIT: Duration = Duration::from_millis(300);
 
 /// The maximum number of peers queried per refresh. It exceeds the number of voters in any cluster.
 const PEERS_MAX: usize = 16;
 
-/// The maximum number of peers queried for per-user statistics (a census). It is higher than
-/// `PEERS_MAX`, because a census also covers the nodes that only forward client requests.
+/// The maximum number of peers queried for a *census*, which collects statistics about each user.
+/// It is higher than `PEERS_MAX`, because a census also covers the nodes that only forward client
+/// requests.
 const CENSUS_PEERS_MAX: usize = 64;
 
-/// How many times a census waits `PEERS_LIMIT` for a peer. A census waits longer than a refresh
-/// does, because it cannot show a late response afterwards. It is also typically requested when the
-/// cluster is under load, and peers are slow.
+/// How many times a census queries a peer that has not responded. Each attempt waits up to
+/// `PEERS_LIMIT`.
+///
+/// A census is more patient than a regular refresh for two reasons. It has no next refresh that
+/// could show a late response. And it is typically requested when the cluster is under load, so
+/// that peers are slow.
 const CENSUS_TRIES: usize = 4;
 
 const READS: [&str; 2] = ["get", "list"];

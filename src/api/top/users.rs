@@ -34,9 +34,9 @@ impl<B: Backend> Executor<B> {
         rows_max: usize,
         deadline: Instant,
     ) -> Result<UsersReport, Failure> {
-        // Use a separate task, because the census takes a lock that all clients share. This future
-        // is not polled while its client reads no output, and must not hold the lock during that
-        // time.
+        // The census takes a lock that all clients share, so run it in a separate task. The current
+        // future is not polled while its client stops reading output. If it held the lock at that
+        // point, it would block the other clients.
         let (samples, backend) = (Arc::clone(&self.samples), self.backend().clone());
         let gathering = tokio::spawn(async move { shared_census(&samples, &backend).await });
         let late = || Failure::new(Code::Busy, "the users were not counted in time", "try again");
@@ -48,9 +48,9 @@ impl<B: Backend> Executor<B> {
         Ok(self.workers.run(access.tenant(), move || census.report(own.as_deref(), rows_max)).await)
     }
 
-    /// Returns this node's statistics as JSON. The per-tenant statistics are included only if
-    /// `asker` is another node, because clients without the admin permission can also make this
-    /// request.
+    /// Returns this node's statistics as JSON. Any client can make this request, even without the
+    /// admin permission. The per-tenant statistics are therefore included only if `asker` is
+    /// another node.
     pub(in crate::api) async fn sample_for(&self, asker: &Principal) -> Vec<u8> {
         #[derive(serde::Serialize)]
         struct ForPeer {
@@ -93,8 +93,9 @@ async fn shared_census(samples: &Samples, backend: &impl Backend) -> Option<Arc<
     Some(census)
 }
 
-/// Counts the leases of each tenant. This request is expensive, so it runs under the node's own
-/// identity. Otherwise the operator who requests the report would appear as its busiest tenant.
+/// Counts the leases of each tenant. Counting is expensive, so its cost is attributed to the node
+/// itself. If the cost were attributed to the operator who requests the report, the report would
+/// show that operator as the busiest tenant.
 async fn count_leases(backend: &impl Backend) -> Option<Vec<LeaseCount>> {
     let ((sender, answer), deadline) = (oneshot::channel(), Instant::now() + LEASES_LIMIT);
     let reply = |answer| drop(sender.send(answer));

@@ -20,7 +20,7 @@ use crate::wire::show::escape::visible;
 use serde_json::{Value, json};
 use std::fmt::Display;
 
-/// Exit status of a plan with changes in it.
+/// The exit status if the plan contains changes.
 pub(super) const CHANGES_PENDING: u8 = 2;
 
 pub(super) const REPAIR: &str = "a program is missing or damaged; a new plan follows its repair";
@@ -96,13 +96,13 @@ pub(super) fn make_plan(
     Ok((plan, facts))
 }
 
-/// Adds the work that earlier runs have left unfinished to the plan's notes.
+/// Adds a note to the plan for each operation that an earlier `paxos-ctl` command did not finish.
 pub(super) fn note_unfinished(cluster: &Cluster, plan: &mut Plan) {
     plan.unfinished = unfinished_work(cluster);
     plan.notes.extend_from_slice(&plan.unfinished.notes);
 }
 
-/// Adds a note to the plan if it replaces the binary on any node.
+/// If the plan replaces the binary on any node, adds a note about that change.
 pub(super) fn note_program(cluster: &Cluster, facts: &Facts, plan: &mut Plan) {
     let mut sending = plan.steps.iter().filter(|step| step.action == Action::SendProgram);
     if sending.any(|step| changes_any(cluster, facts, &step.nodes)) {

@@ -17,7 +17,7 @@ pub(crate) struct Reply {
 
 pub(crate) fn print(reply: &Reply, format: Format) -> u8 {
     let text = match format {
-        // The command has already streamed its output.
+        // A null result means that the command has already printed its output while it ran.
         Format::Json if reply.json.is_null() => String::new(),
         Format::Json => format!("{}\n", answer(reply.json.clone())),
         Format::Table => harmless(&reply.text),

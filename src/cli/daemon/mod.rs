@@ -64,12 +64,13 @@ use tracing::{error, info};
 /// How often each async runtime sends a heartbeat to the watchdog.
 const RUNTIME_TURN: Duration = Duration::from_millis(100);
 
-/// How long a runtime may delay a ready task before the watchdog reports a stall. Even handshakes
-/// and large responses take only milliseconds.
+/// How long a runtime may delay a ready task before the watchdog reports a stall. The limit is
+/// generous: even expensive work, such as a handshake or a large response, occupies a runtime for
+/// only milliseconds.
 const RUNTIME_TURN_MAX: Duration = Duration::from_secs(2);
 
-/// Runs a node in the foreground and returns the exit status. If the keys or the genesis file are
-/// missing, waits for them if `waits_for_keys` is set, and fails otherwise.
+/// Runs a node in the foreground and returns the exit status. A node normally fails to start if its
+/// keys or its genesis file are missing. With `waits_for_keys`, it waits for them instead.
 pub fn run(config: &Path, waits_for_keys: bool) -> u8 {
     run_on(config, waits_for_keys, Arc::new(Kernel))
 }
@@ -127,14 +128,15 @@ pub(super) fn refuse_huge_pages() {
 
 fn complain(failure: &Failure) -> u8 {
     error!("{}", failure.message);
-    // Flush the log first, because `print_failure` writes directly to standard error.
+    // Write out the queued log lines first. `print_failure` bypasses that queue, so its message
+    // would otherwise appear before them.
     log_lines::flush(LOG_LINES_MAX);
     output::print_failure(failure, Format::Table)
 }
 
-/// Converts a settings error into a failure. The failure's exit code controls whether the
-/// supervisor restarts the node: it does after a transient disk error, but not after any other
-/// settings error.
+/// Converts a settings error into a failure. The failure's exit code tells the supervisor whether
+/// to restart the node. The node is restarted only if a transient disk error prevented it from
+/// reading the settings.
 fn no_settings(error: &SettingsError) -> Failure {
     match error {
         SettingsError::Read { path, source } if may_pass(source) => {
@@ -217,7 +219,7 @@ async fn serve(
     threads.workers().spawn(take_up_files(hangup, Arc::clone(&keyring), live));
     let node = spawn_vital(async move {
         let driver = Box::pin(runner.run()).await;
-        // Dropping the log flushes it.
+        // Dropping the driver flushes the write-ahead log, which blocks on the disk.
         tokio::task::spawn_blocking(move || drop(driver)).await
     });
     follow_members(contacts, hints(&settings), links, keyring);
@@ -226,7 +228,8 @@ async fn serve(
     let beat = watchdog.watch(local::watched());
     let socket = threads.workers().spawn(sockets::serve(socket, accounts, Api::clone(&api), beat));
     let version = &Build::own().version;
-    // Enable graceful shutdown first, because a stop signal may directly follow the ready report.
+    // Enable graceful shutdown before reporting that the node is ready, because a stop signal may
+    // arrive immediately after that report.
     let told_to_stop = stop_signals.node_runs();
     health.enter(Stage::Runs(handle.clone()));
     info!(node = %settings.node, addresses = ?listening, version, "{READY}");
@@ -241,7 +244,8 @@ async fn serve(
     ended
 }
 
-/// Assigns the client threads to the SSH server, and registers each runtime with the watchdog.
+/// Gives the SSH server the threads on which to serve clients, and registers each async runtime
+/// with the watchdog.
 fn spread_and_watch(server: &Server, threads: &Threads, watchdog: &Watchdog) {
     let turn = |name| turn_with_the_runtime(watchdog.watch(watched_runtime(name)));
     threads.server().spawn(turn(RUNTIME_LOOP.to_owned()));

@@ -30,7 +30,7 @@ use std::process::Stdio;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use zeroize::Zeroizing;
 
-/// The same limit as in OpenSSH.
+/// The maximum length of a passphrase, which is the same as in OpenSSH.
 const PASSPHRASE_BYTES_MAX: usize = 1024;
 
 /// How often the prompt checks whether a signal has asked the command to stop.
@@ -138,14 +138,16 @@ fn on_terminal(mut terminal: File, question: &str) -> Result<Passphrase, Unasked
         terminal.write_all(question.as_bytes())?;
         let codes = quiet.special_codes.clone();
         let key = |byte| match byte {
-            // Ignore NUL first. A disabled control key has the code 0, so NUL would match it below.
+            // The terminal settings use the code 0 for a disabled control key. Handle NUL first, so
+            // that it is not mistaken for such a key below.
             0 => Key::Nothing,
             _ if byte == codes[SpecialCodeIndex::VINTR] => Key::GiveUp,
             _ if byte == codes[SpecialCodeIndex::VQUIT] => Key::GiveUp,
             _ if byte == codes[SpecialCodeIndex::VEOF] => Key::GiveUp,
             _ if byte == codes[SpecialCodeIndex::VERASE] || byte == 8 => Key::Erase,
             _ if byte == codes[SpecialCodeIndex::VKILL] => Key::Anew,
-            // Ctrl-W clears the whole line, because the user cannot see word boundaries.
+            // Ctrl-W normally erases one word. Here it clears the whole line, because the user
+            // could not see how much was erased.
             _ if byte == codes[SpecialCodeIndex::VWERASE] => Key::Anew,
             _ if byte == codes[SpecialCodeIndex::VSUSP] => Key::Nothing,
             _ => Key::Other,
@@ -192,7 +194,8 @@ fn be_quiet(terminal: &File) -> io::Result<Termios> {
     quiet.input_modes.remove(InputModes::IXON);
     quiet.special_codes[SpecialCodeIndex::VMIN] = 1;
     quiet.special_codes[SpecialCodeIndex::VTIME] = 0;
-    // Save the old settings before changing them, because a signal may arrive at any time.
+    // Save the old settings before changing them, so that the signal handling thread can restore
+    // them whenever a signal arrives.
     *echo = Echo::Off(terminal.try_clone()?, Box::new(before));
     make(terminal, &quiet)?;
     Ok(quiet)
@@ -224,8 +227,8 @@ fn take_back(next: Echo) -> Option<File> {
         return None;
     }
     let Echo::Off(terminal, before) = std::mem::replace(&mut *echo, next) else { return None };
-    // Restore the settings only in the foreground. A background process does not own the terminal,
-    // and would be stopped by SIGTTOU.
+    // Restore the settings only if this process is in the foreground. A background process that
+    // changed the terminal's settings would be stopped by SIGTTOU.
     if tcgetpgrp(terminal.as_fd())
         .is_ok_and(|group| Some(group) == crate::cli::process_group::own_group())
     {
@@ -255,8 +258,10 @@ fn before_last(line: &[u8]) -> usize {
     line.iter().rposition(|byte| byte & 0xc0 != 0x80).unwrap_or(0)
 }
 
-/// Reads a line. A line that is too long is consumed and returned as empty. `look` is called before
-/// each read, and can discard the input so far by returning [`io::ErrorKind::Interrupted`].
+/// Reads a line. If the line is too long, reads it to its end and returns an empty line.
+///
+/// `look` is called before each read. If it returns [`io::ErrorKind::Interrupted`], the input so
+/// far is discarded, and reading continues.
 fn line_of(
     source: &mut (impl Read + AsFd),
     key: impl Fn(u8) -> Key,

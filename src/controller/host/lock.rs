@@ -2,24 +2,26 @@
 //!
 //! The lock is held by a *run*, which is one execution of a `paxos-ctl` command. The holder renews
 //! the lock every [`RENEW_EVERY`]. The lock expires after [`TTL`] without a renewal, or as soon as
-//! the holder's process on this host exits. So a controller whose machine fails blocks others for
-//! half a minute.
+//! the holder's process on this host exits. So if a controller's machine fails, other controllers
+//! have to wait for half a minute.
 //!
 //! The file is read and written only under `flock`, which serialises concurrent attempts. Releasing
-//! the lock does not delete the file. If it did, a controller waiting on the deleted file and a
-//! controller that created a new file could both succeed.
+//! the lock does not delete the file. Otherwise one controller could get the `flock` on the deleted
+//! file while another created and locked a new file, and both would believe that they hold the
+//! lock.
 //!
 //! # Losing the lock
 //!
 //! A stalled controller can lose the lock, either through expiry or because another controller
-//! takes it by force. The stalled process may still be alive and trying to renew. Before each
-//! change it must therefore call [`HostLock::renew`], which reports whether it still holds the
-//! lock. The lock can also be lost between that check and the change. Two controllers may then
-//! execute the same steps, which is safe because the steps are idempotent.
+//! takes it by force. The stalled controller may later continue without knowing this. Before each
+//! change, a controller must therefore call [`HostLock::renew`], which reports whether it still
+//! holds the lock. The lock can also be lost between that check and the change. Two controllers may
+//! then execute the same steps, which is safe because the steps are idempotent.
 //!
-//! A run that has lost the lock to another run can never reacquire it, because its view of the host
-//! may be stale. To enforce this, the file records the last holder even while the lock is free, and
-//! a run sets `comes_again` when it tries to reacquire the lock.
+//! A run that has lost the lock to another run can never reacquire it, because the other run may
+//! have changed the host. To enforce this, the file records the last holder even while the lock is
+//! free. A run sets `comes_again` when it tries to reacquire the lock, and such a request is
+//! refused if the last holder was a different run.
 
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
@@ -161,8 +163,8 @@ fn began(pid: u32) -> Option<u64> {
 pub struct Locks(Mutex<BTreeMap<PathBuf, HostLock>>);
 
 impl Locks {
-    /// Acquires a lock with [`HostLock::acquire`] and stores the guard. Returns `None` on success,
-    /// or the run that prevented it.
+    /// Acquires a lock with [`HostLock::acquire`] and stores the guard. Returns `None` on success.
+    /// If the lock is refused, returns a description of the conflicting run.
     pub fn acquire(&self, path: &Path, holder: &LockOwner) -> io::Result<Option<Busy>> {
         let again = self.held().get(path).is_some_and(|lock| lock.run == holder.run);
         let holder = LockOwner { comes_again: holder.comes_again || again, ..holder.clone() };

@@ -1,5 +1,7 @@
-//! The `.gitignore` in a keys directory: the inventory may be in a git repository, and `git add .`
-//! must not add the keys next to it.
+//! Manages the `.gitignore` in a keys directory.
+//!
+//! The keys directory may be next to an inventory that is kept in a git repository. The
+//! `.gitignore` prevents `git add .` from adding the keys to that repository.
 
 use super::KeysError;
 use std::fs::{self, File};
@@ -21,8 +23,9 @@ pub(crate) fn hide(directory: &Path) -> Result<(), KeysError> {
     }
 }
 
-/// Deletes the `.gitignore` of a destroyed cluster, unless the user has edited it. Also removes it
-/// from `left`, the list of leftover files, and deletes the directory if it is now empty.
+/// Deletes the `.gitignore` after a cluster has been destroyed, unless the user has edited the
+/// file. `left` lists the files that remain in `directory`, and is updated accordingly. If the
+/// directory is then empty, it is deleted too.
 pub(crate) fn forget(directory: &Path, left: &mut Vec<PathBuf>) -> io::Result<()> {
     let path = directory.join(NAME);
     if !fs::read(&path).is_ok_and(|text| text == TEXT.as_bytes()) {

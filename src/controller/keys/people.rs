@@ -15,11 +15,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// Lifetime of the operator's certificate, which `paxos-ctl` itself uses.
 const OPERATOR_LIFETIME: Duration = DAY.saturating_mul(30);
 
-/// The operator's certificate is renewed when less than this remains.
+/// The operator's certificate is renewed when it will expire within this time.
 const OPERATOR_RENEW_LEFT: Duration = DAY.saturating_mul(7);
 
-/// Other certificates are renewed in the last third of their lifetime, like node certificates. This
-/// leaves time for many retries.
+/// All certificates except the operator's are renewed in the last `1 / RENEW_LEFT_PART` of their
+/// lifetime, as node certificates are. This leaves time for many retries if a renewal fails.
 const RENEW_LEFT_PART: u32 = 3;
 
 /// Maximum lifetime of a person's certificate. For longer access, list a plain public key in the
@@ -113,14 +113,16 @@ impl ClusterKeys {
 }
 
 impl Issuer {
-    /// Issues the operator's certificate, and creates the key if necessary, unless the existing
-    /// certificate is current. Returns whether a certificate was issued.
+    /// Issues a new certificate for the operator, unless the existing certificate is valid and not
+    /// due for renewal. Creates the operator's key if necessary. Returns whether a certificate was
+    /// issued.
     pub fn ensure_operator(&self, now: SystemTime) -> Result<bool, KeysError> {
         self.ensure_operator_for(now, OPERATOR_RENEW_LEFT)
     }
 
-    /// Like [`Issuer::ensure_operator`], but keeps a certificate with more than `left` remaining.
-    /// Urgent commands such as revocation pass zero.
+    /// Like [`Issuer::ensure_operator`], but keeps the existing certificate if it will stay valid
+    /// for longer than `left`. Urgent commands such as revocation pass zero, so that they replace
+    /// the certificate only if it is unusable.
     pub(crate) fn ensure_operator_for(
         &self,
         now: SystemTime,
@@ -222,13 +224,15 @@ impl Issuer {
             return Ok(false);
         }
         let signed = self.sign_again(&[(name.to_owned(), old)], |old| renewed(old, now))?;
-        // Nothing was signed if the certificate in this file was issued to a different name.
+        // `sign_again` skips a certificate if the name inside it does not match its file name.
         if signed.is_empty() { Err(KeysError::NotIssued(name.to_owned())) } else { Ok(true) }
     }
 
-    /// Re-signs certificates from another CA with the current CA, and returns their owners' names.
-    /// Permissions and validity dates are preserved, so later renewals keep the original lifetime.
-    /// Revoked and expired certificates are skipped.
+    /// Reissues the certificates that were not signed by the current CA, and returns their owners'
+    /// names. Revoked and expired certificates are skipped.
+    ///
+    /// Each new certificate has the same permissions and validity dates as the old certificate. The
+    /// start date is kept too, because a later renewal derives the lifetime from the two dates.
     pub(crate) fn recertify_people(&self, now: SystemTime) -> Result<Vec<String>, KeysError> {
         let mut outdated = self.keys.valid_people(now)?;
         outdated.retain(|(_, old)| !self.keys.serves(CaRole::Operator, old));

@@ -2,12 +2,15 @@
 //! and observed state. A plan never initializes a cluster twice, and never removes a member without
 //! `--remove`.
 //!
-//! `planner` produces a `step` for each action and a `blocker` for each obstacle. `access` plans
-//! permissions, `member_plan` plans membership changes, and `sidecars` plans sidecars. `drift`
-//! finds differences that a deployment cannot fix. `scale` chooses the voters, and `first_raise`
-//! chooses a new cluster's version. `rehearsal` finds steps that the running cluster would refuse.
-//! `settings` lists the settings that the steps change, and `limits` warns about limits that
-//! cannot match.
+//! * `planner` builds the plan. `step` defines its actions, and `blocker` defines the problems that
+//!   prevent a deployment.
+//! * `access` plans permissions, `member_plan` plans membership changes, and `sidecars` plans
+//!   sidecars.
+//! * `drift` finds differences from the inventory that a deployment cannot fix.
+//! * `scale` chooses the voters, and `first_raise` chooses a new cluster's version.
+//! * `rehearsal` finds steps that the running cluster would refuse.
+//! * `settings` lists the settings that the steps change.
+//! * `limits` warns about quotas and rate limits that will probably never apply to any key or user.
 
 pub(crate) mod access;
 pub(crate) mod blocker;

@@ -6,8 +6,10 @@
 //! rationale and measurements.
 //!
 //! `tree` implements the map, and `tree_keys` defines the layout of its keys. The *outcomes* space,
-//! which caches command results for clients that retry, uses `queues` instead. [`old_views`] limits
-//! the memory that slow readers keep alive.
+//! which caches command results for clients that retry, uses `queues` instead.
+//!
+//! While a slow reader holds an old snapshot, the rows that have since been replaced cannot be
+//! freed. [`old_views`] limits this memory.
 
 pub(crate) mod old_views;
 mod queues;
@@ -35,7 +37,7 @@ pub struct MemoryEngine {
     /// Size of the keys and values of each space.
     bytes: [u64; Space::COUNT],
     rows: u64,
-    /// The cumulative memory of all rows that have been replaced or deleted.
+    /// The total size in memory of all rows that have ever been replaced or deleted. It only grows.
     replaced: u64,
     old_views: Arc<OldViews>,
 }
@@ -284,8 +286,8 @@ mod tests {
             Operation::put(Bytes::from_static(b"key"), vec![1; bytes].into(), Condition::Always)
         };
         apply(Operation::OpenSession { nonce: 7 });
-        // From here on, each command's cached result replaces that of the previous command, so only
-        // the key changes the store's size.
+        // The store also caches the result of each command. From here on, each result replaces the
+        // previous result, so the store's size changes only by the size of the key's row.
         let delete = || Operation::delete(Bytes::new(), Condition::Always);
         let (empty, growth) = apply(delete());
         let row = |bytes: u64| 3 + 24 + bytes + MemoryEngine::ROW_OVERHEAD;

@@ -1,9 +1,10 @@
 //! An ordered map of byte strings, optimized for rows that are inserted and removed in key order.
 //! It stores *outcomes*, which are the cached results of each client session's commands.
 //!
-//! Keys with the same first eight bytes share a ring buffer. Appending to a ring and removing its
-//! first row need no search and no allocation. Other insertions and removals shift the rows of the
-//! ring. Clones share the rings, and copy them on write.
+//! Rows whose keys have the same first eight bytes are stored in the same ring buffer, called a
+//! *ring*. Two operations need neither a search nor an allocation: appending a row to a ring, and
+//! removing its first row. Other insertions and removals shift the rows of the ring. Clones share
+//! the rings, and copy them on write.
 
 use smallvec::SmallVec;
 use std::cmp::Ordering;
@@ -19,7 +20,8 @@ type Ring = VecDeque<(Short, Short)>;
 /// A ring is never shrunk below this capacity.
 const KEPT_CAPACITY: usize = 64;
 
-/// An ordered map for rows that are added and removed in key order. No ring is empty.
+/// An ordered map for rows that are added and removed in key order. A ring is removed as soon as it
+/// becomes empty.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Queues(Arc<BTreeMap<u64, Arc<Ring>>>);
 

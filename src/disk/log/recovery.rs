@@ -3,11 +3,14 @@
 //! A single pass verifies, decodes and replays each record, holding one block of records in memory
 //! at a time.
 //!
-//! Old segment files may have been deleted, and a crash during deletion can leave some of them
-//! behind (see [`super::retention`]). Replay can start at segment 1 or at any segment with a
-//! *checkpoint*, which summarizes the earlier segments. It starts at the oldest such segment, and
-//! restarts after each missing or damaged segment. If the replayed records show that a skipped
-//! segment was still needed, recovery fails without modifying the log.
+//! Obsolete segment files are deleted (see [`super::retention`]). A crash during deletion can leave
+//! some of them behind, so the older segments may have gaps.
+//!
+//! Replay can start at segment 1, or at any segment with a *checkpoint*, which summarizes the
+//! earlier segments. It starts at the oldest such segment. If it finds a missing or damaged
+//! segment, it discards what it has replayed and starts over at the next checkpoint. If the
+//! replayed records then show that a skipped segment was still needed, recovery fails without
+//! modifying the log.
 
 use super::FrameLocation;
 use super::index::SlotIndex;
@@ -103,8 +106,9 @@ pub(crate) fn read(
     Ok((replayed, Some(last)))
 }
 
-/// Replays one segment on top of the state `before`. Returns `None` if there is no earlier state
-/// and replay cannot start at this segment.
+/// Replays one segment. `before` is the result of replaying the preceding segments, if any. Without
+/// `before`, the segment must be segment 1 or have a checkpoint; otherwise this function returns
+/// `None`.
 fn go_on(
     directory: &Path,
     before: Option<Replayed>,

@@ -16,20 +16,22 @@
 //!
 //! To distinguish the two, a new segment is filled with a *pattern*, in which each aligned 8-byte
 //! word is a function of its offset and the segment's random seed. The unwritten parts of a torn
-//! block still contain the pattern, whereas corruption does not recreate it. The trailer is the
-//! bitwise complement of the pattern, so even a tear within the last few bytes is detected. A
-//! client cannot imitate the pattern in a value without knowing the seed.
+//! block still contain the pattern, whereas corruption does not recreate it. A client cannot
+//! imitate the pattern in a value without knowing the seed.
 //!
-//! As a result, each segment is written twice. In return, the file's size and extents never change,
-//! so a sync needs no file system journal commit.
+//! A block's trailer is the bitwise complement of the pattern that it overwrites. Each of its bytes
+//! thus shows whether it was written, so even a tear within the last word is detected.
+//!
+//! The cost is that each segment is written twice: first with the pattern, and then with blocks. In
+//! return, the file's size and extents never change, so a sync needs no file system journal commit.
 //!
 //! # Versions
 //!
 //! * **Version 1** is the format above.
 //! * In **version 2**, the first block has a single frame with a *checkpoint*, which contains all
-//!   state from earlier segments except values. A checkpoint is not a record and has no log
-//!   position. This version is only used once log truncation is enabled, so an older release can
-//!   read the log for as long as a downgrade is possible.
+//!   state from earlier segments except the values of log entries. A checkpoint is not a record and
+//!   has no log position. Older releases cannot read this version. It is therefore written only
+//!   once log truncation is enabled, by which time a downgrade to those releases is impossible.
 //! * **Version 3** is a [sparse](super::sparse) segment, which avoids the double write for large
 //!   values.
 //! * **Version 4** is a sparse segment with a checkpoint.
@@ -49,7 +51,8 @@ use std::path::{Path, PathBuf};
 /// rewrites it.
 pub(super) const HEADER_BYTES: usize = 4096;
 
-/// The base format version. Each of the two features below adds its value to this number.
+/// The base format version. A segment's version is this number, plus `WITH_CHECKPOINT` if it has a
+/// checkpoint, plus `SPARSE` if it is sparse.
 const PLAIN_VERSION: u32 = 1;
 const WITH_CHECKPOINT: u32 = 1;
 const SPARSE: u32 = 2;
@@ -184,8 +187,8 @@ pub(super) fn fill_with_pattern(seed: u64, offset: u64, buffer: &mut [u8]) {
     }
 }
 
-/// Returns the pattern word for an aligned offset. One round of SplitMix64 makes all words
-/// distinct.
+/// Returns the pattern word for an aligned offset. The word is computed with one round of
+/// SplitMix64, which yields a different word for every offset.
 fn pattern(seed: u64, offset: u64) -> [u8; WORD_BYTES] {
     let mut word = seed.wrapping_add(offset.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -489,7 +492,8 @@ pub(super) fn has_block(seed: u64, offset: u64, range: &[u8]) -> bool {
 }
 
 /// Returns whether part of a block was never persisted. That is the case if any whole word still
-/// contains the pattern, or if the trailer changes to the pattern partway through.
+/// contains the pattern, or if the trailer's first bytes were written and the rest is still
+/// pattern.
 fn shows_pattern(seed: u64, offset: u64, block: &[u8]) -> bool {
     let mut words = block.chunks_exact(WORD_BYTES).enumerate();
     let whole_word =

@@ -1,17 +1,20 @@
 //! Persists what a node has learned about its store's consistency with other nodes.
 //!
 //! Nodes compare digests of their stores to detect divergence. Across restarts, a node must
-//! remember which peers' stores differ from its own, and whether its store is a *copy*, meaning
-//! that it was loaded from a peer's snapshot. The file is in the snapshot directory, and exists
-//! only while there is something to record.
+//! remember which peers' stores differ from its own. It must also remember whether its store is a
+//! *copy*, meaning that it was loaded from a peer's snapshot. A copy inherits any corruption of its
+//! source, so agreement between the two proves nothing.
+//!
+//! The file is in the snapshot directory, and exists only while there is something to record.
 //!
 //! ```text
 //! file   "PAXOSCMP" | slot u64 | source u64 | peer u64 | slot u64 | … | crc32c u32
 //! ```
 //!
-//! All integers are little-endian. The first slot and `source` identify the copied snapshot, and
-//! are 0 if the store is not a copy. Each following pair is a differing peer and the slot of the
-//! comparison. The highest bit of that slot is set if the peer's store was not a copy.
+//! All integers are little-endian. The first `slot` and `source` identify the copied snapshot, and
+//! are 0 if the store is not a copy. Each following pair names a peer whose store differs, and the
+//! slot at which the stores were compared. The highest bit of that slot is set if the peer's store
+//! was not a copy.
 
 use super::folder::{SnapshotFolder, failed};
 use super::reader::SnapshotError;
@@ -38,8 +41,9 @@ const ORIGINAL: u64 = 1 << 63;
 pub struct StoreNotes {
     /// The slot of the snapshot that was copied, and the peer that it came from.
     pub(crate) copy: Option<(Slot, NodeId)>,
-    /// The peers whose stores differ from this store, each with the slot of the comparison. The
-    /// entries are kept until a majority agrees with this store.
+    /// The peers whose stores differ from this store, each with the slot at which they were
+    /// compared. The entries are kept until a majority of the stores have the same digest as this
+    /// store.
     pub(crate) differing: BTreeMap<NodeId, Slot>,
     /// The peers in `differing` whose stores were not copies at the time of the comparison.
     pub(crate) originals: BTreeSet<NodeId>,

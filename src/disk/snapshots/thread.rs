@@ -18,8 +18,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// The watchdog limit for one step of the worker. A step may write and sync 1 MiB, and free the
-/// memory of a large store whose snapshot is complete.
+/// How long one step of the worker may take before the watchdog reports a stall. The longest steps
+/// write and sync 1 MiB, and also free a large in-memory copy of the store after its snapshot has
+/// been written.
 const STEP_MAX: Duration = Duration::from_secs(5);
 
 /// How long shutdown waits for the current step. Unfinished files are deleted at the next startup.
@@ -97,9 +98,11 @@ pub fn open_stepped(
 }
 
 impl DiskSnapshots {
-    /// Loads the newest valid snapshot at or below `up_to`, or returns `None` if there is no
-    /// snapshot. If all snapshots are damaged but another learner can supply the data, loads only
-    /// the metadata of the newest. This blocks on the disk, so it is only for startup.
+    /// Loads the newest valid snapshot at or below slot `up_to`, or returns `None` if there is no
+    /// snapshot. This blocks on the disk, so it is only for startup.
+    ///
+    /// If all snapshots are damaged, the node may still be able to fetch the store's data from
+    /// another learner. In that case, only the metadata of the newest snapshot is loaded.
     ///
     /// # Errors
     /// Fails if snapshots exist but none is usable.
@@ -109,13 +112,13 @@ impl DiskSnapshots {
         loaded
     }
 
-    /// Durably removes the snapshots after `chosen`, the slot up to which the log is known to be
-    /// chosen.
+    /// Durably removes the snapshots that are ahead of the log, that is, after `chosen`, the last
+    /// slot that the log records as chosen.
     ///
-    /// Such a snapshot was received from a peer, but the node stopped before its log recorded the
-    /// installation. Keeping it would be dangerous: if an operator forces a recovery from a lost
-    /// quorum, the cluster may choose new values for those slots, which the snapshot would
-    /// contradict.
+    /// Such a snapshot exists if the node received it from a peer, but stopped before recording its
+    /// installation in the log. Keeping it would be dangerous. If an operator forces a recovery
+    /// from a lost quorum, the cluster may choose new values for the slots after `chosen`. The
+    /// snapshot would still reflect the old values.
     ///
     /// # Errors
     /// Fails if the files cannot be removed.

@@ -9,20 +9,23 @@
 //! The node that receives a write enforces the budget. The state machine must not enforce it,
 //! because nodes with different settings would diverge.
 //!
-//! Below cluster version 4, waiting does not free any ids: the newest ids never expire, and older
-//! ids are evicted only by new writes. At those versions, ids therefore never count towards the
-//! store limit, and a new id is always admitted if it evicts an old id.
+//! Below cluster version 4, the newest ids never expire, and older ids are evicted only by new
+//! writes. If ids could block all writes there, they would never be evicted, and writes would stay
+//! blocked. At those versions, ids therefore do not count towards the store limit, and a new id is
+//! always admitted if it evicts an old id.
 //!
-//! A *tenant* is a client certificate, or one user behind a certificate. As the ids approach their
-//! limit in bytes or in number, writes are refused in this order (see [`Stake`]):
+//! A *tenant* is a client certificate, or one of several users who share a certificate. The ids are
+//! limited both in bytes and in number. As they approach either limit, writes are refused in this
+//! order (see [`Stake`]):
 //!
 //! 1. Ordinary writes of the tenants that hold the most ids.
-//! 2. Lock releases of those tenants.
+//! 2. Writes with which those tenants release locks.
 //! 3. Writes of *light users*, which are tenants that hold few ids.
 //!
-//! A client with its own session needs no stored ids. Instead, the session stores the outcome of
-//! each write until the client acknowledges it. While these outcomes use too much memory, a write
-//! is admitted only if its session or its tenant has few stored outcomes.
+//! A client can instead open its own session and number its writes, in which case no ids are
+//! stored. The session stores the outcome of each write until the client acknowledges that outcome.
+//! While these outcomes use too much memory, a write is admitted only if its session or its tenant
+//! has few stored outcomes.
 
 use super::ledger::Ledger;
 use crate::disk::engine::MemoryEngine;
@@ -47,31 +50,33 @@ const BORROWED_PART: u64 = 2;
 /// excess is `store limit / EXCESS_PART`.
 const EXCESS_PART: u64 = 16;
 
-/// Writes that add data are refused slightly early, so that `store limit / KEPT_FREE_PART` bytes
-/// are always left for new ids.
+/// Writes that add data are refused before data and ids have used up their combined memory. This
+/// keeps `store limit / KEPT_FREE_PART` bytes free for new ids.
 const KEPT_FREE_PART: u64 = 128;
 
-/// A tenant may release locks while `ids it holds < RELEASE_TIMES * ids that still fit`.
+/// The limit for writes that release a lock. Such a write is admitted while
+/// `held < RELEASE_TIMES * free`, where `held` is the number of ids that the tenant holds and
+/// `free` is the number of ids that still fit in the budget.
 const RELEASE_TIMES: u64 = 128;
 
 /// A tenant with fewer ids than this is a light user. A client that takes one lock every two
 /// seconds holds about this many ids.
 const FEW_IDS: u64 = 180;
 
-/// A light user may write while `ids it holds < FEW_TIMES * ids that still fit` (compare
-/// [`RELEASE_TIMES`]). Light users need a limit too, because the holder of one certificate could
-/// invent any number of users.
+/// Like [`RELEASE_TIMES`], but for all writes of a light user. Light users cannot be exempt from
+/// the limit, because user names are not verified. The holder of one certificate could pose as any
+/// number of light users.
 const FEW_TIMES: u64 = 512;
 
-/// A tenant with at most this many stored outcomes is a light user. This is enough for four
-/// concurrent batches, each with the usual number of writes in flight.
+/// A tenant with at most this many stored outcomes is a light user. This is enough to run
+/// `paxos batch` four times concurrently, with the usual number of writes in flight.
 const FEW_OUTCOMES: u64 = 1024;
 
 /// The estimated memory of one id: two rows, each with a UUID and a client name.
 const ID_BYTES: u64 = 400;
 
 /// Stored outcomes may use `max(store limit / 8, OUTCOMES_BYTES_MIN)` bytes. The minimum is enough
-/// for a few sessions that each have as many writes in flight as they may.
+/// for a few sessions, each with the maximum number of writes in flight.
 const OUTCOMES_BYTES_MIN: u64 = 8 << 20;
 
 /// Every session may keep this many outcomes, even when memory is short. With the maximum number of
@@ -141,8 +146,9 @@ impl<'a> IdBudget<'a> {
         ledger: &Ledger,
         now: ClusterTime,
     ) -> Option<Resource> {
-        // Do not check the id budget if the store already has this id. A retry adds no id, and a
-        // client needs to retry in order to learn the outcome of a write that timed out.
+        // Skip the id budget if the write adds no id, because it is a retry or belongs to a
+        // client's own session. A client must be able to retry in order to learn the outcome of a
+        // write that timed out.
         if self.store.has_request_id(id) {
             let has_many = ledger.outcomes(tenant) > FEW_OUTCOMES && !request.is_release();
             let is_full =
@@ -190,13 +196,14 @@ impl<'a> IdBudget<'a> {
         self.store.outcomes().1 > self.outcomes_bytes_max()
     }
 
-    /// Returns whether outcomes have also used up the extra reserve for light users.
+    /// Returns whether stored outcomes exceed their limit by more than `OUTCOMES_BYTES_MIN`. Light
+    /// users may exceed the limit by that much, but no further.
     fn has_far_too_many_outcomes(&self) -> bool {
         self.store.outcomes().1 > self.outcomes_bytes_max() + OUTCOMES_BYTES_MIN
     }
 
-    /// Returns whether the id belongs to a new write whose sequence number is far ahead of the last
-    /// one that its client has acknowledged.
+    /// Returns whether the write with this id is new, and its session has too many unacknowledged
+    /// writes: more than `OUTCOMES_ALWAYS_KEPT`, judging by the sequence numbers in the id.
     fn runs_ahead(&self, scoped_id: &str) -> bool {
         let numbers = ClientSequence::of(scoped_id, self.store.cluster_version());
         let ahead = numbers.map_or(0, |it| it.sequence.saturating_sub(it.acknowledged_below));

@@ -17,11 +17,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of reserved keys that one quota check looks up in the store.
+/// The maximum number of keys that one quota check looks up in the store.
 ///
-/// A key that is being overwritten counts twice: once in the store's total, and once in its
-/// reservation. When a quota is nearly used up, the check looks up the reserved keys and subtracts
-/// this overlap. Keys beyond this limit still count twice.
+/// A key that is being overwritten counts twice towards its quota: the old value in the store's
+/// total, and the new value in a reservation. When a quota is nearly used up, the check corrects
+/// for this by looking up the current size of each key that has a reservation. If there are more
+/// such keys than this limit, the rest still count twice.
 const COMPARED_MAX: usize = 256;
 
 /// The maximum number of keys with a reservation under one quota. It is far above the number of
@@ -85,8 +86,8 @@ impl Quotas {
         &self.prefixes
     }
 
-    /// Updates the metric for the used fraction of each quota. A quota of 0 is omitted, because it
-    /// is meant to forbid all writes under its prefix.
+    /// Updates the metric for the used fraction of each quota. A quota of 0 is omitted. It is meant
+    /// to forbid all writes under its prefix, and has no meaningful fraction.
     pub(crate) fn measure(&self, store: Option<&Store<MemoryEngine>>, metric: &QuotaRatios) {
         let ratios = self.quotas.iter().enumerate().filter_map(|(at, quota)| {
             let prefix = self.prefixes.get(at);
@@ -141,9 +142,11 @@ impl Quotas {
         Ok(())
     }
 
-    /// Reserves space without checking the quotas. Even a write that skips the check needs a
-    /// reservation, because [`Quotas::settle`] runs for every write. It would otherwise release the
-    /// reservation of another write to the same key.
+    /// Reserves space without checking the quotas.
+    ///
+    /// Even a write that skips the check needs a reservation. [`Quotas::settle`] releases one
+    /// reservation per key for every write. If a write had made none, `settle` would release the
+    /// reservation of another pending write to the same key.
     pub(crate) fn promise(&mut self, request: &Request, deadline: Duration) {
         for (key, size) in self.sizes(request) {
             let it = self.promises.entry(key.to_vec()).or_default();

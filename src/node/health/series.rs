@@ -1,23 +1,29 @@
-//! The recent results of one kind of probe, and the rule that decides whether they are slow.
+//! Tracks the recent latencies of one kind of probe, and decides whether they make this node
+//! degraded. A *probe* is a test read or write that a node issues in order to measure its own
+//! service. A probe is *slow* if it takes at least `bound`, which the caller supplies.
 
 use std::time::Duration;
 
-/// A probe has failed once it has been in flight for the default timeout of a request.
+/// A probe counts as failed once it has been in flight for this long. This is the default timeout
+/// of a client's request.
 pub(crate) const FAILS_AFTER: Duration = Duration::from_secs(5);
 
-/// A request that times out after this long shows that the service has failed. It is the default
-/// timeout, less the time that the request may have spent on its way to this node.
+/// A client's request that times out counts as a failure of the service only if it waited at least
+/// this long. This is a little less than the default timeout, because the request may have used
+/// part of its time on the way to this node.
 pub(super) const LONG_TIMEOUT: Duration = Duration::from_millis(4_500);
 
-/// How long the result of a client's request counts. A client that keeps retrying with the default
-/// timeout provides its next result within this time.
+/// How long a client's slow or failed request continues to affect this node's health status. It is
+/// longer than the default timeout, so if the client keeps retrying, the next result arrives before
+/// the previous result expires.
 pub(super) const CLIENT_RESULT_COUNTS: Duration = Duration::from_secs(7);
 
-/// The number of results that are kept. A series recovers when all of them are fast.
+/// The number of recent probes whose results are kept. The node stops being degraded when all of
+/// these probes were fast.
 pub(super) const RESULTS: usize = 3;
 
-/// A series is degraded when this many of its results are slow. One slow probe is normal, for
-/// example after a lost packet.
+/// The node becomes degraded when this many of the recent probes were slow. One slow probe is
+/// normal, for example after a lost packet.
 const SLOW_RESULTS_MIN: usize = 2;
 
 #[derive(Default)]
@@ -26,7 +32,8 @@ pub(super) struct Series {
     started: Option<Duration>,
     /// When the leader last changed, if that happened while the probe was in flight.
     leader_changed: Option<Duration>,
-    /// The time of each recent probe if it was slow, newest first.
+    /// The results of the recent probes, newest first: the duration of a slow probe, or `None` for
+    /// a fast probe.
     slow: [Option<Duration>; RESULTS],
     is_degraded: bool,
     last: Duration,
@@ -68,8 +75,9 @@ impl Series {
         self.is_degraded &= slow > 0;
     }
 
-    /// Discards the results. The probe in flight can still fail, because a cluster whose leader
-    /// keeps changing must not appear healthy.
+    /// Discards the results that were measured under the previous leader. The probe in flight keeps
+    /// its start time, and so still fails after `FAILS_AFTER`. Otherwise a cluster whose leader
+    /// keeps changing would appear healthy.
     pub(super) fn change_leader(&mut self, now: Duration) {
         let (started, leader_changed) = (self.started, self.started.map(|_| now));
         *self = Series { started, leader_changed, last: self.last, ..Series::default() };
@@ -80,22 +88,25 @@ impl Series {
         self.slow.iter().any(Option::is_some)
     }
 
-    /// Returns whether the recent probes were all fast, or the latest ones were all slow.
+    /// Returns whether the results agree: either all recent probes were fast, or the last
+    /// `SLOW_RESULTS_MIN` probes were all slow.
     pub(super) fn is_steady(&self) -> bool {
         !self.has_slow_result() || self.slow[..SLOW_RESULTS_MIN].iter().all(Option::is_some)
     }
 
-    /// Returns the time of the last completed probe, if it exceeded [`FAILS_AFTER`].
+    /// Returns the duration of the last completed probe, if it took [`FAILS_AFTER`] or longer.
     pub(super) fn failed_result(&self) -> Option<Duration> {
         self.slow[0].filter(|took| *took >= FAILS_AFTER)
     }
 
-    /// Returns the time of the last probe, or of the probe in flight if that is longer.
+    /// Returns the duration of the last completed probe or the age of the probe in flight,
+    /// whichever is longer.
     pub(super) fn time(&self, now: Duration) -> Duration {
         self.last.max(self.in_flight(now).unwrap_or_default())
     }
 
-    /// Returns the longest recent time, if the probes make this node degraded.
+    /// If the probes make this node degraded, returns the longest duration among the recent probes
+    /// and the probe in flight. Otherwise returns `None`.
     pub(super) fn degraded_time(&self, now: Duration, bound: Duration) -> Option<Duration> {
         let earlier = self.slow[..RESULTS - 1].iter().flatten().count();
         let is_slow_again = self.waited(now) >= bound && earlier + 1 >= SLOW_RESULTS_MIN;

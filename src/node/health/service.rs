@@ -1,7 +1,9 @@
-//! Measures whether this node can serve requests, whatever the cause of a failure may be.
+//! Measures whether this node can serve requests, by timing *probes*: test reads and writes that
+//! the node issues itself. Probes detect a failure whatever its cause.
 //!
-//! The measurements decide whether the node is degraded or unready. The known faults in `faults`
-//! only explain them, or warn of a problem that has not affected clients yet.
+//! These measurements decide whether the node is degraded or unready. The module `faults` detects
+//! specific problems, but only in order to explain a bad measurement, or to warn before clients are
+//! affected.
 
 use super::read_probe::ReadProbe;
 use super::write_probe::WriteProbe;
@@ -15,8 +17,9 @@ use std::time::Duration;
 /// The default of the setting `probe_slow_after`.
 const SLOW_AFTER_DEFAULT: Duration = Duration::from_millis(1_500);
 
-/// How long a node that neither votes nor may lead keeps probing after its health was requested.
-/// There may be hundreds of such nodes, so continuous probes could overload the leader.
+/// A node that is neither an acceptor nor a proposer sends read probes only for this long after a
+/// request for its health. There may be hundreds of such nodes, so continuous probes could overload
+/// the leader.
 const INTEREST_LASTS: Duration = Duration::from_secs(60);
 
 pub(crate) struct Service {
@@ -27,10 +30,11 @@ pub(crate) struct Service {
     /// The ballot of the last known leader.
     ballot: Option<Ballot>,
     awaits_leader: bool,
-    /// Whether a client's write or renewal has been pending for `slow_after`.
+    /// Whether a client's write or lease renewal has been pending for at least `slow_after`.
     pub(super) has_late_write: bool,
     interest_until: Duration,
-    /// Since when this node has sent its requests through a relay.
+    /// When this node began to use a *relay*: another node that forwards this node's requests to
+    /// the leader. `None` if no relay is in use.
     relayed_since: Option<Duration>,
 }
 
@@ -68,8 +72,9 @@ impl Service {
         let (Some(replica), now) = (node.replica(), node.now()) else { return };
         let status = replica.status();
         if status.leader.is_some() && self.ballot.replace(status.ballot) != Some(status.ballot) {
-            // After an outage, the new leader has to serve several fast reads in a row. This takes
-            // only a fraction of a second if it works.
+            // A change of leader normally discards the earlier results. If a read probe has failed,
+            // keep them, so that the node stays degraded until several reads in a row are fast.
+            // With a healthy new leader, that takes only a fraction of a second.
             if !self.reads.series.has_failure(now) {
                 self.reads.series.change_leader(now);
             }
@@ -100,17 +105,18 @@ impl Service {
         self.writes.tick(&clients, waited, self.slow_after, node);
     }
 
-    /// Handles a batch of lease renewals that was just applied, which may be a write probe.
+    /// Must be called when a batch of lease renewals has been applied. A write probe is sent as an
+    /// empty batch of renewals, so this call may complete the probe.
     pub(crate) fn renewed(&mut self, batch: (u64, u64), now: Duration) {
         self.writes.applied(batch, now, self.slow_after);
     }
 
-    /// Returns the measured time of reads, if they make this node degraded.
+    /// Returns the latency of reads, if they are so slow that this node is degraded.
     pub(super) fn slow_read(&self, now: Duration) -> Option<Duration> {
         self.reads.series.degraded_time(now, self.slow_after)
     }
 
-    /// Returns the measured time of writes, if they make this node degraded.
+    /// Returns the latency of writes, if they are so slow that this node is degraded.
     pub(super) fn slow_write(&self, now: Duration) -> Option<Duration> {
         self.writes.degraded_time(now, self.slow_after)
     }
@@ -122,20 +128,24 @@ impl Service {
             .any(|series| series.has_slow_result() || series.waited(now) >= self.slow_after)
     }
 
-    /// Returns how long no linearizable read has completed, if the read probe has failed.
+    /// If the read probe has failed, returns how long it has waited without any linearizable read
+    /// completing on this node.
     pub(super) fn outage(&self, now: Duration) -> Option<Duration> {
         self.reads.outage(now)
     }
 
-    /// Returns the time of the last read, if it was too late for a client. Such a read does not end
-    /// an outage (`was_failing`), and it begins one if the next probe is slow as well.
+    /// Returns the duration of the last read, if that read is evidence of an outage. The read must
+    /// have taken so long that a client would time out. In addition, either reads were already
+    /// failing (`was_failing`), or the probe now in flight is slow too.
     pub(super) fn late_read(&self, was_failing: bool, now: Duration) -> Option<Duration> {
         let is_slow_again = self.reads.series.waited(now) >= self.slow_after;
         self.reads.late_result().filter(|_| was_failing || is_slow_again)
     }
 
-    /// Returns whether the read probe failed before the leader had confirmed its read index. Such an
-    /// outage is not explained by load, even if the confirmation arrives later.
+    /// Returns whether the read probe failed while it was still waiting for the leader to confirm
+    /// its read index. The readiness check excuses reads that are merely delayed by load, but must
+    /// not excuse this outage. The result stays true until the outage ends, even if the
+    /// confirmation arrives in the meantime.
     pub(super) fn awaits_leader(&self) -> bool {
         self.awaits_leader
     }
@@ -146,7 +156,7 @@ impl Service {
         has_served && self.outage(now).is_none()
     }
 
-    /// Returns the latest time of each kind of probe.
+    /// Returns the latest latency of the read probe and of the write probe.
     pub(crate) fn times(&self, now: Duration) -> [(&'static str, Duration); 2] {
         [("read", self.reads.series.time(now)), ("write", self.writes.series.time(now))]
     }

@@ -67,8 +67,8 @@ pub(super) fn unreached(
     }
     let moves =
         |id: NodeId| now.member(id).map(|m| &m.address) != next.member(id).map(|m| &m.address);
-    // Some hosts cannot reach their own address, so the leader dials itself only if an address
-    // changes.
+    // The leader normally assumes that its own address works, because some hosts cannot connect to
+    // their own address. It tests that address only if some node's address changes.
     let any_moves = next.participants().any(moves);
     let see = |id: NodeId| {
         let (member, dialled) = (next.member(id)?, network.dialled_by(id));
@@ -86,7 +86,8 @@ pub(super) fn unreached(
     let answering =
         next.participants().filter(|id| *id == node.id() || network.answers(*id, node.now()));
     let seen: Vec<Seen<'_>> = answering.filter_map(see).collect();
-    // Always allow a change to an address that works, even if other addresses are still wrong.
+    // If the change gives a node a new address and that address works, allow the change even if
+    // other addresses are still wrong.
     if seen.iter().any(|it| moves(it.id) && it.reach == Reach::Reached) {
         return None;
     }
@@ -100,11 +101,12 @@ pub(super) fn unreached(
         ("proposer", 1, &|it| it.member.roles.proposer.is_some()),
         ("learner", 1, &|it| it.member.roles.learner),
     ];
-    // Requirements that fail regardless of the addresses are checked elsewhere.
+    // Skip any requirement that would not be met even if all addresses worked. Other checks report
+    // those cases.
     let needs = Vec::from_iter(needs.into_iter().filter(|need| is_met(need, seen.iter())));
-    // A change can remove a connection by changing an address or by removing a live acceptor. Only
-    // such a change must leave the cluster able to survive the loss of the leader. Other changes
-    // are exempt, because they may be an attempt to repair connectivity.
+    // The remaining nodes must stay connected if the leader fails. Check this only for a change
+    // that can break a connection: one that changes an address or removes a live acceptor. Any
+    // other change may be an attempt to repair connectivity, and must not be blocked.
     let leaves = |id| network.answers(id, node.now()) && next.acceptors().all(|stays| stays != id);
     let may_unlink = any_moves || now.acceptors().any(leaves);
     let failure = absent(&seen, &needs)

@@ -5,9 +5,10 @@
 //! on this node, where they can still be refused cleanly with `busy`, and the leader's queue stays
 //! short. The window grows while latency is low, and shrinks while it is high.
 //!
-//! The window also limits the *work* needed to apply the writes. Otherwise a few small but
-//! expensive requests could occupy the stores while other clients' writes wait behind them in the
-//! log.
+//! The window also limits the *work* needed to apply the writes, which is roughly the number of
+//! rows that they touch. A small request, such as deleting a prefix, can need a lot of work.
+//! Without this limit, a few such requests could keep every node's store busy, while other clients'
+//! writes wait behind them in the log.
 
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::backlog::TURN_WORK_MAX;
@@ -23,14 +24,14 @@ use std::time::Duration;
 /// window would leave the leader partly idle.
 const WINDOW_BYTES_MIN: u64 = BATCHES_IN_FLIGHT_MAX as u64 * (256 << 10);
 
-/// The window is sized so that latency stays a fraction of the writes' timeouts. For this purpose,
-/// a timeout counts as at most this long (the default timeout). Otherwise a client with a long
-/// timeout could build a queue at the leader that makes other clients time out.
+/// The window is sized to keep each write's latency at a fraction of that write's timeout. In this
+/// calculation, longer timeouts are capped at this value, which is the default timeout. Otherwise a
+/// client with a long timeout could build a queue at the leader that makes other clients time out.
 const TIMEOUT_COUNTED_MAX: Duration = Duration::from_secs(5);
 
-/// The window grows while latency is at most `timeout / EARLY_PART`. This is half the threshold for
-/// shrinking. The gap is needed because the window can double before its effect on latency is
-/// observed.
+/// The window grows while latency is at most `timeout / EARLY_PART`, which is half the latency at
+/// which it shrinks. The window, and with it the latency, can double before the higher latency is
+/// measured. Stopping at half keeps this overshoot from triggering a shrink.
 const EARLY_PART: u32 = 8;
 
 /// The window shrinks when latency exceeds `timeout / LATE_PART`.
@@ -89,12 +90,14 @@ pub(crate) struct WriteWindow {
     work: u64,
     /// The work of writes that timed out in flight, and that the stores may still have to apply.
     abandoned: u64,
-    /// Set while a linearizable read is checking whether a store has caught up with the log. Holds
-    /// the value of `abandoned` at the start of the read, which is subtracted if the read succeeds.
+    /// Set while a linearizable read is in progress to release the `abandoned` work. If the read
+    /// succeeds, a store has applied the writes that were in the log when the read started. This
+    /// field holds the value that `abandoned` had at that time, which can then be subtracted.
     clearing: Option<u64>,
     /// Whether writes with nonzero work must wait for a compaction of the history.
     pub(super) waits_for_history: bool,
-    /// Whether expensive writes must wait for a cooldown. See [`rest`](super::rest).
+    /// Whether expensive writes must wait, because this node is in the cooldown period that follows
+    /// an expensive write. See [`rest`](super::rest).
     pub(super) rests: bool,
     /// The latency of the last write, from entering the window to its outcome.
     latency: Duration,
@@ -121,9 +124,11 @@ impl WriteWindow {
         self.used < self.size || planted!(OverloadQueued)
     }
 
-    /// Returns whether this write may be sent. While the work in flight is below its limit, a write
-    /// with any amount of work fits. Plain writes ignore that limit, and so can overtake expensive
-    /// writes.
+    /// Returns whether this write may be sent.
+    ///
+    /// The limit on work is compared only with the work already in flight, so the new write may
+    /// exceed it by any amount. Plain writes are exempt from that limit, and so can overtake
+    /// expensive writes.
     pub(super) fn has_room_for(&self, demand: Demand) -> bool {
         let takes_work = self.work + self.abandoned < WINDOW_WORK && !self.waits_for_history;
         let must_rest = self.rests && demand.work > LARGE_WORK;
@@ -140,13 +145,16 @@ impl WriteWindow {
         self.work -= demand.work.min(WINDOW_WORK);
     }
 
-    /// Records a write that timed out in flight. Its work still counts, because otherwise a client
-    /// with a short timeout could fill the log faster than the stores apply it.
+    /// Records a write that timed out in flight. The write may still be applied, so its work
+    /// continues to count towards `WINDOW_WORK`. Otherwise a client with a short timeout could fill
+    /// the log faster than the stores apply it.
     pub(super) fn abandon(&mut self, demand: Demand) {
         self.abandoned += demand.work.min(WINDOW_WORK);
     }
 
-    /// Returns whether to start a linearizable read now, in order to release the abandoned work.
+    /// Returns whether the caller should start a linearizable read now. The read shows whether the
+    /// writes that timed out have been applied, so that their work can be released (see
+    /// `clearing`).
     pub(super) fn begin_clearing(&mut self) -> bool {
         let is_due = self.abandoned > 0 && self.clearing.is_none();
         if is_due {
@@ -182,7 +190,7 @@ impl WriteWindow {
         self.latency = Duration::ZERO;
     }
 
-    /// Returns the time that a write needs after it is sent: the last latency plus a 50% margin.
+    /// Estimates how long a write will take once it is sent: the last latency plus a 50% margin.
     pub(crate) fn needed(&self) -> Duration {
         self.latency + self.latency / 2
     }

@@ -25,18 +25,20 @@ use std::time::Duration;
 /// the timeouts do not all fire at once.
 const LATE_TICKS_MAX: u32 = 4;
 
-/// The status is published at most once every `1 + members / MEMBERS_PER_TICK` ticks. Building it
-/// takes time for each member, so this keeps the average cost per tick constant. Even in the
-/// largest cluster, the status is less than a second old.
+/// The status is published at most once every `1 + members / MEMBERS_PER_TICK` ticks. The cost of
+/// building the status grows with the number of members. Publishing less often in a large cluster
+/// keeps the average cost per tick constant. Even in the largest cluster, the status is less than a
+/// second old.
 const MEMBERS_PER_TICK: usize = 64;
 
 /// While only heartbeats arrive, the status is published once per this many ticks.
 const IDLE_TICKS: usize = 10;
 
-/// The node counts as busy when this many requests are pending. On a busy node, more requests
-/// usually arrive just after the driver wakes. The driver therefore yields once before it takes a
-/// batch, so that it can send those requests in the same messages. It does not yield if a tick is
-/// due.
+/// The node counts as busy when this many requests are pending.
+///
+/// On a busy node, more requests usually arrive just after the event loop wakes. The loop therefore
+/// yields once to other tasks before it takes a batch of events. The batch is then larger, and more
+/// requests share each message to the peers. The loop does not yield if a tick is due.
 const BUSY_REQUESTS: usize = 4;
 
 /// Classifies an event for the watchdog, which reports what a stalled loop was doing.
@@ -131,8 +133,8 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
             }
             let open = self.inbox.take_batch(&mut batch);
             // Tick before handling the events. A tick treats unsent messages as a sign of a
-            // congested link. If it ran afterwards, it would find the messages of this batch, which
-            // have had no chance to be sent yet.
+            // congested link. Handling the events queues new messages, which a tick immediately
+            // afterwards would mistake for congestion.
             self.beat.busy(Work::Ticking);
             let ticked = self.tick(&mut next_tick);
             if ticked || timer.is_elapsed() {

@@ -13,13 +13,15 @@ use crate::wire::peer::sites::Comparison;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The length of the two periods that are compared.
+/// The length of each of the two periods that are compared: the last period under the previous
+/// leader, and the most recent period under the current leader.
 pub(super) const COMPARED_PERIOD: Duration = Duration::from_secs(60);
 
 /// The maximum number of samples in a period. There is about one per second.
 const SAMPLES_MAX: usize = 64;
 
-/// A period is compared only if at least this many of its samples contain requests.
+/// A period is compared only if it has at least this many samples with a measured latency. A sample
+/// from a second without requests has none.
 const SAMPLES_MIN: usize = 3;
 
 /// The requests of one kind during one sampling interval.
@@ -34,7 +36,8 @@ struct Sample {
 struct Series {
     /// The samples under the current leader, newest first.
     samples: VecDeque<Sample>,
-    /// The summary of the last period under the previous leader.
+    /// The number of requests and their median latency in the last period under the previous
+    /// leader.
     before: Option<(u64, Duration)>,
 }
 
@@ -76,7 +79,9 @@ impl Experience {
         }
     }
 
-    /// Returns `None` unless this node had requests of the same kind under both leaders.
+    /// Compares the latency under the previous leader with that under the current leader. Only the
+    /// kinds of request that were measured under both leaders are included. Returns `None` if there
+    /// is no such kind.
     pub(super) fn comparison(&self, now: Duration) -> Option<Comparison> {
         combined(self.by_kind.iter().filter_map(|series| {
             let ((requests, before), (_, after)) = (series.before?, series.summary(now)?);
@@ -85,7 +90,7 @@ impl Experience {
     }
 }
 
-/// Returns the mean of several comparisons, weighted by their requests.
+/// Returns the mean of several comparisons, each weighted by its number of requests.
 pub(super) fn combined(parts: impl Iterator<Item = Comparison>) -> Option<Comparison> {
     let (mut requests, mut before, mut after) = (0_u128, 0, 0);
     for part in parts {

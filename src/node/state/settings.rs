@@ -38,7 +38,8 @@ pub(crate) fn transport(settings: &Settings) -> TransportSettings {
         keepalive_max: peer_keepalives_max,
         redial_min: redial_pause.min,
         redial_max: redial_pause.max,
-        // The remaining fields, russh's buffer sizes and a cipher limit, are not configurable.
+        // The remaining fields are not configurable. They hold russh's buffer sizes and the
+        // re-keying threshold.
         ..TransportSettings::default()
     }
 }

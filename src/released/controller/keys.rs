@@ -1,5 +1,5 @@
-//! The backward-compatible key management API. In this version, a node's credentials include
-//! `people`, the file of authorized public keys.
+//! The backward-compatible key management API. Unlike the current API, it counts the file `people`,
+//! which lists the authorized public keys, among a node's credentials.
 
 use crate::controller::keys::{ClusterKeys, KeyFile, KeysError};
 use crate::transport::pki::identity::PEOPLE;
@@ -20,7 +20,7 @@ impl ClusterKeys {
     }
 }
 
-/// Returns the contents of the `people` file. Validates each key by the same rules as a node.
+/// Returns the contents of the `people` file. Fails if a node would reject one of the keys.
 pub(super) fn people_text(people: &[PlainKey]) -> Result<String, KeysError> {
     let mut text = String::new();
     for person in people {

@@ -1,5 +1,5 @@
-//! Exports the metrics that common etcd alert rules use, under etcd's names. A metric is omitted if
-//! it has no equivalent in this system, or if its value is currently unknown.
+//! Exports metrics under etcd's names, so that common alert rules for etcd keep working. A metric
+//! is omitted if it has no equivalent in this system, or if its value is currently unknown.
 
 use crate::etcd::methods::Method;
 use crate::etcd::status::Status;
@@ -55,8 +55,8 @@ struct Seen {
     store: Option<(u64, u64)>,
 }
 
-/// Tracks a write in progress. The write counts as failed if this guard is dropped before the
-/// outcome is known, which includes cancellation by the client.
+/// Tracks a write in progress. If this guard is dropped before the outcome is known, for example
+/// because the client cancelled the call, the write is counted as failed.
 pub(super) struct Write<'a> {
     series: &'a Series,
     pub(super) has_outcome: bool,

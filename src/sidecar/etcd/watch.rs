@@ -1,14 +1,16 @@
-//! Implements etcd's Watch service. Each watch long-polls the cluster for pages of events. A single
-//! task handles all watches of a stream, so the stream's messages are totally ordered.
+//! Implements etcd's Watch service. One gRPC stream can carry many watches, each of which
+//! long-polls the cluster for pages of events. A single task handles all watches of a stream, so
+//! the stream's messages are totally ordered.
 //!
-//! The task never blocks on the client. If the stream has no memory for a page, the page is dropped
-//! and fetched again later. For a slow client, the sidecar therefore only has to keep the position
-//! of each watch.
+//! The task never blocks on the client. If a page does not fit in the stream's memory budget, the
+//! page is dropped and fetched again later. For a slow client, the sidecar therefore only has to
+//! keep the position of each watch.
 //!
-//! When the client requests a progress notification, the task picks a target revision. Every watch
-//! delivers its events up to that revision and pauses. The task then sends the notification, and
-//! the watches resume. As a result, a notification never overtakes an event, and never reports a
-//! revision lower than that of an event already sent.
+//! A *progress notification* tells the client that it has received all events up to some revision.
+//! When the client requests one, the task picks a target revision. Every watch delivers its events
+//! up to that revision and pauses. The task then sends the notification, and the watches resume. As
+//! a result, a notification never overtakes an event, and never reports a revision lower than that
+//! of an event already sent.
 
 use super::Etcd;
 use super::bodies::{Input, Sink};
@@ -41,8 +43,8 @@ const NO_WATCH: i64 = -1;
 /// memory for only a few pages, and would have to drop any others again.
 const RETRIES_MAX: usize = 4;
 
-/// The polling interval while a progress notification waits for a lagging node, or for a watch that
-/// starts at a future revision.
+/// The polling interval while a progress notification is delayed. It is delayed if the connected
+/// node lags behind the target revision, or if a watch starts at a future revision.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(50);
 
 const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
@@ -63,8 +65,8 @@ enum Progress {
 struct Stream<'a> {
     etcd: &'a Etcd,
     sink: &'a Sink,
-    /// Cancelled when one of the watches is evicted in favour of another user, which closes the
-    /// stream.
+    /// Cancelling this token closes the stream. That happens if the sidecar has too many watches,
+    /// and evicts one of this stream's watches in order to admit another user's watch.
     lost: &'a CancellationToken,
     watchers: BTreeMap<i64, Watcher>,
     next_id: i64,
@@ -244,9 +246,9 @@ impl Stream<'_> {
             let is_behind = |(_, watcher): &(&i64, &Watcher)| watcher.reached() < revision;
             let behind: BTreeSet<i64> =
                 self.watchers.iter().filter(is_behind).map(|(id, _)| *id).collect();
-            // Restart the polls of the watches that are behind the target. Skip those that were
-            // already restarted for an earlier target, because another restart would discard a
-            // response that may be about to arrive.
+            // A watch that is behind the target may be waiting in a long poll, so replace that poll
+            // with one that returns at once. Skip the watches for which this was done for an
+            // earlier target, because that would discard a response that may be about to arrive.
             again.extend(behind.difference(&hurried));
             self.progress = Progress::At { revision, behind, held: BTreeSet::new() };
         }
@@ -272,11 +274,11 @@ impl Stream<'_> {
 
     async fn failed(&mut self, id: i64, failure: Failure) -> Result<(), Status> {
         if failure.code == Code::Denied {
-            // The user had permission when the watch was created. A user's permissions are limited
-            // by the sidecar's own certificate, so that certificate must have changed.
+            // The user had permission when the watch was created. No user has more permissions than
+            // the sidecar's own certificate, so that certificate must have lost a permission since.
             let ranges = self.watchers.values().map(Watcher::keys).collect();
-            // Cancel the other polls first. They make no progress during the permission checks
-            // below, and could hold resources that those checks need.
+            // Cancel the other polls first. This task does not drive their futures during the
+            // permission checks below, so they would never release resources that the checks need.
             self.polls.clear();
             return Err(status_after_denial(self.etcd, ranges).await);
         } else if failure.code != Code::Compacted {
@@ -290,9 +292,9 @@ impl Stream<'_> {
         let ended = WatchResponse { header, watch_id: id, canceled: true, ..Default::default() };
         self.sink.send(&WatchResponse { compact_revision, ..ended })?;
         if compact_revision.cast_unsigned() > self.etcd.revision() {
-            // The store has no history even for its current revision. A client that restarts its
-            // watch at that revision, as Patroni does, would fail again. Create a new, empty
-            // revision that can be watched.
+            // Even the store's current revision is too old to be watched. A client such as Patroni
+            // restarts its watch at the current revision, and would fail again. So advance the
+            // store to a new revision, without changing any keys.
             Box::pin(self.etcd.ask(Request::Begin)).await?;
         }
         // Patroni, a JSON client, ignores the cancellation message. Close the stream too, which
@@ -352,9 +354,11 @@ impl Stream<'_> {
     }
 }
 
-/// Checks that the user may read `keys`, and returns the current revision. The check is a
-/// transaction with a read in the branch that never runs. The node authorizes both branches, so the
-/// permission is checked without reading any keys.
+/// Checks that the user may read `keys`, and returns the current revision.
+///
+/// The check is a transaction that has no conditions, and a read of `keys` in its "else" branch.
+/// That branch never runs, so no keys are read. But the node checks the permissions for both
+/// branches.
 async fn check_permission(etcd: &Etcd, keys: KeyRange) -> Result<u64, Failure> {
     let read = RangeRead { detail: Detail::Count, ..RangeRead::new(keys) };
     let check = Txn { otherwise: vec![Op::Get(read)], ..Txn::default() };

@@ -1,8 +1,11 @@
-//! An index that sorts each block of the history by key. With it, a watch that is catching up needs
-//! one search per block, and skips the changes to other keys.
+//! An index that lets a watch skip the changes to other keys while it catches up on the history.
 //!
-//! Watches build the index lazily, once a block is read more than once. It therefore costs nothing
-//! for writes or for a single watch. It takes two bytes per change, and is not replicated.
+//! The history is divided into blocks of consecutive changes, and the index sorts the changes of
+//! each block by key. A watch then needs only one search per block to find its changes.
+//!
+//! The watches themselves build a block's index, and only once the block has been read more than
+//! once. The index therefore costs nothing for writes or for a single watch. It takes two bytes per
+//! change, and is not replicated.
 //!
 //! One *work unit* is the cost of examining one change. A *miss* is an examined change that does
 //! not match the watch.
@@ -12,14 +15,14 @@ use crate::store::range::KeyRange;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The number of changes in a block. With larger blocks, an insertion would shift too many
-/// elements.
+/// The number of changes in a block. A block's index is a sorted vector, so larger blocks would
+/// make each insertion too slow.
 const BLOCK_CHANGES: usize = 32 * 1024;
 
 /// The cost of one binary search in a block, in work units.
 const SEARCH_LOOKS: usize = BLOCK_CHANGES.ilog2() as usize + 1;
 
-/// A reader consults the index after this many misses.
+/// A watch scans the history linearly, and consults the index after every `MISSES_MIN` misses.
 const MISSES_MIN: usize = 64;
 
 /// Scanning this many index entries costs one work unit.
@@ -33,9 +36,9 @@ const WORD_BITS: usize = u64::BITS as usize;
 pub(crate) struct KeyOrder {
     /// The blocks, keyed by the sequence number of their first change.
     blocks: BTreeMap<usize, Block>,
-    /// A recent revision and the sequence number of its first change. Compaction shifts the
-    /// positions in the history, and this pair is used to map sequence numbers to the new
-    /// positions.
+    /// A recent revision, and the sequence number of its first change. Compaction shifts all
+    /// positions in the history. Looking up this revision's current position yields the offset
+    /// between positions and sequence numbers.
     anchor: (u64, usize),
 }
 
@@ -76,7 +79,10 @@ impl Block {
     }
 
     /// Indexes a few more changes, if the block has been scanned more than once. Returns the work
-    /// units spent. They equal the reader's recent misses, so indexing at most doubles its cost.
+    /// units spent.
+    ///
+    /// A watch calls this once per `MISSES_MIN` misses, and each call spends at most `MISSES_MIN`
+    /// units. Building the index therefore at most doubles the cost of the watch's scan.
     fn grow<'a>(&mut self, key_at: impl Fn(u16) -> Option<&'a [u8]>) -> usize {
         self.misses += MISSES_MIN;
         if self.misses <= BLOCK_CHANGES {
@@ -100,7 +106,8 @@ pub(in crate::store) struct Search<'a> {
     /// The sequence number of the oldest change, computed on first use.
     oldest: Option<usize>,
     misses: usize,
-    /// The history indexes that the last search covered. `found` has a bit set for each match.
+    /// The positions in the history that the last search covered. `found` has one bit for each of
+    /// them, which is set if the change matches the watch.
     searched: Range<usize>,
     found: Vec<u64>,
 }
@@ -114,7 +121,8 @@ impl<'a> Search<'a> {
         Search { order, history, keys, oldest: None, misses: 0, searched: 0..0, found: Vec::new() }
     }
 
-    /// Handles a miss at `index`. Returns the next index that may match, and the work units spent.
+    /// Handles a miss at position `index` of the history. Returns the next position that may match,
+    /// and the work units spent.
     pub(in crate::store) fn after_miss(&mut self, index: usize) -> (usize, usize) {
         self.misses += 1;
         let is_due = !self.searched.contains(&index) && self.misses.is_multiple_of(MISSES_MIN);

@@ -1,13 +1,16 @@
 //! Lease holders and lease permissions.
 //!
-//! A client may renew a lease, attach keys to it and revoke it if the client may write all of the
-//! lease's keys. The check counts the keys in ranges instead of reading them, so its cost does not
-//! depend on the lease's size. At cluster version 5 and later, a lease also records its *holder*,
-//! the client to which it was granted:
+//! A client that may write all keys of a lease may also renew the lease, attach keys to it and
+//! revoke it. To check this, the store counts the lease's keys within each key range that the
+//! client may write, and compares the sum with the lease's total. Counting does not read the keys,
+//! so its cost does not depend on the lease's size.
+//!
+//! At cluster version 5 and later, a lease also records its *holder*, the client to which it was
+//! granted:
 //!
 //! * The holder may always renew the lease and attach keys to it.
-//! * A lease without keys may be used only by its holder, and by clients whose write permissions
-//!   include all of the holder's.
+//! * A lease without keys may be used only by its holder, and by clients that may write every key
+//!   that the holder may write.
 //!
 //! The holder's row has the following key and value. Each `start` and `end` pair is a key range
 //! that the holder may write.
@@ -17,8 +20,11 @@
 //! ```
 //!
 //! Names and keys are prefixed with their length as a `u32`. An empty `end` means that the range is
-//! unbounded. At cluster version 6 and later, [`HAS_LOGIN`] in the first byte indicates that `user`
-//! is a sidecar, and is followed by the name of the sidecar's user.
+//! unbounded.
+//!
+//! At cluster version 6 and later, the first byte may also have the flag [`HAS_LOGIN`]. In that
+//! case `user` names a sidecar (a proxy), and an extra field after `user` names the user on whose
+//! behalf the sidecar acted.
 
 use super::scope::{LoginName, Requester, Scope};
 use super::shares::{Charge, LeaseShares};
@@ -79,7 +85,8 @@ impl LeaseHolder {
 /// How much a client may see about lease holders.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Insight {
-    /// The client sees nothing, because its release cannot decode holders.
+    /// The client sees nothing, because it runs an older release that cannot decode this
+    /// information.
     #[default]
     Nothing,
     /// The client sees a holder's name if it may read all keys of the lease. The scope is the set
@@ -193,9 +200,11 @@ fn look_at<T>(
     rows.peek(Space::Meta, &row_key(HOLDER, id, &[]), |row| HolderRow::decode(row).map(look))?
 }
 
-/// Returns whether this lease was created to keep a lock held after its holder exits. The holder
-/// does that by rewriting the lock's key with a TTL, which copies the old lease's note. No other
-/// lease created by a put has a note.
+/// Returns whether this lease was created to keep a lock held after its holder exits.
+///
+/// To keep a lock, the holder puts the lock's key again with a TTL. That put creates a new lease,
+/// which inherits the old lease's note. No other put creates a lease with a note, so the note
+/// identifies this case.
 pub(crate) fn is_carried_over(rows: &impl ReadEngine, id: LeaseId) -> bool {
     look_at(rows, id, |holder| holder.ends_when_empty) == Some(true)
         && rows.peek(Space::Meta, &row_key(NOTE, id, &[]), |_| ()).is_some()
@@ -258,8 +267,9 @@ pub(crate) fn may_use(rows: &impl ReadEngine, id: LeaseId, client: &Requester, t
     if planted!(LargeLeaseNotRenewed) && to == Use::Renew && key_count(rows, id) > LARGE_WORK {
         return false;
     }
-    // All users of a sidecar have the same `user`, so the name alone does not identify the holder.
-    // Such a client must also have all of the holder's write permissions.
+    // All users of a sidecar have the same `user`, so that name alone does not identify the holder.
+    // A sidecar's user counts as the holder only if it also has all of the holder's write
+    // permissions.
     let is_holder = look_at(rows, id, |holder| {
         holder.user == client.user.as_bytes() && (client.login.is_none() || holder.is_within(scope))
     }) == Some(true);

@@ -1,5 +1,6 @@
-//! Logs in to a peer over a call-back. A call-back is a TCP connection that the peer opened to this
-//! node because the peer cannot be dialled. This node is still the SSH client.
+//! Logs in to a peer over a call-back. If this node cannot dial a peer, the peer opens the TCP
+//! connection instead, which is called a *call-back*. Although this node accepted that connection,
+//! it acts as the SSH client on it.
 
 use super::proxy::Stream;
 use super::{ClientIdentity, Connection, DialError, Dialler, Endpoint, secure};

@@ -31,15 +31,17 @@ use tracing::debug;
 /// The SSH subsystem for gossip.
 pub const GOSSIP_SUBSYSTEM: &str = "paxos-gossip";
 
-/// The limit on outgoing gossip connections. It allows for three current gossip partners, three
-/// former partners whose connections are still open, and some nodes that do not respond.
+/// The limit on outgoing gossip connections. A node gossips with three peers at a time, its
+/// *partners*. The limit also allows for three former partners whose connections are still open,
+/// and for some attempts to connect to nodes that do not respond.
 const LINKS_MAX: usize = 8;
 
 /// The idle timeout of a connection. It only affects former gossip partners, because a current
 /// partner is contacted every few seconds.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
-/// The keepalive interval. A broken connection is also detected when the next message is sent.
+/// The keepalive interval. It can be long, because sending the next message also reveals a broken
+/// connection.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// The length of a connection's send queue. An exchange has only one message in flight at a time.
@@ -143,8 +145,8 @@ pub(super) fn start_replies(
         Ok::<(), russh::Error>(())
     };
     tokio::spawn(async move {
-        // russh does not wake a writer that is waiting for window space when the channel closes, so
-        // also wait for the cancellation token.
+        // A write may be waiting for space in the SSH window when the channel closes. russh never
+        // wakes such a write, so the cancellation token is needed to end this task.
         tokio::select! {
             _ended = writing => {}
             () = over.cancelled() => {}

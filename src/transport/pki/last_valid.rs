@@ -1,8 +1,8 @@
 //! Makes a node keep its previous certificates if the new ones are not yet valid.
 //!
-//! New certificates start in the future if they were signed on a machine whose clock is ahead. No
-//! client or peer would accept them yet. The node keeps copies of its last valid certificates in
-//! its keys directory, so that it can fall back to them even after a restart.
+//! If a certificate was signed on a machine whose clock is ahead, its validity period may start in
+//! the future. No client or peer would accept it yet. The node keeps copies of its last valid
+//! certificates in its keys directory, so that it can fall back to them even after a restart.
 
 use super::certify::{certificate_line, write_file};
 use super::checks::check_dates;

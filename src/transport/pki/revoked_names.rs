@@ -25,8 +25,9 @@ use std::fmt;
 /// ignore it.
 pub(super) const EPOCH_EXTENSION: &str = "revocation-epoch@paxos";
 
-/// How many stamps a certificate records. The older stamps let it work on a node that has not yet
-/// received the newest revocations of the name.
+/// The maximum number of stamps in a certificate. If a name was revoked several times, a new
+/// certificate also records the stamps of the earlier revocations. A node with an outdated bundle
+/// requires one of those stamps, and so still accepts the certificate.
 const STAMPS_MAX: usize = 16;
 
 const SEPARATOR: &str = " before-epoch ";
@@ -83,8 +84,8 @@ impl Bundle {
         (!stamps.is_empty()).then(|| stamps.join(","))
     }
 
-    /// Returns the newest revocation of `name`, if it applies to a certificate with these `stamps`.
-    /// It applies if its stamp is missing from `stamps`.
+    /// Checks whether a certificate for `name` that records these `stamps` is revoked. It is
+    /// revoked if it lacks the stamp of the name's newest revocation, which is then returned.
     pub(crate) fn revokes_name(&self, name: &str, stamps: Option<&str>) -> Option<&Revocation> {
         let mut lines = self.revocations.iter();
         let newest = lines.rfind(|line| line.as_name().is_some_and(|it| it.name == name))?;
@@ -92,8 +93,9 @@ impl Bundle {
         stamps.unwrap_or_default().split(',').all(|stamp| stamp != required).then_some(newest)
     }
 
-    /// Returns the revocation that matches a certificate from one of the cluster's CAs by serial,
-    /// key ID or name. Check the certificate's keys separately with [`Bundle::revokes_key`].
+    /// Returns the revocation that matches the certificate's serial, key ID or name, if any. The
+    /// certificate must be from one of the cluster's CAs. Check the certificate's keys separately
+    /// with [`Bundle::revokes_key`].
     pub(crate) fn revokes_certificate(
         &self,
         role: CaRole,

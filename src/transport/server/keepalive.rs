@@ -14,8 +14,9 @@ use std::time::Duration;
 /// The smallest keepalive interval that kernels accept.
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The largest number of keepalive probes that Linux accepts. Capping the number does not shorten
-/// the timeout, because Linux uses `TCP_USER_TIMEOUT` instead when that option is set.
+/// The largest number of keepalive probes that Linux accepts. A long timeout may call for more
+/// probes than this, but still works: when `TCP_USER_TIMEOUT` is set, Linux ignores the number of
+/// probes and closes the connection after that timeout.
 const PROBES_MAX: u32 = 127;
 
 /// Makes the kernel close the connection if the client is unresponsive for
@@ -29,8 +30,9 @@ pub(super) fn demand(socket: &impl AsFd, settings: &Settings) -> io::Result<()> 
     sockopt::set_tcp_keepintvl(socket, every)?;
     sockopt::set_tcp_keepcnt(socket, u32::try_from(times).unwrap_or(u32::MAX).min(PROBES_MAX))?;
     sockopt::set_socket_keepalive(socket, true)?;
-    // The kernel sends no keepalives while data is unacknowledged, and by default it retransmits
-    // for about 15 minutes. Only Linux allows that time to be shortened.
+    // Keepalives cover only an idle connection. If sent data is unacknowledged, the kernel
+    // retransmits it instead, by default for about 15 minutes. `TCP_USER_TIMEOUT` shortens that
+    // time, but exists only on Linux.
     #[cfg(target_os = "linux")]
     {
         let silence = u32::try_from(silence.as_millis()).unwrap_or(u32::MAX);

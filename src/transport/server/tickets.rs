@@ -1,11 +1,12 @@
 //! Recognizes call-backs among accepted connections.
 //!
-//! A *call-back* is a TCP connection that a peer opens at this node's request, because the peer
-//! cannot be dialled. It starts with a line of text containing the *ticket* that identifies the
-//! request.
+//! If this node cannot dial a peer, it asks the peer to open the TCP connection instead. Such a
+//! connection is a *call-back*. The peer first sends a line of text with a *ticket*, which
+//! identifies the dial attempt that is waiting for the connection.
 //!
-//! The server only checks for a ticket while a dial is waiting for a call-back. At other times, the
-//! SSH handshake rejects the line as an invalid version string.
+//! The server checks for a ticket only while some dial attempt is waiting. At other times, it
+//! treats every connection as SSH, and the handshake rejects a ticket line as an invalid version
+//! string.
 
 use crate::transport::call_backs::CallBacks;
 use crate::wire::peer::call_back::{LINE_BYTES, LINE_START, Ticket};
@@ -13,8 +14,11 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-/// How long to wait for the first byte, which allows for one lost packet. Nodes and OpenSSH send
-/// immediately. A client that waits for the server's version string first is delayed by this long.
+/// How long to wait for a connection's first byte before assuming that it is an SSH connection.
+/// This is long enough for one lost packet to be retransmitted.
+///
+/// Nodes and OpenSSH send their first bytes immediately. An SSH client that sends nothing until it
+/// has received the server's version string is delayed by this long.
 const FIRST_BYTE_WAIT: Duration = Duration::from_secs(1);
 
 /// The result of checking an accepted connection for a ticket.

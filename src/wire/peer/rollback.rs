@@ -1,8 +1,9 @@
 //! The encoding of the rollback check, which detects that a node's log has reverted to an older
 //! state, for example because a disk image was restored.
 //!
-//! The message holds the highest pledge (promise or vote) that the sender has seen from the
-//! receiver. If that pledge is missing from the receiver's log, the receiver must stop voting.
+//! A node sends this message to an acceptor. It holds the highest pledge (promise or vote) that the
+//! node has received from that acceptor. If the acceptor does not find the pledge in its own log,
+//! it must stop voting.
 
 use crate::paxos::ballot::{Slot, VoterGeneration};
 use crate::paxos::rollback::HighestPledge;

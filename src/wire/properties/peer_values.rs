@@ -29,7 +29,8 @@ use crate::wire::show::report::JsonId;
 /// The end of the year 9999 in Unix microseconds, which is the latest time that RFC 3339 allows.
 const MOMENT_MAX: u64 = 253_402_300_799_999_999;
 
-/// The largest revision or slot for formats that pack up to 8 bits of flags into the same `u64`.
+/// The largest revision or slot that leaves 8 bits of a `u64` unused. Some formats store flags in
+/// those bits.
 const PACKED_MAX: u64 = u64::MAX >> 8;
 
 conversions! {
@@ -187,7 +188,7 @@ fn optional_name(source: &mut Source) -> Option<String> {
 }
 
 /// Generates the error for a rejected membership change. Such an error is never about keys or
-/// leases, so it has no revision, and none of the codes that are specific to keys and leases.
+/// leases. It therefore has no revision, and uses only the general error codes.
 fn refusal(source: &mut Source) -> Failure {
     let Failure { code, message, hint, .. } = source.any();
     Failure::new(code.general(), message, hint)

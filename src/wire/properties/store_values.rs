@@ -205,7 +205,8 @@ impl Generate for Event {
     }
 }
 
-/// Returns the default value for a field that is not encoded, so that it survives a round trip.
+/// The generator for a field that is not encoded. Decoding sets such a field to its default value,
+/// so only that value survives a round trip.
 fn not_encoded<T: Default>(_: &mut Source) -> T {
     T::default()
 }

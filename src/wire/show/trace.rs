@@ -20,7 +20,8 @@ pub struct ProposalReport {
 pub struct LearnedReport {
     /// The node's name.
     pub node: String,
-    /// The time since the first proposal, or `None` if the events contain no proposal.
+    /// The time from the first proposal until the node learned that the slot is chosen. `None` if
+    /// the events contain no proposal.
     pub after_seconds: Option<f64>,
 }
 
@@ -66,7 +67,8 @@ impl TraceReport {
         quorum: usize,
     ) -> TraceReport {
         events.retain(|event| event.covers(slot));
-        // The stable sort keeps each node's events in their reported order.
+        // The sort is stable, so events with equal times stay in the order in which they were
+        // reported.
         events.sort_by_key(|event| event.at);
         let summary = summary(&events, quorum);
         TraceReport { slot, events, summary, silent, forgotten }
@@ -123,7 +125,8 @@ fn summary(events: &[ProtocolEvent], quorum: usize) -> TraceSummary {
     let mut begun = None;
     for event in events {
         let Some(ballot) = event.ballot else { continue };
-        // Received messages count too, in case their sender's own events are missing.
+        // Both the sender and the receiver record a message. Use either record, because the
+        // sender's events may be missing from the trace.
         let sender = match (event.event, event.peers.first()) {
             (Direction::Sent, _) => event.node.as_str(),
             (Direction::Received, Some(peer)) => peer.as_str(),

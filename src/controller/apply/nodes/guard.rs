@@ -1,4 +1,5 @@
-//! Checks that the cluster can spare a node before a command restarts, replaces or demotes it.
+//! Before a command restarts, replaces or demotes a node, checks that the cluster can keep serving
+//! requests without that node.
 
 use super::{CATCH_UP_LIMIT, NodeManager};
 use crate::controller::desired::NodeSpec;
@@ -14,8 +15,9 @@ use crate::wire::show::margin::{Cause, MemberFault};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// How long to wait for an election or a reconnect before deciding. Outdated fault reports also
-/// expire within this time. A node that is catching up gets [`CATCH_UP_LIMIT`] instead.
+/// How long to wait for temporary problems to clear before deciding whether a node may be
+/// disrupted. This allows an election or a reconnect to finish, and outdated fault reports to
+/// expire. While a node is catching up, the wait is extended to [`CATCH_UP_LIMIT`].
 const SETTLE_LIMIT: Duration = Duration::from_secs(5);
 
 /// How long nodes may take to detect a stalled link: a connection that delivers small messages but
@@ -38,8 +40,11 @@ pub(crate) enum Disruption {
 }
 
 impl NodeManager<'_> {
-    /// Fails if the cluster serves now but would not after the disruption, or if a restart would
-    /// lose the node's votes. Returns the faults on which the decision was based, if any are known.
+    /// Checks that `node` may be disrupted. Fails if the disruption would make a working cluster
+    /// unavailable. A restart also fails the check if the node's log is damaged, because the node
+    /// would lose its votes.
+    ///
+    /// On success, returns the cluster's current faults, if they could be determined.
     pub(crate) fn must_spare(
         &self,
         node: &str,
@@ -53,8 +58,9 @@ impl NodeManager<'_> {
             found = self.ask_faults()?;
             let Some(found) = &found else { return Ok(Some(())) };
             let catches_up = |it: &MemberFault| matches!(it.cause, Cause::Lagging | Cause::NoStore);
-            // A cluster that is already down permits any disruption. But what looks like an outage
-            // may be a brief election, so wait before disrupting a healthy node.
+            // If the cluster is already down, a disruption cannot cause an outage and is allowed.
+            // But the cluster may only look down because an election is in progress. In that state,
+            // disrupt a faulty node at once, but a healthy node only after `SETTLE_LIMIT`.
             let is_safe = (found.may_serve() || found.availability().is_faulty(node))
                 && keeps_serving(found, node, disruption);
             let is_settled =
@@ -79,23 +85,27 @@ impl NodeManager<'_> {
         }
     }
 
-    /// Pauses after a restart if `node` had a stalled link before. The restart clears the fault
-    /// report, and the nodes need time to detect the fault again. Without the pause, `node` would
-    /// wrongly count as healthy when the next node is stopped.
+    /// Pauses after `node` has been restarted, if it had a stalled link before the restart.
+    ///
+    /// A restart clears the report of a stalled link, but may not fix the link. The pause gives the
+    /// nodes time to detect the fault again. Otherwise `node` would wrongly count as healthy when
+    /// the next node is stopped.
     pub(crate) fn recheck_links(
         &self,
         node: &str,
         before: Option<&ClusterFaults>,
     ) -> Result<(), Failure> {
         if before.is_some_and(|it| it.has_stalled_link(node)) {
-            // Wait for the full time, because the node's links are not all reported at once.
+            // Do not stop waiting at the first report. Several of the node's links may be stalled,
+            // and they are reported at different times.
             poll_unless_stopped(Duration::ZERO, DETECTION_LIMIT, POLL_EVERY, || Ok(None::<()>))?;
         }
         Ok(())
     }
 }
 
-/// Sorts the nodes for a rolling operation.
+/// Sorts the nodes into the order for a rolling operation: faulty nodes first, and a healthy leader
+/// last.
 pub(crate) fn sort_for_rolling(nodes: &mut [&NodeSpec], found: Option<&ClusterFaults>) {
     let Some(found) = found else { return };
     let faulty = found.faulty_nodes();
@@ -111,8 +121,9 @@ fn keeps_serving(found: &ClusterFaults, node: &str, disruption: Disruption) -> b
     // checks that it can reach the remaining members.
     after.faults.retain(|fault| fault.cause != Cause::Unknown);
     let after = after.availability();
-    // A negative margin means that the new configuration is invalid. Let it pass here, because the
-    // leader refuses it with a more specific message.
+    // The configured margin is the number of failures that the new configuration would tolerate. If
+    // it is negative, the configuration is invalid. Let it pass here, because the leader refuses it
+    // with a more specific message.
     after.configured_margin() < 0 || after.serves(now.estimate_without(node))
 }
 

@@ -25,7 +25,8 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(30);
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
 impl KeyManager<'_> {
-    /// Returns a client that trusts only the host CA that signs now.
+    /// Returns a client that trusts only the host CA that currently signs certificates. During a
+    /// rotation, it does not trust the other host CA.
     pub(super) fn strict_client(&self, keys: &ClusterKeys) -> Result<NodeClient, Failure> {
         let node_client = NodeClient::new(keys, &self.cluster.topology.cluster)?;
         Ok(node_client.believing_only(keys.signing_key(CaRole::Host)?.clone()))
@@ -62,8 +63,9 @@ impl KeyManager<'_> {
         for (NodeSpec { name, .. }, outcome) in nodes.iter().zip(outcomes) {
             for dialled in outcome.map_err(|error| error.to_string())? {
                 let other = &dialled.node;
-                // An unknown host key is acceptable if `other` makes only outbound connections. Its
-                // address may be private, so the dial may have reached an unrelated machine.
+                // A node that makes only outbound connections may have a private address. Dialling
+                // that address can reach an unrelated machine, so an unknown host key is not an
+                // error for such a node.
                 let dials_out = self.cluster.topology.node(other).is_some_and(NodeSpec::dials_out);
                 match dialled.outcome {
                     Outcome::Stranger(why) if !dials_out => {
@@ -80,8 +82,9 @@ impl KeyManager<'_> {
         Ok(leader(&answers))
     }
 
-    /// Waits until `node` and the leader have heard from each other after `since`. If `node` is the
-    /// leader, this must hold for every other node that responds.
+    /// Waits until `node` and the leader have each received a message from the other after the
+    /// instant `since`. If `node` is itself the leader, it must have exchanged messages with every
+    /// node that responds to a status query.
     pub(super) fn wait_connected(
         &self,
         node_client: &NodeClient,
@@ -108,14 +111,16 @@ impl KeyManager<'_> {
     }
 }
 
-/// Queries the nodes and describes a link of `node` that has carried no message after the instant
-/// `since`, if any.
+/// Queries the nodes, and checks that the links of `node` have carried messages after the instant
+/// `since`. Returns a description of a link that has not, or `None` if the check passes.
 fn missing_since(
     since: Instant,
     node: &str,
     ask: impl FnOnce() -> BTreeMap<String, NodeAnswer>,
 ) -> Option<String> {
-    // Measure before the query, so that a slow query cannot make old messages look recent.
+    // A message arrived after `since` if its reported age is less than `within`. Compute `within`
+    // before the query. Otherwise it would include the duration of the query, and a message from
+    // before `since` could pass the check.
     let within = since.elapsed();
     missing_link(&ask(), node, within)
 }

@@ -33,7 +33,8 @@ impl KeyManager<'_> {
                 (None, delivered)
             }
         };
-        // Node key rotations come last, so that one node cannot delay delivery to the others.
+        // Continue the rotations of node keys last. If the rotation on one node is slow or stuck,
+        // the other nodes have then already received the bundle and their certificates.
         let replaced = self.go_on_replacing(&mut issuer, say)?;
         Ok((rotated, replaced.into_iter().next_back().map_or(delivered, |last| last.delivered)))
     }

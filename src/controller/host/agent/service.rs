@@ -43,14 +43,15 @@ pub(crate) fn start(service: &impl Service) -> io::Result<u32> {
 /// Requests that systemd stop the service's unit, without waiting. Returns whether the unit was
 /// active.
 ///
-/// The result does not show whether a process is running: a process may run outside the unit, and a
-/// unit that is waiting to restart has no process.
+/// An active unit does not imply a running process, because the unit may be waiting to restart the
+/// service. Nor does an inactive unit rule one out, because the process may have been started
+/// without systemd.
 pub(crate) fn begin_stop(service: &impl Service) -> io::Result<bool> {
     service.unit().map_or(Ok(false), |(systemd, name)| systemd.begin_stop(&name))
 }
 
 /// Stops the service gracefully and waits for it to exit. Then kills any remaining processes,
-/// including the supervisor.
+/// including any supervisor process that would restart the service.
 pub(crate) fn stop(service: &impl Service) -> io::Result<()> {
     if let Some((systemd, name)) = service.unit() {
         systemd.stop_unit(&name)?;

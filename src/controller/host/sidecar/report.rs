@@ -35,7 +35,8 @@ pub(crate) struct Report {
     pub(crate) refuses_keys: bool,
     /// The serial number of the certificate in use. Older sidecars do not report it.
     pub(crate) serial: Option<u64>,
-    /// The checksum of each TLS file in use, by the name of its copy. Empty for older sidecars.
+    /// The checksum of each TLS file that the sidecar has loaded. The key is the name that the file
+    /// has in the sidecar's directory. Empty for older sidecars.
     pub(crate) tls_checksums: BTreeMap<String, i64>,
 }
 
@@ -79,10 +80,11 @@ impl Report {
     }
 }
 
-/// Fetches `path` and returns the raw HTTP response. The headers are left in, because they cannot
-/// be mistaken for metrics or readiness lines.
+/// Fetches `path` and returns the raw HTTP response, including its headers. The caller looks only
+/// for lines with certain prefixes, which no header has.
 fn page(paths: &SidecarPaths, path: &str) -> io::Result<String> {
-    // The sidecar's account can write to this directory, so links are not followed.
+    // Do not follow symbolic links. The sidecar's account can write to this directory, and could
+    // use a link to redirect this request to another socket.
     let (socket, _held) = Confined::open_own(&paths.run_directory())?.socket(HTTP_SOCKET)?;
     let mut stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(ANSWER_LIMIT))?;

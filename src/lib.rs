@@ -29,7 +29,8 @@
 //! 11. [`sidecar`]: a process that runs next to an application and connects it to the cluster.
 //! 12. [`controller`]: deploys the nodes of an inventory. It creates keys, makes a plan, and runs
 //!     the plan's steps.
-//! 13. [`cli`]: command-line parsing, output and exit codes. Both binaries only call this module.
+//! 13. [`cli`]: command-line parsing, output and exit codes. Both binaries are thin wrappers around
+//!     this module.
 //!
 //! The remaining modules support those above:
 //!
@@ -43,16 +44,17 @@
 //! * [`ctrl_c`]: makes an interrupted process exit in the way that a shell expects.
 //! * [`names`]: host name resolution.
 //! * [`advice`]: the hints in messages, and the commands that the hints suggest.
-//! * `released`: keeps the paths, types and functions of released versions available. Only
-//!   `client::Error` and `bundle::ReleasedCopy`, which serve the released API, depend on it.
+//! * `released`: a compatibility layer that preserves the public API of earlier releases (module
+//!   paths, types and functions). The rest of the crate does not use it, except for `client::Error`
+//!   and `bundle::ReleasedCopy`, which support that API.
 //! * [`tenants`]: shares the resource pools of a node or a sidecar among its users.
 //! * [`internal`]: re-exports private items for tests, benchmarks and fuzzers, without any
 //!   stability guarantee.
 //!
 //! # Dependencies
 //!
-//! A module may import only the modules that it points to, directly or transitively. The diagram
-//! illustrates the table in `tests/tidy.rs`, which enforces this rule.
+//! A module may import another module only if a path of arrows leads there in the diagram below.
+//! `tests/tidy.rs` enforces this rule, using a table of the same dependencies.
 //!
 //! ```text
 //!                    cli
@@ -105,8 +107,9 @@
 //! * It is impossible to construct a quorum system whose quorums do not intersect, or a
 //!   configuration that lacks a proposer or a learner.
 //! * Only the replicated log decides which nodes vote. Files, flags and gossip do not.
-//! * A vote counts only if its voter generation (a random ID of the acceptor's log) matches the
-//!   configuration. A node that lost its disk therefore cannot vote twice.
+//! * Each acceptor's log has a random ID, called its voter generation. A vote counts only if it
+//!   carries the ID that the configuration lists. A node that loses its disk also loses that ID, so
+//!   it cannot cast votes that contradict the votes it has forgotten.
 //! * Assertions stay enabled in release builds, and never check input from a peer. Invalid input is
 //!   rejected, counted and reported.
 //! * Every message and log record is encoded in [`wire`], with a version number. [`store`] defines
@@ -119,8 +122,9 @@
 //! * Every queue is bounded, and every retry loop has a limit or a deadline. The exceptions are
 //!   watches, waiting for a lock, and lease renewals, which continue until the client cancels them.
 //! * A failed disk sync is never retried. The process exits, and reads the log again on restart.
-//! * The wall clock never affects data, except for the first revision after a restore or a
-//!   recovery. The state machine takes its time from the timestamps of log entries.
+//! * The wall clock never affects data, with one exception: it is used to choose the revision at
+//!   which the store continues after a restore or a recovery. For the state machine, the current
+//!   time comes from the timestamps of log entries.
 //! * The only `unsafe` code is one call that gets the Unix groups of a local client. There is only
 //!   one SSH implementation. TLS is used only to serve etcd's API and to copy data from or to etcd.
 

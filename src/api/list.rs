@@ -1,6 +1,8 @@
-//! Lists keys page by page from an immutable view of the store. A list of any length therefore uses
-//! little memory and reflects a single revision. A list at an explicit revision needs no view,
-//! because each page is read from the store's history.
+//! Lists keys page by page, so that a list of any length uses little memory.
+//!
+//! All pages reflect the same revision. Normally they are read from one *view* (an immutable
+//! snapshot of the store). If the request specifies a revision, no view is needed, because each
+//! page is read from the store's history.
 
 use super::access::Access;
 use super::executor::{Attempt, Executor, failure};
@@ -31,11 +33,12 @@ const PAGE_KEYS: usize = LISTED_MAX;
 /// memory until the client has read them.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// The maximum number of keys in a single response. With only the byte limit, very short keys could
-/// use 200 MB of memory and exceed the frame size.
+/// The maximum number of keys in a single response. `LIST_ANSWER_BYTES_MAX` alone is not enough,
+/// because it ignores the overhead per key. A response full of very short keys could use 200 MB of
+/// memory and exceed the maximum size of an RPC frame.
 const ANSWER_KEYS_MAX: usize = 128 * 1024;
 
-/// Bytes of rendered output that are sent at once.
+/// Rendered output is buffered until it reaches this size, and is then sent to the client.
 const OUTPUT_BYTES: usize = 64 << 10;
 
 /// A list request in progress.
@@ -73,9 +76,10 @@ impl<B: Backend> Listing<'_, B> {
         })?;
         let found = view.list(&self.prefix, self.after.as_ref(), left, self.keys_only).await;
         let mut found = found.map_err(|error| failure(error, Attempt::Read))?;
-        // Shorten the page only if it was read on this node. A remote node limits its pages itself.
-        // It also releases its view after the last page, so keys that were cut from that page could
-        // not be fetched again.
+        // Shorten the page only if it was read from this node's own store. A page from another node
+        // has already been limited in size by that node. Shortening it could also lose keys: the
+        // other node releases its view after sending the last page, so keys that were dropped from
+        // that page could not be fetched again.
         if view.origin().is_some() {
             shorten(&mut found, self.keys_only);
         }
@@ -158,7 +162,7 @@ impl<B: Backend> Listing<'_, B> {
         self.collect_for(&ConnectionBudget::default()).await
     }
 
-    /// Like `collect`, but charges the memory to `holder`.
+    /// Like `collect`, but counts the response's memory against the budget `holder`.
     pub(super) async fn collect_for(mut self, holder: &ConnectionBudget) -> Result<Page, Failure> {
         let mut answer = Page { revision: self.revision, ..Page::default() };
         let (mut bytes, mut held) = (0, Reservation::default());
@@ -211,8 +215,9 @@ impl<B: Backend> Listing<'_, B> {
             for record in page {
                 let bytes = record.value.as_ref().map_or(0, Bytes::len);
                 if bytes > INLINE_ANSWER_BYTES_MAX {
-                    // Wait until memory is available, but do not keep the reservation. The `send`
-                    // below charges the rendered text to the client.
+                    // Before rendering a large value, wait until the client's memory budget has
+                    // room for it. Release the reservation immediately, because `send` counts the
+                    // rendered text against the same budget.
                     drop(output.holder().reserve(bytes).await);
                 }
                 if format == Format::Table {
@@ -251,7 +256,8 @@ fn shorten(page: &mut Found, keys_only: bool) {
     }
 }
 
-/// Starts an authorized list request and reads its first page.
+/// Starts a list request and reads its first page. The caller must already have checked the
+/// client's permissions.
 pub(super) async fn open<'a, B: Backend>(
     executor: &'a Executor<B>,
     access: &'a Access,

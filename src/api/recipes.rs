@@ -23,14 +23,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, Notify};
 
-/// An import with more input than this needs one of the node's permits for large imports.
+/// An import is *large* if its input exceeds this size. A node limits how many large imports run at
+/// the same time, so each of them must acquire a permit.
 const SMALL_IMPORT_BYTES: usize = 256 << 10;
 
 /// The approximate ratio of an import's memory use to the size of its input.
 const IMPORT_GROWTH: usize = 4;
 
-/// How long an import waits for a permit. Even the largest import finishes well within this time,
-/// unless a rate limit slows it down.
+/// How long a large import waits for another import to release its permit. Even the largest import
+/// finishes well within this time, unless a rate limit slows it down.
 const IMPORT_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// Sends requests to this node with one client's permissions.
@@ -52,8 +53,9 @@ impl<B: Backend> Ask for ForClient<'_, B> {
             self.executor.ask(self.access, request.into(), Instant::now() + timeout).await?;
         let size = Size::of(&response);
         if let Some(output) = self.output.filter(|_| size.is_large()) {
-            // Wait until memory is available, but do not keep the reservation. The rendered text is
-            // charged to the client when it is printed.
+            // Wait until the client's memory budget has room for the response. Release the
+            // reservation immediately, because the rendered response is counted against the same
+            // budget when it is printed.
             drop(output.holder().reserve(size.total()).await);
         }
         Ok(response)
@@ -92,8 +94,8 @@ struct Session<'a> {
     import: Option<Import<'a>>,
 }
 
-/// Limits the memory of an import. A small import is charged to its client's budget, and a large
-/// one needs a permit.
+/// Limits the memory of an import. The memory of a small import is counted against its client's
+/// memory budget. A large import must acquire a permit from `turns`.
 struct Import<'a> {
     turns: &'a Arc<Pool>,
     user: &'a Tenant,
@@ -130,8 +132,8 @@ impl Console for Session<'_> {
 
     async fn read(&self) -> Option<Bytes> {
         let piece = self.stdin.lock().await.next().await;
-        // Do not report the end of input if the client has disconnected, because the input may be
-        // truncated.
+        // If the client has disconnected, the input may be truncated. Returning `None` would make
+        // the recipe treat the input as complete, so never return in that case.
         if piece.is_none() && self.output.is_closed() {
             std::future::pending::<()>().await;
         }
@@ -183,8 +185,9 @@ pub(super) async fn serve<B: Backend>(
             }
         },
     };
-    // Record a duration of zero. The client controls how long a recipe runs, so the real duration
-    // would distort the latency metrics.
+    // Pass the current time as the start time, so that a duration of zero is recorded. A recipe
+    // such as a watch runs for as long as the client wants, so its real duration would distort the
+    // latency metrics.
     executor.count(recipe.verb(), Instant::now(), ended.as_ref().err());
     ended
 }

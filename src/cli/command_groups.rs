@@ -3,7 +3,7 @@
 
 use clap::Command;
 
-/// Each command is in exactly one group.
+/// The heading and the commands of each group. Each command is in exactly one group.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Deploy a cluster", &["init", "check", "plan", "deploy", "k8s", "scale", "resume", "destroy"]),
     ("Monitor and test it", &["status", "top", "logs", "audit", "verify", "bench"]),

@@ -23,8 +23,9 @@ const DRAWN_PER_SECOND: u8 = 10;
 /// The size that is assumed if the terminal reports none.
 const SIZE_DEFAULT: (u16, u16) = (24, 80);
 
-/// The spinner frames, in ASCII so that every terminal can show them. The last frame marks a
-/// finished line.
+/// The characters that animate the spinner, in ASCII so that every terminal can show them. The last
+/// character, a space, is not part of the animation. It replaces the spinner when the work is
+/// finished.
 const SPINNER: &str = r"-\|/ ";
 
 /// The characters for the filled part, the tip and the empty part of a progress bar.
@@ -69,7 +70,8 @@ pub(super) struct Foot {
     step: Option<ProgressBar>,
     /// The node name and step description, if the step applies to a single node.
     of_node: Option<(String, String)>,
-    /// The lines of the other active nodes, by node name.
+    /// One line for each node with activity during this step, by node name. The node in `of_node`
+    /// has no entry, because its activity is shown on the step's own line.
     nodes: BTreeMap<String, ProgressBar>,
 }
 
@@ -254,8 +256,9 @@ impl TermLike for Terminal {
     fn flush(&self) -> io::Result<()> {
         let mut kept =
             std::mem::take(&mut *self.kept.lock().unwrap_or_else(PoisonError::into_inner));
-        // Move the cursor to the start of the line. Otherwise, an echoed `^C` after a full line
-        // would wrap onto a new line that is never cleared.
+        // Move the cursor to the start of the line. If the cursor stayed at the right edge and the
+        // user pressed Ctrl-C, the terminal would echo `^C` on a new line. That would leave a line
+        // on the screen that is never cleared.
         kept.push('\r');
         let mut terminal = io::stderr().lock();
         // Ignore write errors, because indicatif stops drawing after an error.

@@ -3,15 +3,16 @@
 use rand::RngExt;
 use std::time::Duration;
 
-/// The upper bound of the first delay, which is about one round trip to another site.
+/// The upper bound of the first delay. It is about one network round trip between two data centres.
 const FIRST: Duration = Duration::from_millis(20);
 
-/// The maximum delay. It is longer than a leader election. A much longer delay would leave the last
-/// part of a request's timeout unused.
+/// The maximum delay. It is long enough for a leader election to finish. With a much longer delay,
+/// a request could sleep until its deadline instead of making another attempt.
 const LONGEST: Duration = Duration::from_secs(1);
 
-/// The retry delays of one request. Each delay is random between zero and a bound that doubles
-/// ("full jitter"), so that clients that failed together do not retry together.
+/// The retry delays of one request. Each delay is chosen randomly between zero and an upper bound
+/// ("full jitter"), and the bound doubles after every failure. The randomness keeps clients that
+/// failed at the same time from retrying at the same time.
 #[derive(Debug, Default)]
 pub struct Backoff {
     failures: u32,

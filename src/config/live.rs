@@ -19,7 +19,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tracing::{error, info, warn};
 
-/// How often the file is polled. For comparison, a kubelet takes up to a minute to update the file.
+/// How often the file is polled. This delay is small compared with that of Kubernetes, which takes
+/// up to a minute to write a changed ConfigMap to the file.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The pause between two reads during a requested reload. Writing a settings file takes much less
@@ -27,7 +28,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const RELOAD_PAUSE: Duration = Duration::from_millis(500);
 
 /// The maximum number of reads during a requested reload. If the file is still changing after that,
-/// the reload fails. The reads take three seconds in total, less than the usual request timeout.
+/// the reload fails. The pauses between the reads add up to three seconds, so the reload finishes
+/// within the usual timeout of `paxos config reload`.
 const RELOAD_LOOKS_MAX: u32 = 7;
 
 #[expect(clippy::disallowed_methods, reason = "the pause between two looks at the file")]
@@ -145,8 +147,9 @@ impl LiveSettings {
     /// Like [`LiveSettings::reload`], but calls `pause` to wait between two reads.
     fn reload_after(&self, mut pause: impl FnMut()) -> Result<Vec<Change>, SettingsError> {
         let mut turn = self.turn();
-        // Two equal reads prove that the file is stable only if there was a pause between them. The
-        // watcher may have read the file just now, so its read must not count as the first one.
+        // Two reads with the same result show that the file is stable only if there was a pause
+        // between them. The watcher thread may have read the file a moment ago, so discard its
+        // result and start with a new read.
         turn.unsettled = None;
         for _ in 0..RELOAD_LOOKS_MAX {
             if let Some(read) = self.read_settled(&mut turn) {
@@ -228,7 +231,8 @@ impl LiveSettings {
             Ok(new) => new,
             Err(error) => {
                 error!("settings refused, the values before stay in force: {error}");
-                // Every client sees this text in `status` and `config show`, so omit tenant names.
+                // Every client can see this error in `status` and `config show`. Omit the names of
+                // tenants (users), so that the error does not reveal them to other users.
                 let refused = Some(error.without_tenants().as_ref().unwrap_or(&error).in_short());
                 self.standing.store(Arc::new(Standing { refused, ..Standing::clone(&before) }));
                 return Err(error);
@@ -261,8 +265,9 @@ fn content(read: &io::Result<Vec<u8>>) -> Content {
     }
 }
 
-/// Returns the settings whose values differ. Defaults that changed only because they are derived
-/// from another setting are left out.
+/// Returns the settings whose values differ. A setting is left out if it uses its default in both
+/// `old` and `new`. Its value can still differ in that case, because some defaults are computed
+/// from other settings.
 fn changes(old: &Loaded, new: &Loaded) -> Vec<Change> {
     let change = |definition: &'static Definition| {
         let (before, after) = (old.value(definition), new.value(definition));

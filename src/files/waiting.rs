@@ -1,7 +1,7 @@
 //! The `waiting` file, in which a starting node explains why it is not serving requests yet.
 //!
-//! The file is in the same directory as the node's local socket, so that a client that cannot
-//! connect can show the reason.
+//! The file is in the same directory as the node's Unix socket. If a client cannot connect to the
+//! socket, it reads the file and shows the reason in its error message.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,8 @@ use std::path::Path;
 /// The name of the file in the node's data directory.
 const NOTE: &str = "waiting";
 
-/// Writes the reason to the file. Errors are ignored, because the file only improves a message.
+/// Writes the reason to the file. Errors are ignored, because the file only adds detail to a
+/// client's error message.
 pub(crate) fn write(data_dir: &Path, why: &str) {
     let _not_noted = fs::write(data_dir.join(NOTE), why);
 }

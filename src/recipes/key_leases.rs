@@ -15,7 +15,7 @@ use crate::wire::show::answer::{Answer, Record, not_found};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// The leases of the keys that have one.
+/// Maps each key that is attached to a lease to the ID of that lease.
 pub(crate) type KeyLeases = BTreeMap<Bytes, LeaseId>;
 
 /// Reads `range`, and returns the store's revision and the keys. Returns `None` if the server does
@@ -49,8 +49,10 @@ pub(crate) async fn get(cluster: &impl Ask, request: &Request) -> Result<Answer,
     let is_recent = |(revision, _): &(u64, Items)| *revision >= least;
     let mut found = read(cluster, range.clone(), *consistency).await?;
     if !found.as_ref().is_some_and(is_recent) {
-        // Transactions are unsupported, or the node has not reached the requested revision. Send a
-        // plain `get`, which is always supported and waits for that revision.
+        // Either the server does not support transactions, or the node has not reached the
+        // requested minimum revision. A plain `get` handles both cases: every server supports it,
+        // and it waits for the revision. In the second case, repeat the transaction afterwards to
+        // get the lease.
         let plain = cluster.ask(request.clone(), cluster.timeout()).await?;
         if found.is_some() {
             found = read(cluster, range, *consistency).await?.filter(is_recent);
@@ -83,7 +85,8 @@ pub(crate) async fn of_page(
         detail: Detail::Keys,
         ..RangeRead::new(KeyRange::Prefix(prefix.clone()))
     };
-    // One read usually suffices. Each further read starts at a later key.
+    // One read usually covers the whole page. If it does not, the next read continues after the
+    // last key returned, so the loop terminates.
     loop {
         let found = match read(cluster, range.clone(), Consistency::Local).await {
             Err(it) if it.code == Code::Compacted && range.revision.take().is_some() => continue,

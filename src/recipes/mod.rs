@@ -6,17 +6,19 @@
 //!
 //! * [`watch`] streams changes, and reads keys page by page at one revision.
 //! * [`mirror`] maintains a local copy of a key range.
-//! * [`register`] keeps a key present, and recreates it if it is deleted.
-//! * [`lease`] renews a lease, and uses [`clock`] to determine how long the holder can rely on it.
+//! * [`register`] creates a key, and recreates it whenever it is deleted.
+//! * [`lease`] renews a lease, and uses [`clock`] to determine how long the lease is certain to
+//!   remain valid.
 //! * [`lock`] acquires a lock and detects its loss. [`arrival`] creates the lock's lease, and
 //!   [`queue`] lists the holders and waiters.
 //! * [`history`] lists past changes, and [`undo`] reverts them. [`deletion`] deletes a range and
-//!   shows how to undo the deletion.
+//!   shows the user how to undo the deletion.
 //! * [`prune`] revokes leases that have no keys or that belong to a given user.
 //! * [`transfer`] implements `export` and `import`, and [`from_etcd`] copies from and to etcd.
 //! * [`key_leases`] adds the leases of keys to the JSON output of `get` and `list`.
-//! * [`paced`] lets a recipe with several writes wait for a rate limit.
-//! * [`deployment`] detects a replaced cluster, and waits for one that is being deployed.
+//! * [`paced`] lets a recipe wait and continue when one of its writes is refused by a rate limit.
+//! * [`deployment`] waits while a cluster is still being deployed. It also detects that a different
+//!   cluster now runs at the same addresses, for example after a restore.
 //! * [`command`] connects a recipe to a command's standard input and output.
 
 mod arrival;
@@ -84,8 +86,9 @@ pub(crate) trait Ask: Sync {
         async move { self.tell(&format!("warning: {text}")).await }
     }
 
-    /// Called before each lease renewal. A server that renews a lease on behalf of a remote client
-    /// overrides this method to wait until that client has shown that it is still alive.
+    /// Called before each lease renewal, which is sent only after this future completes. A node
+    /// that renews a lease on behalf of a remote client overrides this method to wait for a sign of
+    /// life from the client. The lease therefore expires if the client has died.
     fn holder_answers(&self) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }

@@ -1,8 +1,10 @@
-//! Keeps a key present, attached to a dedicated lease.
+//! Registers an instance of a service: creates a key with a lease of its own, and makes sure that
+//! the key continues to exist.
 //!
-//! The first put overwrites any existing value. After that, the key is only recreated if it is
-//! missing. The key is never deleted directly or overwritten again, because it may by then belong
-//! to a newer instance of the service.
+//! The first put overwrites any existing value. Later, a newer instance of the service may take
+//! over the key in the same way, and this instance must not disturb it. So after the first put,
+//! this instance writes the key only if it is missing. To remove the key, it revokes its own lease,
+//! and never sends a delete.
 
 use super::deployment::{Origin, may_be_deploying};
 use super::lease::Tenure;
@@ -27,10 +29,14 @@ pub(crate) struct Registrar {
     note: String,
     tenure: Option<Arc<Tenure>>,
     has_put: bool,
-    /// The revision that the key had before our first put, kept until a put succeeds. If that put
-    /// must be retried, the retry may overwrite this revision, but not a newer one.
+    /// The revision that the key had before the first put. Cleared once a put succeeds.
+    ///
+    /// If the outcome of the first put is unknown, the retry overwrites the key only if the key
+    /// still has this revision. A newer revision means that the first put was applied, or that
+    /// another instance has written the key.
     replaces: Option<u64>,
-    /// The last error reported since a successful put, used to avoid repeating the warning.
+    /// The code of the last error that was shown as a warning, so that the same warning is not
+    /// repeated. A successful put clears it.
     reported: Option<Code>,
 }
 
@@ -48,8 +54,8 @@ impl Registrar {
         }
     }
 
-    /// Checks, without writing, that the put would be allowed. Ignores transient errors, a full
-    /// store and an unfinished deployment.
+    /// Checks, without writing, that the put would be allowed. Returns `Ok` for errors that may go
+    /// away later: transient errors, a full store, and a cluster that is still being deployed.
     pub(crate) async fn try_rights(&self, cluster: &impl Ask) -> Result<(), Failure> {
         let untaken = Txn { otherwise: vec![Op::put(&self.key, &self.value)], ..Txn::default() };
         match txn(cluster, untaken).await {
@@ -80,7 +86,8 @@ impl Registrar {
             let found = Pages::new(KeyRange::Key(self.key.clone()), None).next(cluster).await?;
             self.replaces = found.into_iter().flatten().next().map(|item| item.revision);
         }
-        // Set `has_put` before sending, because the put may be applied even if we are cancelled.
+        // Set `has_put` before sending. If this future is dropped while it waits for the response,
+        // the cluster may still apply the put.
         let had_put = std::mem::replace(&mut self.has_put, true);
         let result = txn(cluster, put).await;
         self.replaces.take_if(|_| result.is_ok());

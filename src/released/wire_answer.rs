@@ -81,8 +81,8 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// Returns the exit status. It is 0 unless the result reports a health problem or pending
-    /// settings changes.
+    /// Returns the command's exit status. It is 0 unless the result reports a health problem, or
+    /// changes in the settings file that have not been applied.
     pub fn exit(&self) -> u8 {
         self.current().exit()
     }

@@ -23,8 +23,9 @@ pub(crate) struct Loans {
 #[derive(Debug, Default)]
 struct State {
     shares: Shares,
-    /// The outstanding permits. Among a tenant's permits, the permit that sorts last is revoked
-    /// first.
+    /// The outstanding permits, keyed by tenant, rank and sequence number. A tenant's last entry is
+    /// revoked first. That is its newest ordinary permit or, if it has none, its newest protected
+    /// permit.
     places: BTreeMap<(Tenant, Rank, u64), CancellationToken>,
     last_number: u64,
 }
@@ -93,7 +94,8 @@ impl Loans {
         Some(Loan { loans: Arc::clone(self), tenant: tenant.clone(), number, lost })
     }
 
-    /// Like `try_take`, but records a failure as a rejected request.
+    /// Like `try_take`, but if no permit is available, also counts a rejected request in the
+    /// tenant's statistics.
     pub(crate) fn take(
         self: &Arc<Loans>,
         tenant: &Tenant,

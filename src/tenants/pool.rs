@@ -1,14 +1,15 @@
 //! A pool of non-revocable permits that no single tenant (client identity) can exhaust.
 //!
-//! `limit` is the most that one tenant can take, and the pool holds a quarter more than that. For
+//! One tenant can take at most `limit` permits, and the pool holds 25% more than `limit`. For
 //! example, a pool with a limit of 400 has 500 permits, in two parts:
 //!
 //! * The *common* part has 300 permits. It is first come, first served, and is tracked by one
 //!   atomic counter.
-//! * The *reserve* has 200 permits. A tenant may take at most half of those that other tenants are
-//!   not using.
+//! * The *reserve* has 200 permits. If other tenants hold `n` of them, a tenant may take at most
+//!   `(200 - n) / 2`.
 //!
-//! A greedy tenant thus gets 300 + 100 permits. A second tenant can still get 50, and a third 25.
+//! A greedy tenant thus gets all 300 common permits, and 100 from the reserve. A second tenant can
+//! still get 50 from the reserve, and a third tenant 25.
 
 use super::activity::Activity;
 use super::shares::Shares;
@@ -46,8 +47,8 @@ struct State {
 pub(crate) struct Place {
     pool: Arc<Pool>,
     amount: usize,
-    /// The owner, if the permits came from the reserve. It is boxed to keep the guard small,
-    /// because every request carries a guard.
+    /// The tenant that holds the permits if they came from the reserve, or `None` if they came from
+    /// the common part. It is boxed to keep the guard small, because every request carries a guard.
     tenant: Option<Box<Tenant>>,
 }
 
@@ -84,14 +85,15 @@ impl Pool {
         })
     }
 
-    /// Acquires `amount` permits if they are available now. A failure is not recorded as a rejected
-    /// request.
+    /// Acquires `amount` permits if they are available now. Unlike `take`, this does not count a
+    /// failure in the tenant's statistics.
     pub(crate) fn try_take(self: &Arc<Pool>, tenant: &Tenant, amount: usize) -> Option<Place> {
         self.take_common(amount)
             .or_else(|| self.take_reserved(&mut lock(&self.state).reserve, tenant, amount))
     }
 
-    /// Like `try_take`, but records a failure as a rejected request.
+    /// Like `try_take`, but if the permits are not available, also counts a rejected request in the
+    /// tenant's statistics.
     pub(crate) fn take(self: &Arc<Pool>, tenant: &Tenant, amount: usize) -> Option<Place> {
         self.try_take(tenant, amount).or_else(|| self.refuse(tenant))
     }
@@ -101,9 +103,11 @@ impl Pool {
         None
     }
 
-    /// Waits for one permit. Waiting tenants are served in round-robin order. Once queued, this
-    /// future is assigned its permit even if it is not being polled. The caller must apply a
-    /// timeout.
+    /// Waits for one permit. Waiting tenants are served in round-robin order. The caller must apply
+    /// a timeout.
+    ///
+    /// The first poll puts this future in the queue. From then on, the pool may hand it a permit at
+    /// any time. A future that is kept without being polled can therefore tie up a permit.
     pub(crate) async fn wait(self: &Arc<Pool>, tenant: &Tenant) -> Place {
         if !self.has_waiters.load(SeqCst)
             && let Some(place) = self.try_take(tenant, 1)
@@ -136,8 +140,9 @@ impl Pool {
         while self.has_waiters.load(SeqCst)
             && let Some((sender, place)) = self.next_waiter()
         {
-            // The lock must not be held here. If the waiter has just given up, `send` fails and the
-            // permit is dropped, and dropping a permit may take the lock.
+            // `self.state` must not be locked here, or this could deadlock. If the waiter has just
+            // given up, `send` fails and the permit is dropped. Dropping a permit may lock
+            // `self.state`.
             drop(sender.send(place));
         }
     }

@@ -24,8 +24,8 @@ const HEAD: [&str; 13] = [
 
 const SORTS: [&str; 5] = ["NAME", "LAG", "RTT", "SYNC", "REQ/S"];
 
-/// A warning is shown for certificates that expire within this time. It matches the alert in
-/// `k8s/monitoring`.
+/// A warning is shown for certificates that expire within this time. The Prometheus alert in
+/// `k8s/monitoring` uses the same threshold.
 const CERTIFICATE_WARNING_SECONDS: i64 = 25 * 86_400;
 
 /// The fraction of the memory limit at which a store is shown as nearly full.

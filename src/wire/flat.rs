@@ -1,9 +1,10 @@
-//! A fast MessagePack codec that bypasses serde, for the messages on the path of every request.
-//! Serde needs about four times as many CPU instructions for them.
+//! A fast MessagePack codec that bypasses serde. It is used for the messages that every request
+//! involves. Serde needs about four times as many CPU instructions for these messages.
 //!
-//! The serde derives still define each format. This module writes exactly the same bytes as serde,
-//! and [`decode`] falls back to serde for any input that the fast path does not recognise. The
-//! marker bytes come from the
+//! The derived `Serialize` and `Deserialize` implementations remain the definition of each format.
+//! This module writes exactly the same bytes as serde, and [`decode`] falls back to serde for any
+//! input that this module does not recognise. The *marker* bytes, which give the type of each
+//! value, come from the
 //! [specification](https://github.com/msgpack/msgpack/blob/master/spec.md#formats).
 
 use super::DecodeError;

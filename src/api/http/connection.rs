@@ -28,15 +28,16 @@ const HEAD_WAIT_MAX: Duration = Duration::from_secs(75);
 /// ever. HTTP clients reconnect automatically.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// How often to recheck a connection that is past its maximum age but is still streaming or waiting
-/// for a lock.
+/// A connection may exceed its maximum age while it is busy, for example streaming a response or
+/// waiting for a lock. This is the interval for checking whether it is still busy.
 const BUSY_LOOK_EVERY: Duration = Duration::from_secs(7);
 
 /// How long the request in progress may take when the server stops.
 const STOP_ANSWER_MAX: Duration = Duration::from_secs(10);
 
-/// How long the last request may take on a connection that has reached its maximum age. This
-/// exceeds the longest request timeout, so the response is not lost.
+/// How long a request may still take after the server has decided to close its connection because
+/// of the connection's age. This exceeds the longest request timeout, so the response is sent
+/// before the connection closes.
 const LAST_ANSWER_MAX: Duration = Duration::from_secs(75);
 
 /// The maximum size of the request line and headers. hyper requires at least 8 KiB.
@@ -48,9 +49,9 @@ pub(super) struct Served {
     pub(super) service: Arc<dyn Service>,
     pub(super) limits: Limits,
     pub(super) grace: Grace,
-    /// The memory account for the request bodies of all clients.
+    /// Tracks and limits the memory used by the request bodies of all clients.
     pub(super) requests: Arc<Account>,
-    /// The memory account for responses that this client has not read yet.
+    /// Tracks and limits the memory used by responses that this client has not read yet.
     pub(super) unread: Arc<Account>,
     pub(super) place: Arc<HttpPermit>,
     pub(super) stop: CancellationToken,
@@ -120,8 +121,9 @@ async fn answer(
 ) -> Result<hyper::Response<Outgoing>, Infallible> {
     let (version, busy) = (request.version(), Arc::clone(&served.busy));
     let mut response = respond(served, request).await;
-    // Close this connection if another client is waiting to connect. Announce the close in this
-    // response, so that the current client does not send a further request that would be lost.
+    // If another client is waiting because of the connection limit, close this connection to make
+    // room. Announce the close in this response. Otherwise the current client might send a further
+    // request, which would be lost.
     if served.place.is_waited_for() {
         response = with_header(response, CONNECTION, "close");
     }
@@ -170,10 +172,11 @@ async fn respond(served: &Served, request: hyper::Request<Incoming>) -> Response
     }
 }
 
-/// Forwards a stream to the response body from a separate task, which holds `busy`.
+/// Spawns a task that forwards `messages` to the returned response body. The task holds `busy`
+/// until the stream is finished.
 ///
-/// The task also times out a client that has stopped reading. The body could not do this itself,
-/// because hyper does not poll the body while the client reads nothing.
+/// A separate task is needed to enforce a timeout on a client that has stopped reading. hyper does
+/// not poll the body while the client reads nothing, so a timeout inside the body would never fire.
 fn forward(served: &Served, mut messages: mpsc::Receiver<Vec<Bytes>>, busy: Arc<()>) -> Outgoing {
     let (pass, passed) = mpsc::channel(1);
     tokio::spawn(served.stop.clone().run_until_cancelled_owned(async move {

@@ -173,7 +173,8 @@ impl Node {
     }
 
     /// Completes each pending read with a separately allocated value, as if the key were
-    /// overwritten between reads.
+    /// overwritten between reads. Returns weak references, with which a test can count the values
+    /// that are still in memory.
     fn answer_reads(&self) -> Vec<Weak<[u8]>> {
         let reads = std::mem::take(&mut *self.reads.lock().unwrap());
         let answer = |reply: Read| {

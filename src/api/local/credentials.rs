@@ -26,8 +26,9 @@ fn further_groups(stream: &UnixStream) -> io::Result<Vec<u32>> {
     use nix::libc::{ENOPROTOOPT, ERANGE, SO_PEERGROUPS, SOL_SOCKET, getsockopt, socklen_t};
     use std::os::fd::AsRawFd;
     let mut groups: Vec<u32> = Vec::new();
-    // Two attempts are enough: a call with too small a buffer reports the required size, and the
-    // groups never change.
+    // If the buffer is too small, the first call fails and reports the required size. The second
+    // call then succeeds, because the kernel recorded the groups when the peer connected, and they
+    // cannot change between the calls.
     for _ in 0..2 {
         let mut bytes = size_of_val(&groups[..]) as socklen_t;
         let (socket, buffer) = (stream.as_raw_fd(), groups.as_mut_ptr().cast());

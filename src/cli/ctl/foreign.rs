@@ -5,7 +5,8 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 type Hint = fn() -> String;
 
-/// Subcommands that `paxos-ctl` does not have, and the hint for each group.
+/// Subcommands that `paxos-ctl` does not have. Each entry lists related subcommands, and the hint
+/// to show for any of them.
 const VERBS: &[(&[&str], Hint)] = &[
     (&["up", "apply", "create", "install", "launch", "run"], || {
         ctl_hint!("write {}", "deploy INVENTORY")

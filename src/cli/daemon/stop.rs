@@ -18,8 +18,9 @@ use tracing::{error, info, warn};
 /// The timeout for flushing log messages before the process exits.
 pub(crate) const LOG_LINES_MAX: Duration = Duration::from_secs(1);
 
-/// How long a stopping leader waits for another node to take over. Far longer than a transfer
-/// takes, and shorter than any supervisor's timeout.
+/// How long a leader that is shutting down waits for another node to take over. This is far longer
+/// than a leadership transfer takes, and shorter than the stop timeout of any process supervisor,
+/// such as systemd.
 const TRANSFER_MAX: Duration = Duration::from_secs(2);
 
 /// The timeout for stopping the consensus driver and flushing the write-ahead log. Waiting longer
@@ -27,12 +28,12 @@ const TRANSFER_MAX: Duration = Duration::from_secs(2);
 /// were never acknowledged, so losing them is safe.
 const NODE_STOP_MAX: Duration = Duration::from_secs(10);
 
-/// The grace period for async tasks. It applies twice: when the connections are closed, and when
-/// the runtimes shut down.
+/// How long async tasks get to finish. Shutdown may wait this long twice: first for the connections
+/// to close, and then for the Tokio runtimes to shut down.
 pub(super) const STOP_GRACE: Duration = Duration::from_secs(2);
 
-/// The timeout for the whole shutdown, enforced on a worker thread. The timeouts of the individual
-/// steps run on the main thread, and cannot fire if that thread is blocked.
+/// The timeout for the whole shutdown. The timeouts of the individual steps run on the main thread,
+/// so they cannot fire if that thread is blocked. This timeout therefore runs on a worker thread.
 const STOP_MAX: Duration = Duration::from_secs(
     TRANSFER_MAX.as_secs() + NODE_STOP_MAX.as_secs() + 2 * STOP_GRACE.as_secs(),
 );
@@ -86,9 +87,9 @@ pub(crate) struct StopSignals {
 }
 
 impl StopSignals {
-    /// Installs the signal handlers. Until [`StopSignals::node_runs`] is called, a signal exits the
-    /// process immediately. A node that is still starting cannot be the leader, so it needs no
-    /// graceful shutdown. It may also be stuck in a disk read.
+    /// Installs the signal handlers. Until [`StopSignals::node_runs`] is called, a signal makes the
+    /// process exit immediately, for two reasons. A node that is still starting has no leadership
+    /// to transfer. It might also be stuck in a disk read, which would block a graceful shutdown.
     pub(crate) fn listen(workers: &Handle) -> Result<StopSignals, Failure> {
         let mut terminate = listen_for(SignalKind::terminate())?;
         let mut interrupt = listen_for(SignalKind::interrupt())?;
@@ -129,7 +130,8 @@ fn end_process(exit: u8) {
     std::process::exit(exit.into());
 }
 
-/// A leader that stops transfers leadership first, so that clients do not wait for an election.
+/// If this node is the leader, transfers leadership to another node. Clients then do not have to
+/// wait for an election after this node has stopped.
 async fn transfer_leadership(handle: &NodeHandle) {
     let status = handle.node_status();
     if status.leader.as_ref().is_none_or(|(leader, _)| *leader != status.id) {

@@ -1,5 +1,5 @@
-//! `paxos-ctl keys diagnose`: explains why nodes would accept or refuse a key or certificate. Nodes
-//! do not reveal the reason to SSH clients.
+//! `paxos-ctl keys diagnose`: explains why nodes would accept or refuse a key or certificate. The
+//! command is needed because a node does not tell an SSH client why its login was refused.
 
 use super::time;
 use crate::cli::ctl::reply::Reply;

@@ -39,8 +39,8 @@ struct Background(Option<Runtime>);
 
 impl Drop for Background {
     fn drop(&mut self) {
-        // Do not wait for the shutdown, because a DNS lookup cannot be cancelled and may take a
-        // long time.
+        // Do not wait for the runtime to shut down. It may be running a DNS lookup, which cannot be
+        // cancelled and can take a long time.
         self.0.take().into_iter().for_each(Runtime::shutdown_background);
     }
 }

@@ -19,21 +19,24 @@ use std::sync::Arc;
 pub(crate) struct Cluster {
     pub topology: Topology,
 
-    /// The inventory's path, for the commands that messages suggest.
+    /// The path of the inventory file. Error hints include it in the command lines that they
+    /// suggest.
     pub file: PathBuf,
     /// The absolute path of the directory that holds the cluster's keys and the controller's state.
     pub keys_dir: PathBuf,
     /// The controller's own executable, which is installed on nodes by default.
     pub tool: PathBuf,
-    /// An executable to install on all nodes. It overrides both the inventory and the last upgrade.
+    /// An executable to install on all nodes. It takes precedence over the executable set in the
+    /// inventory, and over the executable installed by the last upgrade.
     pub binary: Option<PathBuf>,
-    /// The backup to form the cluster from, if any.
+    /// The backup from which a new cluster gets its initial data, if any.
     pub backup: Option<Backup>,
     /// The interface to the machines that run the nodes.
     pub host: Arc<dyn Host>,
     /// Prompts for the passphrase of a CA's private key.
     pub ask: AskPassphrase,
-    /// Whether to take a node out of service even if the cluster cannot spare it (`--force`).
+    /// Whether to take a node out of service even if that makes the cluster unavailable
+    /// (`--force`).
     pub force: bool,
 }
 
@@ -136,7 +139,8 @@ impl Cluster {
         self.host.find(&NodePaths::of(node), &Wanted { executable: None, files: &[] })
     }
 
-    /// Returns whether the node's process exists, even if it is still waiting for its keys.
+    /// Returns whether the node's process exists. This includes a process that is not serving yet
+    /// because it is waiting for its key files to be installed.
     pub(crate) fn runs(&self, node: &NodeSpec) -> Result<bool, Failure> {
         let found = self.look_at(node)?;
         Ok(found.running.or(found.waiting).is_some())
@@ -145,8 +149,9 @@ impl Cluster {
     /// Returns the connection details of the inventory's nodes. If the inventory changes a node's
     /// address, both the new and the old address are included.
     pub(crate) fn contacts(&self) -> Vec<Contact> {
-        // A `dials_out` node may be unreachable directly, so `Contact::of` logs in to its host to
-        // test SSH port forwarding. The result is cached, so run all these tests in parallel first.
+        // A node with `dials_out` may not accept direct connections. For such a node, `Contact::of`
+        // logs in to the host to test whether SSH port forwarding is allowed, and caches the
+        // result. Fill that cache in parallel here, so that the sequential calls below are fast.
         let marked = Vec::from_iter(self.topology.nodes.iter().filter(|node| node.dials_out()));
         in_parallel(&marked, |node| Contact::of(node));
         let mut contacts: Vec<Contact> = self.topology.nodes.iter().map(Contact::of).collect();

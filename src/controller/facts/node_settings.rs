@@ -1,7 +1,7 @@
 //! Decides which settings to write to a node's settings file.
 //!
-//! A node refuses to start if the file contains an unknown key. So newer settings are deferred
-//! until the node runs a version that supports them.
+//! A node refuses to start if the file contains an unknown key. A newer setting is therefore
+//! *deferred*: it is left out of the file until the node runs a version that supports it.
 
 use super::cluster::Cluster;
 use super::settings_file::settings_text;
@@ -14,7 +14,8 @@ use crate::wire::build::{Capabilities, Capability};
 use crate::wire::error::{Code, Failure};
 use std::path::Path;
 
-/// The top-level keys that the first release supports. It rejects a file with any other key.
+/// The top-level keys that the first release of `paxos` supports. That release rejects a file with
+/// any other key.
 const FIRST_KEYS: [&str; 8] =
     ["cluster", "node", "id", "listen", "data_dir", "keys_dir", "peers", "election_timeout"];
 
@@ -50,8 +51,8 @@ fn with_known_keys(node: &NodeSpec, program: &Capabilities) -> NodeSpec {
     if program.has(Capability::TenantNames) { node } else { with_old_tenant_names(node) }
 }
 
-/// Removes the rate limits for tenant (user) names that a binary without
-/// [`Capability::TenantNames`] would reject.
+/// Removes each rate limit whose tenant (user) name has a newer form, such as `ca:CA/KEY_ID`. A
+/// binary without [`Capability::TenantNames`] rejects such names.
 fn with_old_tenant_names(mut node: NodeSpec) -> NodeSpec {
     let mut limits = tuning::entries(&node.tuning, "limits");
     if limits.keys().any(|name| tenant_name::needs_capability(name)) {
@@ -61,10 +62,11 @@ fn with_old_tenant_names(mut node: NodeSpec) -> NodeSpec {
     node
 }
 
-/// Returns whether it is safe to write rate limits for tenant names that older binaries reject.
+/// Returns whether it is safe to write the newer forms of tenant names to the node's settings file.
 ///
 /// It is safe if the node is stopped, already runs the desired binary, or already has such a name
-/// in its file. Otherwise the old process might reload the file before its restart, and reject it.
+/// in its file. In any other case, the node may still be running an older binary. That binary could
+/// reload the file before the planned restart, and would reject the file.
 fn runs_with_new_tenant_names(found: &HostState) -> bool {
     let has_such_name = || {
         let file = found.files.last().and_then(Option::as_deref).unwrap_or_default();
@@ -109,8 +111,9 @@ pub(crate) fn without_deferred(
     }
 }
 
-/// Generates the settings file of a stopped node during a recovery. If the controller cannot read
-/// the node's binary, the file has all settings.
+/// Generates the settings file of a stopped node during a recovery. Omits the settings that the
+/// node's binary does not support. If the controller cannot read the binary to find out which those
+/// are, nothing is omitted.
 pub(crate) fn settings_for_recovery(
     cluster: &Cluster,
     state: &ClusterState,
@@ -130,7 +133,8 @@ pub(crate) fn knows_settings(cluster: &Cluster, executable: &Path) -> bool {
 /// Returns an error message if a node sets `paxos_dials_out` but `executable` does not support it.
 ///
 /// The setting marks a node that its peers cannot connect to, so the node must open the connections
-/// itself. It cannot be deferred like other settings, because the node would be cut off meanwhile.
+/// itself. Unlike other settings, it cannot be deferred, because the node would be cut off from its
+/// peers until the setting took effect.
 pub(crate) fn lacks_call_backs(cluster: &Cluster, executable: &Path) -> Option<String> {
     let marked = &cluster.topology.nodes.iter().find(|node| node.dials_out())?.name;
     let is_known = capabilities(cluster, executable).has(Capability::DialsOut);
@@ -148,11 +152,12 @@ pub(crate) fn has_fixed_values(found: &HostState, wanted: &str) -> bool {
     there.is_some() && there == fixed(wanted.as_bytes())
 }
 
-/// Returns whether it is safe to write settings that are newer than the first release.
+/// Returns whether it is safe to write settings that the first release does not support.
 ///
 /// It is safe if the node is stopped, already runs the desired binary, or already has such a
-/// setting in its file. Otherwise, if the old binary crashed before the planned restart, it might
-/// reject the file and stay down.
+/// setting in its file. In any other case, the node may still be running the first release. If the
+/// node then crashed before its binary was replaced, it would reject the file at startup and stay
+/// down.
 fn runs_with_new_keys(found: &HostState) -> bool {
     let file = found.files.last().and_then(Option::as_deref).unwrap_or_default();
     let file = String::from_utf8_lossy(file);

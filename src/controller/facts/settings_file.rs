@@ -31,11 +31,12 @@ struct SettingsText<'a> {
 
 /// Returns the contents of a node's `config.yaml`.
 ///
-/// Once the cluster exists, `peers` always lists its founding nodes. So adding or removing a node
-/// in the inventory does not change the other nodes' settings.
+/// Once the cluster exists, `peers` always lists the nodes with which the cluster was created. So
+/// adding or removing a node in the inventory does not change the other nodes' settings.
 ///
-/// Optional settings are written only if the inventory sets them, because the first release rejects
-/// keys that it does not know. Nodes apply the defaults themselves.
+/// Optional settings are written only if the inventory sets them. The node might run the first
+/// release of `paxos`, which does not know these settings and would reject the file. A node applies
+/// the defaults for missing settings itself.
 ///
 /// # Errors
 /// Returns the serialiser's message if a path is not valid UTF-8.

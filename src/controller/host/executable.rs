@@ -47,8 +47,8 @@ pub fn sha256(path: &Path) -> io::Result<Digest> {
     CHECKSUMS.of(path, SystemTime::now())
 }
 
-/// Compares both the `installed` file and the executable of the `running` process with the `wanted`
-/// checksum.
+/// Checks whether the file `installed` has the checksum `wanted`. If `running` is the pid of a
+/// process, the result is `Same` only if that process's executable has this checksum too.
 pub(crate) fn compare(
     installed: &Path,
     running: Option<u32>,
@@ -58,7 +58,8 @@ pub(crate) fn compare(
         return Ok(FileState::Absent);
     }
     let mut same = sha256(installed)? == *wanted;
-    // An interrupted deployment may have installed the file and not restarted the node.
+    // Check the running process too. An interrupted deployment may have installed the new file
+    // without restarting the node.
     if let Some(pid) = running.filter(|_| same && ps::IS_NEEDED) {
         // Without `/proc`, the process's executable cannot be read. Assume that it is the installed
         // file if the process started after the file was written. Allow one second for rounding by

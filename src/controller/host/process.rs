@@ -59,7 +59,8 @@ impl Identity {
     /// Returns the node's pid if it is running. Tries the pid file first, and then scans all
     /// processes because the pid file may have been lost.
     pub fn find(&self) -> Option<u32> {
-        // The node can write to this directory, so the file is untrusted.
+        // The node can write to the pid file's directory, so do not trust the file: do not follow
+        // symlinks, and verify the pid.
         let noted = no_follow::read(&self.pid_file).ok();
         let noted = noted.and_then(|text| String::from_utf8(text).ok()?.trim().parse().ok());
         noted
@@ -69,8 +70,9 @@ impl Identity {
 
     /// Like [`Identity::find`], but returns the node itself and not its supervisor.
     ///
-    /// For a supervised node, `find` normally returns the supervisor. The supervisor has the node's
-    /// executable and arguments, and its pid is in the pid file.
+    /// For a supervised node, `find` normally returns the supervisor, whose pid is in the pid file.
+    /// The supervisor passes the check in `is_process`, because it runs the same executable and its
+    /// command line includes the node's arguments.
     pub fn find_beneath(&self) -> Option<u32> {
         let mut beneath = pids()?.filter(|pid| self.is_process(*pid) && is_supervised(*pid));
         beneath.next().or_else(|| self.find())
@@ -214,8 +216,8 @@ pub(crate) fn pids() -> Option<impl Iterator<Item = u32>> {
 
 /// If `pid` is a child of this process, waits until it has completed `exec`.
 ///
-/// Linux can resume the parent shortly before `/proc` shows the child's new executable. Until then
-/// the child has the flag `PF_FORKNOEXEC`; see proc_pid_stat(5).
+/// On Linux, spawning a child can return shortly before `/proc` shows the child's new executable.
+/// During that time, the child has the flag `PF_FORKNOEXEC`; see proc_pid_stat(5).
 fn wait_for_exec(pid: u32) {
     const FORKED_WITHOUT_EXEC: u64 = 0x40;
     let look = || -> io::Result<Option<()>> {
@@ -246,8 +248,8 @@ fn words_of(pid: u32) -> Option<Vec<u8>> {
     }
     let look = || -> io::Result<Option<Vec<u8>>> {
         let words = command_line(pid)?;
-        // An exited process also has an empty command line. Detect that case by its missing
-        // executable.
+        // The command line is empty during `exec`, but also after the process has exited. In the
+        // second case, reading the `exe` link fails, which stops the polling.
         fs::read_link(format!("/proc/{pid}/exe"))?;
         Ok((!words.is_empty()).then_some(words))
     };
@@ -258,8 +260,9 @@ fn words_of(pid: u32) -> Option<Vec<u8>> {
 /// older version, has no handler and would be killed by the signal.
 pub fn catches_hangup(pid: u32) -> bool {
     if ps::IS_NEEDED {
-        // macOS does not expose signal handlers. Installing the handler is the first thing that a
-        // node does, so assume that a process has it after running for one second.
+        // On macOS, there is no way to see another process's signal handlers. A node installs its
+        // handler at the very start, so assume that the handler exists once the process is one
+        // second old.
         return ps::one(pid).is_some_and(|process| !process.age.is_zero());
     }
     hangup_is_in(pid, "SigCgt:")
@@ -309,8 +312,9 @@ mod tests {
     use super::*;
     use std::process::{Child, Command, Stdio};
 
-    /// Copies an executable with `cp`. If this process opened the copy for writing, a child forked
-    /// by another test could inherit the descriptor, and executing the copy would fail.
+    /// Copies an executable by running `cp`. If this process wrote the copy itself, a child that
+    /// another test forks at that moment could inherit the open file. Linux refuses to execute a
+    /// file that is open for writing (`ETXTBSY`).
     fn copy(program: &str, to: &Path) {
         assert!(Command::new("cp").arg(program).arg(to).status().unwrap().success());
     }

@@ -9,7 +9,8 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// Returns the binary's file name for `architecture`, as printed by `uname -m`.
+/// Returns the file name of the binary for `architecture`, which is a name from `uname -m` such as
+/// `aarch64`.
 pub(crate) fn file_name(architecture: &str) -> String {
     format!("paxos-linux-{architecture}")
 }
@@ -35,8 +36,8 @@ pub(crate) fn unfit(program: &Path, architecture: &str) -> Option<String> {
     misfit(&header, architecture)
 }
 
-/// Returns the binary from the release of `program` that runs on `architecture`. Falls back to
-/// `program` if no binary matches.
+/// Returns a binary that runs on `architecture`: either `program` itself, or another binary of the
+/// same release. Falls back to `program` if no binary matches.
 pub(crate) fn for_architecture(program: &Path, architecture: Option<&str>) -> PathBuf {
     let wanted = architecture.filter(|wanted| unfit(program, wanted).is_some());
     let fitting = |wanted| others(program).into_iter().find(|file| unfit(file, wanted).is_none());

@@ -1,4 +1,5 @@
-//! Driver methods that take client writes through rate limiting and admission control.
+//! The methods of the driver (the node's event loop) that apply rate limits and admission control
+//! to client writes.
 
 use super::Driver;
 use crate::config::tenants::TenantLimits;
@@ -47,9 +48,12 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.leave_gate(now);
     }
 
-    /// Admits a write, or queues it if it must wait. A write waits if its client is over the rate
-    /// limit, or if a peer must first check for free space. The checks of `on_write` must already
-    /// have passed.
+    /// Admits a write, or queues it if it must wait. The checks of `on_write` must already have
+    /// passed.
+    ///
+    /// A write waits if its client is over the rate limit. It may also wait if this node has no
+    /// store (copy of the data). Such a node cannot tell whether the write would exceed a quota or
+    /// the free space, so it first asks a peer that has a store.
     #[inline]
     pub(super) fn enter_gate(&mut self, write: Write, now: Duration) {
         let Driver { node, gate, admission, network, .. } = self;
@@ -74,8 +78,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// Handles a query from a node without a store. The query may be an admission check for a
-    /// write.
+    /// Handles a query from a peer that has no store. If the peer asks whether there is enough
+    /// space for a write, that check is made here.
     pub(super) fn answer_peer(&mut self, job: Job) {
         let is_understood = self.node.applied.cluster_version() >= TENANTS_VERSION;
         match self.admission.verdict(&job, &self.node, &self.network.outlook) {
@@ -90,7 +94,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     fn admit(&mut self, write: Write, now: Duration) {
         let version = self.node.applied.writable_version();
         if write.needs_version() > version {
-            // Nodes that run an older version would skip the write, and their stores would diverge.
+            // The write needs a feature that the current cluster version does not enable. Refuse
+            // it, because nodes that run an older release would skip the write, and their stores
+            // would diverge.
             (write.reply)(Ok(Refusal::Version(version).into()));
         } else if self.snapshots.stops_writes() {
             (write.reply)(Err(RequestError::stores_differ()));

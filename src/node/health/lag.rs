@@ -1,9 +1,9 @@
 //! Detects lagging nodes: nodes that respond, but whose log or store lacks slots that were chosen
 //! seconds ago.
 //!
-//! The leader does not wait for a node that cannot keep up with the writes. Such a node cannot
-//! serve linearizable reads and soon cannot vote, so the status must not report the cluster as
-//! healthy.
+//! The leader needs only a quorum, so it does not slow down for a node that cannot keep up with the
+//! writes. Such a node cannot serve linearizable reads, and soon falls too far behind to vote. The
+//! status must therefore not report the cluster as healthy.
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -15,12 +15,13 @@ use crate::wire::show::table::mebibytes;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A node lags if it lacks a slot that was chosen this long ago: the default timeout of a read.
+/// A node lags if it lacks a slot that was chosen at least this long ago. The value equals the
+/// default timeout of a read.
 pub(crate) const LAGS_AFTER: Duration = Duration::from_secs(5);
 
-/// A node also lags if it stays at least this far behind for a period of [`LAGS_AFTER`]. A
-/// linearizable read must wait for the node to catch up, so clients with short timeouts would
-/// always fail at such a node.
+/// A smaller delay also counts as lag if it persists: a node lags if it has been continuously
+/// behind by at least `TRAILS_BY` during the last [`LAGS_AFTER`]. Every linearizable read at such a
+/// node must wait about that delay, so reads with short timeouts would always fail there.
 const TRAILS_BY: Duration = Duration::from_secs(1);
 
 /// How often the highest chosen slot is sampled.
@@ -37,7 +38,8 @@ struct Noted {
     bytes: u64,
 }
 
-/// Records when slots were chosen, in order to convert a lag in slots to time and bytes.
+/// Records when slots were chosen. From a node's position in the log, it can then estimate by how
+/// much time and by how many bytes the node is behind.
 #[derive(Default)]
 pub(crate) struct Lag {
     /// The samples, in slot order.
@@ -58,7 +60,7 @@ impl Lag {
         let (Some(replica), now) = (node.replica(), node.now()) else { return };
         let status = replica.status();
         self.note(now, newest_chosen(&status, network));
-        // `age` underestimates by up to one sampling interval.
+        // Add one sampling interval, because `age` can be too low by up to that much.
         if self.age(position(node, status.chosen), now) + NOTE_EVERY < TRAILS_BY {
             self.level_at = now;
         }
@@ -112,8 +114,8 @@ impl Lag {
         lags.then_some(age.max(TRAILS_BY))
     }
 
-    /// Returns whether a lagging node has yet to receive the chosen entries, as opposed to having
-    /// received but not applied them.
+    /// Determines the cause of this node's lag. Returns true if chosen entries have not reached its
+    /// log yet, and false if the entries are in the log but have not been applied.
     pub(crate) fn is_log_behind(&self, chosen: Slot, now: Duration) -> bool {
         self.age(chosen, now) + NOTE_EVERY >= TRAILS_BY
     }

@@ -1,8 +1,10 @@
 //! Detects this node's own faults, and reports them to its peers as a `Condition`.
 //!
 //! A healthy node sends nothing. A node with a fault reports it to the acceptors and proposers once
-//! a second. If that node is the leader, it also reports to the learners. A report that affects the
-//! readiness of other nodes goes to every member, including those without a role.
+//! a second. If that node is the leader, it also reports to the learners.
+//!
+//! Other nodes use some of these reports to decide whether they are ready to serve requests. Those
+//! reports are also sent to the members that have no Paxos role.
 
 use super::faults::stalled_peers;
 use super::lag::Lag;
@@ -24,7 +26,8 @@ const JUDGE_EVERY: Duration = Duration::from_millis(200);
 /// How often an unchanged fault is reported again.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
-/// Sync times of at least this long are reported, so that the nodes can compare their disks.
+/// If syncing the log to disk takes at least this long, the duration is reported to the peers. The
+/// nodes can then compare the speed of their disks.
 pub(super) const SYNC_TOLD_FROM: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
@@ -52,8 +55,9 @@ impl OwnCondition {
         self.vitals.synced(took, now);
     }
 
-    /// Evaluates and reports the condition when due. The first argument is the measured bandwidth
-    /// to include in the [`Condition`].
+    /// Evaluates the condition and reports it to the peers, if either is due. `line_rate` is the
+    /// measured rate at which this node can send data to a quorum, in bytes per second. It is
+    /// copied into the [`Condition`].
     pub(crate) fn tick(
         &mut self,
         line_rate: Option<u64>,

@@ -1,4 +1,5 @@
-//! Times a small linearizable read, which takes the same path as the reads of this node's clients.
+//! The read *probe*: a small linearizable read that a node sends periodically to measure its own
+//! read latency. The probe takes the same path as the reads of the node's clients.
 
 use super::series::{CLIENT_RESULT_COUNTS, FAILS_AFTER, LONG_TIMEOUT, Series};
 use crate::node::requests::latencies::Latencies;
@@ -12,8 +13,8 @@ use bytes::Bytes;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// The interval between probes while they are fast. With `FAILS_AFTER`, it determines how soon an
-/// outage is noticed.
+/// The interval between probes as long as they complete quickly. An outage is noticed after at most
+/// this interval plus `FAILS_AFTER`.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 
 /// The interval after a slow or refused probe, so that a recovery is noticed quickly.
@@ -22,25 +23,28 @@ const REPEAT_AFTER: Duration = Duration::from_millis(100);
 /// The timeout of one attempt. A probe makes attempts until one succeeds.
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);
 
-/// The tokens of forwarded probes count up from here, so that they collide with no other tokens.
+/// A node without a store forwards its probes to a peer. This is the start of the range of tokens
+/// (request IDs) for those probes. It is high enough to avoid the tokens of all other requests.
 const FIRST_TOKEN: u64 = 1 << 60;
 
 #[derive(Default)]
 pub(super) struct ReadProbe {
     pub(super) series: Series,
-    /// Receives whether the current attempt succeeded.
+    /// The result of the current attempt. The reply callback sets it to true on success, and to
+    /// false on failure.
     attempt: Option<Arc<OnceLock<bool>>>,
     attempts: u64,
     attempted: Duration,
     /// When a linearizable read last completed at this node, whether a client's read or a probe.
     pub(super) served: Duration,
     served_client: Duration,
-    /// When a client's read last timed out without any other client's read completing meanwhile.
+    /// The time at which a client's read last timed out. The timeout is recorded only if no other
+    /// client's read completed while that read was waiting.
     client_timeout: Option<Duration>,
 }
 
 impl ReadProbe {
-    /// Records how the clients' reads have ended since the last tick.
+    /// Records whether any reads have completed or timed out since the last tick.
     pub(super) fn observe(&mut self, clients: &Latencies, now: Duration) {
         if clients.has_served_read {
             self.served = now;
@@ -54,8 +58,10 @@ impl ReadProbe {
         self.client_timeout.take_if(|when| now >= *when + CLIENT_RESULT_COUNTS);
     }
 
-    /// Returns the time of the last read, if it was too late for a client. The clients' own reads
-    /// count too, because probes can stay just below the timeout that those reads exceed.
+    /// Returns the duration of the last probe, if it reached the default timeout of a client
+    /// (`FAILS_AFTER`). Otherwise, if a client's read has recently timed out, returns
+    /// `FAILS_AFTER`. The second case is needed because probes can finish just within the timeout
+    /// while the clients' reads exceed it.
     pub(super) fn late_result(&self) -> Option<Duration> {
         self.series.failed_result().or(self.client_timeout.map(|_| FAILS_AFTER))
     }
@@ -108,7 +114,9 @@ impl ReadProbe {
         }
     }
 
-    /// Returns how long no linearizable read has completed, if the probe has failed.
+    /// Returns the length of the current outage: the time during which the probe has been in flight
+    /// and no linearizable read has completed. Returns `None` if that time is less than
+    /// `FAILS_AFTER`.
     pub(super) fn outage(&self, now: Duration) -> Option<Duration> {
         let length = self.series.in_flight(now)?.min(now.saturating_sub(self.served));
         (length >= FAILS_AFTER).then_some(length)

@@ -1,9 +1,10 @@
-//! Updates the driver's metrics, and buffers protocol events for logging. Nothing here affects the
-//! node's behaviour.
+//! Updates the metrics of the driver (the node's event loop), and buffers protocol events for
+//! logging. Nothing here affects the node's behaviour.
 //!
-//! The Paxos core has no clock. It reports its actions as events of type `Note`, and the driver
-//! timestamps each note before it sends any related message. Notes describe whole batches, so the
-//! cost of measuring does not depend on the number of commands.
+//! The Paxos core has no clock, so it cannot time its own actions. It reports them as events of
+//! type `Note`, and the driver timestamps each note before it sends any related message. One note
+//! describes a whole batch of commands, so the cost of measuring does not depend on the number of
+//! commands.
 //!
 //! The other metrics are derived from messages: outgoing promises, votes and refusals, and incoming
 //! votes and requests.
@@ -23,9 +24,9 @@ use std::time::Duration;
 /// loop produces only a few.
 const NOTES_MAX: usize = 1024;
 
-/// Refusals of a peer's messages are logged at most once in this interval, for each peer and
-/// reason. Some peers are refused several times a second, such as a removed node that is still
-/// running, or a node waiting to become a voter.
+/// When this node refuses a peer's message, it logs the refusal at most once in this interval, for
+/// each peer and reason. Without the limit, some peers would cause several log lines per second.
+/// Examples are a removed node that is still running, and a node that is waiting to become a voter.
 const REFUSED_EVERY: Duration = Duration::from_secs(60);
 
 /// Counts what the driver does.
@@ -99,13 +100,15 @@ impl Measures {
     pub(crate) fn sent<V>(&mut self, message: &Message<V>) {
         match message {
             Message::Pledge(Pledge::Promise { ballot, .. }) => self.promised(*ballot),
-            // Votes for this node's own ballot are counted through `Note::AcceptedItself` instead.
+            // Skip this node's votes for its own proposals, which `Note::AcceptedItself` has
+            // already counted.
             Message::Pledge(Pledge::Accepted { ballot, first, last, .. })
                 if self.prepared.is_none_or(|(own, _)| own.incarnation != ballot.incarnation) =>
             {
                 self.votes(*first, *last);
             }
-            // A refusal always belongs to the request that was just received.
+            // A refusal is always the response to the request that was just received, so
+            // `self.request` gives its phase.
             Message::Statement(Statement::Refused { .. }) => {
                 self.refusals[self.request].inc();
             }
@@ -113,7 +116,8 @@ impl Measures {
         }
     }
 
-    /// Records that a peer refused to reconnect after its connection was lost.
+    /// Records that the connection to `peer` was lost, and that this node's attempt to reconnect
+    /// was refused.
     pub(crate) fn refused_by(&mut self, peer: NodeId) {
         self.campaigns.refused(peer);
     }
@@ -216,7 +220,8 @@ impl Measures {
         let leads = self.leads.is_some();
         self.numbers.elections_started.inc();
         self.numbers.phases.campaigns(self.campaigns.begin(leads)).inc();
-        // A leader campaigns only because a higher ballot has preempted its own.
+        // A leader starts a new campaign when a higher ballot has preempted its own ballot. So
+        // count a campaign by the current leader as a preemption.
         if leads {
             self.numbers.preemptions.inc();
         }
@@ -248,7 +253,8 @@ impl Measures {
         }
     }
 
-    /// Records that all slots up to `chosen` are chosen, and starts timing their application.
+    /// Records that all slots up to `chosen` are chosen, and starts measuring how long they take to
+    /// apply.
     pub(crate) fn chosen(&mut self, chosen: Slot, now: Duration) {
         self.applying = Some(now);
         self.batches.chosen(chosen, now);

@@ -1,4 +1,4 @@
-//! Builds a node's status from local knowledge alone.
+//! Builds a node's status from what the node already knows, without querying other nodes.
 
 use super::node_status::{NodeStatus, join};
 use super::status::{
@@ -81,8 +81,8 @@ pub(crate) fn status(
     let snapshots = snapshot_status(node, snapshots);
     ailments.extend(snapshot_ailments(&snapshots, problem));
     let space = admission.ailments(node, &network.outlook);
-    // Count the problems that belong to other nodes. Every node reports a shortage of space, so
-    // that shortage is among them unless this node itself is low on space.
+    // Count the problems of other nodes, which `is_ailing` must ignore. `space` covers the whole
+    // cluster, so it counts among them unless this node itself is low on space.
     let of_peers = faults.iter().filter(|fault| fault.member != node.id()).count();
     let of_others = others.count() + of_peers + if admission.is_low() { 0 } else { space.len() };
     ailments.extend(faults.into_iter().map(|fault| (fault.why, fault.next)).chain(space));
@@ -145,11 +145,13 @@ fn electors(
     newest.acceptors().filter(|id| is_up(id) && !voteless.contains(id)).collect()
 }
 
-/// Returns the acceptors that cannot vote because their log is lost or outdated. Such an acceptor
-/// does not report the voter generation (the id of its log) that the configuration lists.
+/// Returns the acceptors that cannot vote because their log is lost or outdated. For each acceptor,
+/// the configuration lists a *voter generation*, which is the ID of the acceptor's log. An acceptor
+/// cannot vote if it reports a different generation, or reports that it has none.
 ///
-/// A follower checks only itself. Its information about the other acceptors dates from the last
-/// election, and they may have been replaced since.
+/// If this node is a follower, it checks only itself. A follower learns the generations of other
+/// acceptors only during elections, so its information may be stale if an acceptor has been
+/// replaced since then.
 fn voteless(
     newest: &Configuration,
     status: &replica::Status,
@@ -185,12 +187,13 @@ fn members(
         .iter()
         .map(|(id, member)| {
             let peer = network.outlook.peer(*id).unwrap_or(&unknown);
-            // Decide whether silence from this member is suspicious:
+            // Decide whether a lack of messages from this member suggests a failure. That depends
+            // on the state of this node:
             //
             // - A follower expects regular messages only from its leader.
             // - A leader, or a node that is sending pre-votes, expects responses from all members.
-            // - A node without a role gets few messages, even from the leader, so it treats all
-            //   silence as normal here. The Paxos core still detects when its leader has timed out.
+            // - A node without a role gets few messages even from the leader, so it expects none
+            //   here. The Paxos core detects a failed leader separately, with its own timeout.
             let silence = match status.leader {
                 Some(leader) if leader == *id && !is_client => Silence::OfLeader,
                 Some(_) if !leads => Silence::Natural,
@@ -205,7 +208,7 @@ fn members(
                 state: if me { PeerState::Up } else { peer.state(now, timeout, silence) },
                 round_trip: peer.round_trip.mean(),
                 chosen: if me { Some(status.chosen) } else { peer.chosen },
-                // No message carries a peer's applied slot.
+                // Peers do not report their applied slots, so only this node's own value is known.
                 applied: me.then(|| node.applied.slot()),
                 last_heard: if me {
                     Some(Duration::ZERO)
@@ -245,9 +248,9 @@ fn state(status: &replica::Status, has_leader: bool, roles: &[RoleName]) -> Node
     }
 }
 
-/// Returns the overall health, the reason for it, and a hint. Cluster-wide problems come first,
-/// followed by the specific problems that the caller passes in. `advice` returns the hint for
-/// unreachable members.
+/// Returns the overall health, an explanation, and a hint. The explanation and the hint list
+/// cluster-wide problems first, followed by those in `ailments`. `advice` supplies the hint to use
+/// if members are unreachable.
 fn diagnose(
     quorums: QuorumSystem,
     ailments: &[Ailment],
@@ -479,8 +482,8 @@ mod tests {
         }
     }
 
-    /// With a small phase 2 quorum, a cluster can keep serving writes with too few nodes for an
-    /// election.
+    /// If the phase 2 quorum is smaller than the phase 1 quorum, the remaining nodes may be enough
+    /// to serve writes, but too few to elect a new leader.
     #[test]
     fn a_missing_election_quorum_is_reported_while_writes_work() {
         let quorums = QuorumSystem::flexible(5, 4, 2).expect("a quorum system");

@@ -1,8 +1,9 @@
-//! Limits the bytes of responses sent to nodes without a store in one iteration of the event loop.
+//! Nodes without a store (a copy of the data) forward their reads to a node that has a store. This
+//! module limits how many bytes of responses that node sends in one iteration of its event loop.
 //!
-//! A small request can have a large response, which the driver's thread has to encode. Once the
-//! budget is spent, large responses are dropped, as they would be on a congested link, and the
-//! requesting node retries.
+//! The limit is needed because a small request can have a large response, and encoding the response
+//! occupies the event loop. Once the budget is spent, large responses are dropped. The requesting
+//! node then retries, just as if the network had lost the response.
 
 use crate::store::answer::Answer;
 use crate::wire::peer::store_call::StoreAnswer;
@@ -11,7 +12,8 @@ use bytes::Bytes;
 /// The budget per iteration. Copying this much takes several milliseconds.
 const TURN_BYTES_MAX: usize = 32 << 20;
 
-/// Responses up to this size, which include those to lease renewals, are always sent.
+/// Responses up to this size are sent even if the budget is spent. This covers all responses to
+/// lease renewals.
 const SMALL_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Debug, Default)]

@@ -42,8 +42,10 @@ impl Job {
     }
 }
 
-/// Converts a store's response to the client's result. `Passed` and `NoSpace` are valid only in
-/// response to a check of a write, so here they become an internal error.
+/// Converts a store's response to the result for the client.
+///
+/// A store responds with `Passed` or `NoSpace` only when it is asked whether a write would be
+/// allowed. A client's query never asks that, so these two responses become an internal error.
 pub(super) fn answered(answer: Answer) -> Result<Answered, RequestError> {
     match answer {
         Answer::Response(response) => Ok(Ok(response)),

@@ -1,14 +1,17 @@
-//! Maintenance entries that nodes propose on their own, from cluster version 4 on. They bypass
-//! admission control.
+//! Maintenance entries that nodes propose without a client's request, from cluster version 4 on.
+//! They bypass admission control.
 //!
-//! * **Tick entries.** Expiry is based on *replicated time*, which is the timestamp of the latest
-//!   log entry. Tick entries advance this time while clients write nothing. Without them, a rolling
-//!   restart would lose all the time since the last write, because a restarted node resumes from
-//!   the last timestamp in its log.
-//! * **The cluster version.** A node without a store cannot tell whether a request to raise the
-//!   version succeeded. Nodes with a store therefore keep proposing an entry that states the
-//!   version, until such an entry is chosen.
-//! * **Old request ids** are dropped when a node needs their memory.
+//! * **Tick entries.** Leases and sessions expire according to *replicated time*, which is the
+//!   timestamp of the latest log entry. A tick entry advances this time when clients write nothing.
+//!   A restarted node continues counting from the last timestamp in its log. Without tick entries,
+//!   the time between the last write and a rolling restart would therefore not count towards any
+//!   expiry.
+//! * **The cluster version.** The store (a node's copy of the data) decides whether a request to
+//!   raise the cluster version succeeds, so a node without a store does not see the result. To
+//!   inform such nodes, the nodes with a store propose an entry that states the current version.
+//!   They repeat the proposal until such an entry is chosen.
+//! * **Old request ids**, which the store keeps to detect retried writes, are dropped when a node
+//!   is short of memory.
 //! * **Lease expiry.** While leases exist, there is a tick entry twice a second, and another as
 //!   soon as a lease is due to expire.
 //! * **History compaction.** See `compaction`.
@@ -19,21 +22,25 @@ use crate::store::upkeep::Upkeep;
 use crate::wire::log::marks::encode_upkeep;
 use std::time::Duration;
 
-/// The interval between timestamps while the store holds anything that can expire. Up to this much
-/// replicated time may be lost in a restart.
+/// The interval between tick entries while the store holds anything that can expire. A restart can
+/// delay an expiry by up to this interval, because the time since the last entry is not counted.
 const TICK_EVERY: Duration = Duration::from_secs(4);
 
-/// The interval between timestamps while leases exist. The store counts at most two seconds of any
-/// gap between timestamps towards a lease's age, so longer gaps would make leases expire late.
+/// The interval between tick entries while leases exist. From one log entry to the next, the store
+/// ages a lease by at most two seconds, even if more time has passed. An interval above two seconds
+/// would therefore make leases expire late.
 const LEASE_TICK_EVERY: Duration = Duration::from_millis(500);
 
-/// The interval between timestamps on a leader without a store, which cannot see what is due to
-/// expire.
+/// The interval between tick entries if the leader has no store. Such a leader does not know
+/// whether anything can expire, so it always proposes ticks.
 const BLIND_TICK_EVERY: Duration = Duration::from_secs(1);
 
-/// The interval between maintenance commands, which are repeated because they may be lost. Each
-/// `DropRequestIds` command removes a thousand request ids. At this interval, that removes ids
-/// faster than clients are allowed to add them.
+/// The interval between maintenance commands. A proposal may be lost, so a command is repeated for
+/// as long as it is needed.
+///
+/// The interval also determines how fast old request ids are removed, because each `DropRequestIds`
+/// command removes a thousand of them. The resulting rate is higher than the rate at which clients
+/// are allowed to add ids.
 const PROPOSE_EVERY: Duration = Duration::from_millis(100);
 
 /// The maintenance that this node's store needs.
@@ -85,8 +92,9 @@ impl UpkeepTimer {
         {
             replica.propose_tick();
         }
-        // Retry slowly while no slot is being chosen, because copies would only pile up at the
-        // leader.
+        // If no slot has been applied since the last proposal, wait longer before retrying. The
+        // cluster is making no progress, so repeated proposals would only pile up in the leader's
+        // queue.
         let slot = node.applied.slot().0;
         let is_due = self.proposed.is_none_or(|(when, before)| {
             let pause = if is_pressing { Duration::ZERO } else { PROPOSE_EVERY };

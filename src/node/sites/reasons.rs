@@ -1,12 +1,13 @@
 //! Tracks why leadership was transferred to the current leader, and limits further automatic
-//! transfers.
+//! transfers. The *reason* is an operator's request, a preferred zone, or lower latency.
 //!
 //! At first, only the node that requested a transfer knows the reason. It sends the reason to the
-//! new leader, which keeps announcing it to all nodes with a role. The reason is not persisted, and
-//! is forgotten when another leader is elected.
+//! new leader, which announces it periodically to all proposers, acceptors and learners. The reason
+//! is not persisted, and is forgotten when another leader is elected.
 //!
-//! If a transfer makes requests slower, leadership *moves back* to the previous leader. The slower
-//! node's site is then avoided for a while.
+//! If requests become slower after a transfer from node A to node B, leadership *moves back* to A.
+//! The site (data centre) of B is then *avoided* for a while: leadership is not transferred there
+//! in order to lower latency.
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -23,7 +24,7 @@ use std::time::Duration;
 /// few round trips.
 const MOVE_EVERY: Duration = Duration::from_secs(600);
 
-/// How long a site is avoided after leadership had to move back from it.
+/// How long a site is avoided after a leader at that site has made requests slower.
 const AVOID_FOR: Duration = Duration::from_secs(3600);
 
 /// How often the reason is resent, because messages can be lost and nodes can restart.
@@ -35,7 +36,7 @@ const TELLS_MAX: u32 = 6;
 struct Known {
     placed: Placed,
     leader: NodeId,
-    /// The local time at which `placed.age_seconds` was accurate.
+    /// The time on this node's clock at which the transfer was `placed.age_seconds` old.
     heard: Duration,
     told: Option<Duration>,
     tells_left: u32,
@@ -46,7 +47,8 @@ pub(crate) struct Reasons {
     known: Option<Known>,
     /// No automatic transfer starts before this time, even if the leader changes in between.
     rests_until: Duration,
-    /// The nodes that turned out to be slower leaders, and until when their sites are avoided.
+    /// The nodes that made requests slower when they were the leader. Each value is the time until
+    /// which the node's site is avoided.
     avoided: BTreeMap<NodeId, Duration>,
     /// The reason in the form that the status shows.
     pub(crate) report: Option<PlacementReport>,
@@ -70,14 +72,14 @@ impl Reasons {
         }
     }
 
-    /// Returns the nodes whose sites are currently excluded from transfers that aim to lower
-    /// latency.
+    /// Returns the nodes whose sites are currently avoided.
     pub(super) fn avoided(&self, now: Duration) -> impl Iterator<Item = NodeId> {
         self.avoided.iter().filter(move |(_, until)| now < **until).map(|(id, _)| *id)
     }
 
-    /// Returns whether the leader may start an automatic transfer now, and if so starts the
-    /// cooldown. The first attempt to move back is allowed even during a cooldown.
+    /// Returns whether the leader may start an automatic transfer now. If so, starts a cooldown of
+    /// `MOVE_EVERY`, which blocks further transfers. As an exception, one attempt to move
+    /// leadership back to the previous leader is allowed during a cooldown.
     pub(crate) fn begin_move(&mut self, reason: Reason, now: Duration) -> bool {
         let is_exempt =
             left_node(reason).is_some_and(|left| self.avoided(now).all(|it| it != left));
@@ -159,7 +161,8 @@ impl Reasons {
     }
 }
 
-/// Returns the node that lost leadership, if `reason` describes a move back.
+/// If `reason` says that leadership moved back to the previous leader, returns the slower node that
+/// gave up leadership.
 fn left_node(reason: Reason) -> Option<NodeId> {
     match reason {
         Reason::Latency { from, basis: Basis::MovedBack, .. } => Some(from),

@@ -1,7 +1,9 @@
-//! Exchanges snapshot digests between nodes, in order to detect stores that have diverged.
+//! Exchanges snapshot digests between nodes, in order to detect *stores* (the nodes' copies of the
+//! data) that have diverged.
 //!
-//! [`super::digests`] evaluates the digests. If stores differ and no majority agrees, they are *in
-//! dispute*, which [`super::dispute`] handles.
+//! [`super::digests`] evaluates the digests. If the digests for a slot differ, and no digest is
+//! shared by a majority of the stores, the stores are *in dispute*. [`super::dispute`] handles that
+//! case.
 //!
 //! From cluster version 4 on, a node persists the comparison state that must survive a restart
 //! (`StoreNotes`). The leader also requests extra snapshots, so that stores are compared even when
@@ -30,9 +32,12 @@ use tracing::error;
 /// hour, and five minutes of that hour are left for writing the snapshots.
 const COMPARE_EVERY: Duration = Duration::from_secs(55 * 60);
 
-/// The interval between comparisons during a dispute. A store can help to settle the dispute only
-/// if it has a snapshot at the same slot as the others, so new snapshots are requested until it
-/// does. Writing a large snapshot takes about this long.
+/// The interval between comparisons during a dispute. It is about the time that writing a large
+/// snapshot takes.
+///
+/// Digests can be compared only if they are for the same slot. If a store has no snapshot at the
+/// slot of the other stores' snapshots, it cannot help to form a majority. The leader therefore
+/// keeps requesting new snapshots from all stores until that store takes part.
 const COMPARE_IN_DISPUTE_EVERY: Duration = Duration::from_secs(60);
 
 /// Sends this node's reports about its store, handles the peers' reports, and requests comparisons.
@@ -44,23 +49,27 @@ pub(super) struct Comparison {
     told: Duration,
     /// Whether the cluster is known to be at version 4 or later.
     has_flags: bool,
-    /// The configuration whose learners are compared.
+    /// The number of the configuration from which `held` got its list of learners (the nodes that
+    /// have a store).
     members: Option<ConfigurationNumber>,
     /// The state that was last written to disk.
     notes: StoreNotes,
     /// The last report sent about this node's newest snapshot.
     claim: Option<StoreClaim>,
-    /// The durable slot that this node last reported.
+    /// The slot up to which this node could recover its store after a crash, as last reported to
+    /// the peers.
     durable: Option<Slot>,
     /// The slot of the last entry that requested a snapshot, and when this node applied it.
     asked: (Slot, Duration),
-    /// Some peer needs a snapshot at or after this slot.
+    /// The highest slot for which a peer has requested a snapshot. A snapshot at that slot or a
+    /// later slot satisfies the request.
     wanted: Slot,
 }
 
 impl Comparison {
     /// Restores the state at startup, from the persisted `notes` and the loaded snapshot, if any.
-    /// Non-empty notes imply cluster version 4 or later.
+    /// Notes are written only at cluster version 4 or later, so non-empty notes show that the
+    /// cluster has reached that version.
     pub(super) fn new(me: NodeId, notes: StoreNotes, loaded: Option<&Loaded>) -> Comparison {
         let mut held = HeldSnapshots::new(me, notes.clone());
         if let Some(loaded) = loaded.filter(|loaded| loaded.store.is_some()) {
@@ -228,9 +237,9 @@ impl Comparison {
         match self.held.newest().filter(|_| has_store) {
             Some(_) if own.is_install_unlogged() => None,
             Some(held) if self.has_flags => Some(StoreClaim::Snapshot(held)),
-            // This store was copied from a peer, and shares any corruption of that peer's store.
-            // Below version 4 a report cannot say so, and would count as a second vote for that
-            // peer's data.
+            // This store was copied from a peer, so it has any corruption that the peer's store
+            // has. Below cluster version 4, a report cannot mark a store as a copy. Send no report,
+            // because other nodes would count it as independent confirmation of the peer's data.
             Some(_) if self.held.may_echo_source() => None,
             Some(held) => {
                 Some(StoreClaim::Snapshot(Holding { is_copy: false, is_disputed: false, ..held }))
@@ -300,8 +309,10 @@ impl Comparison {
     }
 
     /// On the leader, makes all stores take a snapshot at the same slot, if a comparison is due or
-    /// some node needs a snapshot. If `own` is set, this node needs a snapshot at or after that
-    /// slot. A follower only forwards `own` to the leader.
+    /// some node needs a snapshot.
+    ///
+    /// `own` is set if this node itself needs a snapshot, and gives the lowest acceptable slot. On
+    /// a follower, this function only passes that request on to the leader.
     pub(super) fn ask_for_snapshots(
         &mut self,
         own: Option<Slot>,
@@ -323,8 +334,8 @@ impl Comparison {
             || (asked_at < wanted && wanted <= node.applied.slot().next())
             || (since >= COMPARE_IN_DISPUTE_EVERY && self.lacks_an_opinion(node, network));
         if is_due && let Some((replica, effects)) = node.protocol() {
-            // A truncation point that removes no entries makes every store take a snapshot. See
-            // `schedule`.
+            // Truncating up to slot 0 removes nothing. By convention, such a log entry instead
+            // tells every store to take a snapshot. See the module `schedule`.
             replica.propose_truncation(Slot(0), effects);
         }
     }
@@ -345,9 +356,10 @@ impl Comparison {
         self.held.stores().iter().any(|id| keeps_up(*id) && !has_told(*id))
     }
 
-    /// Returns whether to withhold unconfirmed snapshots from peer `to`. While this node's store
-    /// may be corrupted, it sends only snapshots that a majority of the stores has confirmed. A
-    /// peer that needs no store is exempt, because it uses only the snapshot's header.
+    /// Returns whether this node may send peer `to` only *confirmed* snapshots, whose digest is
+    /// shared by a majority of the stores. This restriction applies while this node's store is
+    /// suspected of being corrupted. It does not apply if the peer needs no store, because such a
+    /// peer uses only the snapshot's header.
     pub(super) fn withholds(
         &self,
         to: NodeId,
@@ -364,13 +376,15 @@ impl Comparison {
 
     /// Returns the members from which this node must not accept a snapshot with data.
     ///
-    /// During a dispute, a recent snapshot may be corrupted. But this node must still be able to
-    /// catch up, because its digest may be needed to form a majority. It therefore accepts
-    /// snapshots from the peers that report their own store as disputed. Those peers know about the
-    /// dispute, and send only an older snapshot that a majority has confirmed.
+    /// During a dispute, a recent snapshot may be corrupted. But this node cannot refuse all
+    /// snapshots: it must be able to catch up, because its digest may be needed to form a majority.
+    /// It therefore accepts snapshots only from peers that report their own store as disputed. That
+    /// is safe because such a peer knows about the dispute, and so sends only an older snapshot
+    /// that a majority has confirmed.
     ///
-    /// If this node's configuration is outdated, it cannot know whether the dispute has ended. It
-    /// then relies on the sender to withhold a disputed snapshot.
+    /// If this node's configuration is outdated, it cannot know whether the dispute has been
+    /// resolved. It then ignores the dispute, and relies on the sender to withhold a disputed
+    /// snapshot.
     pub(super) fn shunned(&self, node: &Node<impl World>) -> BTreeSet<NodeId> {
         let mut shunned = self.held.outvoted_peers();
         if self.dispute.is_open() && knows_members(node) && !planted!(DisputedSnapshotSent) {
@@ -381,8 +395,8 @@ impl Comparison {
         shunned
     }
 
-    /// Returns whether another store disagrees with this received snapshot, and no majority
-    /// confirms it.
+    /// Returns whether the received snapshot `loaded` is in doubt: another store has reported a
+    /// different digest for the same slot, and the snapshot's digest is not shared by a majority.
     pub(super) fn contests(&self, loaded: &Loaded, node: &Node<impl World>) -> bool {
         let slot = loaded.head.point.slot;
         loaded.store.is_some()
@@ -406,14 +420,15 @@ impl Comparison {
             && !planted!(DisputedEntriesDropped)
     }
 
-    /// Returns whether this node is no longer a learner, and is about to discard a disputed store.
+    /// Returns whether this node has lost its learner role while its store was disputed. The node
+    /// is then about to discard that store.
     pub(super) fn leaves_in_doubt(&self, node: &Node<impl World>) -> bool {
         self.held.is_in_doubt() && !self.held.stores().contains(&node.id())
     }
 
-    /// Records that a peer's snapshot was discarded instead of installed. The local store was
-    /// already marked as a copy of the peer's store, so the mark is removed if that store still
-    /// exists.
+    /// Records that a peer's snapshot was discarded instead of installed. In preparation for the
+    /// installation, `copies` has already marked the local store as a copy of the peer's store. If
+    /// this node still has its original store, this function removes that mark.
     pub(super) fn not_installed(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
         if node.applied.store().is_some() {
             self.held.not_copied();

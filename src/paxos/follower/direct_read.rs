@@ -3,19 +3,21 @@
 //!
 //! Before a read, the leader must confirm that no newer leader exists. Normally it sends
 //! heartbeats, and waits until more than N − Q1 acceptors report that they have promised no higher
-//! ballot. (N is the number of acceptors, and Q1 is the phase-1 quorum size.) In a three-node
-//! cluster, two acceptors are enough, so the follower and the leader can confirm a read alone:
+//! ballot. (N is the number of acceptors, and Q1 is the phase-1 quorum size.) The remaining
+//! acceptors are then too few to have elected another leader. In a three-node cluster, two reports
+//! are enough, so the follower and the leader can confirm a read without the third node:
 //!
 //! 1. After a client's read arrives, the follower sends the leader a request that includes the
-//!    follower's highest promise.
-//! 2. The leader checks that neither this promise nor its own is above its ballot, and responds
-//!    with the read index.
+//!    highest ballot that the follower has promised.
+//! 2. The leader checks that neither the follower nor the leader's own acceptor has promised a
+//!    ballot above the leader's ballot. It then responds with the read index.
 //!
 //! No clock is involved. If a check fails, the request waits for a round of heartbeats as usual.
 //!
-//! The request is an unsolicited `HeartbeatAck`, because that message already carries the promise
-//! and the voter generation (the ID of the acceptor's log). Its `round` field holds the read's
-//! token (its request ID) with the [`QUESTION`] bit set.
+//! The request has no message type of its own. The follower sends a `HeartbeatAck` without having
+//! received a heartbeat, because that message already has fields for the promise and the voter
+//! generation (the ID of the acceptor's log). The message's `round` field holds the read's *token*
+//! (request ID) with the [`QUESTION`] bit set.
 
 use crate::paxos::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use crate::paxos::message::{Statement, Value};

@@ -1,5 +1,5 @@
-//! Imports etcd's data into an empty store. Keys keep their etcd revisions, and the store's change
-//! history starts after the import.
+//! Imports etcd's data into an empty store. Keys keep their etcd revisions. etcd's history is not
+//! imported, so the store's history contains only the changes made after the import.
 
 use super::parts::{Compared, Part, Parts, compare};
 use super::source::Source;
@@ -35,8 +35,9 @@ impl<A: Ask> Copy<'_, A> {
 
     async fn run(&mut self, source: &mut Source<'_>) -> Result<(Compared, u64), Failure> {
         let (mut parts, mut last) = (Parts::new(source, self.revision, usize::MAX), None);
-        // Do not write the last batch yet. Leases that have no keys are added to it below, which
-        // saves a separate batch and the revision that it would consume.
+        // Write every batch except the last, to which the code below adds the leases that have no
+        // keys. Sending those leases in a separate batch would take another request and use up
+        // another revision.
         while let Some(next) = parts.next(source).await? {
             if let Some(part) = last.replace(next) {
                 self.write(part).await?;

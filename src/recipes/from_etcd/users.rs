@@ -63,8 +63,9 @@ fn includes(outer: &Permission, inner: &Permission) -> bool {
         }
 }
 
-/// Upgrades the permission `one` to read-write if another permission in `all` grants the missing
-/// access to the same keys. In etcd, a user has the union of their roles' permissions.
+/// Returns the permission `one`, upgraded to read-write if the user has both kinds of access to its
+/// keys. For example, a read permission is upgraded if a write permission in `all` covers the same
+/// keys. This reflects that an etcd user has the union of the permissions of all their roles.
 fn added_up(one: &Permission, all: &[Permission]) -> Permission {
     let lacks = if one.kind == READ { WRITE } else { READ };
     let has_both = all.iter().any(|it| [lacks, READ_WRITE].contains(&it.kind) && includes(it, one));

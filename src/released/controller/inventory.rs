@@ -1,5 +1,5 @@
-//! The backward-compatible version of the parsed Ansible inventory. It lacks the newer fields for
-//! sidecars, Unix accounts and external CAs.
+//! The parsed Ansible inventory, in the form that the public API of earlier releases exposes. It
+//! lacks the newer fields for sidecars, Unix accounts and external CAs.
 
 use crate::controller::desired::{self, Desired, Topology};
 use crate::controller::facts::observe::membership::Membership;

@@ -1,8 +1,11 @@
 //! Tracks the memory and permits that one user holds on one connection to the etcd API. Most
 //! connections have a single user, but a proxy's connection can have many.
 //!
-//! A wait permit allows long-lived calls, such as watches and lock requests. A connection permit
-//! protects the connection from eviction. Both kinds are shared fairly among users.
+//! There are two kinds of permits, and the sidecar divides each kind fairly among users:
+//!
+//! * A *wait permit* is required for long-lived calls, such as watches and lock requests.
+//! * A *connection permit* protects the connection from being evicted (closed to make room for a
+//!   new client).
 
 use super::Etcd;
 use super::memory::{ANSWERS, Account, HOLDER_RESERVES, REQUESTS, reserve_bytes};
@@ -16,13 +19,14 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// A client counts as stalled if it reads less than 1 MiB in this time. When the sidecar runs out
-/// of response memory, it disconnects the stalled clients that use more than their guaranteed
-/// reserve.
+/// A client counts as stalled if it reads less than 1 MiB in this time. Every connection is
+/// guaranteed a small amount of memory for unread responses. When the sidecar runs out of such
+/// memory, it disconnects the stalled clients that use more than that amount.
 const STALL_MAX: Duration = Duration::from_secs(2);
 
-/// The status for a stream that is evicted in favour of another user. Clients retry after this
-/// status, whereas etcd's own client would give up after `no leader`.
+/// The gRPC status for a stream that is closed to free its permit for another user. Clients retry
+/// after this status. etcd's `no leader` error is not used for this purpose, because it would make
+/// the official etcd client give up.
 pub(super) const DISPLACED: Status =
     Status::fixed(UNAVAILABLE, "paxos: the sidecar is full, and this user has its share");
 
@@ -34,8 +38,8 @@ pub(super) struct Share {
     pub(super) answers: Arc<Account>,
     /// The single wait permit that all of the user's long-lived calls on this connection share.
     waiting: Mutex<Weak<Loan>>,
-    /// Signals that the user has renewed a lease or requested a lock on this connection. Cancelling
-    /// this token only sends the signal, and aborts nothing.
+    /// A flag that tasks can wait for. The token is cancelled to signal that the user has renewed a
+    /// lease or requested a lock on this connection. The cancellation does not abort anything.
     protected: CancellationToken,
     _watched: DropGuard,
 }
@@ -84,8 +88,9 @@ impl Share {
             return Ok(place);
         }
         let entered = waits.enter(&self.etcd.tenant).await.ok();
-        // A logged-in user may be resuming an evicted stream, so return a status that keeps the
-        // client retrying.
+        // Choose the error for the case that no permit became free. A logged-in user may be trying
+        // to reopen a stream that the sidecar closed earlier. Such a user gets `DISPLACED`, so that
+        // the client keeps retrying.
         let refusal = if self.etcd.user.is_some() { DISPLACED } else { Status::TOO_MANY_REQUESTS };
         self.own_place_or(|| entered).ok_or(refusal)
     }
@@ -106,9 +111,10 @@ impl Share {
     }
 }
 
-/// Holds a connection permit for `user`, and returns when the connection should be closed. A
-/// connection beyond the user's fair share gets no permit, but is still served until a new client
-/// has to wait.
+/// Holds a connection permit for `user`, and returns when the connection should be closed.
+///
+/// If the user already has a fair share of the connections, this connection may get no permit. It
+/// is still served in that case, until a new client has to wait because of the connection limit.
 async fn keep_place(door: Arc<Door>, user: Arc<Etcd>, protected: CancellationToken) {
     let mut place = door.of_users.try_take(&user.tenant, CancellationToken::new());
     loop {

@@ -1,4 +1,5 @@
-//! Types for finding and counting leases by tenant.
+//! Types for finding and counting leases by *tenant*, which is the client identity that holds a
+//! lease.
 //!
 //! A tenant is usually identified by the name in its certificate. A *sidecar* is a proxy that
 //! serves several users under one certificate, and each of those users is a separate tenant.
@@ -6,14 +7,16 @@
 /// The criteria for selecting leases.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LeaseFilter {
-    /// The tenant that holds the leases. A sidecar's certificate name matches all of its users.
+    /// Selects the leases of this tenant. If this is the name in a sidecar's certificate, it
+    /// selects the leases of all users of that sidecar.
     pub(crate) user: Option<String>,
     pub(crate) ttl_seconds: Option<u64>,
     /// Whether to include leases that have keys attached.
     pub(crate) with_keys: bool,
 }
 
-/// A tenant's certificate name, its sidecar user (if it has one), and its number of leases.
+/// The number of leases that one tenant holds. The fields are the name in the certificate, the user
+/// name if the tenant is a user of a sidecar, and the count.
 pub(crate) type LeaseCount = (String, Option<String>, u64);
 
 /// Returns the approximate size of a `LeaseCount` in a response.

@@ -1,9 +1,13 @@
 //! Evaluates all comparisons of a transaction, including nested ones, in one scan of the keys.
 //!
-//! A transaction may have tens of thousands of comparisons with overlapping ranges. The scan keeps
-//! the comparisons that cover the current key sorted by their target values. Each key then costs
-//! only a few lookups, regardless of the number of comparisons. A comparison is removed as soon as
-//! it fails.
+//! A comparison checks a field of every key in a range against a *target* value. For example, in
+//! `revision < 7`, the target is 7. A transaction may have tens of thousands of comparisons with
+//! overlapping ranges, so checking each comparison against each key would be too slow.
+//!
+//! Instead, the scan tracks the *open* comparisons: those that cover the current key and have not
+//! failed yet. They are sorted by target, so a few lookups per key find any that fail, regardless
+//! of the number of comparisons. For example, a key that satisfies `revision < 7` also satisfies
+//! `revision < 9`, so only the lowest target needs checking.
 
 use super::{Compare, Op, Relation, Target, Txn};
 use crate::store::cost::{Meter, work_of_row};
@@ -17,8 +21,9 @@ pub(in crate::store) trait Keys {
     /// Calls `look` with the row of `key`, and returns the result.
     fn row<T>(&self, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T>;
 
-    /// Calls `visit` with each key and its row, in order from `start`, until it returns false. Keys
-    /// that do not exist in this state may be visited with a row of `None`.
+    /// Calls `visit` with each key and its row (the stored value and metadata), in order from
+    /// `start`, until `visit` returns false. The implementation may also pass keys that do not
+    /// exist in this state, such as keys that were created later. The row is `None` for those keys.
     fn rows_from(&self, start: &[u8], visit: impl FnMut(&[u8], Option<&[u8]>) -> bool);
 }
 
@@ -166,8 +171,8 @@ struct Pass<'a> {
     verdicts: Vec<bool>,
     /// The comparisons that the scan has not reached yet, in descending order of their start keys.
     ahead: Vec<usize>,
-    /// The comparisons that cover the current key and have not failed, by group and target. No set
-    /// is empty.
+    /// The comparisons that cover the current key and have not failed. There is one set for each
+    /// `Compare::group`, sorted by target. Empty sets are removed.
     open: BTreeMap<(u8, u8), BTreeSet<(Measure<'a>, usize)>>,
     /// The end keys of the comparisons that the scan has reached, smallest first.
     ends: BinaryHeap<Reverse<(Vec<u8>, usize)>>,
@@ -224,8 +229,9 @@ impl Pass<'_> {
         }
     }
 
-    /// Returns a comparison in `group` that fails for `row`. It is enough to check the lowest
-    /// target, the highest target, and a target equal to the row's field.
+    /// Returns a comparison in `group` that fails for `row`, if there is one. Only those that would
+    /// fail first are checked: the lowest target for `<`, the highest target for `>`, both of these
+    /// for `=`, and a target equal to the row's field for `!=`.
     fn failing(&self, group: &BTreeSet<(Measure<'_>, usize)>, row: &[u8]) -> Option<usize> {
         let any = self.compares[group.first()?.1];
         let field = any.target.field_of(row);

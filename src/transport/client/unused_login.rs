@@ -1,11 +1,12 @@
-//! Lets a proxy command finish logging in after its connection has become unnecessary, for example
-//! because another node responded first or a request timed out. This is called an *unused login*.
+//! Handles *unused logins*. An unused login is a `ProxyCommand` that is still logging in when the
+//! client stops needing the connection, for example because another node responded first or a
+//! request timed out.
 //!
 //! A proxy command is usually an `ssh` that logs in to a bastion. Killing it during the login is
 //! harmful: since OpenSSH 9.8, sshd penalises the source address of every connection that closes
 //! before authentication, and eventually blocks that address. The command is therefore left running
 //! until it produces output, or until a time limit. Any output comes from the node behind the
-//! bastion, so it proves that the login has finished.
+//! bastion, so it proves that the login to the bastion has finished.
 //!
 //! A shell script does the waiting, and then kills the command. Unlike a thread, the script can
 //! outlive this process, so a short-lived `paxos` command can exit immediately.
@@ -17,12 +18,13 @@ use std::process::{Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long after its start an unused proxy command is killed, even if it has printed nothing.
+/// The maximum total running time of an unused proxy command. After this time, the command is
+/// killed even if it has printed nothing.
 const LOGIN_MAX: Duration = Duration::from_secs(20);
 
-/// A new dial waits while this many recent unused logins for the same node are still running.
-/// Otherwise a caller that keeps timing out and redialling would exceed the bastion's limit on
-/// concurrent logins.
+/// The limit on unused logins per node. While this many are running, a new connection attempt to
+/// that node waits. Otherwise a caller that keeps timing out and reconnecting would exceed the
+/// bastion's limit on concurrent logins.
 const RECENT_MAX: usize = 2;
 
 /// How long a login counts towards `RECENT_MAX`. An older login may be stuck because of a network

@@ -12,11 +12,12 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The target size of a batch of frames. Batching saves packets, because each write needs at least
-/// one packet. Batches above this size are no faster.
+/// The target size of a batch of frames, which is sent in one write. Each write needs at least one
+/// packet, so combining small frames reduces the number of packets. Larger batches do not increase
+/// the throughput any further.
 const WRITE_BYTES: usize = 64 << 10;
 
-/// The count of broken connections is reset after this long without a break.
+/// `Outbox::breaks` is reset to zero once the connection has not broken for this long.
 const BREAKS_COUNT: Duration = Duration::from_secs(15);
 
 /// The send queue for one lane to one peer.
@@ -27,7 +28,7 @@ pub(crate) struct Outbox {
     bytes_max: AtomicUsize,
     counters: Arc<Counters>,
     receipts: Mutex<Receipts>,
-    /// The number of recently broken connections, and the time of the last break.
+    /// How many times the connection has recently broken, and when it last broke.
     breaks: Mutex<Option<(u8, Instant)>>,
 }
 
@@ -143,8 +144,8 @@ impl Outbox {
         let bodies: Vec<Bytes> = state.bodies.drain(..frames).collect();
         state.bytes -= bytes;
         drop(state);
-        // Copy after releasing the lock, because the sending thread needs the lock for every
-        // message.
+        // Copy the messages only after releasing the lock, so that the copying does not block the
+        // node's thread in `push`.
         let mut out = BytesMut::with_capacity(bytes);
         for body in &bodies {
             frame::put_frame(&mut out, FrameKind::Message, body);

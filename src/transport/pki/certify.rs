@@ -1,8 +1,9 @@
 //! Generates keys and signs certificates. `paxos-ctl` uses this module with the cluster's CAs.
 //!
-//! A caller cannot accidentally issue a user certificate that identifies a node. Each signing
-//! function issues exactly one kind of certificate, and builds the principals itself. A user name
-//! cannot imitate a principal such as `node:CLUSTER:ID`, because names cannot contain a colon.
+//! A caller cannot accidentally issue a certificate that lets a person log in as a node. Each
+//! signing function issues exactly one kind of certificate, and builds the principals itself. A
+//! person's name cannot imitate a node's principal, `node:CLUSTER:ID`, because names cannot contain
+//! a colon.
 //!
 //! The caller supplies the validity period, and this module never reads the clock.
 //!
@@ -84,7 +85,8 @@ impl PersonGrant {
     }
 
     /// Returns whether this grant is certain to allow everything that `other` allows. Lists of
-    /// source addresses are compared as text.
+    /// source addresses are only compared for equality, so the result is false even if this grant's
+    /// list is a superset of the other list.
     pub(crate) fn covers(&self, other: &PersonGrant) -> bool {
         self.rights.covers(&other.rights)
             && (self.source_addresses.is_none() || self.source_addresses == other.source_addresses)
@@ -156,8 +158,9 @@ pub fn new_key(comment: &str) -> Result<PrivateKey, IssueError> {
     Ok(key)
 }
 
-/// Encrypts `key` with `passphrase`. The number of KDF rounds is copied from the key `like`,
-/// because its owner may have chosen that number with `ssh-keygen -a`.
+/// Encrypts `key` with `passphrase`. The argument `like` is an existing encrypted key, whose number
+/// of KDF rounds is reused. This preserves a number that the user may have chosen with
+/// `ssh-keygen -a`.
 ///
 /// # Errors
 /// Fails only if the SSH library fails, which would be a bug.
@@ -249,9 +252,10 @@ pub fn person_certificate(
     person_certificate_after(None, ca, subject, grant, cluster, serial, validity)
 }
 
-/// Like [`person_certificate`], for a name that may have been revoked before. `revocation_stamps`
-/// lists the IDs of those earlier revocations. The new certificate records the IDs, which exempts
-/// it from those revocations.
+/// Like [`person_certificate`], but for a name that may have been revoked before. Revoking a name
+/// invalidates every certificate with that name, unless the certificate lists the ID of the
+/// revocation. `revocation_stamps` holds the IDs of the earlier revocations, and is written into
+/// the new certificate so that the certificate is valid.
 pub(crate) fn person_certificate_after(
     revocation_stamps: Option<String>,
     ca: &impl Signing,
@@ -299,8 +303,8 @@ impl Unsigned {
         validity: Validity,
     ) -> Result<Certificate, IssueError> {
         let seconds = |time: SystemTime| {
-            // Clamp times before 1970 to zero, so that a wrong clock yields an expired certificate
-            // instead of one that never expires.
+            // A wrong clock could give a time before 1970. Use zero in that case, so that the
+            // certificate is already expired instead of being valid forever.
             time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
         };
         let what = format!("certificate {:?}", self.key_id);
@@ -401,9 +405,9 @@ pub(crate) fn write_if_room(path: &Path, bytes: &[u8], mode: u32) -> io::Result<
     }
 }
 
-/// Writes a small file, such as a pid file, that must not keep outdated contents. If the disk is
-/// full, deletes the old file and retries. If the disk is still full, returns `Ok` and leaves no
-/// file.
+/// Writes a small file, such as a pid file, for which a missing file is better than outdated
+/// contents. If the disk is full, deletes the old file and retries. If the disk is still full,
+/// returns `Ok` and leaves no file.
 pub(crate) fn write_note(path: &Path, text: &str) -> io::Result<()> {
     let write = || write_if_room(path, text.as_bytes(), 0o600);
     if !write()? && fs::remove_file(path).is_ok() {

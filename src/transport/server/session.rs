@@ -4,10 +4,13 @@
 //! An [`ExecSession`] represents either an SSH channel or a connection to the local socket.
 //! Handlers treat both alike, and do not depend on SSH.
 //!
-//! No shared resource is held while waiting for the network. Input goes into a bounded buffer that
-//! applies backpressure to the client. Output goes through a bounded queue to a single writer task.
-//! That task is never cancelled, because cancelling a write partway would permanently leak part of
-//! the SSH window.
+//! While a session waits for the network, it holds no resource that other sessions need. Input goes
+//! into a bounded buffer that applies backpressure to the client. Output goes through a bounded
+//! queue to a single writer task.
+//!
+//! The writer task is never cancelled. A write that is cancelled partway may have reserved space in
+//! the SSH flow-control window for data that is never sent, and that space would be lost
+//! permanently.
 
 use super::probe::Probe;
 use super::stdin::{STDIN_HIGH_WATER_BYTES, StdinFeed, stdin};
@@ -126,7 +129,7 @@ impl Output {
         self.life.close();
     }
 
-    /// Returns the budget to which this client's memory is charged.
+    /// Returns the budget that limits how much memory the node uses for this client's connection.
     pub(crate) fn holder(&self) -> &ConnectionBudget {
         &self.life.holder
     }
@@ -171,8 +174,8 @@ impl Output {
         self.shortcut.as_ref().is_some_and(|shortcut| shortcut.try_write(bytes))
     }
 
-    /// Disables direct writes until the writer task has written `bytes` more bytes, to keep the
-    /// output in order.
+    /// Records that `bytes` bytes are about to be queued. `try_stdout` fails until the writer task
+    /// has written them, so that a direct write cannot overtake queued output.
     fn hold(&self, bytes: usize) {
         if let Some(shortcut) = &self.shortcut {
             shortcut.hold(bytes);
@@ -253,7 +256,8 @@ impl Life {
     }
 }
 
-/// The transport's ends of a session's input and output streams.
+/// The side of a session's streams that the transport holds. The transport feeds the client's input
+/// into `stdin`, and sends the events from `output` to the client.
 #[derive(Debug)]
 pub(crate) struct FarEnds {
     pub(crate) stdin: StdinFeed,
@@ -307,8 +311,9 @@ pub struct Attachment {
 }
 
 impl Attachment {
-    /// Returns the input and the output, so that they can be driven concurrently. A caller that
-    /// waits on only one of them can deadlock with a handler that waits on the other.
+    /// Returns separate handles for the input and the output, so that the caller can write and read
+    /// concurrently. Doing one after the other can deadlock. For example, the caller may wait to
+    /// send input while the handler waits for its output to be read.
     pub fn streams(&mut self) -> (AttachedInput<'_>, AttachedOutput<'_>) {
         let FarEnds { stdin, output, life } = &mut self.far;
         (AttachedInput { far: (stdin, life) }, AttachedOutput { far: output })

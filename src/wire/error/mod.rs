@@ -13,8 +13,8 @@ use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::borrow::Cow;
 
-/// The closing text of every message about an internal bug. It mentions `share/doc/paxos-ssh`
-/// because that is where the packages install the documentation.
+/// The text at the end of every error message about an internal bug. `share/doc/paxos-ssh` is the
+/// directory in which the packages install the documentation.
 pub(crate) const REPORT_DEFECT: &str =
     "report this as a defect (see CONTRIBUTING.md in the sources or in share/doc/paxos-ssh)";
 
@@ -63,8 +63,8 @@ pub enum Code {
 }
 
 impl Code {
-    /// The general codes, ordered by exit status. Every other code is a special case of one of
-    /// them.
+    /// The *general* codes, ordered by exit status. Every other code is a special case of a general
+    /// code. For example, `NoLease` is a special case of `NotFound`.
     pub const GENERAL: [Code; 15] = [
         Code::Internal,
         Code::NotFound,
@@ -83,7 +83,7 @@ impl Code {
         Code::Interrupted,
     ];
 
-    /// The exact codes, each of which is a special case of a general code.
+    /// The remaining codes, each of which is a special case of a general code.
     const EXACT: [Code; 4] = [Code::Compacted, Code::FutureRevision, Code::Lost, Code::NoLease];
 
     /// Returns the general code that this code is a special case of. A general code returns itself.
@@ -239,8 +239,9 @@ impl Failure {
         Failure::new(Code::Usage, message, hint)
     }
 
-    /// Adapts a failure received from a node, by adding this process's command-line flags to the
-    /// commands that its hint suggests.
+    /// Adapts the hint of a failure that was received from a node. The hint may suggest a command,
+    /// but the node does not know which flags the user needs in order to reach the cluster. This
+    /// method adds those flags from this process's command line.
     pub(crate) fn received(self) -> Failure {
         Failure { hint: advice::decode(&self.hint), ..self }
     }

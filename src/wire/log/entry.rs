@@ -31,8 +31,12 @@ flat_struct!(WireBallot: 0 1);
 
 /// Fields: format version, kind, timestamp in nanoseconds, payload.
 ///
-/// The payload is empty for a no-op, and raw bytes for a command. It is MessagePack for a
-/// configuration, and for a truncation point (the slot up to which logs may be deleted).
+/// The payload depends on the kind:
+///
+/// * No-op: empty.
+/// * Command: the raw bytes of the command.
+/// * Configuration: the configuration, encoded as MessagePack.
+/// * Truncation point: the slot below which log entries may be deleted, encoded as MessagePack.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WireEntry<'a>(u8, u8, u64, #[serde(borrow, with = "serde_bytes")] Cow<'a, [u8]>);
 flat_struct!(WireEntry<'a>: 0 1 2 3);
@@ -74,7 +78,8 @@ fn packed(value: &impl Serialize) -> Vec<u8> {
 }
 
 impl WireEntry<'_> {
-    /// Validates and converts the entry. A command payload shares the buffer of `input`.
+    /// Validates the entry and converts it to an `Entry`. `input` is the buffer from which the
+    /// entry was decoded. The payload of a command refers to that buffer instead of being copied.
     pub(crate) fn check(self, input: &Bytes) -> Result<Arc<Entry<Bytes>>, DecodeError> {
         let WireEntry(version, kind, stamp, payload) = self;
         if version != ENTRY_VERSION {

@@ -1,9 +1,12 @@
 //! Property tests for the encodings of all requests, responses, peer messages and log records.
 //!
+//! The generators of test values in `paxos_values`, `store_values` and `peer_values` match every
+//! type exhaustively. So after a variant or field is added, the tests do not compile until a
+//! generator covers it. `round_trips` then tests its encoding, and `fuzz_seeds` checks that it
+//! occurs in a seed input for the fuzzers.
+//!
 //! The tests are inside the crate, because a `#[non_exhaustive]` enum can be matched exhaustively
-//! only in its own crate. After a variant or field is added, the tests do not compile until it is
-//! listed in `paxos_values`, `store_values` or `peer_values`. Then `round_trips` tests its
-//! encoding, and `fuzz_seeds` requires a seed that contains it.
+//! only in its own crate.
 
 mod fuzz_seeds;
 mod generate;

@@ -1,9 +1,9 @@
-//! Escapes arbitrary bytes for display in a terminal. An escaped key fits on one line, contains no
-//! control characters, and differs from every other escaped key.
+//! Escapes arbitrary bytes for display in a terminal. An escaped key fits on one line and contains
+//! no control characters. Two different keys never have the same escaped form.
 //!
-//! The escape sequences are `\n`, `\t`, `\r`, `\\` and hexadecimal bytes such as `\xE9`, so a
-//! shell's `printf '%b'` restores the original. They replace control characters, invalid UTF-8, and
-//! invisible or confusable characters such as non-breaking and zero-width spaces.
+//! Escaping applies to control characters, invalid UTF-8, and invisible or confusable characters
+//! such as non-breaking and zero-width spaces. The escape sequences are `\n`, `\t`, `\r`, `\\` and
+//! hexadecimal bytes such as `\xE9`, so a shell's `printf '%b'` restores the original bytes.
 
 use std::fmt::Write;
 
@@ -32,7 +32,8 @@ pub(crate) fn from_visible(shown: &str) -> Option<String> {
     String::from_utf8(bytes).ok().filter(|text| visible(text.as_bytes()) == shown)
 }
 
-/// Escapes a value. Combining accents and vowel signs are not escaped.
+/// Escapes a value. Unlike `visible`, this keeps combining accents and vowel signs, so that text in
+/// languages such as Hindi and Thai stays readable.
 pub fn visible_value(bytes: &[u8]) -> String {
     shown(bytes, |character| is_plain(character) || shows_behind_another(character))
 }
@@ -108,8 +109,9 @@ fn is_plain(character: char) -> bool {
     matches!(character, ' '..='~')
 }
 
-/// Returns whether `character` is printable or a combining mark. It is tested after the letter `a`,
-/// because `str::escape_debug` escapes a combining mark only at the start of a string.
+/// Returns whether `character` is printable or a combining mark, by checking that
+/// `str::escape_debug` leaves it unchanged. That method escapes a combining mark at the start of a
+/// string, so the check puts the letter `a` in front of the character.
 fn shows_behind_another(character: char) -> bool {
     let mut pair = [b'a'; 5];
     let length = 1 + character.encode_utf8(&mut pair[1..]).len();

@@ -13,8 +13,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// The minimum of `--check-every`. More frequent checks would keep a CPU busy.
 const CHECK_EVERY_MIN: Duration = Duration::from_millis(100);
 
-/// The default of `--drain-time`. It equals the time that systemd gives a service to stop by
-/// default.
+/// The default of `--drain-time`. It equals systemd's default timeout for stopping a service.
 const DRAIN_TIME: Duration = Duration::from_secs(90);
 
 pub(super) const REGISTER: VerbSpec = VerbSpec {

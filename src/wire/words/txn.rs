@@ -17,8 +17,8 @@ use crate::wire::show::escape::printable;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// The maximum size of a transaction's text. It is twice the limit of the parsed transaction, to
-/// allow for quoting and base64.
+/// The maximum size of a transaction's text. Quoting and base64 make the text larger than the
+/// parsed transaction, so this is twice the size limit for the parsed transaction.
 pub(crate) const TXN_TEXT_BYTES_MAX: usize = 2 * TXN_BYTES_MAX;
 
 /// The maximum number of words on a line. The longest valid line has about a dozen.

@@ -1,22 +1,24 @@
-//! Ensures that only one `paxos-ctl` run at a time modifies a cluster's hosts.
+//! Ensures that only one *run* (execution of a `paxos-ctl` command) at a time modifies a cluster's
+//! hosts.
 //!
 //! Before changing anything, a run acquires the [`lock`](crate::controller::host::lock) of every
 //! reachable host, and holds it until the run finishes. If another run holds a lock, this run
-//! releases its own locks and fails with the holder's name. A host with nothing installed cannot be
-//! locked yet; [`Exclusive::extend`] locks it after installation.
+//! releases its own locks and fails with an error that identifies the holder. A host with nothing
+//! installed cannot be locked yet; [`Exclusive::extend`] locks it after installation.
 //!
 //! Three commands change hosts without locking: `kill` (the last resort), `exec` (which runs
 //! arbitrary commands) and `check` (which only uploads a binary).
 //!
-//! A key revocation is urgent, and the lock holder may be hung. `keys revoke` therefore never
-//! waits: it reports the holder and exits with code 75 without signing anything. The operator can
-//! then steal the locks with `--take-over`. The run that lost its locks never regains them, but
-//! `resume` can continue its work as a new run.
+//! `keys revoke` never waits for a lock, because a revocation is urgent and the holder may be hung.
+//! Instead, it reports the holder and exits with code 75, without signing a revocation. The
+//! operator can then repeat the command with `--take-over` to steal the locks. The previous holder
+//! never regains its locks, but `paxos-ctl resume` can continue its work as a new run.
 //!
-//! A run that has lost a host's lock must not change that host. On SSH hosts, the remote agent
-//! process enforces this; see [`lock`](crate::controller::host::lock) for the remaining race.
-//! Nothing enforces it for local nodes: if `paxos-ctl` is suspended until its lock expires, it
-//! still changes them when it wakes up.
+//! A run that has lost a host's lock must not change that host. On SSH hosts, the agent (the helper
+//! process of `paxos-ctl`) checks the lock before each change. The lock can still be lost between
+//! the check and the change; see [`lock`](crate::controller::host::lock). There is no such check
+//! for nodes on the local machine. If `paxos-ctl` is suspended until its lock expires, it still
+//! changes those nodes when it wakes up.
 
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::journal::whoever_it_is;
@@ -43,8 +45,9 @@ pub struct Exclusive {
 }
 
 impl Exclusive {
-    /// Locks every reachable host for the command `what`. Fails if a lock is held or cannot be
-    /// written, or if a node is not where the inventory places it.
+    /// Locks every reachable host for the command `what`. Fails if another run holds a lock, or if
+    /// a lock file cannot be written. Also fails if a local node exists in a different place than
+    /// expected, for example because it was deployed with another home directory.
     pub(crate) fn of_all(cluster: &Cluster, what: &str) -> Result<Exclusive, Failure> {
         must_not_be_elsewhere(cluster, &cluster.named_nodes(&[])?)?;
         let mut exclusive = Exclusive::claim(cluster, what, |_found| true);
@@ -53,11 +56,12 @@ impl Exclusive {
         Ok(exclusive)
     }
 
-    /// Like [`Exclusive::of_all`], but only for hosts with an installed node. A lock that cannot be
-    /// written is skipped, so that an operator can still act on a node whose disk is full.
+    /// Like [`Exclusive::of_all`], but only for hosts with an installed node. If a host's lock file
+    /// cannot be written, continues without that lock, so that an operator can still act on a node
+    /// whose disk is full.
     ///
-    /// With `take_over`, steals the locks from their holder, whose further changes are then
-    /// refused.
+    /// If `take_over` is set, steals the locks from the run that holds them. Further changes by
+    /// that run are refused.
     pub(crate) fn of_installed(
         cluster: &Cluster,
         what: &str,
@@ -67,8 +71,8 @@ impl Exclusive {
         Exclusive::of_those_here(cluster, what, take_over)
     }
 
-    /// Like [`Exclusive::of_installed`], but does not check that the nodes are where the inventory
-    /// places them.
+    /// Like [`Exclusive::of_installed`], but skips the check for local nodes that exist in an
+    /// unexpected place.
     pub(crate) fn of_those_here(
         cluster: &Cluster,
         what: &str,
@@ -103,8 +107,9 @@ impl Exclusive {
         self.take().into_iter().try_for_each(|taken| taken?)
     }
 
-    /// Tries to lock each host. An outer error means that the host is unreachable, and an inner
-    /// error that another run holds its lock.
+    /// Tries to lock each host, and returns one result per host. `Err` means that the host is
+    /// unreachable or its lock file cannot be written. `Ok(Err(_))` means that another run holds
+    /// the lock.
     fn take(&self) -> Vec<Result<Result<(), Failure>, HostError>> {
         let taken = in_parallel(&self.all_paths, |paths| self.host.acquire(paths, &self.holder));
         let judge = |(paths, taken): (&NodePaths, Result<Option<Busy>, HostError>)| {

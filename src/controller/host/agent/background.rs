@@ -1,8 +1,9 @@
 //! Starts a node or a sidecar as a daemon, in its own Unix session so that it outlives the
 //! controller.
 //!
-//! This module also has the setup code that the new process runs before it executes the service,
-//! both with and without systemd.
+//! The new process first runs setup code, such as writing its pid file, and then calls `exec` to
+//! become the node or sidecar. That code is also in this module: `become_service` for a process
+//! that systemd has started, and `become_daemon` otherwise.
 
 use crate::controller::host::names;
 use crate::transport::pki::certify;
@@ -48,8 +49,8 @@ impl Daemon {
             command.uid(account.user).gid(account.group);
         }
         command.stdin(Stdio::null()).stdout(self.output.try_clone()?).stderr(self.output);
-        // Use a new process group. Otherwise a Ctrl-C meant for this process would also reach the
-        // child until the child has called `setsid`.
+        // Start the child in a new process group. Otherwise it would stay in this process's group
+        // until it calls `setsid`, and a Ctrl-C during that time would reach both processes.
         command.process_group(0);
         // The node must not inherit `PAXOS_*` settings from the operator's environment.
         let foreign = std::env::vars_os().map(|(name, _)| name);
@@ -75,7 +76,8 @@ pub fn become_daemon(pid_file: &Path, command: &[OsString]) -> io::Error {
         return io::Error::new(io::ErrorKind::InvalidInput, "no command was given");
     };
     let mut session = rustix::process::setsid();
-    // `setsid` fails for the leader of a process group, so join the parent's group and try again.
+    // `setsid` fails for the leader of a process group, and `Daemon::spawn` has made this process a
+    // group leader. So move into the parent's group and try again.
     if session == Err(Errno::PERM) && join_parent().is_ok() {
         session = rustix::process::setsid();
     }
@@ -93,8 +95,8 @@ pub fn become_daemon(pid_file: &Path, command: &[OsString]) -> io::Error {
 }
 
 fn join_parent() -> rustix::io::Result<()> {
-    // If the parent has exited, the new parent is init. Give up in that case, because init may have
-    // no process group to join.
+    // If the original parent has exited, this process has been adopted by init. Give up in that
+    // case, because init may not have a process group that this process could join.
     let parent =
         rustix::process::getppid().filter(|parent| !parent.is_init()).ok_or(Errno::PERM)?;
     // `getpgid` returns 0 for a process group outside this pid namespace. rustix cannot represent
@@ -104,11 +106,11 @@ fn join_parent() -> rustix::io::Result<()> {
     rustix::process::setpgid(None, rustix::process::Pid::from_raw(group.as_raw()))
 }
 
-/// Writes the pid file and replaces this process, which systemd started, with a node that uses the
-/// `settings` file. Returns only on failure.
+/// Runs in a process that systemd has started. Writes the pid file, and then calls `exec` to run a
+/// node with the `settings` file. Returns only on failure.
 ///
-/// The node's output goes to the log file in `directory`. This process already runs as the node's
-/// account, so it opens the log file with only that account's permissions.
+/// The node's output goes to the log file in `directory`. This process already runs under the
+/// node's Unix account, so the log file is opened without root privileges.
 pub fn become_service(directory: &Path, settings: &Path) -> io::Error {
     let attempt = || -> io::Result<io::Error> {
         // Run the same binary that systemd started, even if the symlink to it has changed since.

@@ -25,7 +25,8 @@ pub const SURVEY: &str = "survey-log";
 /// The hidden subcommand that reads the cluster version from a node's disk.
 pub(crate) const SURVEY_VERSION: &str = "survey-version";
 
-/// The time limit for reading a log. It equals the startup time allowed for a node in a pod.
+/// The time limit for reading a log. A node also reads its log at startup, so this equals the
+/// startup time that a node is allowed in a Kubernetes pod.
 const READ_LIMIT: Duration = Duration::from_secs(30 * 60);
 
 /// How long to wait for the child process to exit after killing it. A hung disk can delay the exit.
@@ -70,8 +71,9 @@ fn answer<T: DeserializeOwned>(mut child: Child, limit: Duration) -> Result<T, S
     if told.is_err() {
         complaints.finish();
     }
-    // Kill the child even if it responded. If the node's account is compromised, the child might
-    // never exit.
+    // Kill the child even if it has responded, instead of waiting for it to exit by itself. The
+    // child runs under the node's Unix account, so an attacker who controls that account could keep
+    // it from exiting.
     let _ended_already = child.kill();
     let _ended_or_hangs = poll_until(END_LIMIT, LOOK_EVERY, || child.try_wait());
     told.map_err(|error| match complaints.text() {

@@ -23,8 +23,9 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How long to wait for the kubelet to restart a container. After repeated exits, the kubelet backs
-/// off for five minutes.
+/// How long to wait for the kubelet to restart a container. This is slightly more than five
+/// minutes, which is how long the kubelet delays the restart of a container that has exited
+/// repeatedly.
 const NEXT_LIMIT: Duration = Duration::from_secs(330);
 
 /// The interval for polling a pod. It is fairly long because each poll may start `kubectl`.
@@ -33,12 +34,12 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The timeout for `kubectl logs`.
 const LOGS_LIMIT: Duration = Duration::from_secs(30);
 
-/// The maximum number of log lines to request. This amounts to a few megabytes, similar to the
-/// limit for log files on other hosts.
+/// The maximum number of log lines to request from `kubectl logs`. This many lines take a few
+/// megabytes, which is similar to `LOG_BYTES_MAX`.
 const LOG_LINES_MAX: usize = 50_000;
 
-/// The number of bytes to keep from the end of the log output. It equals the limit for log files on
-/// other hosts.
+/// The number of bytes to keep from the end of the log output. The same limit applies when the
+/// controller reads the log file of a node that is not in a pod.
 const LOG_BYTES_MAX: usize = 4 << 20;
 
 /// A pod that runs a node.

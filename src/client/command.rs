@@ -7,8 +7,9 @@ use crate::transport::client::{ChannelError, Connection, ExecChannel};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How many connections are tried for one command. Like sshd, a node limits the sessions per
-/// connection, so a rejected command is retried on a new connection.
+/// How many connections are tried for one command. Like sshd, a node limits the number of sessions
+/// per connection. A command that the node refuses to start may therefore succeed on a new
+/// connection.
 const CONNECTIONS_TRIED_MAX: usize = 2;
 
 /// A running command.

@@ -68,8 +68,9 @@ pub trait Storage: Send + Sync + 'static {
     fn sync_directory(&self, directory: &Path) -> io::Result<()>;
 
     /// Returns a random seed for a new log file. The log fills each new file with a pattern derived
-    /// from its seed, and detects a torn write by the pattern that remains. The seed must be
-    /// unpredictable, so that a client cannot write a value that imitates the pattern.
+    /// from the seed, and later overwrites the pattern with records. Pattern bytes inside a record
+    /// therefore show that its write was torn. The seed must be unpredictable, so that a client
+    /// cannot write a value that imitates the pattern.
     fn seed(&self) -> u64;
 }
 
@@ -167,7 +168,8 @@ impl Handle for File {
         large_files::make_room_for(bytes);
         match with_all_room(|| Ok(rustix::io::retry_on_intr(reserve)?)) {
             // Some file systems cannot preallocate. That is harmless: the log then fills each new
-            // file by writing to it, so a full disk is still detected in advance.
+            // file by writing to it, so a full disk is still detected before the file is needed for
+            // records.
             Err(error) if cannot(Errno::from_io_error(&error)) => Ok(()),
             other => other,
         }
@@ -195,8 +197,9 @@ impl Handle for File {
     }
 }
 
-/// Runs `action`. If the disk is full while deleted files are still being freed in the background,
-/// frees them immediately and retries once.
+/// Runs `action`, and retries it once if the disk is full and space can be reclaimed. The space of
+/// large deleted files is normally released in the background. Before the retry, all of it is
+/// released immediately.
 fn with_all_room(action: impl Fn() -> io::Result<()>) -> io::Result<()> {
     match action() {
         Err(error) if is_no_room(&error) && large_files::free_all() => action(),

@@ -23,8 +23,9 @@ use super::slot_map::SlotMap;
 use std::sync::Arc;
 
 /// The maximum number of votes for unchosen slots, as a multiple of the window. An up-to-date
-/// acceptor needs only one window. The other three let it keep voting while it lags in learning
-/// which slots are chosen. At the limit, it must catch up before it votes for new slots.
+/// acceptor holds at most one window of votes. An acceptor that is late in learning which slots are
+/// chosen cannot drop its old votes, and the other three windows let it keep voting meanwhile. At
+/// the limit, it must catch up before it votes for new slots.
 pub(super) const VOTE_WINDOWS_MAX: u64 = 4;
 
 /// The maximum total size of the votes for unchosen slots. This is two seconds of traffic at 1
@@ -38,7 +39,8 @@ const PROMISE_PART_BYTES: usize = 1 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Acceptor<V> {
     generation: VoterGeneration,
-    /// The voter generation survives a crash once the log is durable up to this position.
+    /// The log position just after the record of `generation`. The generation survives a crash once
+    /// the log is durable up to this position.
     since: LogPosition,
     promised: Ballot,
     votes: SlotMap<Vote<V>>,
@@ -166,8 +168,9 @@ impl<V: Value> Acceptor<V> {
         let lagging = Slot(chosen.0.saturating_add(window)).next();
         let beyond_max = window * (VOTE_WINDOWS_MAX - 1);
         let mut bytes = self.vote_bytes;
-        // Counting the votes beyond the first window takes a search, so skip it unless the limit is
-        // near.
+        // `beyond` counts the votes that are more than one window ahead of `chosen`. Counting the
+        // stored votes takes a search, so skip it if there are too few votes in total to exceed
+        // `beyond_max`.
         let is_near = held > beyond_max;
         let mut beyond = if is_near { self.votes.rows_from(lagging).len() as u64 } else { 0 };
         let mut slot = batch.first;

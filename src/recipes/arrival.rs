@@ -21,8 +21,9 @@ pub(super) struct Arrival<'a> {
     plan: &'a LockPlan,
     ttl_seconds: u64,
     note: &'a str,
-    /// The lease ID of an attempt whose outcome is unknown. Retries reuse the ID, because with a
-    /// new lease the contender could end up queued behind its own earlier key.
+    /// The lease ID of an attempt whose outcome is unknown. That attempt may have added a key to
+    /// the queue, so retries reuse the ID. With a new lease, the contender could end up waiting
+    /// behind its own earlier key.
     doubtful: Option<LeaseId>,
 }
 
@@ -74,9 +75,9 @@ impl<'a> Arrival<'a> {
     /// the queue.
     pub(super) async fn withdraw(self, cluster: &impl Ask) {
         if let Some(id) = self.doubtful {
-            // The request that creates the lease may still be queued on the node. Send the
-            // revocation with the full request timeout, so that it stays queued at least as long,
-            // but wait only briefly for the response.
+            // The request that creates the lease may still be queued on the node. Give the
+            // revocation the full request timeout, so that it does not expire while that request
+            // can still be applied. Wait only briefly for the response, though.
             let revoked = cluster.ask(Request::RevokeLease(id), cluster.timeout());
             let _ends_by_its_ttl = tokio::time::timeout(PARTING_MAX, revoked).await;
         }

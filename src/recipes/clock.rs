@@ -10,7 +10,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 #[cfg(target_os = "linux")]
 const CLOCKS: [ClockId; 2] = [ClockId::MonotonicRaw, ClockId::Boottime];
 
-/// On macOS this clock runs while the machine sleeps; see its clock_gettime(3).
+/// On macOS, `CLOCK_MONOTONIC` keeps running while the machine sleeps, so it is used for both
+/// clocks. See clock_gettime(3) on macOS.
 #[cfg(not(target_os = "linux"))]
 const CLOCKS: [ClockId; 2] = [ClockId::Monotonic; 2];
 

@@ -12,9 +12,9 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
 use std::time::{Duration, Instant};
 
-/// How long a recipe waits for a deployment to raise the cluster version. A client cannot
-/// distinguish a running deployment from an old cluster that was never upgraded, so it must not
-/// wait forever.
+/// How long a recipe waits for a deployment to raise the cluster version. The wait must be limited,
+/// because no deployment may be in progress at all. An old cluster that was never upgraded refuses
+/// requests with the same error.
 const DEPLOYMENT_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Part of the message for a request that is refused because the cluster version has no watches,

@@ -62,11 +62,12 @@ pub(super) enum Login {
 
 impl Port {
     /// Returns the networks from which `listen` accepts clients, or `None` if there is no
-    /// restriction.
+    /// restriction. The networks are those given with `--etcd-trust-network`.
     ///
-    /// Only plaintext ports are restricted. If the sidecar has an external plaintext port, the
-    /// trusted networks are assumed to be meant for that port. An additional loopback port is then
-    /// unrestricted, unless the trusted networks include a loopback range.
+    /// The restriction applies to all ports without TLS, with one exception. If the sidecar has
+    /// such ports on both a loopback address and an external address, the networks are assumed to
+    /// be meant for the external port. The loopback port is then restricted only if the networks
+    /// include a loopback range.
     pub(super) fn networks_of(&self, listen: Listen) -> Option<Networks> {
         let is_further =
             !listen.is_wide() && self.listens.iter().any(|it| it.is_wide() && !it.is_tls);
@@ -132,9 +133,9 @@ impl Values {
             })
         })?;
         let members = self.members(advertised.as_ref())?;
-        // The Unix sockets need no login, and grant all of the sidecar's permissions. If per-user
-        // permissions are configured, restrict the sockets to their owner, so that users cannot
-        // bypass their own limits there.
+        // The sidecar's Unix sockets need no login, and grant all of the sidecar's permissions. If
+        // per-user permissions are configured, let only the sockets' owner connect to them.
+        // Otherwise a user with limited permissions could gain the rest by using a socket.
         let access = if matches!(login, Login::Users(_)) { Access::Owner } else { settings.access };
         let port = Port { listens, networks, trusts_names, tls, login, advertised, members };
         let etcd_port = Some(port).filter(|port| !port.listens.is_empty());

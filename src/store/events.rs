@@ -16,15 +16,15 @@ use std::sync::Arc;
 
 pub use super::range::Position;
 
-/// Once a page has this many events or bytes, it ends at the next revision boundary.
+/// Once a page has this many events or bytes, it ends after the last event of the current revision.
 const PAGE_EVENTS: usize = 1024;
 const PAGE_BYTES: usize = 256 << 10;
 
 /// At this size, a page ends even in the middle of a revision, so that it fits in a frame.
 const PAGE_BYTES_MAX: usize = 2 << 20;
 
-/// The maximum work units per page, which take a fraction of a millisecond. A change with a long
-/// key costs several units.
+/// The maximum number of work units spent on one page. This much work takes a fraction of a
+/// millisecond. A change with a long key costs several units.
 const PAGE_CHANGES_MAX: usize = 16 * 1024;
 
 /// Comparing or sending this many bytes costs one work unit.
@@ -109,8 +109,9 @@ pub struct Events {
     pub next: Position,
 }
 
-/// An index of long runs of changes that share a revision and have ascending keys. Deleting a range
-/// or revoking a lease produces such a run. A watch finds its keys in a run by binary search.
+/// An index of the long *runs* in the history. A run is a sequence of changes that have the same
+/// revision and ascending keys. Deleting a range or revoking a lease produces a run. A watch finds
+/// its keys in a run by binary search.
 #[derive(Debug, Default)]
 pub(crate) struct SortedRuns {
     runs: VecDeque<Range<Position>>,
@@ -229,7 +230,8 @@ impl History {
         self.partition(|index, change| index <= run.start || (index < run.end && is_before(change)))
     }
 
-    /// Frees part of a discarded clone of the history. Returns whether more remains to be freed.
+    /// Frees some of this history's memory, and returns whether more remains to be freed. This
+    /// discards all changes, so call it only on a clone that is not needed any more.
     pub(crate) fn free_some(&mut self) -> bool {
         self.compact(u64::MAX - 1, u64::MAX - 1);
         self.free(CHUNKS_FREED_MAX);

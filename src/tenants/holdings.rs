@@ -2,9 +2,10 @@
 //! responses.
 //!
 //! Above [`TIGHT_BYTES`], the node applies backpressure: large requests wait, and channels accept
-//! less input. This is sufficient for clients that read their responses. However, clients can still
-//! send data within an SSH window that was already granted. Therefore, above [`HELD_BYTES_MAX`],
-//! the node closes a connection of the tenant that uses the most memory.
+//! less input. This is sufficient for clients that read their responses. It is not a hard limit,
+//! however, because a client can still send as much data as its SSH flow-control window already
+//! allows. Therefore, above [`HELD_BYTES_MAX`], the node closes a connection of the tenant that
+//! uses the most memory.
 //!
 //! A *tenant* is a client identity: either a certificate, or one of several users that share a
 //! certificate through a proxy (a *sidecar*).
@@ -36,9 +37,11 @@ const USER_RESERVE_BYTES: usize = 8 << 20;
 /// backpressure.
 const CERTIFICATE_RESERVE_BYTES: usize = TIGHT_BYTES + TIGHT_BYTES / 2;
 
-/// Under backpressure, each tenant may still start one large request per interval. Otherwise a
-/// client that never reads its responses could keep the node under backpressure forever. This way,
-/// that client's usage keeps growing until it reaches the hard limit and its connection is closed.
+/// Under backpressure, each tenant may still start one large request per interval of this length.
+///
+/// This deliberately lets the usage of a client that never reads its responses keep growing, until
+/// the hard limit is reached and the client's connection is closed. If its requests were blocked
+/// completely, that client could keep the node under backpressure forever.
 const TIGHT_PACE: Duration = Duration::from_millis(250);
 
 /// The initial and maximum polling intervals of a request that waits for memory.
@@ -47,8 +50,9 @@ const LOOK_AGAIN: (Duration, Duration) = (Duration::from_millis(2), Duration::fr
 /// The longest wait for memory.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// When choosing a connection to close, the usage of a stalled connection is multiplied by this
-/// factor.
+/// The node closes the connection with the highest usage, but first multiplies the usage of stalled
+/// connections by this factor. A connection is stalled if it has freed no memory since it was last
+/// considered for closing.
 const STALLED_WEIGHT: usize = 16;
 
 /// Output chunks up to this size are not counted. Their total is negligible, because an SSH channel

@@ -33,11 +33,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
-/// The default connection limit. Each connection is a terminal or a script on this host.
+/// The default connection limit. A low limit is enough, because the only clients are commands that
+/// are run on this host, from a terminal or a script.
 pub const CONNECTIONS_MAX: usize = 64;
 
-/// How much standard input is buffered by default before the command consumes it. `paxos batch`
-/// consumes its input in bursts, and the buffer holds more than one burst.
+/// The default for how many bytes of standard input are read ahead of the running command.
+/// `paxos batch` consumes its input in bursts, and this is enough for more than one burst.
 const READ_AHEAD_BYTES: usize = 256 << 10;
 
 /// How long a client may take to send its command.
@@ -50,8 +51,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A client that reads no output for this long is disconnected, like an SSH client.
 const WRITE_WAIT_MAX: Duration = super::OUTPUT_STALL_MAX;
 
-/// How long the accept loop may spend on one client, or wait at the connection limit, before the
-/// watchdog reports a stall.
+/// The watchdog reports a stall if the accept loop takes this long to accept one client, or waits
+/// this long because the connection limit is reached.
 const TURN_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the watchdog configuration for the accept loop.
@@ -162,8 +163,8 @@ async fn converse(
     let (session, mut far) = ExecSession::detached_for(principal, nowhere, request, holder);
     start(session, login);
     let (input, mut output) = far.streams();
-    // There is no read timeout: a client may pause indefinitely, and the kernel reports when it
-    // exits.
+    // Reading needs no timeout. A client may pause indefinitely, and if it exits, the kernel closes
+    // its end of the socket.
     let give = async {
         loop {
             // The end of the stream means that the client has exited and needs no response.

@@ -19,8 +19,9 @@ use clap::builder::RangedU64ValueParser;
 use serde_json::json;
 use std::time::Duration;
 
-/// The maximum for `--clients`. It is half of one node's connection limit, and about the usual
-/// limit on open files per process.
+/// The maximum for `--clients`. Each client opens its own connection. This many connections use
+/// half of one node's connection limit, and nearly all the file descriptors that a process usually
+/// gets.
 const CLIENTS_MAX: u64 = 1000;
 
 /// The maximum for `--rate`, in requests per second. It is more than one machine can send.

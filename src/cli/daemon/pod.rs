@@ -1,8 +1,8 @@
 //! Startup behaviour for a node in a Kubernetes pod, which runs with `--wait-for-keys`.
 //!
-//! If its keys or its entry in the settings are missing, such a node waits for them instead of
-//! exiting. Exiting would put the container into a crash loop, and `paxos-ctl` needs a running
-//! container to deliver files to the pod's volume.
+//! Such a node does not exit if its keys are missing, or if the settings do not list it as a
+//! member. It waits instead. Exiting would put the container into a crash loop, and `paxos-ctl`
+//! needs a running container to deliver files to the pod's volume.
 
 use super::instruments::Instruments;
 use super::internal;
@@ -26,15 +26,16 @@ use zeroize::Zeroizing;
 /// How often a pod that is not a member rereads its settings.
 const SETTINGS_LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Loads the settings without matching this host's name against the member list. Returns `None` if
-/// the settings are still invalid, or list no members.
+/// Loads the settings without requiring this host to be in their member list. Returns `None` if the
+/// settings are invalid for another reason, or list no members.
 pub(super) fn of_others(config: &Path) -> Option<Settings> {
     let loaded = Loaded::read(config, &Environment::of_no_host()).ok()?;
     (!loaded.settings.members.is_empty()).then_some(loaded.settings)
 }
 
 /// Serves the health probes until the settings list this host as a member, then re-executes the
-/// binary. Returns on SIGTERM, which needs an explicit handler because the node is PID 1.
+/// binary. Returns on SIGTERM. The signal needs an explicit handler, because the node is PID 1 in
+/// its container, and PID 1 ignores SIGTERM by default.
 pub(super) async fn wait_to_be_named(config: &Path, of_others: &Settings) -> Result<(), Failure> {
     let mut terminate = super::listen_for(SignalKind::terminate())?;
     let node = Environment::of_process().host.unwrap_or_default();
@@ -62,8 +63,8 @@ pub(super) async fn wait_to_be_named(config: &Path, of_others: &Settings) -> Res
 /// Makes the private keys accessible only to their owner again. When `fsGroup` is set, the kubelet
 /// grants the group access to every file on the volume.
 ///
-/// The files are rewritten, because `chmod` would fail if the pod's UID has changed since they were
-/// created.
+/// Each key file is replaced with a new copy instead of being changed with `chmod`. Only a file's
+/// owner may use `chmod`, and the pod's UID may have changed since the file was created.
 pub(super) fn protect_private_keys(keys_dir: &Path) {
     for path in [NODE_KEY, NEXT_NODE_KEY].map(|name| keys_dir.join(name)) {
         let is_of_group = |mode: u32| mode & 0o077 == 0o060;

@@ -1,10 +1,12 @@
 //! Supports nested locks, as in `paxos lock a -- paxos lock b -- COMMAND`.
 //!
 //! Each `paxos lock` has a *guard*, a process that kills the command's process group before the
-//! lock expires. The inner command has its own group, which the outer guard's SIGKILL would miss.
-//! The inner guard therefore connects to the outer guard, through the abstract socket given in
-//! [`VARIABLE`]. The outer guard sends each new deadline as a line of text. The inner guard replies
-//! with one byte when its group has exited.
+//! lock expires. The inner command runs in a separate process group, so the outer guard's SIGKILL
+//! would not reach it. The inner guard must therefore enforce the outer lock's deadline too.
+//!
+//! To learn that deadline, the inner guard connects to the outer guard, through the abstract socket
+//! given in [`VARIABLE`]. The outer guard sends each new deadline as a line of text. The inner
+//! guard replies with one byte when the inner command's process group has exited.
 //!
 //! A connection is accepted only if both guards are in the same Unix session. This prevents other
 //! users from connecting. It also means that a daemon started with `setsid` is independent of the
@@ -121,8 +123,9 @@ impl Inners {
         self.links.is_empty()
     }
 
-    /// Waits for the inner guards, and returns whether all their groups have exited. Called after
-    /// the deadline, when the inner guards exit on their own.
+    /// Waits for the inner guards, and returns whether each has confirmed that its command's
+    /// process group has exited. Call this after the deadline has passed. The inner guards know the
+    /// deadline, so they stop their commands without a further request.
     pub(super) async fn are_gone(&mut self) -> bool {
         let ending = tokio::time::timeout(ANSWER_LIMIT, std::mem::take(&mut self.links).join_all());
         ending.await.is_ok_and(|gone| !self.has_lost_one && !gone.contains(&false))

@@ -225,7 +225,8 @@ fn split_way(words: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Failu
 
 impl Route {
     /// Restricts the route to `node`, for `logs --node`. A route over a local socket is left as it
-    /// is: it reaches only one node, and that node rejects the request if its name differs.
+    /// is, because it reaches only the local node. If that node is not `node`, it rejects the
+    /// request.
     fn narrowed(self, node: &str) -> Result<Route, Failure> {
         match &self.to {
             Some(to) if to.split(',').all(|name| name.trim() != node) => Err(Failure::usage(
@@ -237,8 +238,9 @@ impl Route {
         }
     }
 
-    /// Fills in defaults from the environment. A flag also overrides the variables for other
-    /// transports: for example, `PAXOS_TO` is ignored if `--socket` is given.
+    /// Fills in missing flags from environment variables. If a flag selects SSH or a local socket,
+    /// the variables for the other transport are ignored. For example, `PAXOS_TO` is ignored if
+    /// `--socket` is given.
     fn or_environment(self) -> Route {
         let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
         let path = |name| variable(name).map(PathBuf::from);

@@ -35,10 +35,11 @@ use thiserror::Error;
 #[doc(hidden)]
 pub use crate::files::home_path::resolved as expanded;
 
-/// A longer chain of jump hosts is treated as a loop, which would make `ssh` spawn itself for ever.
+/// The maximum length of a chain of jump hosts. A longer chain is assumed to be a loop, which would
+/// make `ssh` spawn itself for ever.
 const JUMPS_MAX: usize = 16;
 
-/// The option that marks a host as a node, as messages describe it.
+/// The text with which error messages and warnings describe the option that marks a host as a node.
 const NODE_ALIAS: &str = "HostKeyAlias of the form NODE.CLUSTER.paxos";
 
 /// The address and credentials needed to connect to a node.
@@ -277,7 +278,8 @@ pub struct SshConfig {
     pub hosts: Vec<HostBlock>,
     /// The names of the hosts that are neither nodes nor bastions.
     others: Vec<String>,
-    /// Messages about lines that have no effect, although their author probably expects one.
+    /// Warnings about lines that have no effect here, although the user probably expects them to
+    /// apply.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -301,9 +303,9 @@ impl SshConfig {
         let names = names.filter(|name| !name.contains(['*', '?', '!']) && seen.insert(*name));
         let (mut nodes, mut others): (Vec<&String>, Vec<&String>) =
             names.partition(|name| has_alias_of_node(name, &sections));
-        // A host counts as a node if it has a node's `HostKeyAlias`. If no host has one, treat all
-        // hosts except the bastions as nodes. The user then gets an error about the missing option,
-        // instead of an empty list of nodes.
+        // A host counts as a node if its `HostKeyAlias` has the form `NODE.CLUSTER.paxos`. If no
+        // host has such an alias, treat all hosts except the bastions as nodes. The user then gets
+        // an error about the missing alias, instead of an empty list of nodes.
         let is_incomplete = nodes.is_empty();
         if is_incomplete {
             nodes = std::mem::take(&mut others);
@@ -326,7 +328,8 @@ impl SshConfig {
     fn host(&self, name: &str) -> Result<&HostBlock, ConfigError> {
         let (path, name) = (self.path.clone(), name.to_owned());
         match self.hosts.iter().find(|host| host.name == name) {
-            // As in `ssh`, the option has no effect without a `ProxyCommand`.
+            // This client does not support `ProxyUseFdpass`. Reject it only together with a
+            // `ProxyCommand`, because `ssh` ignores it otherwise.
             Some(host) if host.proxy_use_fdpass == Some(true) && host.command().is_some() => {
                 Err(ConfigError::Unusable { path, name, option: "ProxyUseFdpass" })
             }
@@ -421,7 +424,7 @@ fn has_alias_of_node(name: &str, sections: &[Section<'_>]) -> bool {
 }
 
 /// Checks that a host's `ProxyJump` chain has no loop. A loop is possible because `ssh` looks up
-/// the first hop in the same file.
+/// the first jump host in the same file, where a `ProxyJump` may apply to that host too.
 fn check_way(name: &str, sections: &[Section<'_>]) -> Result<(), Fault> {
     let (mut name, mut line) = (name.to_owned(), 0);
     for _ in 0..JUMPS_MAX {

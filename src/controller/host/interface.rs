@@ -59,14 +59,14 @@ pub(crate) trait Host: Send + Sync {
         None
     }
 
-    /// Returns the new listen addresses of a running node that its host does not have. The node
-    /// could not bind them after a restart.
+    /// Returns the addresses in `paths.listen` that the running node does not use yet, and that are
+    /// not assigned to its host. The node could not bind them after a restart.
     fn missing_addresses(&self, _paths: &NodePaths) -> Result<Vec<String>, HostError> {
         Ok(Vec::new())
     }
 
-    /// Measures the host for `paxos-ctl check`. `source` is the binary to upload if the host has
-    /// none.
+    /// Collects the facts about the host that `paxos-ctl check` evaluates. `source` is the `paxos`
+    /// binary to upload if the host has none.
     fn examine(&self, paths: &NodePaths, _source: &Path) -> Result<Examined, Unexamined> {
         Examined::by(|call| self.call(call), paths)
     }
@@ -96,8 +96,9 @@ impl dyn Host + '_ {
         let program =
             wanted.executable.map(|source| release::for_host(source, || self.architecture(paths)));
         let executable = match program.as_deref().map(checked).transpose() {
-            // The desired executable is unreadable, but the node has no executable to compare it
-            // with anyway. The installation step reports the read error later.
+            // The executable to be installed cannot be read. Its checksum is not needed yet,
+            // because the node has no installed executable to compare with. Ignore the error here;
+            // the installation step will report it.
             Err(_) if paths.connection == Connection::Local && !paths.executable().exists() => None,
             Err(error) => {
                 let reason = format!("the executable cannot be read here: {error}");

@@ -42,11 +42,11 @@ pub(crate) fn plan_nodes(topology: &Topology, facts: &Facts) -> Plan {
     with_access(topology, facts, &BTreeMap::new())
 }
 
-/// Marks all nodes' key files as outdated if any node needs a new certificate, because every node
-/// stores all peer certificates.
+/// If any node needs a new certificate, marks the key files of all nodes as outdated. Every node
+/// stores the certificates of all its peers, so every node must receive the new certificate.
 pub(crate) fn with_new_certificates(topology: &Topology, mut facts: Facts) -> Facts {
     let mut nodes = topology.nodes.iter().filter_map(|it| Some((it, facts.nodes.get(&it.name)?)));
-    // A blocked node is skipped, so it gets no certificates either.
+    // Ignore nodes that have a blocker. The deployment skips them, so they get no new certificate.
     if nodes.any(|(node, found)| found.uncertified && blocker(node, found, &facts).is_none()) {
         let others = facts.nodes.values_mut().filter(|found| found.keys == FileState::Same);
         others.for_each(|found| found.keys = FileState::Differs);
@@ -116,7 +116,8 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
 struct Usable<'a> {
     name: &'a str,
     found: &'a NodeFacts,
-    /// Whether the node starts with an empty log, which [`member_steps`] handles.
+    /// Whether the node starts with an empty log. The steps that start such a node come from
+    /// [`member_steps`].
     begins_anew: bool,
     /// Whether the node restarts at a new address. The `Move` step then installs its settings.
     moves: bool,
@@ -165,7 +166,8 @@ fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) 
     let stopped = established(&|_, found| found.running.is_none());
     let startable = established(&|_, found| found.running.is_none() && !found.waits);
     steps.extend(each(Action::Start, startable));
-    // Keys and most settings are loaded without a restart, and a restart loads everything.
+    // A running node can reload its keys and most settings. A node that is restarted below needs no
+    // reload step, because it loads everything at startup.
     steps.extend(each(
         Action::Reload,
         established(&|name, found| found.needs_reload(access.contains_key(name))),
@@ -179,8 +181,8 @@ fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) 
     steps
 }
 
-/// Returns a node's additional blockers: outdated local keys, an incompatible binary, or an
-/// unavailable address or port.
+/// Returns the blockers of a node that `blocker` does not check for: the controller's keys are
+/// older than the node's, the binary is incompatible, or an address or port is unavailable.
 fn beside(node: &NodeSpec, facts: &NodeFacts) -> Vec<Blocker> {
     let name = || node.name.clone();
     let newer = facts.newer_bundle.map(|newer| Blocker::OldKeys(name(), newer));
@@ -530,7 +532,8 @@ pub(crate) mod tests {
             (&wide, &majority, Some(((4, 2), (3, 3)))),
             (&wide, &wide, None),
             (&wide, &some_nodes(5, ", paxos_quorum_phase1: 4"), Some(((4, 2), (4, 3)))),
-            // Listing only three of five nodes is not a request for smaller quorums.
+            // An inventory that lists only three of the cluster's five nodes must not be taken as a
+            // request for smaller quorums.
             (&majority, &some_nodes(3, ""), None),
             (&wide, &some_nodes(3, ", paxos_quorum_phase2: 2"), None),
             (&wide, &some_nodes(3, ", paxos_quorum_phase2: 3"), Some(((4, 2), (4, 3)))),

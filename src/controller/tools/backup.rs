@@ -21,8 +21,8 @@ use std::time::{Duration, SystemTime};
 /// A download is abandoned if the node sends nothing for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// Timeout for notifying a node of a finished backup. It is short because the backup is already
-/// safe.
+/// Timeout for notifying a node of a finished backup. It can be short, because the backup file has
+/// already been saved and the notification is optional.
 const CONFIRM_LIMIT: Duration = ASK_LIMIT;
 
 /// Limit on the captured stderr. A node's error message is normally a line or two.
@@ -72,8 +72,8 @@ pub(crate) async fn copy_from_any(
 }
 
 /// Notifies the nodes of a successful backup, so that they update their last-backup metric. It is
-/// harmless if a node misses this, because the backup alert uses the newest time that any node
-/// reports.
+/// harmless if a node misses the notification. The monitoring alert for overdue backups uses the
+/// newest time that any node reports.
 pub(crate) async fn confirm(nodes: &[NodeEndpoint]) {
     let nodes = nodes.iter().filter(|node| !node.forces_command());
     let telling = nodes.map(|node| say(node, "paxos snapshot confirm", CONFIRM_LIMIT));

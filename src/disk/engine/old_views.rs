@@ -1,15 +1,16 @@
 //! Limits the memory that old views of a store keep alive.
 //!
-//! A *view* is a copy-on-write snapshot, so it retains the rows that the store replaces after the
-//! view was taken. A reader that may stall, such as a listing or a backup, therefore holds its view
-//! in an [`OldView`], which the node can revoke.
+//! A *view* is a copy-on-write snapshot. When the store replaces a row, the old row stays in memory
+//! for as long as a view contains it. A reader that may stall, such as a listing or a backup,
+//! therefore holds its view in an [`OldView`], which the node can revoke.
 //!
-//! All views together may retain the size of the store plus [`SPARE_BYTES`]. Above that limit, the
-//! oldest view is revoked. One view retains at most one copy of the store, so a single reader never
-//! reaches the limit, however slow it is.
+//! All views together may retain as much memory as the store itself uses, plus [`SPARE_BYTES`].
+//! Above that limit, the oldest view is revoked. One view retains at most one copy of the store, so
+//! a single reader never reaches the limit, however slow it is.
 //!
-//! The memory that a view retains is estimated as the size of the rows replaced between this view
-//! and the next newer view. The estimate is capped at the store's size when the view was taken.
+//! The memory that a view retains is an estimate. It is the size of the rows that were replaced
+//! after the view was taken and before the next view was taken. The estimate is capped at the size
+//! that the store had when the view was taken.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -38,7 +39,7 @@ struct Register {
 /// The store's memory counters at the time a view was taken.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Age {
-    /// The cumulative memory of all replaced or deleted rows.
+    /// The total size of all rows that the store had replaced or deleted up to that time.
     pub replaced: u64,
     /// The memory used by the store.
     pub memory: u64,
@@ -77,7 +78,7 @@ impl<T: Send> Revocable for SharedView<T> {
     }
 }
 
-/// Holds a view of the store until the node needs the memory.
+/// Holds a view of the store until the node revokes it to free memory.
 pub(crate) struct OldView<T>(Arc<SharedView<T>>);
 
 impl<T: Send + 'static> OldView<T> {

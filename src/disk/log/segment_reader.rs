@@ -1,8 +1,9 @@
 //! Reads one segment file of the log sequentially.
 //!
 //! A segment consists of *blocks* of records, followed by a pseudo-random fill *pattern* (see
-//! `segment`). In a sparse segment, the pattern only extends to an offset called the *horizon*, and
-//! some blocks are committed by a *mark* in front of them (see `sparse`).
+//! `segment`). In a *sparse* segment, the pattern ends before the file does, at an offset called
+//! the *horizon*. Some blocks in a sparse segment are preceded by a commit *mark*, which is written
+//! only after the block is durable (see `sparse`).
 //!
 //! Only the last block of the last segment can be torn by a crash. That block is dropped, and is
 //! overwritten with the pattern before new blocks are appended. Any other damage is an error, and
@@ -66,14 +67,15 @@ pub(crate) struct SegmentReader {
     pub header: SegmentHeader,
     /// Where the next block begins.
     offset: u64,
-    /// The horizon as the writer saw it just before it wrote the block at `offset`.
+    /// The offset at which the fill pattern ended just before the block at `offset` was written.
     horizon: u64,
     /// The position of the next record.
     position: LogPosition,
     /// How many bytes at `offset` must be reset to the pattern.
     torn_bytes: usize,
-    /// The offset and bytes of the last valid block, or of its mark if it has one. `finish` writes
-    /// these bytes again, because they may exist only in the page cache.
+    /// The offset and bytes of the last valid block, or of its mark if it has one. The previous
+    /// process may have exited without syncing these bytes successfully, so they may exist only in
+    /// the page cache. `finish` therefore writes them again before it syncs the file.
     last_block: Option<(u64, Bytes)>,
 }
 
@@ -137,7 +139,8 @@ impl SegmentReader {
             return Ok(None);
         }
         let offset = self.offset;
-        // The checkpoint cannot be torn, because it was synced before the file was renamed.
+        // The checkpoint cannot be torn. A segment file is created under a temporary name, and gets
+        // its final name only after the checkpoint has been synced.
         let block = self.next_block(false)?;
         let Some([Frame { record: checkpoint, .. }]) = block.as_ref().map(|b| &b.frames[..]) else {
             let why = "the segment does not begin with its checkpoint".to_owned();
@@ -184,8 +187,8 @@ impl SegmentReader {
         if start == mark || !sparse::is_part_of(mark, start) {
             return Ok(start == mark);
         }
-        // A torn block header can look like a partly written mark, but only a mark is followed by a
-        // valid header.
+        // These bytes are either a partly written mark or a torn block header. To tell which, check
+        // the bytes after them: only a mark is followed by a valid block header.
         let (mut next, next_at) = ([0; BLOCK_HEADER_BYTES], self.offset + MARK_BYTES as u64);
         let failed = |source| LogError::Io { action: "read", path: self.path.clone(), source };
         self.input.get_ref().file.read(&mut next, next_at).map_err(failed)?;
@@ -280,8 +283,8 @@ impl SegmentReader {
         }
     }
 
-    /// Prepares the segment for appending: makes the replayed blocks durable, and resets a torn
-    /// tail.
+    /// Prepares the segment for appending. Makes the blocks that were read durable, and overwrites
+    /// a torn last block with the pattern.
     pub(crate) fn finish(self) -> Result<Segment, LogError> {
         let file = self.input.into_inner().file;
         let path = self.path;

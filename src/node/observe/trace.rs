@@ -24,7 +24,8 @@ use std::time::Duration;
 /// The maximum number of concurrent traces. Traces are requested by hand, so there are few.
 const TRACES_MAX: usize = 64;
 
-/// The longest wait for a member's response: a few round trips around the world.
+/// The longest wait for a member's response. It allows for a few round trips even between
+/// continents.
 const TRACE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The events that the members recorded for a slot.
@@ -34,7 +35,7 @@ pub struct Traced {
     pub events: Vec<ProtocolEvent>,
     /// The names of the members that did not respond.
     pub silent: Vec<String>,
-    /// Members whose recorders may have dropped events about the slot.
+    /// The members that may have recorded events for the slot, but have since discarded them.
     pub forgotten: Vec<String>,
 }
 
@@ -90,8 +91,9 @@ impl Traces {
         for (id, member) in members.filter(|(id, _)| **id != node.id()) {
             match network.outlook.link(*id) {
                 Some(true) => _ = awaited.insert(*id),
-                // Two nodes without a Paxos role never connect to each other, so this member does
-                // not count as unresponsive. It would have few events anyway.
+                // There is no link because neither this node nor the member has a Paxos role, and
+                // such nodes never connect to each other. Do not list the member as unresponsive.
+                // It would have recorded few events anyway.
                 None if member.roles.is_client() => {}
                 _ => traced.silent.push(member.name.clone()),
             }

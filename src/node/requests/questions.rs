@@ -2,14 +2,18 @@
 //! results, watches, lease renewals, and checks of writes.
 //!
 //! A node without a store forwards these queries to a peer, and this module handles them on both
-//! nodes. A query may first have to wait for a read index. Reply callbacks cannot access the
-//! driver, so they leave their follow-up steps in a mailbox, which the driver drains.
+//! nodes. A query may first have to wait for a read index.
 //!
-//! **Checks.** In two cases, a store must check a write before it is proposed:
+//! A query's result is delivered to a reply callback, which cannot access the node's event loop
+//! (the driver). If more work is needed, the callback puts the next step in a mailbox, and the
+//! driver runs it later.
+//!
+//! **Checks.** In two cases, a node with a store must check a write before the write is proposed:
 //!
 //! * This node does not know whether the cluster version supports the write.
-//! * The cluster version is below 5, and the write might exceed a transaction budget or use a lease
-//!   without permission. From version 5 on, the store enforces both when it applies the write.
+//! * The cluster version is below 5, and the write might exceed the cost limits for transactions,
+//!   or use a lease without permission. From version 5 on, the store rejects such a write when it
+//!   applies it, so no earlier check is needed.
 
 use super::job::{Job, answered};
 use super::reads::Reads;
@@ -33,12 +37,14 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// The longest time that a forwarded watch poll may wait for events. It must be short, or this node
-/// would conclude that the serving node is stuck, and fail over.
+/// The longest time that a forwarded watch poll may wait for events on the peer that serves it. The
+/// peer does not respond while it waits. After a longer wait, this node would conclude that the
+/// peer is stuck, and fail over.
 const PASSED_ON_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The tokens of forwarded queries count up from here, so that they do not collide with those of
-/// plain reads.
+/// A forwarded request has a token (a number) that matches it with its response. The tokens of this
+/// module count up from this value, so that they do not collide with the tokens of simple key
+/// reads.
 const FIRST_TOKEN: u64 = 1 << 62;
 
 /// The timeout of the read that `clear_window` starts. A read that times out is retried.
@@ -56,7 +62,8 @@ pub(crate) enum Next {
     Version(u16),
     /// The write has passed its check.
     Write(Write),
-    /// A store has checked whether there is space for a write in the admission queue.
+    /// The result of `ask_for_room`: whether the store has space for the queued write with this
+    /// ticket.
     Verdict(Ticket, Result<(), RequestError>),
     /// The read started by `clear_window` has finished.
     Cleared {
@@ -89,9 +96,9 @@ enum Subject {
 enum Stage {
     /// The result of a store's check.
     Verdict,
-    /// The list of keys attached to lease `id`. This stage is used if the peer's version cannot run
-    /// checks, so that this node must check the permissions itself. The leases in `others` are
-    /// queried next.
+    /// The list of keys attached to lease `id`. If the peer is too old to run checks, this node
+    /// fetches each lease's keys, and checks for itself that the caller may write them. The leases
+    /// in `others` are queried next.
     LeaseKeys { id: LeaseId, others: BTreeSet<LeaseId> },
 }
 
@@ -121,8 +128,9 @@ impl Subject {
         }
     }
 
-    /// Returns whether the caller may write all keys of the lease. If the list of keys is
-    /// truncated, only an unrestricted caller passes.
+    /// Returns whether the caller may write all keys that are attached to the lease. If `lease`
+    /// lists only some of those keys, returns true only for a caller who may write every key in the
+    /// store.
     fn may_use(&self, lease: &LeaseInfo) -> bool {
         let Some(scope) = &self.caller().requester().scope else { return true };
         !lease.more_keys && lease.keys.iter().all(|key| scope.contains(key))
@@ -195,7 +203,8 @@ impl Check {
     }
 }
 
-/// A client's write that is waiting for its outcome. Its results may then have to be read from the
+/// A client's write that is waiting to be applied. The outcome of a transaction may not be enough
+/// to build the response. In that case the results of its operations are then read from the store's
 /// history.
 struct PendingWrite {
     mailbox: Mailbox,
@@ -230,8 +239,9 @@ impl PendingWrite {
     }
 }
 
-/// Converts the response to a query for a write's results. The write was applied, so every error
-/// becomes an unknown outcome, never "not applied".
+/// Converts the response to a query for a write's results. Any error is reported as an unknown
+/// outcome. The write has already been applied, so the client must not get an error that implies
+/// otherwise.
 fn results_in(answer: Result<Answer, RequestError>) -> Result<Answered, RequestError> {
     answer.and_then(answered).map_err(|error| {
         RequestError::unknown_outcome(&format!("the write's results could not be read ({error})"))
@@ -253,8 +263,8 @@ impl Questions {
         std::mem::take(&mut self.mailbox.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Converts a request to a write whose callback builds the response from the outcome, querying
-    /// the history if necessary.
+    /// Converts a client's request to a `Write`. Once the write is applied, its callback builds the
+    /// client's response from the outcome, and queries the history for any missing results.
     pub(crate) fn write_of(&self, asked: Asked) -> Write {
         let Asked { caller, request, request_id, deadline, reply } = asked;
         let (operation, mailbox) = (Operation::Request(request.clone()), self.mailbox.clone());
@@ -275,7 +285,8 @@ impl Questions {
         Check { mailbox: self.mailbox.clone(), subject: Subject::Renewal(job) }.ask_verdict(None);
     }
 
-    /// Queries a store whether there is space for a write in the admission queue.
+    /// Asks a node with a store whether the store has space for `write`. The write waits in the
+    /// admission queue meanwhile.
     pub(crate) fn ask_for_room(&self, ticket: Ticket, write: &Write) {
         let Some(request) = write.operation.request().cloned() else { return };
         let mailbox = self.mailbox.clone();
@@ -292,9 +303,11 @@ impl Questions {
     }
 
     /// Starts an empty linearizable read, in order to free capacity in the write window (the limit
-    /// on writes in flight). Writes that timed out still count against the window, because the
-    /// stores may yet have to apply them. Once this read completes, a store has applied every write
-    /// that was chosen before it.
+    /// on writes in flight).
+    ///
+    /// Writes that timed out still count against the window, because the stores may yet have to
+    /// apply them. Once this read completes, a store has applied every write that was chosen before
+    /// the read. The timed-out writes can then be removed from the window.
     pub(crate) fn clear_window(&self, now: Duration) {
         let mailbox = self.mailbox.clone();
         let reply = Box::new(move |answer: Result<Answer, RequestError>| {
@@ -316,8 +329,9 @@ impl Questions {
     ) {
         let Some(store) = node.applied.store() else { return self.pass_on(job, node, upstream) };
         let is_linearizable = match job.question.request.facts().effect {
-            // If the local store permits the renewal, trust it, as `renewals` does. Waiting for a
-            // read index could delay the renewal until an expensive write has been applied.
+            // If the local store permits the renewal, accept that result even though the store may
+            // be stale, as the `renewals` module does. Waiting for a read index could delay the
+            // renewal until an expensive write has been applied.
             Effect::Renew(id) if store.may_renew(id, job.caller.requester()) == Some(true) => {
                 Consistency::Local
             }

@@ -1,13 +1,14 @@
-//! Measures the round-trip times between nodes and the request load on each node, for leader
-//! placement.
+//! Measures the round-trip times between nodes and the request load on each node. The results are
+//! used to decide which node should be the leader.
 //!
-//! The leader knows its own round-trip times from heartbeats. If any of them is long, it runs a
-//! periodic *survey*: the other nodes probe the proposers and report their results. A cluster
-//! within one site therefore sends no extra messages, unless a preferred zone is configured.
+//! The leader knows its own round-trip times from heartbeats. Only if one of them is long, or a
+//! preferred zone for the leader is configured, does the leader run a periodic *survey*. In a
+//! survey, the other nodes measure their round-trip times to the proposers and report the results.
+//! A cluster within one site therefore normally sends no extra messages.
 //!
 //! A node without a working link to the leader sends its requests through a peer, called a *relay*.
-//! Such a node may never receive the survey request, so it sends its results through the relay
-//! without waiting for one.
+//! Such a node may never receive the leader's survey request, so it sends its results through the
+//! relay without being asked.
 
 use super::experience::Experience;
 use super::latency::Load;
@@ -45,14 +46,15 @@ const REQUESTERS_MAX: usize = 32;
 /// How long a node is still surveyed after its last forwarded request.
 const REQUESTER_COUNTS: Duration = Duration::from_secs(60);
 
-/// The maximum number of request counts that are kept for each node: more than a minute's worth.
+/// The maximum length of `Site::loads`. With one survey per second, this covers more than a minute.
 const LOADS_MAX: usize = 64;
 
 /// The survey results for one node.
 #[derive(Debug, Default)]
 pub(super) struct Site {
     pub(super) latest: Distances,
-    /// The arrival time and the request counts of each response, newest first.
+    /// One entry per survey response, newest first: when the response arrived, and how many reads
+    /// and writes it reported.
     loads: VecDeque<(Duration, Load)>,
     answered: Duration,
     /// Whether the latest response came through a relay.
@@ -64,14 +66,15 @@ pub(crate) struct Survey {
     pub(super) sites: BTreeMap<NodeId, Site>,
     /// When each node last forwarded a request.
     requesters: BTreeMap<NodeId, Duration>,
-    /// The request counts of each node during the last minute of client activity. While the cluster
-    /// is idle, the leader keeps these counts and continues to survey these nodes.
+    /// How many requests each node received in the minute before the latest report of any requests.
+    /// While the cluster is idle, the leader keeps these counts and continues to survey these
+    /// nodes.
     pub(super) last_clients: BTreeMap<NodeId, Load>,
     tails: Tails,
     experience: Experience,
     looked: Duration,
-    /// The time of the latest survey, if it found that the leader needs high-latency links to reach
-    /// a quorum.
+    /// When the latest survey took place, if it found that the leader needs high-latency links to
+    /// reach a quorum. Otherwise `None`.
     long_lines: Option<Duration>,
     /// When this node last took part in a survey.
     counted: Option<Duration>,
@@ -122,7 +125,8 @@ impl Survey {
         is_recent(self.counted, now)
     }
 
-    /// Returns the requests that each node has reported, counting only reports of the given `ages`.
+    /// Returns the total number of reads and writes that each node has reported. Only reports whose
+    /// age is within the range `ages` are included.
     pub(super) fn loads(&self, ages: Range<Duration>, now: Duration) -> BTreeMap<NodeId, Load> {
         let total = |site: &Site| {
             let counted =
@@ -215,7 +219,8 @@ impl Survey {
                     self.add(origin, distances, true, now);
                 }
             }
-            // Forward only the sender's own results, so that a message cannot circulate.
+            // Act as a relay. Forward only results that come directly from the node that measured
+            // them, so that a message cannot be forwarded in a loop.
             SiteMessage::Relayed(origin, _) if origin == from => {
                 let leader =
                     replica.status().leader.filter(|id| network.supports(*id, HEALTH_PROTOCOL));
@@ -257,7 +262,8 @@ impl Survey {
         now: Duration,
     ) -> Distances {
         if !is_recent(self.counted.replace(now), now) {
-            // Discard the counts from before the surveys started, which may be days old.
+            // No survey has run recently, so the request counts may have been accumulating for
+            // days. Discard them.
             *arrived = Arrived::default();
         }
         self.experience.add(leader, arrived, now);

@@ -5,9 +5,9 @@
 //! disk or a bug. This raises an alert, and a node that disagrees with a majority of the stores
 //! rebuilds its store. Paxos voting is unaffected, because it does not depend on the store.
 //!
-//! A store that was installed from a peer's snapshot is a *copy*, and inherits any corruption of
-//! its source. A copy counts towards a majority only after it has matched a store other than its
-//! source.
+//! A store that was installed from a peer's snapshot is a *copy*, and that peer is its *source*. A
+//! copy inherits any corruption of its source, so agreement between the two proves nothing. A copy
+//! therefore counts towards a majority only after it is *confirmed*, by matching a third store.
 
 use crate::disk::snapshots::store_notes::StoreNotes;
 use crate::paxos::ballot::{NodeId, Slot};
@@ -100,8 +100,8 @@ impl HeldSnapshots {
         self.peers.iter().map(|(id, held)| (*id, *held)).chain(own.map(|own| (self.me, own)))
     }
 
-    /// Returns whether this node's store differs from another store, and no majority has confirmed
-    /// it since.
+    /// Returns whether this node's store has differed from another store, and no majority has
+    /// agreed with this node since then.
     pub(super) fn is_in_doubt(&self) -> bool {
         self.differing.values().any(|slot| *slot > self.backed_at)
     }
@@ -119,9 +119,9 @@ impl HeldSnapshots {
         others.filter(move |id| self.backed_at < slot && !has_told(id))
     }
 
-    /// Returns whether this node's store is a copy whose digest could create a false majority. The
-    /// copy and its source would count as two votes against a third store, even if the source is
-    /// corrupted.
+    /// Returns whether this node's store is a copy whose digest could create a false majority. For
+    /// example, suppose that there are three stores and the source is corrupted. If the copy were
+    /// counted, it and its source would outvote the only correct store.
     pub(super) fn may_echo_source(&self) -> bool {
         let Some((copied, source)) = self.copy.filter(|_| self.stores.len() > 2) else {
             return false;
@@ -198,8 +198,9 @@ impl HeldSnapshots {
         peers.map(|(id, _)| *id).collect()
     }
 
-    /// Returns the learners in dispute: their stores differ, and no majority has agreed at that
-    /// slot or later. Reports from peers for which `counts` returns false are ignored.
+    /// Returns the learners that are in dispute. Two learners are in dispute if their stores differ
+    /// at some slot, and no majority has agreed at that slot or a later one. Reports from peers for
+    /// which `counts` returns false are ignored.
     pub(super) fn disputing(&self, counts: impl Fn(NodeId) -> bool) -> BTreeSet<NodeId> {
         let is_open = |id: NodeId, slot| slot > self.settled_at && (id == self.me || counts(id));
         let open: Vec<_> = self.all().filter(|(id, held)| is_open(*id, held.slot)).collect();
@@ -269,9 +270,9 @@ impl HeldSnapshots {
         if !self.stores.contains(&peer) || self.peers.insert(peer, held) == Some(held) {
             return false;
         }
-        // The peer's store was an original when it differed, and is now a copy. So the peer has
-        // replaced that store, and this node missed the report. The recorded difference is
-        // obsolete.
+        // If the peer's store was not a copy when it differed, but is a copy now, then the peer has
+        // replaced the differing store. This node must have missed the report that the old store
+        // was dropped. Forget the difference, because it concerned the old store.
         let is_later = self.differing.get(&peer).is_some_and(|slot| *slot < held.slot);
         if is_later && held.is_copy && !held.is_disputed && self.originals.contains(&peer) {
             self.differing.remove(&peer);

@@ -2,16 +2,20 @@
 //!
 //! All stores take their snapshots at the same slots, so that snapshots can be compared and a
 //! download can resume from any peer. The schedule therefore depends only on replicated state. From
-//! cluster version [`SNAPSHOTS_VERSION`] on, each node sums the sizes of the entries. When the sum
-//! reaches the size of the store, a snapshot is due and the sum is reset, even if writing the
-//! snapshot fails. An unscheduled snapshot, which replaces a damaged file, saves the current sum,
-//! so that a node that loads it stays on schedule.
+//! cluster version [`SNAPSHOTS_VERSION`] on, each node sums the sizes of the entries that it
+//! applies. When the sum reaches the size of the store, a snapshot is due and the sum is reset,
+//! even if writing the snapshot fails.
+//!
+//! A node may also write an unscheduled snapshot, to replace a damaged file. Such a snapshot
+//! records the current sum. A node that loads the snapshot continues from that sum, and so stays on
+//! schedule.
 //!
 //! A node without a store may truncate its log once enough stores hold a snapshot. The leader
 //! announces this with a `TruncationPoint` entry, and the node then takes a header-only snapshot.
 //!
-//! From cluster version [`COORDINATION_VERSION`] on, a `TruncationPoint` that drops nothing makes
-//! all stores take a snapshot. The leader uses it to compare the stores of an idle cluster.
+//! From cluster version [`COORDINATION_VERSION`] on, a `TruncationPoint` at slot 1, which truncates
+//! nothing, is a request for all stores to take a snapshot. The leader uses it to compare the
+//! stores of an idle cluster, where no snapshot would otherwise become due.
 
 use crate::disk::engine::MemoryEngine;
 use crate::disk::snapshots::{Snapshot, SnapshotHead};
@@ -29,9 +33,9 @@ use std::collections::VecDeque;
 /// constantly. Replaying this much at startup takes less than a second.
 pub const SNAPSHOT_AFTER: u64 = 64 << 20;
 
-/// Below cluster version 4, a snapshot is due after `store size / STORE_PARTS` bytes of entries.
-/// From version 4 on, this interval is the full size of the store and its history, so snapshots
-/// write about as much as the log does.
+/// Below cluster version 4, the interval between snapshots is `store size / STORE_PARTS` bytes of
+/// entries. From version 4 on, the interval is the full size of the store and its history. A node
+/// then writes about as many bytes to snapshots as to its log.
 ///
 /// The interval is rounded down to a multiple of `SNAPSHOT_AFTER`. A corrupted store whose size is
 /// slightly off then still takes its snapshots at the same slots as the other stores, and can be
@@ -57,13 +61,15 @@ pub(crate) struct DueSnapshots {
     time: ClusterTime,
     /// The cluster version to put in the header if this node has no store.
     cluster_version: u16,
-    /// The trust bundles that a store would retain. Used only on a node without a store.
+    /// The trust bundles (signed lists of CAs and revocations) to put in the header if this node
+    /// has no store. They are the same bundles that a store would retain.
     bundles: VecDeque<(u64, Bytes)>,
     /// Bytes of entries since the last snapshot.
     counted: u64,
     counted_min: u64,
     due: Option<Due>,
-    /// The slot up to which the log allows nodes without a store to truncate.
+    /// The slot up to which nodes without a store may truncate their logs, according to the applied
+    /// `TruncationPoint` entries.
     droppable: Slot,
     /// The slot of the last entry that requested a snapshot from all stores.
     compared_at: Slot,
@@ -200,7 +206,7 @@ impl DueSnapshots {
         Snapshot { head, store: store.map(Store::view) }
     }
 
-    /// Takes the newest snapshot that has become due since the last call.
+    /// Removes and returns the newest snapshot that has become due since the last call.
     pub(crate) fn take(&mut self) -> Option<Due> {
         self.due.take()
     }

@@ -1,12 +1,14 @@
 //! The state that results from applying chosen entries: the last slot, the replicated time, the
-//! newest trust bundle and, on a learner, the store. Other threads read the store and the bundle
-//! without involving the driver. A node without a store keeps no values in memory.
+//! newest trust bundle (the signed list of CAs and revocations) and, on a learner, the store. Other
+//! threads read the store and the bundle without involving the node's event loop. A node without a
+//! store keeps no values in memory.
 //!
 //! A node starts from its newest snapshot. If it later needs entries that every log has truncated,
 //! it continues from a peer's snapshot.
 //!
-//! An entry's *stamp* is the replicated time of its proposal, and its *mark* identifies the leader
-//! that proposed it. An entry is *void* (has no effect) if it follows an entry of a later leader.
+//! An entry's *stamp* is the replicated time at which it was proposed, and its *mark* identifies
+//! the leader that proposed it. An entry is *void* (has no effect) if an earlier slot holds an
+//! entry from a newer leader.
 
 use super::backlog::{Backlog, LargeSlot, Prepared};
 use super::cluster_clock::ClusterClock;
@@ -58,11 +60,12 @@ pub(crate) struct Executed {
 /// Bytes of log read at once while a store is rebuilt.
 const LOG_READ_BYTES: usize = 1 << 20;
 
-/// Above this many entries, a rebuild reads the log and applies it on separate threads. Fewer
-/// entries take only a tenth of a second.
+/// If a rebuild replays more entries than this, one thread reads the log while another applies the
+/// entries. A shorter replay takes only a tenth of a second, so a second thread would gain little.
 const READ_AHEAD_FROM_ENTRIES: u64 = 32_768;
 
-/// How many entries are prefetched together: about as many loads as a CPU keeps in flight.
+/// The number of entries whose rows are prefetched into the CPU cache together. It is about the
+/// number of memory reads that a CPU can have in flight.
 const PREFETCHED_MAX: usize = 32;
 
 /// Prefetching starts at this store size. A smaller store fits in the CPU caches.
@@ -86,9 +89,11 @@ pub(crate) struct Applied {
     revision_slots: RevisionSlots,
     /// The first slot of the backlog, while another thread applies it.
     large: Option<LargeSlot>,
-    /// The highest cluster version that an entry has reported since this process started.
+    /// The highest cluster version announced by an `Upkeep::Version` entry since this process
+    /// started.
     reported_version: u16,
-    /// The highest cluster version learned from a response of a node with a store.
+    /// The highest cluster version that a node with a store has reported in a response to this
+    /// node.
     shown_version: u16,
     store: Option<Store<MemoryEngine>>,
     slot: Slot,
@@ -100,7 +105,9 @@ pub(crate) struct Applied {
     cluster_version: u16,
     judge: Judge,
     views: Arc<ArcSwapOption<StoreView>>,
-    /// Keeps a new store's view published until readers can see from the status that it exists.
+    /// True from the adoption of a rebuilt store until the node's status shows that store. During
+    /// that time, the published view is the only sign to readers that this node has a store, so
+    /// `withdraw` must not remove it.
     is_store_new: bool,
     bundles: watch::Sender<Option<Published>>,
     /// The snapshot schedule, or `None` if this node never joined a cluster.
@@ -136,7 +143,8 @@ impl Applied {
             snapshots: genesis.map(|genesis| DueSnapshots::new(genesis, snapshot_after)),
             renewed: None,
         };
-        // A snapshot from before this node became a learner has no rows to load.
+        // If this node needs a store, ignore a snapshot that has none. Such a snapshot was taken
+        // before the node became a learner.
         if let Some(loaded) = loaded.filter(|loaded| loaded.store.is_some() || !with_store) {
             applied.go_on_from(loaded, Duration::ZERO);
         }
@@ -178,7 +186,8 @@ impl Applied {
         if self.store.is_some() {
             let before = self.store.replace(store.expect("the snapshot of another store has rows"));
             if self.views.load().is_some() {
-                // The published view also references the old rows.
+                // The published view also references the old rows. Replace the view, and free it on
+                // another thread together with the old store.
                 free_elsewhere((before, self.views.swap(self.view().map(Arc::new))));
             }
         }
@@ -304,15 +313,17 @@ impl Applied {
         self.large.take_if(|large| large.is_done())?.take()
     }
 
-    /// Applies slots up to this loop iteration's work limit. Each stamp resets the cluster clock.
+    /// Applies slots until the work limit for one iteration of the event loop is reached. Each
+    /// entry with a stamp sets this node's clock for replicated time.
     pub(crate) fn apply_backlog(&mut self, now: Duration, offload: impl Fn(SlotTask)) {
         while let Some(prepared) = self.prepare(&offload) {
             self.apply(prepared, Some(now));
         }
     }
 
-    /// Applies a prepared slot. `now` is the time on the steady clock, or `None` if this node
-    /// stamped the slot under its current ballot.
+    /// Applies a prepared slot. `now` is a reading of the node's steady clock, which is used to
+    /// synchronize replicated time with the entry's stamp. It is `None` if this node stamped the
+    /// entry itself under its current ballot, in which case there is nothing to synchronize.
     ///
     /// # Panics
     /// Panics if the slot raises the cluster to a version that this binary does not support,
@@ -435,7 +446,7 @@ impl Applied {
         self.snapshots.as_ref().map_or(0, DueSnapshots::counted)
     }
 
-    /// Takes the snapshot that is due to be written, if any.
+    /// Removes and returns the snapshot that is due to be written, if any.
     pub(crate) fn take_due_snapshot(&mut self) -> Option<Due> {
         self.snapshots.as_mut()?.take()
     }
@@ -460,19 +471,22 @@ impl Applied {
         self.cluster_version
     }
 
-    /// Records a cluster version reported by a peer's store, for nodes that do not follow the log.
+    /// Records a cluster version that a peer with a store has reported. A node that receives no log
+    /// entries learns the version in this way.
     pub(crate) fn learn_version(&mut self, version: u16) {
         self.shown_version = self.shown_version.max(version);
     }
 
-    /// Returns the highest version whose writes all nodes are known to support.
+    /// Returns the highest cluster version that this node knows of, from the log or from a peer.
+    /// All nodes support writes in the format of that version.
     pub(crate) fn writable_version(&self) -> u16 {
         self.cluster_version.max(self.shown_version)
     }
 
     /// Returns whether nodes without a store can tell the current cluster version from the log.
     pub(crate) fn is_version_reported(&self) -> bool {
-        // Any marked entry implies version 4.
+        // Marks were introduced in version 4, so any entry with a mark reveals that version. Only
+        // later versions need to be announced.
         let reported = self.reported_version.max(COORDINATION_VERSION);
         self.order.latest().is_some() && self.cluster_version <= reported
     }
@@ -515,7 +529,8 @@ impl Applied {
         }
     }
 
-    /// Records that the published status now shows the store.
+    /// Records that the node's published status now shows that the node has a store. See
+    /// `is_store_new`.
     pub(crate) fn announced(&mut self) {
         self.is_store_new = false;
     }

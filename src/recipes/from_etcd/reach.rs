@@ -1,6 +1,7 @@
-//! Finds the addresses at which etcd still serves clients after an import. The addresses are stored
-//! with the import, so that the proxies that replace etcd can distinguish a trial import from the
-//! real migration. See [`crate::etcd::serving`].
+//! Finds the addresses at which etcd still serves clients after its data has been imported. If etcd
+//! still serves clients, the import may be only a trial, and not the real migration. The addresses
+//! are stored with the import, so that the proxies (sidecars) that replace etcd can detect that
+//! case. See [`crate::etcd::serving`].
 
 use super::source::{Source, files};
 use crate::etcd::client::{Client, TlsFiles};
@@ -13,8 +14,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The timeout for probing an address. Clients cannot write during a migration, so a probe that
-/// gets no response, for example because of a firewall, must give up quickly.
+/// The timeout for probing an address. A probe may get no response at all, for example because of a
+/// firewall. The timeout is short because clients cannot write until the migration has finished.
 const PROBE_MAX: Duration = Duration::from_secs(1);
 
 /// The maximum size of the stored address list. It equals the maximum key size, and is enough for
@@ -53,8 +54,8 @@ pub(super) async fn serving(source: &Source<'_>) -> (String, bool) {
         url.ends_with(&format!(":{}", of.port()))
     });
     // A probe can fail although etcd is serving, for example if we lack a certificate for that URL
-    // or can reach etcd only through a tunnel. If the import itself connected to an advertised
-    // port, treat that address as live too.
+    // or can reach etcd only through a tunnel. So also count `own`, the address from which the data
+    // was imported, as live if its port appears in a member's advertised URL.
     live.extend(own.filter(|own| urls.iter().any(|url| has_port(url, own))));
     let mut words = vec![new_id()];
     words.extend(own.iter().chain(&live).copied().map(word));

@@ -13,9 +13,9 @@ impl Membership {
     /// * Acceptor: enough to form a quorum in both phases.
     /// * Proposer or learner: at least one.
     ///
-    /// A small cluster may not have that many other members, so an outage is unavoidable. In that
-    /// case, the check passes if all other members with the role are up, because the outage then
-    /// ends as soon as `name` has restarted.
+    /// In a small cluster, that many other members may not even exist. Stopping `name` then always
+    /// causes an outage. In that case, the check passes if all other members with the role are up,
+    /// because the outage ends as soon as `name` has restarted.
     ///
     /// The error describes which role has too few members up.
     pub fn can_spare(&self, name: &str, answers: impl Fn(&str) -> bool) -> Result<(), String> {

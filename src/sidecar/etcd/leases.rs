@@ -22,7 +22,8 @@ use std::time::Instant;
 /// of the replicated log.
 const RENEWALS_MAX: usize = 1024;
 
-/// The memory that each pending renewal is charged against its connection's limit for requests.
+/// The number of bytes that each pending renewal counts towards its connection's memory limit for
+/// requests.
 const RENEWAL_BYTES: usize = 2 << 10;
 
 /// Extracts the lease from a response. Returns `None` if the lease does not exist.
@@ -56,9 +57,9 @@ impl Etcd {
         {
             Ok(lease) => self.renewed(&lease.ok_or_else(mismatch)?, asked),
             // `ConditionFailed` means either that the lease id is in use, or that the cluster is
-            // below version 4 and has no leases. Such an old cluster also rejects the transaction
-            // with which the etcd API first learns the revision. If the revision is known, assume
-            // that the id is in use.
+            // below version 4 and has no leases. The etcd API first learns the revision from a
+            // transaction, which also needs version 4. So if the revision is known, assume that the
+            // cluster has leases and that the id is in use.
             Err(failure) if failure.code == Code::ConditionFailed && self.revision() > 0 => {
                 Err(Status::LEASE_EXISTS)
             }
@@ -115,9 +116,9 @@ impl Etcd {
         let unknown =
             TimeToLiveResponse { header: self.header(), id, ttl: -1, ..Default::default() };
         let Some(lease) = lease else { return Ok(unknown) };
-        // etcd rounds the remaining time down, so it reports at most the granted TTL minus one.
-        // Apply the same cap here. The cluster may still report the full TTL, because its clock
-        // advances only when a log entry is written.
+        // etcd rounds the remaining time down, so it reports at most the granted TTL minus one
+        // second. Apply the same cap here. Without the cap, this cluster could report the full TTL,
+        // because its clock advances only when a log entry is written.
         let ttl = lease.remaining_seconds.min(lease.ttl_seconds - 1).cast_signed();
         let (granted_ttl, keys) = (lease.ttl_seconds.cast_signed(), lease.keys);
         Ok(TimeToLiveResponse { ttl, granted_ttl, keys, ..unknown })

@@ -62,13 +62,14 @@ pub struct Requester {
     pub(crate) login: Option<LoginName>,
 }
 
-/// The maximum length of a login name. It is twice the limit of `useradd`, because directory
-/// services append a domain.
+/// The maximum length of a login name. It is twice what `useradd` allows, because names from a
+/// directory service can include a domain, as in `alice@example.com`.
 pub(crate) const LOGIN_BYTES_MAX: usize = 64;
 
 /// The Unix login name that a client reports for its user. It is displayed, but never trusted.
-/// Every change in the history has a field of this type, so the `Box` keeps the type as small as
-/// one pointer.
+///
+/// Every change in the history has a field of this type, so its size matters. `Arc<Box<str>>` is
+/// the size of one pointer, whereas `Arc<str>` would be twice that.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LoginName(Arc<Box<str>>);
 

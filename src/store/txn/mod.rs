@@ -11,9 +11,9 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-/// The maximum length of a transaction's list of comparisons, and of each branch. As in etcd, a
-/// nested transaction gets only the remainder: if its parent's longest list has 100 elements, its
-/// own limit is 28.
+/// The maximum length of each of a transaction's three lists: the comparisons and the two branches.
+/// As in etcd, the limit for a nested transaction is reduced by the length of its parent's longest
+/// list. For example, if that list has 100 elements, the nested transaction's limit is 28.
 pub(crate) const TXN_OPERATIONS_MAX: usize = 128;
 
 /// The maximum nesting depth of transactions. It bounds the recursion in the decoders and the
@@ -175,8 +175,8 @@ impl Compare {
         Compare::of(key, Target::Revision(revision))
     }
 
-    /// Requires that the key was created at `revision`. For a lock's key, this is the fencing
-    /// token.
+    /// Requires that the key was created at `revision`. The creation revision of a lock's key is
+    /// the lock's fencing token.
     pub fn create_revision(key: impl AsRef<[u8]>, revision: u64) -> Compare {
         Compare::of(key, Target::CreateRevision(revision))
     }
@@ -363,8 +363,8 @@ mod tests {
         }
     }
 
-    /// `check` must always accept the same transactions. It runs when log entries are decoded, so a
-    /// change would make releases disagree about which entries are valid.
+    /// The set of transactions that `check` accepts must never change. `check` runs when log
+    /// entries are decoded, so a change would make releases disagree about which entries are valid.
     #[test]
     fn merged_ranges_give_the_verdict_of_each_pair() {
         let keys = ["a", "b", "b/", "b/x", "c", "d"];

@@ -107,9 +107,11 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// Quotes an argument for a shell. An argument with a backslash gets double quotes instead of
-/// single quotes. Unlike a shell, `ssh` treats a backslash in single quotes as an escape, so it
-/// would reject `'a\'` as an unclosed quote.
+/// Quotes an argument of a `ProxyCommand` for the shell.
+///
+/// An argument that contains a backslash gets double quotes instead of single quotes. The reason is
+/// that `ssh` parses the line before the shell does, and treats a backslash as an escape even
+/// inside single quotes. It would therefore reject `'a\'` as an unclosed quote.
 fn shell_quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-._:%/@=+,".contains(c);
     if !word.is_empty() && word.chars().all(plain) {

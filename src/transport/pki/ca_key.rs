@@ -38,8 +38,9 @@ const SIGN_RESPONSE: u8 = 14;
 
 /// A key that can sign as a CA.
 pub trait Signing: SigningKey {
-    /// Returns the agent's reason for the last failed signature, which the SSH library's error type
-    /// cannot carry. Returns `None` if the failure came from the library itself.
+    /// Returns why the agent last failed to sign. This method is needed because the SSH library's
+    /// error type cannot carry that reason. Returns `None` if the failure came from the library
+    /// itself.
     fn refusal(&self) -> Option<String> {
         None
     }
@@ -200,7 +201,8 @@ fn exchange(agent: &mut UnixStream, request: &[u8], limit: Duration) -> io::Resu
 fn read_until(agent: &mut UnixStream, mut bytes: &mut [u8], deadline: Instant) -> io::Result<()> {
     while !bytes.is_empty() {
         let left = deadline.saturating_duration_since(Instant::now());
-        // A timeout of zero would mean no limit.
+        // Use at least 1 ms, because `set_read_timeout` does not accept zero, which the operating
+        // system would treat as no limit.
         agent.set_read_timeout(Some(left.max(Duration::from_millis(1))))?;
         match agent.read(bytes) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
@@ -219,8 +221,8 @@ fn read_until(agent: &mut UnixStream, mut bytes: &mut [u8], deadline: Instant) -
 fn identities(mut list: &[u8]) -> Option<Vec<Vec<u8>>> {
     let (count, rest) = list.split_first_chunk()?;
     list = rest;
-    // The count needs no limit: each key consumes input, so an inflated count fails at the end of
-    // the list.
+    // The count needs no limit. If it is higher than the actual number of keys, `field` runs out of
+    // input and ends the loop.
     let mut keys = Vec::new();
     for _ in 0..u32::from_be_bytes(*count) {
         keys.push(field(&mut list)?.to_vec());

@@ -182,8 +182,8 @@ pub(super) fn load_bundle(
 }
 
 /// Like [`load_bundle`], but for a bundle that this node has already verified and saved. The
-/// signature now only has to show that the file is intact. It may therefore come from any root key
-/// that the bundle itself lists.
+/// signature is now checked only to detect a damaged file. A signature by any root key that the
+/// bundle itself lists is therefore accepted.
 pub(super) fn load_own_bundle(
     path: &Path,
     root: &PublicKey,

@@ -1,9 +1,9 @@
 //! Grants permissions to identities that users already have: Unix accounts on the node's host, and
 //! certificates from external CAs.
 //!
-//! Each kind is configured in its own file in the keys directory, which older versions ignore. An
-//! external CA must never be able to certify a cluster member, or to choose the permissions that
-//! its certificates get.
+//! Each kind of identity is configured in its own file in the keys directory. Older versions ignore
+//! both files. An external CA must never be able to certify a cluster member, or to choose the
+//! permissions that its certificates get.
 
 use super::checks::{PERSON_ALGORITHMS, check_algorithm};
 use super::rights::Rights;
@@ -20,8 +20,8 @@ pub(crate) const ACCOUNTS: &str = "accounts";
 /// The optional file for external CAs. Each line is `NAME PRINCIPAL RIGHTS KEY`.
 pub(crate) const USER_CAS: &str = "user_cas";
 
-/// The keyword in the line `all none`. By default, an account without an entry may still query the
-/// cluster's status. That line removes this access too.
+/// The keyword `none` in the accounts file. By default, an account without any permissions may
+/// still query the cluster's status. The line `all none` denies even that.
 pub(crate) const NONE: &str = "none";
 
 /// The prefixes of the principals in certificates that the cluster issues.
@@ -128,8 +128,8 @@ pub(crate) fn is_own_principal(principal: &str) -> bool {
     OWN_PRINCIPALS.iter().any(|start| principal.starts_with(start))
 }
 
-/// Returns whether this is a user certificate with a principal that no cluster would issue, which
-/// indicates an external CA.
+/// Returns whether this appears to be a user certificate from an external CA. That is the case if
+/// at least one of its principals has none of the prefixes in `OWN_PRINCIPALS`.
 pub(crate) fn is_company_user(certificate: &Certificate) -> bool {
     let mut principals = certificate.valid_principals().iter();
     certificate.cert_type().is_user() && principals.any(|it| !is_own_principal(it))
@@ -145,9 +145,9 @@ pub(crate) fn account_user(user: u32, node: &str) -> String {
     within_limit(format!("unix:{user}@{node}"))
 }
 
-/// Returns the user name for a certificate from an external CA. The key ID can be any text, so `%`
-/// and all characters other than alphanumerics and visible ASCII are percent-encoded. Different key
-/// IDs always yield different names.
+/// Returns the user name for a certificate from an external CA, in the form `ca:CA/KEY_ID`. The key
+/// ID can be any text, so it is percent-encoded. Letters, digits and visible ASCII characters are
+/// kept, except for `%`. Different key IDs always yield different names.
 pub(crate) fn certificate_user(ca: &str, key_id: &str) -> String {
     let mut name = format!("ca:{ca}/");
     for character in key_id.chars() {

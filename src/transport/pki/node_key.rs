@@ -5,10 +5,11 @@
 //! node_key.new  node_key.new.pub      the next key, which exists only during a rotation
 //! ```
 //!
-//! Each of the node's two certificates is used with whichever key it matches. The certificates can
-//! therefore be replaced one at a time, and the node can start at any point during a rotation. Once
-//! both certificates match the next key, [`settle`] renames it. That step is idempotent and does
-//! not change which key is in use.
+//! A node has two certificates, a host certificate and a peer certificate. For each certificate,
+//! the node uses whichever of the two keys matches it. The certificates can therefore be replaced
+//! one at a time, and the node can start at any point during a rotation. Once both certificates
+//! match the next key, [`settle`] renames `node_key.new` to `node_key`. That step is idempotent and
+//! does not change which key is in use.
 //!
 //! Invariants: a private key never leaves the directory, and is never removed while a certificate
 //! in the directory needs it.

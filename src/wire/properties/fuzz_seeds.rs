@@ -1,8 +1,10 @@
 //! Checks that the corpus in `fuzz/seeds` covers every enum variant. Request variants are encoded
 //! by name, and a fuzzer would take a long time to guess the names.
 //!
-//! After changing a generator, run `UPDATE_SEEDS=1 cargo test --lib fuzz_seeds` to rewrite the
-//! files. If the test fails although no generator has changed, then an encoding has changed.
+//! The seeds are encoded from test values, which come from generators (the implementations of
+//! `Generate`). After changing a generator, run `UPDATE_SEEDS=1 cargo test --lib fuzz_seeds` to
+//! rewrite the files. If the test fails although no generator has changed, then an encoding has
+//! changed.
 
 use super::generate::{Generate, Variant, for_all};
 use super::written;
@@ -64,8 +66,9 @@ impl Seeds {
                 candidates.push((bytes, variants.to_vec()));
             }
         });
-        // Drop redundant candidates. Start with the candidates that were found last: besides a rare
-        // variant, they often contain the common variants too.
+        // Keep only the candidates that cover a new variant. Go through them in reverse order,
+        // which leaves fewer seeds: a candidate that was found late has a rare variant, and often
+        // contains the common variants too.
         candidates.reverse();
         candidates.retain(|(_, variants)| {
             let before = self.covered.len();

@@ -74,7 +74,8 @@ fn round_trip<T: Generate + Debug + PartialEq>(
 fn check_request(mut framed: Framed) {
     let bytes = written(|out| encode_framed(framed.id, framed.timeout, &framed.asked, out));
     assert_eq!(rpc_size::refusal(&bytes), Ok(None));
-    // The first release's read formats have no request id, and decode an empty `after` as `None`.
+    // Reads that existed in the first release still use that release's encoding. It has no request
+    // id, and an empty `after` is decoded as `None`.
     if framed.asked.request.facts().cluster_version == 1 && !framed.asked.writes() {
         framed.asked.request_id = None;
         if let Request::List(scan) = &mut framed.asked.request {
@@ -117,8 +118,8 @@ fn check_command(mut command: Command, left: Option<Duration>, mark: Option<Mark
         assert!(decode_command(&logged).is_err(), "a read is accepted: {command:?}");
         return;
     }
-    // The requester (the user who sent the command) is encoded only for client requests. The
-    // formats of the first release omit it even for those.
+    // The requester (the user who sent the command) is encoded only for client requests. Even a
+    // client request loses it if the command is simple enough to use the first release's encoding.
     let requester = command.requester.take().unwrap_or_default();
     let is_newer = left.is_some() || requester.scope.is_some() || requester.login.is_some();
     command.requester = facts.filter(|it| is_newer || it.cluster_version > 1).map(|_| requester);
@@ -144,8 +145,9 @@ fn check_peer_message(message: &PeerMessage) {
     }
 }
 
-/// Returns the message that a peer should decode under version `protocol`, which may lack some
-/// fields. Returns `None` for a response that this version cannot represent.
+/// Returns `message` as a peer should decode it under version `protocol`. Fields that this version
+/// lacks are reset to their defaults. Returns `None` for a response that this version cannot
+/// represent.
 fn as_received(mut message: PeerMessage, protocol: u16) -> Option<PeerMessage> {
     match &mut message {
         PeerMessage::Call(StoreCall::Ask { question, .. }) if protocol < TENANTS_PROTOCOL => {

@@ -91,7 +91,8 @@ impl Words {
         }
     }
 
-    /// Appends the subcommand's flags and operands as the user gave them, except the common flags.
+    /// Appends the subcommand's flags and operands as the user gave them. Flags that all
+    /// subcommands share, such as `--timeout`, are left out, because `common_flags` produces them.
     fn sorted(&mut self, sorted: &Sorted) {
         for (flag, value) in sorted.flags.iter().filter(|(flag, _)| !COMMON_FLAGS.contains(flag)) {
             self.word(flag.long.as_bytes());

@@ -1,4 +1,5 @@
-//! Decides which `paxos-ctl` runs still have work left, from the journal that each run writes.
+//! Decides which runs (invocations of `paxos-ctl`) still have work left. The decision is based on
+//! the journal that each run writes.
 //!
 //! An interrupted run stays unfinished until it is superseded, which means that a later run has
 //! taken over its work. A later run that was refused, or that did unrelated work, does not
@@ -8,7 +9,7 @@ use super::operation::{DeployOptions, Operation};
 use crate::controller::apply::rotation::operation::{KeyOperation, PREFIX};
 use crate::controller::facts::journal::Run;
 
-/// Evidence of unfinished work in the keys directory, apart from the journals.
+/// Signs of unfinished work that are found in the keys directory, in files other than the journals.
 #[derive(Default)]
 pub(super) struct Leftovers {
     /// Descriptions of the CAs and node keys that are being rotated.
@@ -30,8 +31,9 @@ impl Work {
     /// Returns `None` if the run cannot be resumed, or was refused before it changed anything.
     fn of(run: &Run) -> Option<Work> {
         let work = if run.verb.starts_with(PREFIX) {
-            // Passing 0 as the current trust bundle epoch means "no progress yet", so the result is
-            // the operation that was originally requested.
+            // `completing` returns the work that remains, and detects progress by an increase in
+            // the epoch (version) of the trust bundle. Passing epoch 0 makes it detect no progress,
+            // so it returns the operation that was originally requested.
             Work::Keys(KeyOperation::completing(run, 0).ok()?)
         } else {
             match Operation::of(run).ok()? {
@@ -43,9 +45,11 @@ impl Work {
             }
         };
         let steps_before_refusal = match work {
-            // The next renewal repeats whatever this one missed.
+            // An interrupted certificate renewal need not be resumed. The next renewal handles the
+            // certificates that this one missed.
             Work::Keys(KeyOperation::Renew(_)) => return None,
-            // These commands can still be refused during their first step.
+            // These commands can still be refused during their first step, so a failure in that
+            // step also counts as a refusal.
             Work::Nodes(Operation::Restart(_) | Operation::Raise(_))
             | Work::Keys(KeyOperation::Revoke { .. }) => 1,
             // A rotation that was cancelled before its first step, for example at the prompt for a
@@ -61,8 +65,9 @@ impl Work {
 /// are sorted newest first.
 pub(super) fn unfinished_runs(runs: &[Run], left: &Leftovers) -> Vec<Run> {
     let begun: Vec<_> = runs.iter().filter_map(|run| Some((run, Work::of(run)?))).collect();
-    // Find out when each run's work was first requested. For a resumed run, that is the position of
-    // the oldest run with the same work. A higher position is older.
+    // For each run, find the index of the oldest run with the same work. A resumed run thus gets
+    // the index of the run that originally requested the work. The list is sorted newest first, so
+    // a higher index means an older request.
     let ages: Vec<_> =
         begun.iter().map(|(_, work)| begun.iter().rposition(|(_, first)| first == work)).collect();
     let unfinished = begun.iter().enumerate().filter(|(at, earlier)| {
@@ -76,8 +81,9 @@ pub(super) fn unfinished_runs(runs: &[Run], left: &Leftovers) -> Vec<Run> {
 /// Returns whether the later run has done the remaining work of the earlier run, or will do that
 /// work when it is resumed.
 ///
-/// `is_newer_request` compares the original requests. For the sequence "A, B, resume A", it is
-/// false when `later` is "resume A" and `earlier` is B.
+/// `is_newer_request` is true if the work of `later` was first requested after the work of
+/// `earlier`. For example, suppose that the operator runs A, then runs B, and then resumes A. The
+/// resumed A is a later run than B, but not a newer request.
 fn supersedes(
     (later, later_work): &(&Run, Work),
     (earlier, earlier_work): &(&Run, Work),
@@ -87,7 +93,8 @@ fn supersedes(
     use KeyOperation::{Resume, Revoke, RollBack, RotateCa, RotateNode};
     let deploys_all = matches!(later_work, Work::Deployment(options) if options.limit.is_none());
     // A key operation changes the keys directory in its first step, and then delivers the change to
-    // the hosts. Once the first step is done, any later complete delivery finishes the work.
+    // the hosts. If `earlier` got past its first step, only the delivery is left. Any later run
+    // that delivered the keys to all hosts has then finished the work.
     let is_delivered = earlier.steps > 1
         && later.is_done()
         && (deploys_all || matches!(later_work, Work::Keys(Resume(_) | Revoke { .. })));
@@ -113,8 +120,9 @@ fn supersedes(
             later.verb == earlier.verb || (deploys_all && later.is_done() && later.steps > 0)
         }
         (Work::Keys(Revoke { target, .. }), Work::Keys(Revoke { target: again, .. })) => {
-            // Another revocation of the same target counts only if it was requested later. A
-            // resumed older one misses the certificates that were issued in between.
+            // Another revocation of the same target supersedes this one only if it was requested
+            // later. An older revocation that was merely resumed later does not cover the
+            // certificates that were issued between the two requests.
             (target == again && is_newer_request) || is_delivered
         }
         (Work::Keys(Revoke { .. }), _) => is_delivered,

@@ -30,7 +30,7 @@ const BASE: [&str; 6] = [
 /// The per-pod Services. The first Service in the file is used as the template.
 const POD_SERVICES: &str = include_str!("../../../../k8s/base/pod-services.yaml");
 
-/// The label with which a StatefulSet names each pod.
+/// The label that a StatefulSet puts on each of its pods. The label's value is the pod's name.
 const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
 
 /// The key of the settings file in the ConfigMap.
@@ -117,8 +117,8 @@ fn fill(value: &mut Value, workload: &Workload<'_>, image: Option<&str>) {
     }
 }
 
-/// Sets the port number if `fields` defines the named port `ssh` or `http`. The rest of the
-/// manifests refer to ports by name.
+/// Sets the port number if `fields` defines the named port `ssh` or `http`. Only these definitions
+/// need the number, because the rest of the manifests refer to ports by name.
 fn number_port(fields: &mut Map<String, Value>, workload: &Workload<'_>) {
     let number = match fields.get("name").and_then(Value::as_str) {
         Some("ssh") => workload.first.port,

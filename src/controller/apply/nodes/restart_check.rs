@@ -16,9 +16,11 @@ const CREDENTIALS: [&str; 3] =
     [identity::ROOT, identity::HOST_CERTIFICATE, identity::PEER_CERTIFICATE];
 
 impl NodeManager<'_> {
-    /// Fails if the node could not start again after being stopped. `with_settings` also validates
-    /// the settings file. Deployments pass false: they have just written that file, possibly for a
-    /// different version than the one that is running.
+    /// Fails if the node could not start again after being stopped.
+    ///
+    /// If `with_settings` is true, the settings file is validated too. A deployment passes false,
+    /// because it has just written that file. The file may be meant for a new binary, in which case
+    /// the running node could wrongly reject it.
     pub(crate) fn must_start_again(
         &self,
         node: &NodeSpec,
@@ -53,8 +55,10 @@ impl NodeManager<'_> {
         Err(Failure::new(Code::BadSettings, message, hint))
     }
 
-    /// Tests the disk by rewriting the pid file, and returns the problem, if any. A full disk is a
-    /// problem only for older versions, which cannot start without writing that file.
+    /// Tests the disk by rewriting the pid file, and returns the problem, if any.
+    ///
+    /// A full disk is not reported if the node has the same binary as this controller, because this
+    /// version can start without writing the pid file. Older versions cannot.
     fn fault_of_disk(&self, paths: &NodePaths, pid: u32) -> Option<String> {
         let host = (paths.layout != Layout::Image).then_some(&self.cluster.host)?;
         let error = host.receive(paths, names::PID, 0o600, format!("{pid}\n").as_bytes()).err()?;
@@ -64,8 +68,9 @@ impl NodeManager<'_> {
         (!copes).then(|| format!("cannot {}: {}", error.what, error.reason))
     }
 
-    /// Returns the problem with the node's settings file, if any. The node's own validation takes
-    /// precedence, because its version may support different settings than this controller.
+    /// Returns the problem with the node's settings file, if any. Both the running node and this
+    /// controller validate the file. The node's result takes precedence, because the two may be
+    /// different versions and support different settings.
     fn fault_of_settings(&self, node: &NodeSpec, found: &HostState) -> Option<String> {
         let endpoint = self.client.endpoint(&Contact::of(node));
         let said = self.client.run(say(&endpoint, "paxos config diff -o json", ASK_LIMIT)).ok();
@@ -75,8 +80,8 @@ impl NodeManager<'_> {
             return said["error"]["message"].as_str().map(str::to_owned);
         }
         if node.layout == Layout::Image {
-            // All pods share one settings file, which cannot be validated without the pod's
-            // environment variables.
+            // The controller cannot validate a pod's settings itself. All pods share one file,
+            // which is incomplete without each pod's environment variables.
             return None;
         }
         let path = NodePaths::of(node).path(names::SETTINGS);

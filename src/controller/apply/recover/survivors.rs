@@ -1,9 +1,9 @@
-//! Chooses the log from which a cluster continues after losing its quorum. This is a pure function
+//! Selects the log from which a cluster continues after losing its quorum. This is a pure function
 //! of the surviving nodes' logs.
 //!
-//! The node with that log is the source node, and must be or become a voter. No survivor may have a
-//! longer prefix of chosen (committed) entries, or the recovery could contradict entries that were
-//! already applied.
+//! The node with that log is the *source node*. It must already be a voter, or be made one by the
+//! recovery. No survivor may have a longer prefix of chosen (committed) entries than the source
+//! node. Otherwise the recovery could contradict entries that the survivor has already applied.
 //!
 //! Beyond that prefix, the votes (accepted entries) of all survivors are merged. A slot gets the
 //! entry that is known to be chosen, or else the vote with the highest ballot.
@@ -26,10 +26,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
-/// An unsafe recovery, with statistics for the operator.
+/// A planned recovery, with statistics for the operator. The recovery is called unsafe because it
+/// may lose acknowledged writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
-    /// The recovery for the chosen survivor.
+    /// The recovery to apply on the source node.
     pub recovery: UnsafeRecovery<Bytes>,
     /// Number of slots whose entry is adopted although no survivor knows it to be chosen.
     pub taken_over: u64,
@@ -39,8 +40,9 @@ pub struct Decision {
     pub loses_nothing: bool,
 }
 
-/// Returns `state` updated with the membership in the logs, which is more reliable than the state
-/// file. Log summaries from older versions include no membership, and leave `state` unchanged.
+/// Returns `state` with the newest membership found in `held`, the summaries of the nodes' logs.
+/// The logs are more reliable than the controller's state file. Older versions omit the membership
+/// from their summaries. If no summary has it, `state` is returned unchanged.
 pub fn as_logged(state: &ClusterState, held: &BTreeMap<String, Remains>) -> ClusterState {
     newest_logged(held).map_or_else(|| state.clone(), |newest| state.with_members(&newest))
 }
@@ -70,8 +72,8 @@ pub fn ranking(state: &ClusterState, survivors: &BTreeMap<String, Remains>) -> V
     names.into_iter().map(|(name, _)| name.clone()).collect()
 }
 
-/// Like [`ranking`], but prefers the longest chosen prefix even on a non-voter, which the recovery
-/// can promote.
+/// Like [`ranking`], but puts the survivor with the longest chosen prefix first even if it is not a
+/// voter. The recovery can make that survivor a voter.
 pub(super) fn by_progress(
     state: &ClusterState,
     survivors: &BTreeMap<String, Remains>,
@@ -89,8 +91,8 @@ pub fn votes(state: &ClusterState, name: &str, remains: &Remains) -> bool {
     is_ours && !remains.fenced && due.is_some() && remains.generation == due.map(|life| life.0)
 }
 
-/// Builds the recovery that continues from the log of `from`, removes the `lost` nodes and applies
-/// `grants`. The error explains why this is impossible.
+/// Builds the recovery that continues from the log of `from`, removes the `lost` nodes, and gives
+/// survivors the additional roles in `grants`. If that is impossible, the error explains why.
 pub(crate) fn decide_with(
     state: &ClusterState,
     survivors: &BTreeMap<String, Remains>,
@@ -101,8 +103,8 @@ pub(crate) fn decide_with(
     let base = must_be_the_base(state, survivors, from, grants)?;
     let best = best_votes(survivors)?;
     let last = survivors.values().map(|remains| remains.last).max().unwrap_or(0);
-    // Votes that the source node already has need not be copied to it. The exception is a node that
-    // becomes a new voter, because it discards its own votes.
+    // Votes that the source node already has need not be copied to it. But if the recovery makes
+    // the source node a new voter, the node discards its own votes, so all votes must be copied.
     let own = votes_of(base)?.filter(|_| !grants.is_new_voter);
     let own: BTreeMap<Slot, Ballot> = own.map(|vote| (vote.slot, vote.ballot)).collect();
     let above = || best.values().filter(|vote| vote.slot.0 > base.chosen);
@@ -136,7 +138,8 @@ pub(crate) fn decide_with(
     })
 }
 
-/// Returns the log of the chosen survivor. Fails if the cluster cannot continue from it.
+/// Returns the log summary of the source node `from`. Fails if the cluster cannot continue from
+/// that log.
 fn must_be_the_base<'a>(
     state: &ClusterState,
     survivors: &'a BTreeMap<String, Remains>,
@@ -233,8 +236,9 @@ fn best_votes(
     Ok(best)
 }
 
-/// Builds the new configuration. Survivors keep their roles and gain `grants`, except that a node
-/// whose log is not valid for voting stops being an acceptor.
+/// Builds the new configuration. Survivors keep their roles, and gain the roles in `grants`.
+/// However, a survivor loses the acceptor role if it may not vote with its current log (see
+/// `votes`).
 fn configuration(
     state: &ClusterState,
     survivors: &BTreeMap<String, Remains>,
@@ -256,7 +260,8 @@ fn configuration(
     let acceptors = members.values().filter(|member| member.roles.acceptor.is_some()).count();
     let acceptors = u16::try_from(acceptors)?;
     let quorums = QuorumSystem::majority(acceptors)?;
-    // The new number must also exceed those of earlier recovery attempts, which may have reached
+    // The new configuration number must exceed the numbers in the survivors' logs, and the numbers
+    // of earlier recovery attempts. An earlier attempt may be in no survivor's log, if it reached
     // only a node that is now lost.
     let known = survivors.values().map(|remains| remains.configuration);
     let known = known.chain(state.recoveries.iter().map(|recovery| recovery.configuration));
@@ -273,8 +278,9 @@ fn voters_left(state: &ClusterState, survivors: &BTreeMap<String, Remains>) -> u
     survivors.iter().filter(|(name, remains)| votes(state, name, remains)).count()
 }
 
-/// Returns whether the survivors must hold every acknowledged write. That is the case if the lost
-/// voters are fewer than a phase-2 quorum.
+/// Returns whether the survivors are guaranteed to hold every acknowledged write. Each such write
+/// was accepted by a phase-2 quorum. So if fewer voters than that were lost, at least one survivor
+/// has the write.
 pub fn loses_nothing(state: &ClusterState, survivors: &BTreeMap<String, Remains>) -> bool {
     let gone = state.acceptors().count().saturating_sub(voters_left(state, survivors));
     gone < usize::from(state.quorums().1)
@@ -313,7 +319,8 @@ mod tests {
         Vote { slot: Slot(slot), ballot: Ballot { number, incarnation: Incarnation(1) }, entry }
     }
 
-    /// Returns a log summary for the node with this voter generation.
+    /// Returns a log summary. `generation` is the voter generation (the log's ID), which is 1 for
+    /// `n1`, 2 for `n2`, and so on.
     fn remains(generation: u64, chosen: u64, votes: &[Vote<Bytes>]) -> Remains {
         let last = votes.iter().map(|vote| vote.slot.0).max().unwrap_or(chosen);
         Remains {

@@ -35,7 +35,8 @@ pub(crate) struct TestHost {
     pub(crate) next: Option<String>,
     pub(crate) files: BTreeMap<String, Vec<u8>>,
     pub(super) running: bool,
-    /// The loaded trust bundle epoch, host certificate serial and peer certificate serial.
+    /// What the node loaded at its last reload: the epoch (version) of the trust bundle, the serial
+    /// of the host certificate, and the serial of the peer certificate.
     pub(super) active: (u64, u64, u64),
     /// When its active host certificate expires, in seconds since 1970.
     ends: u64,
@@ -162,7 +163,8 @@ fn status(host: &TestHost) -> StatusReport {
     }
 }
 
-/// A cluster whose three nodes run with the keys of epoch 1.
+/// A cluster of three running nodes that have loaded their keys and the first trust bundle (epoch
+/// 1).
 pub(crate) struct TestCluster {
     pub(crate) folder: tempfile::TempDir,
     pub(crate) cluster: Cluster,

@@ -1,9 +1,9 @@
 //! Finds the actual locations of a cluster's nodes, without relying on the inventory.
 //!
-//! The inventory can be wrong. For example, an edited copy may list other hosts, but still use the
-//! keys of the original cluster. So a destructive command first checks the running cluster and the
-//! controller's records. These show which nodes are members, where each was deployed, and which
-//! node owns a data directory.
+//! The inventory can be wrong. For example, an operator may copy it and change the hosts, while the
+//! copy still refers to the keys of the original cluster. So a destructive command first checks the
+//! running cluster and the controller's records. These show which nodes are members, where each was
+//! deployed, and which node owns a data directory.
 
 use super::host_notes::noted_paths;
 use crate::controller::desired::Connection;
@@ -84,7 +84,8 @@ pub(crate) struct Stray {
 pub(crate) enum Evidence {
     Runs,
     HasData,
-    /// The recorded host cannot be inspected, or may be the inventory's host under another name.
+    /// The node may or may not be elsewhere. Either the host on which it was deployed cannot be
+    /// inspected, or that host and the host in the inventory may be one machine with two names.
     Unknown,
 }
 
@@ -135,9 +136,10 @@ pub(crate) fn found_elsewhere(cluster: &Cluster, names: &[String]) -> Vec<Stray>
     strays.into_iter().flatten().filter(Stray::is_certain).collect()
 }
 
-/// Searches for a node at the location recorded at deployment, and at `address`, which is its
-/// address as a cluster member. Returns `None` if the node is where the inventory expects it, or
-/// does not exist anywhere.
+/// Checks whether a node is somewhere other than its inventory location. Two places are searched:
+/// the host and directory that were recorded when the node was deployed, and `address`, the node's
+/// address in the cluster's membership. Returns `None` if the node is where the inventory expects
+/// it, or does not exist anywhere.
 pub(crate) fn stray(cluster: &Cluster, name: &str, address: Option<&str>) -> Option<Stray> {
     let node = cluster.topology.node(name);
     let (named, noted) = (node.map(NodePaths::of), noted_paths(cluster, name));

@@ -68,8 +68,9 @@ pub(crate) fn find(
     };
     let held = match running {
         None => held(&paths.listen, &paths.node),
-        // A running node holds its current ports, so check only the new ports. The current ports
-        // come from the settings file, so the check is skipped if `files` omits that file.
+        // Find out whether other processes use the wanted ports. Exclude the ports on which the
+        // running node itself listens. Those are read from the settings file, so nothing is checked
+        // if `files` omits that file.
         Some(_) => listens_on(paths, settings_at.and_then(|at| files[at].as_deref()))
             .map_or_else(Vec::new, |now| held_elsewhere(&paths.listen, &now, &paths.node)),
     };
@@ -89,8 +90,8 @@ pub(crate) fn find(
     })
 }
 
-/// Returns the new listen addresses of a running node that this host does not have. The node could
-/// not bind them after a restart.
+/// Returns the addresses in `paths.listen` that the running node does not use yet, and that are not
+/// assigned to this host. The node could not bind them after a restart.
 pub(super) fn missing_addresses(paths: &NodePaths) -> Vec<String> {
     let settings = paths.read(names::SETTINGS).ok().flatten();
     let now = listens_on(paths, settings.as_deref()).filter(|_| paths.identity().find().is_some());

@@ -4,14 +4,17 @@
 //! middle of a deployment step. So each child is started through a short shell script that ignores
 //! SIGINT. The signal stays ignored after `exec`, and OpenSSH does not override that.
 //!
-//! A separate process group would also avoid the signal, but the child could then not read from the
-//! terminal. It may need to: although our own `ssh` never prompts (see [`login`](super::login)),
-//! the `ssh` for a jump host may, and a security key may need its PIN.
+//! A separate process group would also avoid the signal, but the child could then not prompt on the
+//! terminal. The `ssh` that we start has its own prompts disabled (see [`login`](super::login)).
+//! However, it may start another `ssh` for a jump host, which can prompt, and a security key may
+//! need its PIN.
 //!
 //! A child normally does not outlive this process. It exits when its standard input closes, and
-//! [`end_all`] kills all registered children immediately. The exception is the `ssh` that tests
-//! whether a host allows forwarding. sshd penalises a client that disconnects before logging in. So
-//! this `ssh` gets up to 20 seconds to finish its login, even after this process has exited.
+//! [`end_all`] kills all registered children immediately.
+//!
+//! The exception is the `ssh` that tests whether a host allows port forwarding. It gets up to 20
+//! seconds to finish its login, even after this process has exited, because sshd penalises a client
+//! that disconnects before logging in.
 
 use crate::controller::host::wait::poll_until;
 use rustix::process::{Pid, Signal, kill_process};

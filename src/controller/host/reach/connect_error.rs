@@ -35,10 +35,11 @@ pub(crate) enum SshEnd {
 }
 
 impl SshEnd {
-    /// Classifies the error output `said`.
+    /// Classifies `said`, the standard error of `ssh`.
     ///
-    /// `answered` is true if the host has already responded. In that case, messages such as
-    /// "Permission denied" come from remote commands and not from `ssh`.
+    /// `answered` is true if the host has already responded, which shows that the login succeeded.
+    /// A message such as "Permission denied" must then come from a remote command and not from
+    /// `ssh`.
     pub(crate) fn of(said: &str, answered: bool) -> SshEnd {
         let Some(last) = last_line(said) else { return SshEnd::Silent };
         let no_client = format!("{}{SSH}", child::NOT_FOUND);

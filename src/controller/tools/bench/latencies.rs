@@ -8,8 +8,9 @@ const BUCKET_BITS: u32 = 7;
 /// Latencies are capped at one hour, which is longer than any request timeout.
 const LONGEST_MICROS: u64 = 3_600_000_000;
 
-/// Upper bounds of the displayed histogram rows, repeated for each power of ten from 1 µs. Six
-/// round bounds per decade are enough to show the distribution.
+/// The upper bounds of the histogram rows that are displayed, in microseconds. The sequence repeats
+/// for each power of ten: 1, 1.5, …, 7, then 10, 15, …, 70, and so on. Six rows per power of ten
+/// are enough to show the distribution.
 const BOUNDS: [f64; 6] = [1.0, 1.5, 2.0, 3.0, 5.0, 7.0];
 
 /// The latencies of many requests.

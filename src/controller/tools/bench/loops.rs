@@ -1,7 +1,8 @@
 //! Load generators that send requests over many connections and measure their latency.
 //!
 //! * [`closed_loop`]: each client waits for a response before sending its next request. This
-//!   measures maximum throughput, but a stall shows up in only one request per client.
+//!   measures maximum throughput. It understates stalls of the cluster: clients send nothing during
+//!   a stall, so each records only one slow request.
 //! * [`open_loop`]: requests are scheduled at a fixed rate, and latency is measured from the
 //!   scheduled time. A stall affects every request scheduled during it, as it would for real users.
 //!

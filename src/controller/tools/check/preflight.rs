@@ -26,8 +26,9 @@ use crate::transport::pki::identity::host_principal;
 use crate::wire::error::Failure;
 use std::time::{Duration, Instant};
 
-/// Deadline for starting connection attempts. A node that is not running is represented by a
-/// temporary test listener, and the attempts must finish before it exits at [`LISTEN_LIMIT`].
+/// The test logins must begin within this time after the test listeners were started. A test
+/// listener is a temporary SSH server that stands in for a node that is not running. It exits after
+/// [`LISTEN_LIMIT`], and the logins must have finished by then.
 const DIAL_WITHIN: Duration = LISTEN_LIMIT.saturating_sub(Duration::from_secs(15));
 
 struct ExaminedHost<'a> {
@@ -94,8 +95,8 @@ fn try_logins<'a>(
     });
     in_parallel(subjects, |subject| {
         if dials.iter().any(|dial| dial.test_listener && dial.node == subject.node.name) {
-            // Errors are harmless, because the listener exits together with our agent process on
-            // that host.
+            // Ignore a failure to stop the listener. It exits anyway when the controller's helper
+            // process (the agent) on that host exits.
             let _gone = cluster.host.dismiss(&subject.paths);
         }
     });
@@ -136,8 +137,9 @@ fn dial_of(node: &NodeSpec, cluster: &str, ca_keys: Vec<String>) -> Dial {
     }
 }
 
-/// Runs only the `link` check, on a cluster whose nodes are running, and returns the failures.
-/// Skips pairs that share a host, and pairs in which neither node has a role.
+/// Tests only the logins between hosts (the `link` check), on a cluster whose nodes are running,
+/// and returns the failures. Skips pairs of nodes that share a host, and pairs in which neither
+/// node is a proposer, acceptor or learner.
 pub(crate) fn failed_links(cluster: &Cluster) -> Result<Vec<Row>, Failure> {
     let keys = cluster.open_keys()?;
     let ca_keys = keys.iter().flat_map(|keys| keys.host_ca_keys());

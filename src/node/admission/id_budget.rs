@@ -68,8 +68,8 @@ const FEW_IDS: u64 = 180;
 /// number of light users.
 const FEW_TIMES: u64 = 512;
 
-/// A tenant with at most this many stored outcomes is a light user. This is enough to run
-/// `paxos batch` four times concurrently, with the usual number of writes in flight.
+/// A tenant with at most this many stored outcomes is a light user. This is enough for four
+/// concurrent batches with 256 writes in flight each.
 const FEW_OUTCOMES: u64 = 1024;
 
 /// The estimated memory of one id: two rows, each with a UUID and a client name.

@@ -1,8 +1,9 @@
 //! A single timer for all requests on a client channel. It detects requests that the node's event
 //! loop (the driver) has failed to complete in time.
 //!
-//! The timer is set to the earliest deadline, and stays set even if that request completes. A new
-//! request usually has a later deadline, so most requests do not need to update the timer.
+//! The timer is set to the earliest deadline of any pending request. It is not updated when that
+//! request completes. Instead, it fires anyway and is then set to the next deadline. A new request
+//! usually has a later deadline than the timer, so most requests never touch the timer.
 
 use std::pin::Pin;
 use std::time::Instant;
@@ -23,8 +24,8 @@ impl Alarm {
         moves
     }
 
-    /// Returns the overdue calls, and sets the alarm to the earliest deadline among the remaining
-    /// calls.
+    /// Handles the alarm firing. `calls` yields the pending requests with their deadlines. Returns
+    /// the requests that are overdue, and sets the alarm to the earliest deadline of the others.
     pub(super) fn ring<T>(
         &mut self,
         now: Instant,

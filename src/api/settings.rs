@@ -44,8 +44,8 @@ pub(super) async fn answer(
     };
     let file = Arc::clone(&live);
     let read = move || if taken_up { file.reload() } else { file.compare() };
-    // A reload that times out still takes effect if the disk responds later, so its outcome is
-    // unknown.
+    // A timeout does not cancel a reload, which still takes effect if the disk responds later. So
+    // report a reload that timed out as having an unknown outcome.
     let overdue = if taken_up { Code::UnknownOutcome } else { Code::Busy };
     let changes = alone(turn, deadline, overdue, read).await?;
     let changes = changes.map_err(|error| match error.without_tenants() {
@@ -74,8 +74,9 @@ async fn alone(
         };
         tokio::task::spawn_blocking(read).await
     };
-    // Use a separate task. `paxos batch` stops polling this future while its client reads no
-    // output. If the future held the lock itself, that client would block all other clients.
+    // Acquire the lock in a separate task, which always makes progress. The current future may be
+    // paused indefinitely, because `paxos batch` stops polling it while the client is not reading
+    // output. If a paused future held the lock, it would block all other clients.
     let task = tokio::spawn(tokio::time::timeout_at(deadline.into(), reading));
     match task.await.unwrap_or_else(|error| Ok(Err(error))) {
         Ok(Ok(changes)) => Ok(changes),

@@ -1,9 +1,9 @@
 //! Discovers the cluster's members, so that a long-running client keeps working when the cluster
 //! moves to other hosts.
 //!
-//! A discovered member must present a certificate from the same host CA as the configured nodes, so
-//! a wrong address only causes a failed connection attempt. The nodes from the ssh_config stay
-//! first in the list.
+//! Discovered members are added to the client's list of nodes, after the nodes from the ssh_config.
+//! They must present a certificate from the same host CA as the configured nodes. A wrong address
+//! is therefore harmless, and only causes a failed connection attempt.
 
 use super::cluster::Cluster;
 use super::endpoint::{ChannelEvent, NodeEndpoint};
@@ -18,7 +18,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// thousands of clients, so the interval is long.
 const ASK_EVERY: Duration = Duration::from_secs(30);
 
-/// The timeout of a query. Nodes serve the member list from memory.
+/// The timeout for querying the member list. It can be short, because nodes serve the list from
+/// memory.
 const ASK_LIMIT: Duration = Duration::from_secs(5);
 
 /// The size limit for the response. It is enough for the largest cluster.
@@ -61,8 +62,8 @@ async fn keep_asking(cluster: Weak<Cluster<Login>>) {
 impl Cluster<Login> {
     /// Queries the member list. Returns `None` if no node responds or the list is empty.
     pub(super) async fn ask_members(&self) -> Option<Vec<Member>> {
-        // Skip discovery if the client uses only local sockets or proxies, because it could not
-        // connect to a member's address.
+        // Skip discovery if the client reaches its nodes only through local sockets or proxies.
+        // Such a client could not connect directly to a discovered address.
         self.template()?;
         let asking = async {
             let mut command = self.command(b"paxos members -o json", ASK_LIMIT).await.ok()?;
@@ -93,7 +94,9 @@ impl Cluster<Login> {
         })
     }
 
-    /// Applies the `RevokedHostKeys` of a member's own `Host` block, if the ssh_config has one.
+    /// A discovered member inherits the settings of the node that `template` returns. If the
+    /// ssh_config has a `Host` block for the member itself, this switches to the `RevokedHostKeys`
+    /// of that block.
     fn with_own_revocations(&self, mut peer: Node) -> Node {
         for login in self.given() {
             if let NodeEndpoint::Node(node) = login.endpoint()

@@ -1,12 +1,12 @@
 //! Deletes large files without stalling other disk I/O.
 //!
 //! The kernel frees all pages and blocks of a deleted file at once. For a snapshot of several
-//! hundred megabytes, this delays syncs of the log by tens of milliseconds. A large file is
-//! therefore unlinked while it is open, and then truncated in small steps.
+//! hundred megabytes, this delays syncs of the log by tens of milliseconds. This module therefore
+//! opens a large file, unlinks it, and then truncates it in small steps. As a side effect, another
+//! process that still has the file open sees it shrink.
 //!
-//! Before the next large file is allocated, all unfinished deletions are completed at once, so that
-//! gradual deletion does not increase peak disk usage. Another process that is still reading a
-//! deleted file will see it truncated.
+//! Gradual deletion must not increase peak disk usage. So before the next large file is allocated,
+//! all unfinished deletions are completed at once.
 
 use std::fs::File;
 use std::io;
@@ -69,7 +69,8 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
 fn shrink(file: &File) -> io::Result<()> {
     while let left @ 1.. = file.metadata()?.len() {
         file.set_len(left.saturating_sub(PIECE_BYTES))?;
-        // Without a sync, the file system would combine many steps in its next journal commit.
+        // Sync after each step. Otherwise the file system would combine many steps in one journal
+        // commit, which would cause the stall that the small steps are meant to avoid.
         file.sync_data()?;
         std::thread::sleep(PAUSE);
     }
@@ -93,8 +94,9 @@ mod tests {
         assert_eq!(file.metadata().unwrap().len(), LARGE_FILE_BYTES, "it has another name");
         remove(&second).unwrap();
         make_room_for(LARGE_FILE_BYTES);
-        // Check the allocated blocks instead of the length. A late `set_len` by the background
-        // thread may make the emptied file long again, but allocates no blocks.
+        // Check the allocated blocks instead of the length. The background thread may call
+        // `set_len` once more after the file has been emptied. That increases the length again, but
+        // allocates no blocks.
         assert!(file.metadata().unwrap().blocks() * 512 < PIECE_BYTES);
         assert_eq!(remove(&second).unwrap_err().kind(), io::ErrorKind::NotFound);
     }

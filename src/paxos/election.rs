@@ -1,20 +1,23 @@
-//! Decides when to campaign: detects a missing leader, and runs a pre-vote before phase 1.
+//! Decides when to campaign: detects a missing leader, and runs a pre-vote before phase 1. This
+//! file affects only liveness, never safety.
 //!
-//! This file affects only liveness, never safety. In a pre-vote, a node queries whether the
-//! acceptors have a leader, and it campaigns only if a quorum has none. (See Raft's pre-vote in
-//! Ongaro's thesis, §9.6, and quorum-connected candidates in the OmniPaxos paper, §5.2.) A node
-//! with a bad link therefore cannot depose a leader that others follow. Since a pre-vote is
-//! harmless, a node that has just started need not wait a full election timeout before sending one.
-//! Competing candidates use exponential backoff with full jitter, which is reset when a leader is
-//! elected.
+//! In a pre-vote, a node asks the acceptors whether they have a leader. It campaigns only if a
+//! quorum of them has no leader. A node with a bad link therefore cannot depose a leader that
+//! others follow. (See Raft's pre-vote in Ongaro's thesis, §9.6, and quorum-connected candidates in
+//! the OmniPaxos paper, §5.2.)
+//!
+//! Since a pre-vote is harmless, a node that has just started need not wait a full election timeout
+//! before sending one. Competing candidates use exponential backoff with full jitter. The backoff
+//! is reset when a leader is elected.
 //!
 //! A campaign that is waiting for slow disks should not be interrupted. So while an acceptor is
-//! writing its promise, it reports the candidate as its leader in pre-votes, and so does the
-//! candidate itself. Another node can then campaign only if the remaining acceptors form a quorum.
+//! writing its promise to disk, it responds to pre-votes as if the candidate were already the
+//! leader. The candidate responds in the same way. Another node can then campaign only if the
+//! remaining acceptors form a quorum.
 //!
 //! A *client* is a member without a Paxos role. It receives fewer heartbeats, so its timeout is
-//! longer. It never campaigns, but it sends pre-votes when it loses the leader, to find a *relay*:
-//! an acceptor that can forward its requests to the leader.
+//! longer. It never campaigns, but it still sends pre-votes when it loses the leader. The responses
+//! let it find a *relay*: an acceptor that can forward the client's requests to the leader.
 
 use super::ballot::{Ballot, NodeId, VoterGeneration};
 use super::configuration::Configuration;
@@ -38,7 +41,8 @@ enum Phase {
     PreVoting { left: u32, reports: BTreeMap<NodeId, Option<Ballot>> },
 }
 
-/// The pre-vote of a leadership transfer to this node, with the acceptors that have responded.
+/// The state of the pre-vote that this node runs when the leader transfers leadership to it.
+/// `reached` holds the acceptors that have responded.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct TakingOver {
     round: u64,
@@ -74,16 +78,21 @@ pub struct Election {
     left_to_others: u32,
 }
 
-/// How long phase 1 waits for responsive acceptors to write their promises to disk, in request
-/// timeouts (4.3 s on a fast network). That is enough for two syncs of 2 s each: one that is
-/// already running, and one for the promise. The wait doubles with each failed campaign.
+/// How long a candidate waits for acceptors that are still writing their promises to disk, as a
+/// multiple of the request timeout. The wait doubles with each failed campaign.
+///
+/// The initial wait is 4.3 s on a fast network. That is enough for a disk that takes 2 s per sync:
+/// it must finish the sync in progress, and then sync the promise.
 const SLOW_PROMISE_REQUESTS: u32 = 36;
 
-/// How often the wait for slow promises may double. The longest wait is a minute on a fast network.
+/// The maximum number of times that the wait for slow promises is doubled. The longest wait is a
+/// minute on a fast network.
 const SLOW_PROMISE_DOUBLINGS_MAX: u32 = 4;
 
-/// How long a relay remains valid, in election timeouts. The next pre-vote refreshes it within one
-/// election timeout plus the response time, so a working relay never expires.
+/// A relay is forgotten if it has not reported a leader for this many election timeouts.
+///
+/// A working relay never expires. A node without a leader repeats its pre-vote, so the relay
+/// reports again within one election timeout plus the response time.
 const RELAY_ELECTIONS: u32 = 2;
 
 /// The number of elections that a node skips if it would be a poor leader, because it needs a
@@ -194,8 +203,9 @@ impl Election {
             return false;
         }
         self.leader = None;
-        // Hundreds of clients may lose the leader at the same time. They wait longer, so that the
-        // acceptors can elect a new leader, which then announces itself.
+        // Clients wait longer than other members before their pre-vote, because hundreds of them
+        // may lose the leader at once. In that time, the acceptors can elect a new leader, whose
+        // announcement makes those pre-votes unnecessary.
         self.phase = Phase::Waiting(if self.is_client {
             self.long_wait()
         } else {
@@ -209,8 +219,8 @@ impl Election {
         self.leader = None;
     }
 
-    /// Skips an election so that a better candidate can win. Returns false once this node has
-    /// skipped too many, because there may be no other candidate.
+    /// Tries to skip an election so that a better candidate can win. Returns false if this node has
+    /// already skipped too many. It should then campaign, because there may be no other candidate.
     pub(super) fn leave_to_others(&mut self) -> bool {
         let waits = self.left_to_others < LEFT_TO_OTHERS_MAX;
         if waits {
@@ -226,8 +236,9 @@ impl Election {
         self.phase = Phase::Waiting(wait);
     }
 
-    /// Backs off after a campaign timed out while acceptors were still writing their promises.
-    /// Their disks may be hung, so the wait allows another candidate to win without them.
+    /// Backs off after a campaign timed out while acceptors were still writing their promises. The
+    /// disks of those acceptors may be hung. This node waits at least an election timeout, so that
+    /// another candidate has time to win with the other acceptors.
     pub(super) fn gave_up_waiting(&mut self) {
         self.failed();
         let wait = self.timing.election + self.jitter.up_to(self.timing.election);
@@ -314,9 +325,10 @@ impl Election {
                 if somebody_hears || self.is_client {
                     self.phase = Phase::Waiting(self.long_wait());
                 } else {
-                    // No acceptor reported a leader, so retry without backoff, which would only
-                    // delay the election after an outage. A pre-vote does not disrupt a leader, and
-                    // costs only a small message to each acceptor a few times per second.
+                    // No acceptor reported a leader, so retry soon. A backoff would grow during an
+                    // outage, and delay the election afterwards. Frequent pre-votes are harmless:
+                    // they do not disrupt a leader, and cost only a few small messages per acceptor
+                    // per second.
                     let wait = self.jitter.up_to(self.timing.request).max(1);
                     self.phase = Phase::Waiting(wait);
                 }
@@ -325,9 +337,11 @@ impl Election {
         }
     }
 
-    /// Records that node `other` can reach the leader of `ballot`. If this node has no leader,
-    /// `other` becomes its relay. However, a relay that still responds is replaced only by a better
-    /// one, because switching relays means resending all pending requests.
+    /// Records that node `other` can reach the leader of `ballot`.
+    ///
+    /// If this node has no leader, `other` becomes its relay. However, a current relay that still
+    /// responds is kept, unless `is_better` is set or `other` reports a newer leader. The reason is
+    /// that switching relays means resending all pending requests.
     pub(super) fn heard_by(&mut self, other: NodeId, ballot: Ballot, is_better: bool) {
         let interval = self.timing.election + self.timing.request;
         let stays = self.relay.is_some_and(|(relay, known, silent)| {

@@ -24,33 +24,36 @@ pub trait Value: Clone + Eq + Hash + Debug {
     /// Returns the command's size in bytes, which is used to limit batches, windows and caches.
     fn weight(&self) -> usize;
 
-    /// Returns the request that the command belongs to, if known. Applying two commands of the same
-    /// request has the same effect as applying one.
+    /// Returns the client request that the command was created for, if known. Retries can create
+    /// several commands for one request. Applying all of them has the same effect as applying one.
     fn request(&self) -> Option<RequestNumber> {
         None
     }
 
-    /// Returns whether the command skips ahead in the leader's queue. Each node has only a few
-    /// urgent commands.
+    /// Returns whether the command skips ahead in the leader's queue, as a lease renewal does. Each
+    /// node has only a few urgent commands pending at a time.
     fn is_urgent(&self) -> bool {
         false
     }
 
     /// Returns whether the command is so expensive to apply that the leader proposes only one such
-    /// command at a time. Called before [`Value::take_ticks_left`].
+    /// command at a time. This must be called before [`Value::take_ticks_left`], which may remove
+    /// the flag from the command.
     fn goes_alone(&self) -> bool {
         false
     }
 
-    /// Removes and returns the ticks left until the client's deadline, if the command has one. The
-    /// deadline is not part of the proposed value.
+    /// If the command carries a client's deadline, removes the deadline from the command, and
+    /// returns the number of ticks until it expires. The leader proposes the command without the
+    /// deadline.
     fn take_ticks_left(&mut self) -> Option<u64> {
         None
     }
 
-    /// Returns a copy of the command with `mark` attached, which identifies the proposing leader.
-    /// If the command is `None`, returns a no-op that carries the mark. Returns `None` if this type
-    /// does not support marks.
+    /// Returns a copy of the command with a *mark* attached. The mark identifies the leader that
+    /// proposes the command. If no command is given, the result is a no-op that carries the mark.
+    ///
+    /// Returns `None` if this type does not support marks.
     fn marked(_command: Option<&Self>, _mark: Mark) -> Option<Self> {
         None
     }
@@ -65,7 +68,7 @@ impl Value for u64 {
     }
 }
 
-/// The bytes that an entry adds to its command, for the timestamp, slot, ballot and framing.
+/// The size of an entry excluding its command: the timestamp, slot, ballot and framing.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// The contents of a log slot.
@@ -85,7 +88,8 @@ pub enum Payload<V> {
     Noop,
     /// A command for the replicated state machine, opaque to the protocol.
     Command(V),
-    /// A new configuration, which takes effect one proposal window (α slots) later.
+    /// A new configuration. It takes effect α slots after its own slot, where α is the maximum
+    /// number of slots in flight.
     Configuration(Configuration),
     /// Allows the log to drop the slots below this slot, because snapshots cover them.
     TruncationPoint(Slot),
@@ -203,19 +207,22 @@ pub enum Statement<V> {
         /// The newest configuration that the leader knows.
         configuration: ConfigurationNumber,
     },
-    /// The response to a heartbeat. It counts only if `promised` is not above the leader's ballot.
+    /// The response to a heartbeat. It confirms the leader's leadership only if `promised` is not
+    /// above the leader's ballot.
     HeartbeatAck {
         /// The heartbeat's ballot.
         ballot: Ballot,
-        /// The heartbeat's round. If the top bit is set, the message is a read request instead; see
-        /// `follower::direct_read`.
+        /// The heartbeat's round. A follower also sends this message unprompted, to request a read
+        /// index. It then sets the top bit of this field; see `follower::direct_read`.
         round: u64,
         /// The sender's voter generation, or `None` if it does not vote.
         generation: Option<VoterGeneration>,
         /// The sender's highest promise, which may not be durable yet.
         promised: Ballot,
-        /// The ballot of a newer leader, if the sender follows one. Members without a role also use
-        /// this field to confirm that they follow this leader, by echoing the heartbeat's ballot.
+        /// The ballot of a newer leader, if the sender follows one.
+        ///
+        /// A member without a Paxos role also sets this field if it follows the leader that sent
+        /// the heartbeat. The field then holds the heartbeat's ballot, as a confirmation.
         hears: Option<Ballot>,
         /// The health of the sender's disk.
         disk: DiskHealth,
@@ -259,8 +266,8 @@ pub enum Statement<V> {
         /// The number of nodes that have relayed the message; at most one.
         hops: u8,
     },
-    /// Requests the read index: the slot that must be applied before a read that starts now is
-    /// served.
+    /// Requests the *read index* for a linearizable read that has just arrived. The origin may
+    /// serve the read once it has applied the slot with that index.
     ReadIndexRequest {
         /// The node that serves the read.
         origin: NodeId,

@@ -32,9 +32,9 @@ pub enum MemberMessage {
     Change {
         /// Matches the response to this request.
         token: u64,
-        /// The configuration that the change is based on, or `None` until the leader has supplied
-        /// it. The leader applies the change only to this configuration, so a retry cannot apply it
-        /// twice.
+        /// The number of the configuration to apply the change to. It is `None` in the first
+        /// request, and the leader supplies the number in `ChangeProgress::Follows`. The leader
+        /// applies the change only to that configuration, so a retry cannot apply the change twice.
         follows: Option<ConfigurationNumber>,
         /// The requested change.
         change: MemberChange,
@@ -46,9 +46,9 @@ pub enum MemberMessage {
         /// The state of the change.
         progress: ChangeProgress,
     },
-    /// Tells the receiver that the leader is about to promote it to acceptor. An acceptor needs a
-    /// *voter generation*, a random ID for its log. The leader sends this message only if the
-    /// receiver does not have one yet.
+    /// Asks the receiver to create a *voter generation*, the random log ID that every acceptor
+    /// needs. The leader sends this before it promotes the receiver to acceptor, unless the
+    /// receiver already has a generation.
     BecomeVoter,
     /// The sender is low on space, or has just recovered from being low on space.
     Space(MemberSpace),

@@ -15,10 +15,13 @@
 //! * [`room`] limits concurrent requests, [`budget`] limits their memory, and [`waits`] limits
 //!   long-lived connections.
 //!
-//! The sidecar guarantees two things. First, every request is reported as successful, definitely
-//! not applied, or possibly applied, whatever happens to nodes, credentials and connections.
-//! Second, a process that can open the sockets has exactly the permissions of the sidecar's
-//! certificate.
+//! The sidecar guarantees two things:
+//!
+//! * Every response tells the client one of three outcomes: the request succeeded, it was
+//!   definitely not applied, or it may have been applied. This holds even if nodes or connections
+//!   fail, or credentials change.
+//! * A process that can open the sidecar's sockets has exactly the permissions of the sidecar's
+//!   certificate.
 
 mod budget;
 mod calls;

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The upper bounds of the buckets, in microseconds. They range from 50 µs (a memory-backed disk)
-/// to 10 s (a stall), with about three buckets per power of ten. They include the common alert
-/// thresholds of 10 ms, 25 ms and 100 ms.
+/// The upper bounds of the buckets, in microseconds. They range from 50 µs, typical of a sync on a
+/// RAM disk, to 10 s, which indicates a stall. There are about three buckets per power of ten. The
+/// bounds include the common alert thresholds of 10 ms, 25 ms and 100 ms.
 const BOUNDS_MICROS: [u64; 16] = [
     50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
     1_000_000, 2_500_000, 10_000_000,
@@ -49,8 +49,8 @@ impl Histogram {
         self.inner.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
     }
 
-    /// Returns each bucket's upper bound in microseconds and its non-cumulative count. The overflow
-    /// bucket is reported with the highest finite bound.
+    /// Returns each bucket's upper bound in microseconds and its non-cumulative count. The last
+    /// bucket has no upper bound, so it repeats the bound of the previous bucket (10 s).
     pub(crate) fn buckets(&self) -> impl Iterator<Item = (u64, u64)> {
         let bounds = BOUNDS_MICROS.into_iter().chain(BOUNDS_MICROS.last().copied());
         bounds.zip(self.inner.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)))

@@ -29,8 +29,9 @@ impl<K: Ord + Clone> Ranked<K> {
         }
     }
 
-    /// Returns the key with the largest amount, if it has at least two units more than `wanting`.
-    /// Moving one unit to `wanting` then makes the shares more even.
+    /// Returns the key with the largest amount, if that amount exceeds the amount of the key
+    /// `wanting` by at least two. With a smaller difference, moving one unit to `wanting` would not
+    /// make the shares more even.
     fn above(&self, wanting: &K) -> Option<&K> {
         self.by_size.last().filter(|(most, _)| *most > self.of(wanting) + 1).map(|(_, key)| key)
     }
@@ -96,16 +97,19 @@ impl Shares {
         Some(Tenant { user: user.clone(), ..wanting.clone() })
     }
 
-    /// Returns whether the tenant may take `amount` more units from a reserve of `size` units.
+    /// Returns whether the tenant may take `amount` more units of a resource that has `size` units
+    /// in total.
     ///
     /// The rules leave capacity both for other certificates and for other users of the same
-    /// certificate. Suppose that other certificates leave 200 units unused:
+    /// certificate. Suppose that 200 units are not held by other certificates:
     ///
-    /// * If the tenant is its certificate's only active user, it may hold half of them: 100.
-    /// * Otherwise, the certificate's users share three quarters of them: 150. Each user may hold
-    ///   half of what the others leave. If one user holds 100, a second may hold 25.
+    /// * If the tenant is its certificate's only active user, it may hold half of those units,
+    ///   which is 100.
+    /// * Otherwise, the certificate's users may together hold three quarters, which is 150. Each
+    ///   user may hold half of what the other users leave of those 150. If one user holds 100, then
+    ///   50 are left, so a second user may hold 25.
     ///
-    /// The limit of one half does not apply to the first request of a tenant that holds nothing.
+    /// In both cases, a tenant that holds nothing yet may take more than half in a single request.
     pub(crate) fn may_take(&self, tenant: &Tenant, amount: usize, size: usize) -> bool {
         let Some(left) = size.checked_sub(self.total + amount) else { return false };
         let [own, all] = [self.of(tenant), self.of_certificate(tenant)].map(|held| held + amount);

@@ -7,10 +7,12 @@
 //!
 //! Two incarnations do not always mean a clone. A restart also produces a new incarnation, and
 //! delayed messages of the old process may arrive after those of the new process. This node
-//! therefore needs proof that both processes ran at the same time. It sends its clock reading in
-//! each presence message, and the peer echoes the reading, which proves that the peer was alive
-//! after that time. Two processes count as duplicates only if each was alive after this node first
-//! saw the other.
+//! therefore needs proof that both processes ran at the same time.
+//!
+//! To get that proof, this node puts its current time in each presence message, and the peer echoes
+//! the value. An echo of time T proves that the process was alive after T, however long the echo
+//! was delayed. Processes A and B count as duplicates only if A was alive after this node first saw
+//! B, and B was alive after this node first saw A.
 //!
 //! Presence messages also reveal a peer that is running, but is connected in only one direction.
 
@@ -22,10 +24,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How often a node sends its presence on each consensus link.
+/// How often a node sends a presence message to each peer. It uses the *consensus link*, the
+/// connection that carries heartbeats and votes.
 pub(super) const PRESENCE_EVERY: Duration = Duration::from_secs(2);
 
-/// A process is forgotten after this long without a presence.
+/// A process is forgotten if no presence message has arrived from it for this long.
 const FORGET_AFTER: Duration = Duration::from_secs(5);
 
 /// Two nodes count as connected one-way if one direction has been down for this long while the
@@ -47,7 +50,7 @@ pub struct LinkFindings {
     pub(crate) outgoing: Option<DialFault>,
     /// Set if this node is connected to the peer, but the peer cannot connect to this node.
     pub(crate) incoming: Option<DialFault>,
-    /// Two live processes with the node's identity.
+    /// If two live processes claim to be this same node, the network addresses of both.
     pub(crate) duplicate: Option<[Location; 2]>,
 }
 
@@ -65,7 +68,8 @@ struct Process {
 /// The state of this node's consensus link to a peer.
 #[derive(Clone, Copy)]
 enum Outgoing {
-    /// The link leads to this incarnation, which is unknown if the peer runs an older version.
+    /// The link is up. The value is the incarnation of the process at the other end, or `None` if
+    /// the peer runs an older version that does not send one.
     Up(Option<NonZeroU64>),
     Down {
         since: Duration,
@@ -99,7 +103,8 @@ impl Peer {
         (process.latest, process.last_seen) = (presence, now);
         process.alive_at = process.alive_at.max(Duration::from_micros(presence.echo).min(now));
         process.unlinked_since = presence.dial_fault.map(|_| process.unlinked_since.unwrap_or(now));
-        // Prefer the dialled address, because a source address may be that of a router.
+        // Prefer the address at which this node dialled the process. The source address of an
+        // incoming connection is less useful, because it may belong to a NAT router.
         if process.location.is_none() || matches!(location, Some(Location::Listening(_))) {
             process.location = location;
         }
@@ -111,7 +116,8 @@ impl Peer {
         self.processes.retain(|it| now < it.last_seen + FORGET_AFTER);
     }
 
-    /// Returns the locations of two processes whose lifetimes overlap, in the order of appearance.
+    /// Returns the locations of two processes that ran at the same time. The process that this node
+    /// saw first comes first.
     fn duplicate(&self) -> Option<[Location; 2]> {
         let all = &self.processes;
         let pairs = all.iter().flat_map(|old| all.iter().map(move |new| (old, new)));
@@ -243,7 +249,7 @@ impl Processes {
     }
 
     /// Returns the nodes that have a problem. This node, `me`, is included if a peer has reported
-    /// a duplicate of it.
+    /// that two processes run with this node's identity.
     pub(super) fn findings(&self, me: NodeId) -> BTreeMap<NodeId, LinkFindings> {
         let (mut peers, now) = (self.peers(), self.started.elapsed());
         peers.retain(|_, peer| {

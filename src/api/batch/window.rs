@@ -1,6 +1,9 @@
 //! Tracks each request of `paxos batch` from its start until its response is written. The queue of
-//! these requests is called the window. A request is identified by its ticket, which is a sequence
-//! number.
+//! these requests is called the *window*. A request is identified by its *ticket*, which is a
+//! sequence number.
+//!
+//! Three loops share the window. The *reader* starts a request for each input line. The *runner*
+//! executes the commands that need async code. The *writer* sends the responses in order.
 
 use super::job::{BatchOptions, Job};
 use crate::api::access::Access;
@@ -37,8 +40,8 @@ pub(super) struct Entry {
     is_done: bool,
     /// `None` while the request is running, or if the response was dropped to save memory.
     pub(super) result: Option<Result<Answer, Failure>>,
-    /// The text of a read-only line, kept so that the request can be repeated if its response is
-    /// dropped.
+    /// The input line, if the request is read-only. A large response to a read may be dropped to
+    /// save memory while it waits to be written. The line is then executed again.
     pub(super) read: Option<Vec<u8>>,
     /// `bytes` is the memory used by the request. `size` is the memory used by the response, or
     /// zero if the response is small.
@@ -57,7 +60,7 @@ struct Call {
     overdue: Instant,
 }
 
-/// A command that must run in the batch's async task.
+/// A command that cannot be passed straight to the node's event loop, and so is left to the runner.
 pub(super) struct Deferred {
     pub(super) ticket: u64,
     pub(super) line: Line,
@@ -73,13 +76,14 @@ pub(super) struct Window {
     /// responses.
     line_bytes: usize,
     unsent_bytes: usize,
-    /// A command that the batch's task has not picked up yet. Later lines wait until it has
-    /// started.
+    /// A command that the runner has not picked up yet. Later input lines wait until this command
+    /// has started.
     pub(super) deferred: Option<Box<Deferred>>,
     /// Whether responses are being rendered or written. No new request starts during that time.
     pub(super) is_writing: bool,
-    /// Whether more input lines are waiting to start. If so, the next response must go through the
-    /// writer, which then wakes the reader to start those lines.
+    /// Whether more input lines are waiting to start. While this is set, a response must not bypass
+    /// the writer through `send_at_once`, because the writer is what wakes the reader to start
+    /// those lines.
     has_more: bool,
     has_ended: bool,
     pub(super) alarm: Alarm,
@@ -113,8 +117,8 @@ pub(super) struct Batch<B> {
     pub(super) to_reader: Notify,
     pub(super) to_runner: Notify,
     pub(super) to_writer: Notify,
-    /// Passes completions to the connection's thread, if the node's event loop runs on a different
-    /// thread.
+    /// Passes the results of requests from the node's event loop to the connection's thread, if the
+    /// two run on different threads.
     mailbox: Option<Arc<Mailbox>>,
 }
 
@@ -143,8 +147,8 @@ impl<B: Backend> Batch<B> {
         self.window.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether the next line can start. After a result of false, the reader is woken when
-    /// it should check again.
+    /// Returns whether the request on the next input line can start. If it cannot, `to_reader` is
+    /// notified when the caller should check again.
     pub(super) fn may_begin(&self) -> bool {
         let window = &mut *self.lock();
         window.has_more = true;

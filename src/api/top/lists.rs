@@ -32,8 +32,8 @@ use std::time::Instant;
 /// line.
 const SHOWN_BYTES_MAX: usize = 256;
 
-/// How many bytes of the selected key's value are shown. It is limited to a few screens, because it
-/// is sent and drawn every second.
+/// How many bytes of the selected key's value are shown. The limit is only a few screens of text,
+/// because the value is sent and drawn again every second.
 const DETAIL_BYTES_MAX: usize = 16 << 10;
 
 /// How many recent changes of the selected key are shown. `paxos history` lists them all.
@@ -48,8 +48,9 @@ const LEASE_KEYS_MAX: usize = 8;
 /// How many contenders (holders and waiters) of one lock are read to determine their order.
 const CONTENDERS_MAX: usize = 4096;
 
-/// The limit on keys read for all locks together. A lock's keys are read by prefix, so with nested
-/// names such as `a` and `a/b`, the same keys can be read many times.
+/// The limit on keys read for all locks together. A lock's keys are found by a prefix scan, so
+/// nested lock names cause repeated reads. For example, the scan for lock `a` also reads the keys
+/// of lock `a/b`.
 const CONTENDERS_IN_ALL_MAX: usize = 16 * CONTENDERS_MAX;
 
 fn overdue() -> RequestError {
@@ -124,8 +125,8 @@ pub(super) async fn key<B: Backend>(
     }))
 }
 
-/// Returns the latest changes of `key`, newest first. Each change records the key's previous
-/// revision, so the history does not have to be scanned.
+/// Returns the latest changes of `key`, newest first. Each change records the revision of the key's
+/// previous change. This function follows that chain instead of scanning the history.
 async fn last_changes<B: Backend>(
     executor: &Executor<B>,
     access: &Access,
@@ -166,8 +167,9 @@ pub(super) async fn locks<B: Backend>(
     })?;
     let (access, prefix) = (access.clone(), prefix.to_vec());
     let turns = Arc::clone(&executor.views.scan);
-    // Use a separate task. A `top` session stops polling this future while its client reads no
-    // output. If the future held the mutex itself, that client would block all other sessions.
+    // Acquire the mutex in a separate task, which always makes progress. The current future may be
+    // paused, because a `top` session stops polling it while the client is not reading output. If a
+    // paused future held the mutex, it would block all other sessions.
     let scan = tokio::spawn(tokio::time::timeout_at(deadline.into(), async {
         let turn = turns.lock_owned().await;
         let work = move || {
@@ -190,8 +192,9 @@ fn locks_in(store: &StoreView, access: &Access, prefix: &[u8]) -> Locks {
         left = for_keys - keys.len();
         keys.retain(|key| key.starts_with(prefix) && access.may_read(key));
         for (key, (name, id)) in keys.iter().filter_map(|key| Some((key, lock_of(key)?))) {
-            // A lock's key normally has the id of its lease in its name. The exception is
-            // `paxos lock --at-least`, which moves the key to a new lease without renaming it.
+            // A key counts as a lock's key if its name contains the ID of the lease that it is
+            // attached to. Also accept keys that `paxos lock --at-least` has moved to a new lease,
+            // because their names still contain the old ID.
             if id == lease.id || store.is_carried_over(lease.id) {
                 names.insert(name.to_vec());
                 lease_of.insert(key.clone(), lease.id);

@@ -1,9 +1,9 @@
 //! `ssh -t node paxos top`: the node renders the live dashboard for a client, with that client's
-//! permissions. The code calls each open dashboard a view.
+//! permissions. Each open dashboard is called a *view*.
 //!
-//! [`samples`] collects the members' statistics, which all views share. [`lists`] reads the data
-//! for the protocol, keys and locks tabs. [`users`] collects per-tenant statistics, and [`census`]
-//! sums them.
+//! * [`samples`] collects the members' statistics, which all views share.
+//! * [`lists`] reads the data for the protocol, keys and locks tabs.
+//! * [`users`] collects each user's statistics from all nodes, and [`census`] sums them.
 //!
 //! A view must never modify the cluster, or show a key that its client may not read.
 
@@ -43,7 +43,8 @@ fn displaced() -> Failure {
     Failure::new(Code::Busy, message, "close some, or connect to another node")
 }
 
-/// Provides this node's data with one client's permissions.
+/// The data source of one view. It returns only the data that the view's client is permitted to
+/// see.
 struct ForClient<'a, B> {
     executor: &'a Executor<B>,
     access: &'a Access,
@@ -54,9 +55,9 @@ impl<B: Backend> Source for ForClient<'_, B> {
         let ForClient { executor, access } = *self;
         let moment =
             |at: SystemTime| Moment::since_epoch(at.duration_since(UNIX_EPOCH).unwrap_or_default());
-        // Use a separate task, because collecting takes a lock that all views share. A view stops
-        // polling this future while its client reads no output, and must not hold the lock during
-        // that time.
+        // Collecting statistics takes a lock that all views share, so do it in a separate task. The
+        // current future is not polled while the client is not reading output. If it held the lock
+        // during that time, it would block all other views.
         let (samples, backend) = (Arc::clone(&executor.samples), executor.backend().clone());
         let gathered = tokio::spawn(async move { samples.of_cluster(&backend).await }).await;
         let (node, peers) = gathered.map_err(|_| stopping())?;
@@ -109,7 +110,8 @@ struct Remote<'a> {
     stdin: Stdin,
     output: &'a Output,
     stopping: &'a CancellationToken,
-    /// Cancelled when the node is at its limit of views, and evicts this view for another user.
+    /// Cancelled when this view is evicted. That happens if the node has reached its maximum number
+    /// of views, and another user needs one.
     lost: &'a CancellationToken,
 }
 

@@ -1,5 +1,7 @@
-//! Generates the inventory that `paxos-ctl init` prints. With `--local`, the inventory describes a
-//! cluster on this machine, for users who have the binaries but not the repository's examples.
+//! Generates the inventory that `paxos-ctl init` prints.
+//!
+//! With `--local`, the inventory describes a cluster on this machine. This lets users try out a
+//! cluster without the example inventories from the source repository.
 
 use super::reply::Reply;
 use crate::cli::exit;
@@ -82,7 +84,8 @@ mod tests {
     #[test]
     fn a_taken_port_is_passed_over() {
         // Occupy the first port. Other tests bind it briefly, so this may take several attempts. If
-        // all attempts fail, another process occupies the port, which works just as well.
+        // all attempts fail, another process holds the port. The test is then still valid, because
+        // it only needs the port to be in use.
         let bind = |_| TcpListener::bind((Ipv4Addr::LOCALHOST, FIRST_PORT)).ok();
         let _taken = (0..100_000).find_map(bind);
         assert!(!text("mine").unwrap().contains(&format!("paxos_port: {FIRST_PORT}\n")));

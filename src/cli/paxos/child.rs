@@ -88,7 +88,8 @@ impl Child {
         self.status().unwrap_or(Code::Internal.exit())
     }
 
-    /// Sends a signal, unless the child has been reaped and its PID may have been reused.
+    /// Sends a signal to the child. Does nothing if the child has been reaped, because another
+    /// process may have its PID by now.
     pub(in crate::cli) fn signal(&self, signal: Signal) {
         if self.status().is_none() {
             let _may_have_exited = kill_process(self.pid, signal);
@@ -111,14 +112,16 @@ pub(in crate::cli) fn cannot_run(program: &[u8], error: &io::Error) -> u8 {
 
 /// Forwards a signal to a child that shares our process group.
 ///
-/// Signals from the terminal are not forwarded, because they already reach the whole group. The
-/// exception is SIGHUP when we are the session leader, because only the leader receives it.
+/// Signals from the terminal are not forwarded, because the terminal sends them to the whole group,
+/// including the child. The exception is SIGHUP when this process is the session leader. A terminal
+/// hangup signals only the session leader, so that SIGHUP must be forwarded.
 pub(super) fn forward(child: Option<&Child>, (signal, sender): (Signal, Sender)) {
     let is_shared = sender == Sender::Terminal
         && !(signal == Signal::HUP && nix::unistd::getsid(None) == Ok(nix::unistd::getpid()));
     if is_shared && STOPPING.contains(&signal) {
-        // The signal suspended the rest of the group. Suspend this process too, so that the shell
-        // sees a stopped job and can resume it.
+        // A stop signal such as Ctrl-Z has suspended the other processes in the group, but this
+        // process caught it. Suspend this process too, so that the shell sees a stopped job and can
+        // resume it.
         let _is_alive = kill_process(getpid(), Signal::STOP);
     }
     let Some(child) = child else { return };

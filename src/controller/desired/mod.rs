@@ -255,7 +255,7 @@ pub fn state_directory() -> PathBuf {
     absolute("XDG_STATE_HOME").unwrap_or_else(|| home().join(".local/state"))
 }
 
-/// A node, with the file and line of each value that must be unique, to report duplicates.
+/// A node, with the file and line of its IDs, address and directory, for errors about duplicates.
 struct Placed {
     node: NodeSpec,
     id_at: At,
@@ -276,7 +276,7 @@ impl Checker {
         self.problems.push(Problem { file, line, fault });
     }
 
-    /// Records a warning. It is shown once, however many hosts share it.
+    /// Records a warning. If several hosts produce the same warning, it is shown only once.
     pub(super) fn note(&mut self, (file, line): At, warning: impl std::fmt::Display) {
         self.notes.push(format!("{}:{line}: {warning}", file.display()));
     }
@@ -284,8 +284,9 @@ impl Checker {
     /// Reports unknown or misspelt variable names and group names.
     fn spelling(&mut self, tree: &Tree) {
         let ansibles: Vec<&str> = access::used().collect();
-        // Do not report variant spellings of the sidecar names, such as `paxos-sidecars`. Earlier
-        // releases allowed them, so existing inventories may use them for other purposes.
+        // Only the names for nodes are checked for misspellings. Near matches of sidecar names,
+        // such as `paxos-sidecars`, were valid in earlier releases, so inventories may use them for
+        // other purposes.
         let variables = [&VARIABLES[..], &sidecars::VARIABLES, &etcd_port::VARIABLES].concat();
         let groups = [&GROUPS[..], &[SIDECARS]].concat();
         for (name, file, line) in &tree.given {
@@ -490,8 +491,8 @@ impl Checker {
                 let fault = Fault::AddressTwice { address, first, second: second.clone() };
                 self.problem(address_at.clone(), fault);
             }
-            // Two system-wide nodes of one cluster on the same host would share a settings file,
-            // even with different data directories. So compare that file's path for such nodes.
+            // For system-wide installations, compare the settings file's path. Two such nodes of
+            // one cluster on one host would share that file, even with different data directories.
             let directory = match &node.layout {
                 Layout::Own | Layout::Image => node.data_dir.clone(),
                 Layout::System { cluster } => settings_path(cluster),
@@ -547,8 +548,8 @@ impl Checker {
             ("a learner", LEARNERS, has(|node| node.learner)),
         ];
         for (role, group, _) in roles.into_iter().filter(|(_, _, present)| !present) {
-            // Report a missing role only if there is no other error. For example, a node with an
-            // invalid proposer ID does not count as a proposer, and has already been reported.
+            // Report a missing role only if there is no other error, which could be the real cause.
+            // For example, a node with an invalid proposer ID does not count as a proposer.
             if self.problems.is_empty() {
                 self.problem(start.clone(), Fault::NoRole { role, group });
             }
@@ -575,7 +576,7 @@ impl Checker {
 /// Returns whether a host is a node, meaning that it has a node variable or is in a role group.
 ///
 /// A host that runs only a sidecar still inherits node variables such as `paxos_cluster` from the
-/// group `all`. So on a sidecar host, `paxos_id` is the only variable that counts.
+/// group `all`. So `paxos_id` is the only variable that makes a sidecar's host a node.
 fn is_ours(host: &Host) -> bool {
     let counting = if host.groups.contains(SIDECARS) { &["paxos_id"][..] } else { &VARIABLES };
     host.variables.keys().any(|name| counting.contains(&name.as_str()))

@@ -44,7 +44,7 @@ pub enum Fault {
     /// A size or nesting limit is exceeded.
     #[error("more than {max} {what}, which is the limit; split it up, or check it for a slip")]
     Limit {
-        /// The name of the items that are limited, in the plural.
+        /// What there are too many of, as a plural noun for the message.
         what: &'static str,
         max: usize,
     },
@@ -85,8 +85,8 @@ pub enum Fault {
     /// A variable has an invalid value.
     #[error("{variable} is {value:?}, but must be {wanted}")]
     Value { variable: String, value: String, wanted: &'static str },
-    /// An invalid value is ignored. This is only a warning, so that inventories written for the
-    /// first release, which accepted any value, keep working.
+    /// A warning that an invalid value is ignored. It is not an error, because the first release
+    /// accepted any value, and inventories written for that release must keep working.
     #[error("{variable} is {value:?}, which has no effect; write {wanted}")]
     NoEffect { variable: &'static str, value: String, wanted: &'static str },
     /// A setting is invalid. The message starts with the name of the variable that contains it.
@@ -117,7 +117,7 @@ pub enum Fault {
         /// The value, with replacement characters for the invalid bytes.
         value: String,
     },
-    /// An encrypted file was skipped, and may define a variable that is missing.
+    /// A required variable is missing, and may be defined in an encrypted file that was skipped.
     #[error(
         "ansible-vault encrypted this file, so it was passed over; \
          if it has {variable}, write that into a plain file"

@@ -1,10 +1,12 @@
 //! The controller's journal. Each *run* (one execution of a `paxos-ctl` command) gets a file with
 //! one JSON line per event.
 //!
-//! A step is recorded durably before it starts, so the journal shows where a killed controller
-//! stopped. `paxos-ctl resume` normally derives the remaining steps from the state of the hosts, so
-//! losing a journal loses only history. The exception is a rolling restart. A restarted node looks
-//! like any other running node, so only the journal shows which nodes are done.
+//! A step is recorded durably before it starts. If the controller is killed, the journal therefore
+//! shows which step it was executing.
+//!
+//! `paxos-ctl resume` normally derives the remaining steps from the state of the hosts, and does
+//! not need the recorded steps. The exception is a rolling restart. A restarted node looks like any
+//! other running node, so only the journal shows which nodes have been restarted.
 
 use crate::controller::host::unless_missing;
 use crate::controller::host::wait::was_cut_short;
@@ -83,8 +85,8 @@ impl Journal {
     pub fn begin(keys_dir: &Path, verb: &str, words: &[String]) -> io::Result<Journal> {
         let directory = keys_dir.join(RUNS);
         DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
-        // Make Git ignore the keys directory now. Waiting until keys are created would be too late,
-        // because a run that fails earlier would leave its journal visible to Git.
+        // Make Git ignore the keys directory now, even if it has no keys yet. Otherwise, a run that
+        // fails before it creates the keys would leave a journal that Git lists as untracked.
         ignored::hide(keys_dir).map_err(io::Error::other)?;
         let now = SystemTime::now();
         let id = id_of(now);
@@ -112,9 +114,12 @@ impl Journal {
 
     /// Records the end of the run, and its failure if there was one.
     ///
-    /// If the run succeeded, the current step is recorded as completed. The same applies after a
-    /// signal such as Ctrl-C, which normally stops a run between two steps. But if the signal
-    /// aborted a wait inside the step, the step stays incomplete.
+    /// The current step is recorded as completed in two cases:
+    ///
+    /// * The run succeeded.
+    /// * A signal such as Ctrl-C stopped the run after the step had finished. This is the usual
+    ///   effect of a signal. However, a signal can also abort a step that is waiting for something,
+    ///   and that step stays incomplete.
     pub fn end(mut self, failure: Option<&Failure>) -> io::Result<()> {
         let interrupted = failure.is_some_and(|failure| failure.code == Code::Interrupted);
         if failure.is_none() || (interrupted && !was_cut_short()) {

@@ -31,8 +31,8 @@ pub(crate) struct Record {
     pub(crate) owner: String,
     /// A checksum of the certificate and `known_hosts` that were last installed.
     pub(crate) delivered: Option<String>,
-    /// Whether the sidecar uses copies of TLS or password files from its host. `None` in records
-    /// written by version 0.3.0.
+    /// Whether TLS or password files were copied into the sidecar's directory from elsewhere on its
+    /// host. `None` in records written by version 0.3.0.
     #[serde(default)]
     pub(crate) has_copies: Option<bool>,
 }
@@ -150,7 +150,8 @@ impl Sidecar {
         }
     }
 
-    /// Reads the files, settings and users on the sidecar's host, as a plan would see them.
+    /// Reads the sidecar's installed files, settings and users from its host. These are the same
+    /// values that a deployment plan compares with the inventory.
     pub(crate) fn read_installed(
         &self,
         cluster: &Cluster,
@@ -161,8 +162,8 @@ impl Sidecar {
             return Ok(found);
         }
         // An older `paxos` binary on the host reports settings and users only if the request has a
-        // `Setup`, so retry with an empty `Setup`. This is only a fallback, because such a request
-        // also makes the host hash the sidecar's binary, which is slow.
+        // `Setup`, so retry with an empty one. The first request omits the `Setup` for speed: with
+        // a `Setup`, the host also has to hash the sidecar's binary.
         self.ask(cluster, Some(keys), Task::Look(Some(Setup::default())))
     }
 

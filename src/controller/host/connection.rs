@@ -52,8 +52,8 @@ impl Connection {
     fn way(&self, of_login: fn(&Login) -> Vec<String>) -> Option<Vec<String>> {
         match self {
             Connection::Local => None,
-            // If the ssh configuration cannot be queried, assume a direct route. The first login
-            // will then fail and report the problem.
+            // If the ssh configuration cannot be queried, assume that no proxy is needed. The error
+            // can be ignored here, because the first SSH login will fail and report it.
             Connection::Ssh(login) => {
                 login.is_behind_another().unwrap_or(false).then(|| of_login(login))
             }

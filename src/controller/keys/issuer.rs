@@ -1,9 +1,13 @@
 //! Creates a cluster's CA keys and trust bundles in `keys/CLUSTER/`. A trust bundle is the signed
 //! list of trusted CAs and revocations, and its epoch is its version number.
 //!
-//! Each step is idempotent and crash-safe. Files are written atomically, and a certificate is
-//! recorded before it is distributed. The bundle is written after the CAs that it lists. An
-//! [`Issuer`] locks the directory against other `paxos-ctl` processes.
+//! Each step is idempotent and crash-safe:
+//!
+//! * Files are written atomically.
+//! * A certificate is added to the list of issued certificates before it is distributed.
+//! * A CA's key files are written before any bundle that lists the CA.
+//!
+//! An [`Issuer`] locks the directory against other `paxos-ctl` processes.
 
 use super::files::{
     append, exists, is_vacant, make_directory, read_optional, read_public, write_text,
@@ -31,12 +35,13 @@ const ROOT: &str = "root";
 pub(crate) const ISSUED: &str = "issued";
 pub(crate) const LOCK: &str = "lock";
 
-/// The range of new serials. Older releases count up from 1 and stay below it. The upper bound
-/// keeps a serial exact in programs that read it as a floating-point number.
+/// The range of serial numbers for new certificates. The lower bound avoids collisions with older
+/// releases, which number certificates sequentially from 1. The upper bound ensures that programs
+/// can read a serial as a 64-bit float without rounding it.
 pub(super) const RANDOM_SERIALS: Range<u64> = (1 << 32)..(1 << 53);
 
-/// Returns a serial for a new certificate. It is random, because copies of the keys directory
-/// cannot share a counter.
+/// Returns a random serial number for a new certificate. A counter would not work, because two
+/// copies of the keys directory would then issue the same numbers.
 pub(super) fn new_serial() -> u64 {
     rand::rng().random_range(RANDOM_SERIALS)
 }
@@ -92,8 +97,8 @@ impl Issuer {
         }
     }
 
-    /// Signs and saves the next trust bundle. It is saved before any host receives it, so that a
-    /// run after a crash continues with the same bundle.
+    /// Signs and saves the next trust bundle. The bundle is saved before any host receives it. If
+    /// `paxos-ctl` crashes during delivery, the next run therefore delivers the same bundle.
     pub(super) fn advance(&mut self, change: impl FnOnce(&mut Bundle)) -> Result<(), KeysError> {
         let signed = self.sign_next(change)?;
         self.adopt(&signed)
@@ -119,13 +124,13 @@ impl Issuer {
         self.ensure_file(KNOWN_HOSTS, &self.keys.known_hosts()?)
     }
 
-    /// Returns the private key of the CA that signs now.
+    /// Returns the private key of the CA that currently signs the certificates for `role`.
     pub(crate) fn ca(&self, role: CaRole) -> Result<CaKey, KeysError> {
         self.signers.find(role, self.keys.signing_key(role)?)
     }
 
-    /// Writes a new certificate to `path`. The certificate is recorded first, so that it can always
-    /// be found and revoked.
+    /// Writes a new certificate to `path`. The certificate is first added to the list of issued
+    /// certificates, so that it can be found and revoked even after a crash.
     pub(super) fn save_certificate(&self, path: &Path, new: &Certificate) -> Result<(), KeysError> {
         self.archive(new, path)?;
         self.note_issued(new)?;
@@ -137,8 +142,8 @@ impl Issuer {
         let key = PublicKey::from(certificate.public_key().clone());
         let torn =
             read_optional(&path)?.is_some_and(|text| !text.is_empty() && !text.ends_with('\n'));
-        // If a crash truncated the last line, start a new line. The truncated line's certificate
-        // was never distributed.
+        // If a crash truncated the last line, start a new line. The truncated entry is not needed,
+        // because a certificate is distributed only after its line is complete.
         let line = format!(
             "{}{} {} {} {} {}\n",
             if torn { "\n" } else { "" },
@@ -190,9 +195,11 @@ impl Issuer {
     }
 }
 
-/// Creates the root key, the three CA keys and the first bundle. Existing keys are reused. They may
-/// come from an interrupted run, or from an operator who prepared passphrase-protected or ssh-agent
-/// keys. For an agent key, only the `.pub` file needs to exist.
+/// Creates the root key, the three CA keys and the first bundle.
+///
+/// Keys that already exist are reused. An interrupted run may have created them. An operator may
+/// also create them in advance, to protect them with a passphrase or to keep them in an ssh-agent.
+/// For a key in an ssh-agent, only the `.pub` file needs to exist.
 fn init(directory: &Path, cluster: &str, signers: &Signers) -> Result<(), KeysError> {
     let mut ca_keys: Vec<Ca> = Vec::new();
     for role in CaRole::ALL {

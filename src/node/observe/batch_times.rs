@@ -1,5 +1,7 @@
-//! Measures two latencies for each batch that the leader proposes: the time until it has a quorum
-//! of votes, and the time until it and all earlier slots are known to be chosen.
+//! Measures two latencies for each batch that the leader proposes:
+//!
+//! * The *phase 2 latency* ends when a quorum has voted for the batch.
+//! * The *commit latency* ends when the batch and all earlier slots are known to be chosen.
 
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::telemetry::metrics::ConsensusMetrics;
@@ -14,7 +16,7 @@ struct Batch {
     voters: Vec<NodeId>,
 }
 
-/// When the batches in flight were proposed.
+/// Tracks the proposal time and the votes of each batch in flight.
 #[derive(Debug)]
 pub(crate) struct BatchTimes {
     numbers: ConsensusMetrics,
@@ -32,7 +34,8 @@ impl BatchTimes {
         self.batches.push_back(Batch { last, proposed: now, voters: Vec::new() });
     }
 
-    /// Records an acceptor's vote for these slots, given the size of a quorum.
+    /// Records an acceptor's vote for the slots `first..=last`. When a batch reaches `quorum`
+    /// votes, records its phase 2 latency.
     pub(crate) fn voted(
         &mut self,
         acceptor: NodeId,
@@ -60,8 +63,8 @@ impl BatchTimes {
         }
     }
 
-    /// Drops all batches when leadership ends. They may still be chosen, but under another node's
-    /// ballot.
+    /// Discards all batches without recording their latencies. Called when this node stops being
+    /// the leader. The batches may still be chosen, but under another node's ballot.
     pub(crate) fn clear(&mut self) {
         self.batches.clear();
     }

@@ -10,7 +10,8 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use crate::released::v0_4::status::NodeStatus;
 
-/// The watchdog's name for the driver's event loop.
+/// The name under which the watchdog, which detects stalled loops, reports the node's main event
+/// loop.
 pub const NODE_LOOP: &str = "node";
 
 /// The watchdog's name for the async runtime that handles connections and client requests.
@@ -72,7 +73,7 @@ pub struct MemberStatus {
     pub state: PeerState,
     /// The smoothed round-trip time, if it has been measured.
     pub round_trip: Option<Duration>,
-    /// The highest slot up to which the member has reported everything as chosen, if known.
+    /// The member has reported that all slots up to this one are chosen. `None` if unknown.
     pub chosen: Option<Slot>,
     /// The last applied slot. Known only for this node, because peers do not report it.
     pub applied: Option<Slot>,
@@ -87,7 +88,8 @@ pub struct MemberStatus {
 pub struct Gossiped {
     /// The node's newest record.
     pub record: Arc<Record>,
-    /// Up, suspect or unknown, based on the latest sign of life that any node has seen.
+    /// The node's liveness: `Up`, `Suspect` or `Unknown`. It depends on how long ago any member
+    /// last saw the node alive.
     pub state: PeerState,
     /// The time since the latest sign of life.
     pub age: Duration,
@@ -102,7 +104,7 @@ pub struct HttpStatus {
     pub problem: Option<String>,
 }
 
-/// The state of the node's snapshots, and of the log after them.
+/// The state of the node's snapshots, and how far its log has been truncated.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SnapshotStatus {
     /// The last slot in the newest snapshot, or `None` if there is no snapshot.
@@ -148,6 +150,6 @@ pub struct AutopilotStatus {
     pub mode: AutopilotMode,
     /// The autopilot's last decision, with its reason.
     pub decision: String,
-    /// The age and description of the last replacement that this node made.
+    /// How long ago this node last replaced an acceptor, and a description of that replacement.
     pub last_change: Option<(Duration, String)>,
 }

@@ -1,13 +1,13 @@
 //! Initializes the log of a node whose cluster is restored from a backup.
 //!
-//! The genesis file, which defines the new cluster, refers to the backup. `paxos-ctl` copies the
-//! backup next to that file on each node with a store. The node converts the backup into its first
-//! snapshot, and records it in the log as if a peer had sent it. A node without a store needs only
-//! the genesis file.
+//! The *genesis file* defines the new cluster, and refers to the backup. On each node that stores
+//! data, `paxos-ctl` places the backup next to the genesis file. The node converts the backup into
+//! its first snapshot, and records that snapshot in the log as if a peer had sent it. A node that
+//! stores no data needs only the genesis file.
 //!
-//! A node of a restored cluster must never start with an empty log, because it would vote on slots
-//! that the other nodes already hold. The genesis file and its backup are therefore always applied
-//! together.
+//! The slots that the backup covers are already chosen. A node that started with an empty log would
+//! not know this, and would vote on those slots again. The genesis file and its backup are
+//! therefore always applied together.
 
 use super::genesis::FoundingError;
 use crate::disk::files::Storage;

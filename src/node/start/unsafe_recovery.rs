@@ -1,8 +1,10 @@
-//! Applies an unsafe recovery to the log of a node that survived the loss of the quorum. See
+//! Applies an *unsafe recovery* to this node's log. Such a recovery restarts a cluster from its
+//! surviving nodes after a permanent loss of quorum. See
 //! [`crate::paxos::members::unsafe_recovery`].
 //!
-//! The recovery file is applied durably at startup, before the node responds to any message.
-//! Applying it is idempotent, so it is safe to restart before the file has been removed.
+//! The recovery is described by a file in the data directory. The node applies the file durably at
+//! startup, before it responds to any message, and then removes the file. Applying is idempotent,
+//! so a crash before the removal is harmless.
 
 use super::genesis::{FoundingError, append, consumed, read_optional};
 use crate::disk::LogEvent;
@@ -45,9 +47,12 @@ pub fn take_up(
     consumed(&path)
 }
 
-/// Returns the records to append. This node may be unable to vote, because its log has lost
-/// promises or because it was never a voter. In that case, the first records make it a voter, with
-/// the identity that the recovery assigns to it.
+/// Returns the log records that apply the recovery.
+///
+/// The recovery may list this node as a voter although the node cannot vote at present, because it
+/// has lost promises from its log or was never a voter. The result then starts with records that
+/// make the node a voter. They use the voter generation (log ID) that the recovery assigns to the
+/// node.
 fn records(
     recovered: &Recovered<Bytes>,
     me: NodeId,

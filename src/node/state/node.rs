@@ -1,5 +1,5 @@
-//! The core state of a node: its id, its clock, its Paxos replica, and the applied state. All other
-//! components of the driver use it.
+//! The core state of a node: its ID, its clock, its Paxos replica, and the state that results from
+//! applying the log. All other components of the *driver* (the node's event loop) use it.
 //!
 //! *Replicated time* is the cluster's shared clock. It advances through the timestamps that the
 //! leader puts on log entries.
@@ -21,9 +21,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long to wait before resending a small request that may still be queued on the connection. It
-/// must be resent eventually even if the queue never empties, because the leader may have received
-/// and dropped the first copy.
+/// How long to wait before resending a small request while the connection to the leader has a
+/// backlog.
+///
+/// The first copy may still be in that backlog, so an early resend could be wasted. But the leader
+/// may also have received and dropped the first copy, so the request must be resent eventually,
+/// even if the backlog never clears.
 const QUEUED_RESEND_AFTER: Duration = Duration::from_secs(10);
 
 /// A callback that wakes the driver's event loop from any thread.
@@ -46,8 +49,8 @@ fn slot_then_wake(apply: SlotTask, wake: &Wake) -> SlotTask {
 }
 
 pub(crate) struct Node<W> {
-    /// Wakes the driver. The default does nothing, which only delays the driver until the next
-    /// tick.
+    /// Wakes the driver when background work has finished. The default callback does nothing, and
+    /// the driver then notices the result at its next tick.
     pub(crate) wake: Wake,
     id: NodeId,
     world: W,
@@ -58,8 +61,8 @@ pub(crate) struct Node<W> {
     pub(crate) applied: Applied,
     /// When the replica last sent its batched commands to the leader.
     flushed: Duration,
-    /// When this node last applied an entry that it timestamped itself, as the current leader.
-    /// Reset to `None` when it applies an entry from another ballot.
+    /// On the leader, the local time at which it last applied an entry with one of its own
+    /// timestamps. Reset to `None` when this node applies an entry from another ballot.
     stamped: Option<Duration>,
 }
 
@@ -81,9 +84,9 @@ impl<W: World> Node<W> {
         }
         let seed = world.random();
         let replica = Replica::new(Start { id, incarnation, seed, timing, recovered });
-        // A snapshot taken before this node became a learner has no rows. If the log is also
-        // truncated, the node starts without a store, keeps voting, and fetches the rows from a
-        // peer.
+        // A snapshot taken before this node became a learner has no key-value data. If the log has
+        // been truncated, the store cannot be rebuilt from the log either. The node then starts
+        // without a store, and keeps voting while it fetches the data from a peer.
         let has_rows = foundation.loaded.as_ref().is_none_or(|loaded| loaded.store.is_some());
         let keeps_store = replica.as_ref().is_some_and(|replica| {
             let is_to_keep_one = replica.configurations().newest().keeps_store(id);
@@ -115,7 +118,8 @@ impl<W: World> Node<W> {
         self.world.now()
     }
 
-    /// Returns the time on the unadjusted clock that is used to advance replicated time.
+    /// Returns the time on a monotonic clock whose rate is not adjusted by a time daemon.
+    /// Replicated time advances at the rate of this clock.
     pub(crate) fn steady(&self) -> Duration {
         self.world.steady()
     }
@@ -125,8 +129,8 @@ impl<W: World> Node<W> {
         self.applied.time(self.steady())
     }
 
-    /// Returns when this node last applied an entry that it timestamped itself, as the current
-    /// leader.
+    /// On the leader, returns the local time at which it last applied an entry with one of its own
+    /// timestamps.
     pub(crate) fn stamped(&self) -> Option<Duration> {
         self.stamped
     }
@@ -206,12 +210,13 @@ impl<W: World> Node<W> {
         self.member(id).map_or_else(|| id.to_string(), |member| member.name.clone())
     }
 
-    /// Gives the log a new voter generation (the identity under which an acceptor votes), unless it
-    /// already has a usable one.
+    /// Prepares this node to vote, by giving its log a *voter generation* unless it already has a
+    /// usable one. The generation is a random ID under which an acceptor makes its promises and
+    /// votes.
     pub(crate) fn become_voter(&mut self) {
-        // Always pick a new random generation, instead of taking it from the leader's request. A
-        // delayed request could otherwise restore an old identity on a node that has lost its log.
-        // The node would then vote without knowing the promises made under that identity.
+        // This node picks the generation itself. If the leader's request specified it, a delayed
+        // request could give a node its old generation back after it has lost its log. The node
+        // would then vote without knowing the promises that it made under that generation.
         let generation = VoterGeneration(self.random());
         if let Some((replica, effects)) = self.protocol() {
             replica.become_voter(generation, effects);
@@ -225,8 +230,8 @@ impl<W: World> Node<W> {
         member.is_some_and(|member| member.roles.learner) && self.applied.store().is_none()
     }
 
-    /// Drops the store if this node is no longer a learner, because the store would go stale. The
-    /// node then serves its clients from another node's store. Called when a new configuration
+    /// Drops the store if this node has lost the learner role, because the store would go stale.
+    /// The node then serves its clients from another node's store. Called when a new configuration
     /// takes effect.
     pub(crate) fn follow_roles(&mut self) {
         let Some(replica) = &self.replica else { return };
@@ -282,9 +287,9 @@ impl<W: World> Node<W> {
         }
     }
 
-    /// Passes the current replicated time to the replica. This must precede every step that may
-    /// propose. Otherwise an entry would get a stale timestamp, and replicated time would jump
-    /// forward at the next entry.
+    /// Passes the current replicated time to the replica, which uses it to timestamp new entries.
+    /// Call this before every replica method that may propose an entry. Otherwise that entry would
+    /// get a stale timestamp, and replicated time would jump forward at the next entry.
     fn read_clock(&mut self) {
         let (applied, has_marks) = (self.applied.slot(), self.applied.has_marks());
         let stamps = Stamps {

@@ -9,8 +9,9 @@
 //!   because the network drops large packets. The node keeps probing the connection with full-size
 //!   packets, and stops using the relay once they get through.
 //!
-//! The relay also sends the node each entry as soon as it is chosen, so a request costs one extra
-//! hop each way. Proposals and votes are never relayed, because the relay could forge them.
+//! In the other direction, the relay forwards each entry to the node as soon as the entry is
+//! chosen. A relayed request therefore takes only one extra hop to the leader, and one extra hop
+//! back. Proposals and votes are never relayed, because the relay could forge them.
 
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::effects::Effects;
@@ -19,8 +20,8 @@ use crate::paxos::message::{Statement, Value};
 use crate::paxos::replica::Replica;
 
 impl<V: Value> Replica<V> {
-    /// Returns the node to send requests to. This is the leader, which may be this node. If this
-    /// node cannot reach the leader, it is a relay that can.
+    /// Returns the node to send requests to. That is normally the leader, which may be this node
+    /// itself. If this node cannot reach the leader directly, returns the relay.
     pub fn passes_on_to(&self) -> Option<NodeId> {
         match self.election.leader() {
             _ if self.is_leading() => Some(self.id),
@@ -35,7 +36,8 @@ impl<V: Value> Replica<V> {
         self.passes_on_to().filter(|next| Some(*next) != leader)
     }
 
-    /// Returns the leader that the relay reports, while this node receives no heartbeats.
+    /// Returns the leader according to the relay. This is known only while this node receives no
+    /// heartbeats itself.
     pub(crate) fn relayed_leader(&self) -> Option<NodeId> {
         self.governing().proposer(self.election.relay()?.1.number.proposer())
     }
@@ -70,8 +72,9 @@ impl<V: Value> Replica<V> {
             && let Tail::Entries(entries) = self.learner.tail(first)
         {
             let next = Slot(first.0 + entries.len() as u64);
-            // The receiver may have a fetch in progress. `more: true` keeps it from mistaking this
-            // message for the last chunk of that fetch.
+            // `Fetched` is also the response to a `Fetch` request, where `more: false` marks the
+            // last chunk. Set `more: true`, so that a receiver with a fetch in progress does not
+            // consider that fetch finished.
             let fetched =
                 Statement::Fetched { first, entries, chosen, truncation_point, more: true };
             effects.say_to_all(self.lanes.reported.relayed.iter().copied().collect(), fetched);

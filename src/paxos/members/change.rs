@@ -100,8 +100,8 @@ pub enum MemberChange {
         /// The member's name or ID.
         name: String,
     },
-    /// Lets an acceptor vote again after it lost its log or was fenced, by registering its new
-    /// voter generation (the random ID of its log).
+    /// Lets an acceptor vote again after it lost its log or was fenced (barred from voting). The
+    /// change records the acceptor's new voter generation, which is the random ID of its log.
     Replace {
         /// The member's name or ID.
         name: String,
@@ -148,7 +148,7 @@ pub enum ChangeError {
     TooManyMembers,
     /// All proposer IDs are in use.
     TooManyProposers,
-    /// A demotion would keep a role that the member does not have.
+    /// `Demote` lists a role to keep, but the member does not have that role.
     LacksRoles(String, RoleSet),
     /// `Replace` was requested for a member that is not an acceptor.
     NoAcceptor(String),
@@ -160,7 +160,8 @@ pub enum ChangeError {
         acceptors: u16,
         /// The current sizes for phases 1 and 2.
         sizes: (u16, u16),
-        /// Sizes that work both before and after the change, which the operator should set first.
+        /// Quorum sizes that are valid both before and after the change. The operator should set
+        /// these sizes and then repeat the change.
         fitting: (u16, u16),
     },
     /// The resulting configuration would be invalid.
@@ -319,7 +320,8 @@ impl MemberChange {
             }
             MemberChange::Remove { name } => match find(newest, name) {
                 Ok(id) => _ = members.remove(&id),
-                // The previous change already removed the member.
+                // Only an earlier configuration has the member, so it has already been removed.
+                // Treat the request as a retry.
                 Err(_) if configurations.known().any(|known| find(known, name).is_ok()) => {}
                 Err(unknown) => return Err(unknown),
             },
@@ -408,9 +410,11 @@ impl MemberChange {
     }
 }
 
-/// Returns quorum sizes that are valid with both `before` and `after` acceptors, changing `phase1`
-/// as little as possible. If no such sizes exist, returns majority quorums, because those adapt
-/// automatically when the number of acceptors changes.
+/// Suggests quorum sizes that allow the number of acceptors to change from `before` to `after`.
+///
+/// It keeps `phase1`, lowered to the smaller number of acceptors if necessary, and looks for a
+/// phase 2 size that is valid for both numbers. If there is none, it returns majority quorums,
+/// because those adapt automatically when the number of acceptors changes.
 fn fitting(before: u16, after: u16, phase1: u16) -> (u16, u16) {
     let (fewest, most) = (before.min(after), before.max(after));
     let phase1 = phase1.min(fewest);
@@ -555,7 +559,8 @@ mod tests {
         let own = ProposerId::new(4).ok();
         assert_eq!((roles.acceptor, roles.proposer), (Some(VoterGeneration(104)), own));
         // Node 103 cannot use its node ID as its proposer ID, because the maximum is 99. It gets
-        // the lowest free ID. The ID of the removed node 1 is not free yet.
+        // the lowest free proposer ID, which is 0. Proposer ID 1 is not free yet, because the
+        // previous configuration still lists the removed node 1.
         let gone = MemberChange::Remove { name: "n1".to_owned() };
         configurations
             .chosen(Slot(1), made(&configurations, &add("n103", 103, "h:1")).unwrap().unwrap());
@@ -595,7 +600,8 @@ mod tests {
         }
     }
 
-    /// A change either keeps the custom quorum sizes, or fails and suggests sizes that allow it.
+    /// Adding or removing an acceptor either succeeds with the custom quorum sizes, or fails with
+    /// an error that suggests other sizes. With the suggested sizes, the change must succeed.
     #[test]
     fn sizes_that_are_named_do_for_both_numbers_of_acceptors() {
         for acceptors in 1..=7_u16 {

@@ -1,12 +1,12 @@
 //! Phase 1: a candidate collects promises until it can lead, or gives up.
 //!
-//! The candidate gives up if no quorum responds within a request timeout. It keeps waiting in two
-//! cases:
+//! The candidate normally gives up if it has no quorum of promises within a request timeout. It
+//! waits longer in two cases:
 //!
 //! * An acceptor is still writing its promise to a slow disk. The candidate finds this out by
-//!   polling the acceptor, so it needs no estimate of the disk's speed. The wait is limited,
-//!   because the disk may hang forever while another candidate could win without it. The limit
-//!   grows with each failed campaign.
+//!   polling the acceptor, so it needs no estimate of the disk's speed. This wait has a limit,
+//!   because the disk may hang forever, and another candidate might be able to win without that
+//!   acceptor. The limit grows with each failed campaign.
 //! * A link is slow, and the bytes of a promise are still arriving.
 
 use super::flight::FIRST_BYTES_MAX;
@@ -109,8 +109,9 @@ impl<V: Value> Proposer<V> {
         out.say_to_all(acceptors, statement);
     }
 
-    /// Polls the acceptors whose promises are missing, to find out whether they are writing one.
-    /// Unlike a promise, the response does not wait for the disk.
+    /// Polls the acceptors whose promises are missing, to find out whether they are still writing
+    /// them to disk. The poll is a `PreVoteRequest`, because its response reports the acceptor's
+    /// highest promise without waiting for the disk.
     pub(crate) fn ask_for_promises(
         &self,
         round: u64,
@@ -165,8 +166,10 @@ impl<V: Value> Proposer<V> {
     }
 
     /// Becomes leader if a phase-1 quorum has promised, and this node has every slot that the
-    /// promises report as chosen. If there is a quorum but slots are missing, returns the node to
-    /// fetch them from and the last missing slot.
+    /// promises report as chosen.
+    ///
+    /// Returns `Some((node, slot))` if there is a quorum but chosen slots are missing. The caller
+    /// must then fetch the entries up to `slot` from `node`.
     pub(crate) fn try_lead(
         &mut self,
         chosen: Slot,
@@ -244,8 +247,9 @@ impl<V: Value> Proposer<V> {
         if !is_quorum(governing, answers) || planted!(SlowPromiseGivenUp) {
             return Some(GivenUp::Unanswered);
         }
-        // A promise that was being written may since have been lost in transit. So each acceptor
-        // must confirm again that it is writing one, unless the promise is arriving right now.
+        // An acceptor in `under_way` may have sent its promise by now, and the message may have
+        // been lost. Remove the acceptor from the set, so that it must confirm again that it is
+        // still writing. Keep only the acceptors whose promises are arriving right now.
         let missing = preparing.missing(configurations);
         preparing.under_way.retain(|id| missing.contains(id) && is_arriving(*id));
         if !preparing.under_way.is_empty() {
@@ -263,9 +267,11 @@ impl<V: Value> Proposer<V> {
         matches!(&self.phase, Phase::Preparing(p) if p.ticks.is_multiple_of(timing.heartbeat))
     }
 
-    /// Handles the growth of the chosen prefix to `chosen`. A candidate must fetch all slots that
-    /// the promises report as chosen, so receiving such slots resets the campaign's timers. Slots
-    /// beyond those come from an older leader that is still active, and do not reset the timers.
+    /// Called when this node has learned all slots up to `chosen`.
+    ///
+    /// Before it can lead, a candidate must fetch all slots that the promises report as chosen.
+    /// Learning such a slot is progress, and resets the campaign's timers. Learning a later slot is
+    /// not progress: it only shows that an older leader is still active.
     pub(crate) fn progress(&mut self, chosen: Slot) {
         if let Phase::Preparing(preparing) = &mut self.phase
             && chosen < preparing.first_unchosen.0

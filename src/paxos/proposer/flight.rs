@@ -1,11 +1,12 @@
-//! Limits the batches and bytes that a leader has in flight.
+//! Limits the batches and bytes that a leader has in flight (its *pipeline*).
 //!
 //! Slots are applied in order, so a lease could expire while its renewal waits behind large writes.
 //! The leader therefore measures how fast a quorum accepts data, and keeps only about a second's
 //! worth in flight. The pipeline also reserves capacity for urgent commands, such as renewals.
 //!
-//! The limit does not reduce throughput. To keep links and disks busy, the data in flight need only
-//! last for one round trip and one disk sync, and the limit is several times that amount.
+//! The limit does not reduce throughput. Links and disks stay busy as long as the pipeline holds as
+//! much data as they can process during one round trip and one disk sync. The limit is several
+//! times that amount.
 
 use super::{BATCH_BYTES_MAX, BATCHES_IN_FLIGHT_MAX, Leading, Phase, Proposer};
 use crate::paxos::ballot::Slot;
@@ -13,26 +14,32 @@ use crate::paxos::lanes::BULK_BYTES;
 use crate::paxos::message::{Payload, Value};
 use crate::paxos::timing::IdleWaits;
 
-/// On high-latency links, one small batch may be sent per tick until this many are in flight. That
-/// covers an intercontinental round trip. With a lower limit, most writes would have to wait for an
-/// earlier batch to finish.
+/// The maximum number of ordinary batches in flight on high-latency links.
+///
+/// The leader may send one small batch per tick, so this limit lets it keep sending for a whole
+/// intercontinental round trip. With a lower limit, most writes would have to wait for an earlier
+/// batch to finish.
 const LONG_LINE_BATCHES_MAX: usize = 32;
 
-/// The number of additional batches that are reserved for urgent commands. This must cover all
-/// lease renewals and health probes that arrive while one large value crosses a slow link. Once the
-/// reserve is used up, a renewal may be delayed by a second large value as well.
+/// The number of additional batches that are reserved for urgent commands.
+///
+/// The reserve must suffice for all lease renewals and health probes that arrive while one large
+/// value crosses a slow link. If it ran out, the next large value could be proposed ahead of a
+/// renewal. That renewal would then wait for two large values instead of one.
 const URGENT_BATCHES_MAX: usize = 16;
 
 /// The maximum number of batches in flight, including those reserved for urgent commands.
 pub(super) const PLACES_MAX: usize = LONG_LINE_BATCHES_MAX + URGENT_BATCHES_MAX;
 
-/// The limit on bytes in flight until a large batch has been timed.
+/// The initial limit on bytes in flight. It applies until the leader has measured the throughput
+/// with a large batch.
 pub(super) const FIRST_BYTES_MAX: usize = BATCH_BYTES_MAX;
 
 /// The target time to drain the pipeline, in election timeouts: one second on a fast network.
 const FLIGHT_ELECTIONS: u32 = 4;
 
-/// On slow disks, the target time is this multiple of the timeout for a hung disk.
+/// The target time to drain the pipeline is at least this multiple of `IdleWaits::hung`, the time
+/// after which a disk counts as hung. This raises the target on slow disks.
 const FLIGHT_HANGS: u32 = 2;
 
 /// Returns the longest time that a batch should be in flight, in ticks.
@@ -84,9 +91,11 @@ impl<V: Value> Proposer<V> {
                 leading.flight_bytes_max =
                     usize::try_from(bytes).unwrap_or(usize::MAX).max(BULK_BYTES);
             }
-            // Remove the chosen commands from the queue's duplicate filter. Skip commands recovered
-            // in phase 1: they never entered the queue, so a matching filter entry belongs to a
-            // retry that is still pending.
+            // The queue remembers pending commands in order to drop duplicates. Make it forget the
+            // commands that are now chosen.
+            //
+            // Skip commands that were recovered in phase 1, because they never went through the
+            // queue. If the queue remembers such a command, it holds a retry that is still pending.
             for (slot, entry) in (batch.first.0..).map(Slot).zip(batch.entries) {
                 if let Payload::Command(command) = &entry.payload
                     && slot > leading.first_noop

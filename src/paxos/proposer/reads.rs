@@ -15,8 +15,8 @@ use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::depths::Depth;
 
 /// The maximum number of read requests waiting at the leader. Each node sends one request for all
-/// of its clients' reads, so the limit is far above normal use. Further requests are dropped and
-/// retried.
+/// of its clients' reads, so the limit is far above normal use. The leader drops requests beyond
+/// the limit, and their senders retry.
 const READERS_MAX: usize = 4096;
 
 /// A read request, with the route for its response.
@@ -45,7 +45,8 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    /// Queues a read for the next round. A read must never join the round in progress.
+    /// Queues a read for the next round. A read must never join the round in progress, because that
+    /// round's read index may miss writes that completed before the read arrived.
     pub(crate) fn push(&mut self, reader: Reader) {
         if planted!(ReadJoinsRound)
             && let Some(round) = &mut self.under_way
@@ -56,8 +57,8 @@ impl Reads {
         }
     }
 
-    /// Returns the number of readers and its limit. The limit is doubled because the readers of an
-    /// aborted round rejoin the queue.
+    /// Returns the current number of readers, and the maximum possible number. The maximum is twice
+    /// `READERS_MAX`, because the readers of an aborted round rejoin the queue even if it is full.
     pub(crate) fn depth(&self) -> Depth {
         let under_way = self.under_way.as_ref().map_or(0, |round| round.readers.len());
         Depth::new("readers waiting", self.waiting.len() + under_way, 2 * READERS_MAX)

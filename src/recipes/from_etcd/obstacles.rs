@@ -74,7 +74,8 @@ impl Installation {
         all.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()).chain(raised).collect()
     }
 
-    /// Completes the output of a dry run by appending the obstacles, the users and the inventory.
+    /// Builds the output of `paxos import --dry-run`. It starts with the summary in `fields` and
+    /// `line`, and adds the obstacles, etcd's users, and a suggested inventory for the deployment.
     pub(super) fn report(self, fields: Fields, line: String, version: Option<u16>) -> Answer {
         let obstacles = self.obstacles(version);
         let inventory =

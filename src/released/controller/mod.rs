@@ -1,5 +1,5 @@
-//! Backward compatibility for the `controller` module: its released module paths, and the released
-//! versions of types that have since been extended.
+//! Backward compatibility for the `controller` module. This keeps the module paths of earlier
+//! releases working. It also keeps the old definitions of types that have been extended since.
 
 pub mod agent_call;
 mod calls;

@@ -71,9 +71,11 @@ pub trait Reads: Send + Sync + 'static {
     fn get(&self, key: &Bytes)
     -> impl Future<Output = Result<Option<Record>, RequestError>> + Send;
 
-    /// Returns, in key order, a page of the records whose keys start with `prefix` and sort after
-    /// `after`. The page has at most `limit` records, and fewer if they are large, but is empty
-    /// only if no key matches. Values may be omitted if `keys_only` is set.
+    /// Returns a page of records in key order. It contains only keys that start with `prefix` and
+    /// sort after `after`.
+    ///
+    /// The page has at most `limit` records. It may have fewer if the records are large, but it has
+    /// at least one if any key matches. Values may be omitted if `keys_only` is set.
     fn list(
         &self,
         prefix: &Bytes,
@@ -82,8 +84,8 @@ pub trait Reads: Send + Sync + 'static {
         keys_only: bool,
     ) -> impl Future<Output = Result<Found, RequestError>> + Send;
 
-    /// Identifies the store and the point in time that the view shows. Returns `None` if the view's
-    /// data is not in this node's memory.
+    /// Returns which store the view was taken from, and at which point in time. Returns `None` if
+    /// the view's data is not in this node's memory.
     fn origin(&self) -> Option<ViewOrigin> {
         None
     }

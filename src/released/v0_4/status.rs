@@ -1,5 +1,5 @@
-//! The version 0.4 `NodeStatus`, and the types that publish and read it. This version lacks the
-//! newer fields for readiness and leader placement.
+//! The version 0.4 `NodeStatus`, and the types that publish and read it. This version lacks newer
+//! fields, such as the node's readiness and the reason why the current leader was selected.
 //!
 //! The node's event loop publishes the status periodically. A few fields are filled in later, when
 //! the status is read.
@@ -158,8 +158,9 @@ impl NodeStatus {
         self.today().lag()
     }
 
-    /// Updates the status with the current time (on the node's clock) and the currently stalled
-    /// loops.
+    /// Brings a published status up to date when it is read. Recomputes `age` and `uptime` from
+    /// `now`, which is a time on the node's clock, and adds the loops that the watchdog has found
+    /// `stalled`.
     pub fn seen(self, now: Duration, stalled: Vec<Stall>) -> NodeStatus {
         new::NodeStatus::from(self).seen(now, stalled).into()
     }

@@ -4,12 +4,13 @@
 //! Otherwise a client could see the empty store and act on it. For example, Patroni (a PostgreSQL
 //! failover manager) would bootstrap a new database.
 //!
-//! The sidecar takes over the port on which clients reached etcd, and etcd must leave that port
-//! before the import. If etcd stays, clients can make writes that the import misses. Such an import
-//! is called stale, and is never served. The sidecar detects it in two ways:
+//! The sidecar takes over the port on which clients reached etcd. etcd must stop listening on that
+//! port before the import, or clients could make writes that the import misses. An import that
+//! completed while etcd still had the port is called *stale*. The sidecar ignores stale imports and
+//! keeps waiting. It detects them in two ways:
 //!
-//! * Each import records the addresses on which etcd was serving. It is stale if they include the
-//!   sidecar's own address.
+//! * Each import records the addresses on which etcd was serving. The import is stale if the
+//!   sidecar's own address is among them.
 //! * The sidecar polls its port. If etcd is still listening there, every import that is already
 //!   complete is stale.
 
@@ -41,7 +42,8 @@ const STALE: &str = "the import in the store was complete while etcd had this po
                      moved. If clients already write through other sidecars, delete nothing, and \
                      start this sidecar without --etcd-await-import";
 
-/// The imports that were complete when the sidecar last saw etcd on one of its ports.
+/// The stale imports: those that were already complete when the sidecar last found etcd listening
+/// on one of the sidecar's ports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum Stale {
     /// The sidecar saw etcd, but has not yet received the list of imports from the cluster. Every
@@ -59,8 +61,9 @@ impl Stale {
     fn after(&self, complete: &[String], sees_etcd: bool) -> Stale {
         match self {
             Stale::Known(stale) if !sees_etcd => {
-                // Imports by older versions have no unique ID. Forget such an import once it is
-                // deleted, or a new import from the same addresses would also count as stale.
+                // An import by an older version has no unique ID, so it looks the same as a later
+                // import from the same addresses. Remove it from the stale list once it has been
+                // deleted from the store. Otherwise the later import would also count as stale.
                 let kept = stale.iter().filter(|it| serving::has_id(it) || complete.contains(it));
                 Stale::Known(kept.cloned().collect())
             }
@@ -82,8 +85,9 @@ fn state_directory() -> Option<PathBuf> {
     std::env::split_paths(&list).find(|path| path.is_absolute())
 }
 
-/// Keeps the stale imports in a file, so that they stay stale if the sidecar restarts after etcd
-/// has left the port. The file is in the [`state_directory`], or else next to one of the sockets.
+/// Saves the list of stale imports in a file. Without the file, a sidecar that restarts after etcd
+/// has left the port would forget that these imports are stale. The file is in the
+/// [`state_directory`], or else next to one of the sockets.
 pub(super) struct StaleImports {
     stale: Stale,
     file: Option<PathBuf>,
@@ -175,9 +179,9 @@ impl Etcd {
 
     /// Polls until the import is complete or the sidecar stops.
     ///
-    /// The sidecar never serves a revision older than one that it has seen, and the last poll
-    /// returns a revision that includes the import. Even a read from a lagging node therefore
-    /// cannot return the state from before the import.
+    /// Afterwards, clients cannot see the state from before the import, even if a read goes to a
+    /// lagging node. The last poll returns a revision that includes the import, and the sidecar
+    /// never serves a revision older than one that it has already seen.
     pub(super) async fn await_import(
         self: Arc<Etcd>,
         AwaitedImport { prefix }: AwaitedImport,
@@ -226,8 +230,8 @@ impl Etcd {
 mod tests {
     use super::*;
 
-    /// etcd holds the port for the first few polls, and each poll finds either a new import or the
-    /// previous one. The test tries every combination.
+    /// Simulates a series of polls, with etcd listening on the port during the first few. Each poll
+    /// finds either a new import or the same import as before. The test tries every such sequence.
     #[test]
     fn an_import_is_stale_exactly_if_etcd_was_seen_after_it() {
         const POLLS: u32 = 6;

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use std::ops::Bound;
 
 impl ImportSize {
-    /// Adds `item` to the totals. `has_new_lease` is true if it is the first key with its lease.
+    /// Adds `item` to the totals. `has_new_lease` is true if the item has a lease that has not been
+    /// counted yet.
     pub(crate) fn add(&mut self, item: &Item, has_new_lease: bool) {
         self.keys += 1;
         self.bytes += (item.key.len() + KEY_VALUE_BYTES + item.value.len()) as u64
@@ -60,11 +61,13 @@ fn record_key(prefix: &[u8]) -> Bytes {
     [&IMPORTED_KEY[..], prefix].concat().into()
 }
 
-/// The maximum number of sources in a response, which limits it to a megabyte.
+/// The maximum number of imports whose source addresses are listed in one response. This keeps the
+/// response within a megabyte.
 const SOURCES_MAX: usize = 256;
 
-/// Returns the source addresses of each completed import of `prefix`, or of any prefix if it is
-/// `None`. An element is empty if the import recorded no addresses.
+/// Returns one element for each completed import: the addresses of the store that it was copied
+/// from. The element is empty if the import recorded no addresses. If `prefix` is given, only the
+/// import of that prefix is considered.
 pub(in crate::store) fn sources(rows: &impl ReadEngine, prefix: Option<&[u8]>) -> Vec<Bytes> {
     let start = record_key(prefix.unwrap_or_default());
     let fits = |key: &[u8]| if prefix.is_some() { key == start } else { key.starts_with(&start) };
@@ -105,8 +108,10 @@ impl<E: Engine> Writer<'_, E> {
         self.put(Space::Meta, &record_key(prefix), &row);
     }
 
-    /// Deletes the completion records under `prefix`. If the record of a trial import outlived its
-    /// keys, the real import could later appear complete when it is not.
+    /// Deletes the records that mark imports under `prefix` as complete.
+    ///
+    /// An operator may run a trial import and then delete its keys. If the trial's record remained,
+    /// the real import would appear complete as soon as it had written its first key.
     pub(in crate::store) fn drop_import_records(&mut self, prefix: &[u8]) {
         let records = KeyRange::Prefix(record_key(prefix));
         self.drain(Space::Meta, &records, |writer, key, _| writer.delete(Space::Meta, key));

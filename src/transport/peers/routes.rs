@@ -33,15 +33,19 @@ use tokio::time::Instant;
 /// and a line `name ID NAME` for each node that has a Paxos role.
 pub(crate) const ADDRESSES: &str = "addresses";
 
-/// The timeout for a trial login, which tests whether a node is reachable. It is shorter than the
-/// default client timeout, so that a waiting client learns why its request failed.
+/// The timeout for a *trial login*, which tests whether a node is reachable.
+///
+/// A client's request may be waiting for the result. This timeout is shorter than the default
+/// request timeout, so that the client is told that the node is unreachable instead of just timing
+/// out.
 const TRIAL_LIMIT: Duration = Duration::from_secs(3);
 
 /// How long the result of a trial login is cached. The time is short so that a cached failure does
 /// not hide a node that an operator has just started.
 const TRIAL_COUNTS: Duration = Duration::from_secs(1);
 
-/// How long to wait for a dial before the address of the peer's last login is tried in parallel.
+/// If a dial has not succeeded after this long, a second dial starts in parallel. It goes to the IP
+/// address from which the peer last logged in to this node.
 const SOURCE_AFTER: Duration = Duration::from_millis(250);
 
 /// The limit on concurrent trial logins. It exceeds the number of acceptors in a cluster. Further
@@ -67,15 +71,17 @@ pub(crate) struct Routes {
     /// The peer addresses from the settings, and the path of [`ADDRESSES`].
     hints: OnceLock<(Vec<PeerAddress>, PathBuf)>,
     last_addresses: OnceLock<Arc<LastAddresses>>,
-    /// The address of each consensus link that is up and was dialled directly.
+    /// For each peer, the address of the open connection that carries consensus messages. Only
+    /// connections that this node dialled directly are included.
     pub(super) linked: watch::Sender<BTreeMap<NodeId, String>>,
     /// The peers that were last reached by a call-back, in which the peer opens the TCP connection
     /// at this node's request.
     called_back: Mutex<BTreeSet<NodeId>>,
     /// When each trial login finished and whether it succeeded, or `None` while it is running.
     trials: Mutex<Trials>,
-    /// The IP address from which each peer last logged in. Each lane (class of traffic) has its own
-    /// copy, which it clears after trying the address.
+    /// The IP address from which each peer last logged in. This node has a separate connection to
+    /// the peer for each lane (class of traffic), and each should try the address once. The address
+    /// is therefore stored per lane, and cleared when that lane has tried it.
     sources: Mutex<BTreeMap<NodeId, [Option<IpAddr>; Lane::ALL.len()]>>,
 }
 
@@ -174,9 +180,10 @@ impl Routes {
     }
 }
 
-/// Dials the peer's configured port at the IP address from which it last logged in, at most once
-/// per login. Returns the link and its address. This finds a peer that has moved while DNS caches
-/// still return its old address.
+/// Dials the IP address from which the peer last logged in, using the peer's configured port.
+/// Returns the link and its address. The address is tried only once after each login by the peer.
+///
+/// This finds a peer that has moved while DNS caches still return its old address.
 pub(super) async fn at_source(
     context: &LinkContext,
     peer: &PeerAddress,
@@ -191,15 +198,16 @@ pub(super) async fn at_source(
     }
     let there = PeerAddress { address, ..peer.clone() };
     let link = context.open(&there, ways, lane.subsystem(), &context.settings.load_full()).await;
-    // Clear the address only after the attempt, because this future may be cancelled during the
-    // dial.
+    // Clear the address only after the dial has finished. If this future is cancelled during the
+    // dial, the address is then still available for the next attempt.
     if let Some(lanes) = locked(sources).get_mut(&peer.id) {
         lanes[lane as usize].take_if(|known| *known == source);
     }
     Some((link.ok()?, there.address))
 }
 
-/// Retries [`at_source`] until it succeeds. It runs in parallel with a slow dial.
+/// Retries [`at_source`] until it succeeds. The caller runs this in parallel with the regular dial,
+/// in case that dial is slow.
 pub(super) async fn until_at_source(
     context: &LinkContext,
     peer: &PeerAddress,

@@ -14,27 +14,27 @@
 //!
 //! # The saved bundle
 //!
-//! The node saves the whole bundle so that it can still start when the keys directory is outdated.
-//! If it saved only the epoch, it would have to refuse to start.
+//! Saving only the epoch would be enough to detect an outdated keys directory. But the node would
+//! then have no current bundle, and could not start. It therefore saves the whole bundle.
 //!
 //! A bundle is saved before it is activated, so a crash cannot lose an active bundle. If the node
 //! crashes before saving a delivered bundle, it finds that bundle in the keys directory again. A
 //! saved bundle that is damaged or has no valid signature is ignored with a warning. If the disk is
-//! too full to save a bundle, the node logs a warning and activates it anyway, so revocations still
-//! take effect.
+//! too full to save a bundle, the node logs a warning and activates the bundle anyway, so
+//! revocations still take effect.
 //!
 //! # Trusted root keys
 //!
 //! * A bundle from the log is verified with the root keys listed in the active bundle. The root key
 //!   can therefore be rotated just by publishing bundles.
-//! * The bundle in the keys directory is verified with the root key in that directory. That key
-//!   must have been there at startup, or be listed in the active bundle. Switching to any other
-//!   root key requires a restart.
-//! * The saved bundle is verified with the root keys that it lists itself. This only proves that
-//!   the file is intact, which is enough: an attacker who could replace the file could also replace
-//!   the node's keys.
-//! * A root key that the newest bundle revokes is never trusted. If such a key reappears, it came
-//!   from an outdated copy of the cluster's keys.
+//! * The bundle in the keys directory is verified with the root key in that directory. A reload
+//!   accepts that key only if it is unchanged since startup, or is listed in the active bundle.
+//!   Switching to any other root key requires a restart.
+//! * The saved bundle is verified with the root keys listed in the saved bundle itself. This
+//!   detects corruption, but not forgery. That is enough, because an attacker who could replace the
+//!   file could also replace the node's keys.
+//! * A root key that the newest bundle revokes is never trusted. If such a key reappears in the
+//!   keys directory, it was delivered from an outdated copy of the cluster's keys.
 
 use super::bundle::{Replay, fingerprint};
 use super::certify::write_file;
@@ -67,7 +67,7 @@ pub enum ReloadError {
     /// A file cannot be used.
     #[error(transparent)]
     Files(#[from] TrustError),
-    /// The bundle may not replace the active bundle, for example because it is older.
+    /// The bundle is not allowed to replace the active bundle, for example because it is older.
     #[error("{path}: {source}")]
     Replay {
         /// The file.
@@ -267,8 +267,8 @@ impl Keyring {
         keep(&self.kept, &signed);
         let before = self.keys.load_full();
         let (keys, early) = last_valid::choose(directory, keys, Some(&before), SystemTime::now());
-        // Install the keys before the bundle. The new bundle may close connections, and their
-        // immediate redials must use the new keys.
+        // Install the keys before the bundle. Activating the bundle may close connections to peers.
+        // This node then redials them at once, and must already use the new keys.
         show_expiry(&self.expiry, &keys);
         self.keys.store(Arc::new(keys));
         self.believe(trust, signed);
@@ -281,13 +281,14 @@ impl Keyring {
     }
 
     /// Activates a bundle from the log if it is newer than the active bundle. The keys directory is
-    /// not read, because a delivery may be in progress. Like [`Keyring::reload`], this does
-    /// blocking file I/O.
+    /// not read, because `paxos-ctl` may be in the middle of writing to it. Like
+    /// [`Keyring::reload`], this does blocking file I/O.
     pub fn take_published(&self, published: Published) {
         let _turn = self.turn();
         let Published { bundle, signed } = published;
         let active = self.trust.load();
-        // Check again, because a reload may have activated a newer bundle in the meantime.
+        // The bundle was checked when it was read from the log. Check it again, because a reload
+        // may have activated a newer bundle since then.
         if bundle.epoch <= active.epoch() || active.trust_bundle().may_become(&bundle).is_err() {
             return;
         }

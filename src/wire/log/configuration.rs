@@ -1,7 +1,8 @@
-//! The binary encoding of configurations (members and quorum sizes) and of the genesis, which holds
-//! the cluster's id and initial configuration.
+//! The binary encoding of configurations (members and quorum sizes) and of the *genesis*, which
+//! holds the cluster's ID and initial configuration.
 //!
-//! Decoding validates each configuration again, and rejects it if its quorums might not intersect.
+//! The decoder does not assume that an encoded configuration is valid. For example, it rejects
+//! quorum sizes with which a phase 1 quorum and a phase 2 quorum might not intersect.
 
 use crate::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};

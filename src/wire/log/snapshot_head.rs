@@ -11,11 +11,11 @@ const HEAD: &str = "snapshot's head";
 /// The format version. There is only one so far.
 const VERSION: u8 = 1;
 
-/// The kind byte of a regularly scheduled snapshot or a backup.
+/// The type tag in the header of a regularly scheduled snapshot or a backup.
 const DUE: u8 = 0;
 
-/// The kind byte of an unscheduled snapshot, which replaces a damaged snapshot. Its header also
-/// holds `FileHead::counted`.
+/// The type tag in the header of an unscheduled snapshot, which a node takes to replace a damaged
+/// one. This type of header has the additional field `FileHead::counted`.
 const EXTRA: u8 = 1;
 
 /// The header of a snapshot file.
@@ -32,8 +32,9 @@ pub struct FileHead {
     pub has_store: bool,
     /// The snapshot's position in the log.
     pub point: SnapshotPoint,
-    /// Normally 0. In an unscheduled snapshot, this is the total size in bytes of the log entries
-    /// since the last scheduled snapshot.
+    /// The total size in bytes of the log entries since the last scheduled snapshot. A node that
+    /// loads this snapshot needs the value to know when the next snapshot is due. It is 0 except in
+    /// an unscheduled snapshot.
     pub counted: u64,
 }
 

@@ -1,8 +1,9 @@
 //! The encoding of the peer messages that help to choose a good leader in a cluster that spans
 //! several sites. They measure round-trip times, and report why leadership was transferred.
 //!
-//! These messages require version 6 of the peer protocol. Version 7 extends `Distances` and
-//! `Placed` with a second layout, which is encoded as `(original fields, new fields)`.
+//! These messages require version 6 of the peer protocol. Version 7 adds fields to `Distances` and
+//! `Placed`. These two messages therefore have an original layout and an extended layout, which is
+//! encoded as `(original fields, new fields)`.
 
 use crate::paxos::ballot::{Ballot, NodeId};
 use crate::wire::frame::HEALTH_PROTOCOL;
@@ -15,11 +16,12 @@ use std::time::Duration;
 
 const WHAT: &str = "message about sites";
 
-/// The format versions of the first and the second layout.
+/// The version bytes of the original layout and the extended layout.
 const VERSION: u8 = 1;
 const EXTENDED_VERSION: u8 = 2;
 
-/// The range of kind bytes that this module decodes. Kinds must be unique among all peer messages.
+/// The range of *kinds* (message type tags) that this module decodes. Kinds must be unique among
+/// all peer messages.
 pub(super) const FIRST_KIND: u8 = SURVEY;
 pub(super) const LAST_KIND: u8 = RELAYED;
 const SURVEY: u8 = 84;
@@ -33,7 +35,7 @@ const RELAYED: u8 = 89;
 /// proposer, and a cluster has at most 100 proposers.
 const ROUND_TRIPS_MAX: usize = 100;
 
-/// A message about round-trip times or leader placement.
+/// A message that measures round-trip times, or explains why the current leader was selected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SiteMessage {
@@ -75,22 +77,23 @@ pub(crate) enum Basis {
     Estimated = 0,
     /// Real requests were timed in the minutes before and after the transfer.
     Measured = 1,
-    /// Real requests were timed before and after an earlier transfer. That transfer made requests
-    /// slower, and the current transfer reverts it.
+    /// This transfer reverts an earlier transfer that made requests slower. The latencies were
+    /// measured on real requests before and after that earlier transfer.
     MovedBack = 2,
 }
 
-/// The measured latency of the same kinds of requests under the previous and the current leader.
+/// Compares the measured request latency under the previous leader (`before`) and the current
+/// leader (`after`). Both values cover the same kinds of requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Comparison {
-    /// The number of requests in the last minute under the previous leader.
+    /// The number of requests during the final minute of the previous leader's term.
     pub(crate) requests: u64,
     pub(crate) before: Duration,
     pub(crate) after: Duration,
 }
 
-/// Explains why leadership was transferred to the leader with this `ballot`. The node that
-/// initiated the transfer sends this to the new leader, which broadcasts it.
+/// Explains why leadership was transferred. `ballot` is the new leader's ballot. The node that
+/// initiated the transfer sends this message to the new leader, which broadcasts it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Placed {
     pub(crate) ballot: Ballot,
@@ -102,7 +105,8 @@ pub struct Placed {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Distances {
     pub(crate) round_trips: BTreeMap<NodeId, Duration>,
-    /// The number of writes since the previous survey. `reads` counts linearizable reads likewise.
+    /// The number of writes since the previous survey. The next field, `reads`, is the number of
+    /// linearizable reads in the same period.
     pub(crate) writes: u64,
     pub(crate) reads: u64,
     /// Whether the node stepped down as leader because of slow links, and has not measured an
@@ -134,7 +138,8 @@ fn checked_times(times: WireTimes) -> Result<BTreeMap<NodeId, Duration>, DecodeE
     Ok(times.into_iter().map(|(id, it)| (NodeId(id), time(it))).collect())
 }
 
-/// The fields of [`Distances`] in order, split into those of the first and the second layout.
+/// The encoded form of [`Distances`]: a tuple of the original fields, and a tuple of the fields
+/// that the extended layout adds.
 type WireDistances = ((WireTimes, u64, u64, bool), (WireTimes, Option<(u64, u32, u32)>));
 
 fn wire_distances(it: &Distances) -> WireDistances {
@@ -154,7 +159,8 @@ fn checked_distances(fields: WireDistances) -> Result<Distances, DecodeError> {
     Ok(Distances { round_trips, writes, reads, has_slow_lines, tail_round_trips, comparison })
 }
 
-/// Encodes both parts of `fields`, or only the first part for an older peer.
+/// Encodes `fields`, which is the pair `(original fields, new fields)`. The new fields are omitted
+/// if the peer's `protocol` version is too old for them.
 fn encode_parts(
     kind: u8,
     fields: &(impl Serialize, impl Serialize),

@@ -26,10 +26,12 @@ pub(crate) enum PlacementReason {
         from: String,
         before_seconds: f64,
         after_seconds: f64,
-        /// Whether the times are measured request latencies, and not estimated network delays.
+        /// True if `before_seconds` and `after_seconds` are measured request latencies. False if
+        /// they are estimated network delays.
         #[serde(default)]
         measured: bool,
-        /// Whether this transfer reverted a move that made requests slower.
+        /// Whether this leadership transfer reverted an earlier transfer that had made requests
+        /// slower.
         #[serde(default)]
         moved_back: bool,
     },

@@ -336,7 +336,8 @@ fn refusals() {
     }
 }
 
-/// Commands from etcdctl, consul, zkCli, redis-cli and the shell get a hint with our equivalent.
+/// If a user types a command of etcdctl, consul, zkCli, redis-cli or the shell, the error's hint
+/// shows the equivalent `paxos` command.
 #[test]
 fn words_of_other_tools_are_answered_with_ours() {
     for (line, hint) in [

@@ -1,9 +1,11 @@
-//! Safety checks for `destroy`. The inventory must describe the cluster whose keys will be deleted,
-//! and its data directories must not hold another cluster's data.
+//! Safety checks for `paxos-ctl destroy`, which deletes a cluster's data and keys. The inventory
+//! must describe the cluster that the keys belong to. The data directories in the inventory must
+//! not hold another cluster's data.
 //!
-//! A definite mismatch is an error. If a host cannot be inspected, or has a cluster with the same
-//! name but different keys, the operator must confirm with `--confirm NAME:MARK`. The mark is a
-//! short fingerprint of the root key.
+//! A definite mismatch is an error. In doubtful cases, the operator must confirm with
+//! `--confirm NAME:MARK`, where the *mark* is a short fingerprint of the root key. A case is
+//! doubtful if a host cannot be inspected, or if it holds a cluster with the same name but
+//! different keys.
 
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::observe::client::ASK_LIMIT;
@@ -21,12 +23,15 @@ use crate::wire::error::{Code, Failure};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 
-/// Length of the mark. Eight hex digits are too many to be typed by accident.
+/// The length of the mark in bytes. It is shown as eight hex digits, so an operator cannot enter
+/// the correct mark by accident.
 const MARK_BYTES: usize = 4;
 
-/// Checks that the inventory describes this cluster. Returns the nodes that `destroy` will leave
-/// behind because the inventory does not locate them. These are former members and, if the operator
-/// confirmed with the mark, current members.
+/// Checks that the inventory describes this cluster.
+///
+/// Returns the nodes that `destroy` will not remove, because they may exist at a location that is
+/// not in the inventory. Such nodes are normally former members. If a current member is among them,
+/// the operator must have confirmed with the mark.
 pub(crate) fn must_be_meant(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>, Failure> {
     let remembered = remembered_members(cluster);
     let members = reported_members(cluster).unwrap_or_else(|| remembered.clone());
@@ -37,7 +42,7 @@ pub(crate) fn must_be_meant(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>,
     let mut former: Vec<Stray> =
         in_parallel(&others, |name| stray(cluster, name, None)).into_iter().flatten().collect();
     if members.is_empty() {
-        // The membership is unknown, so treat every recorded node as a current member.
+        // The membership is unknown, so treat every node in the keys directory as a current member.
         strays.append(&mut former);
     }
     if strays.iter().any(Stray::is_certain) {
@@ -51,7 +56,8 @@ pub(crate) fn must_be_meant(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>,
 /// Returns the members that the running nodes report, except members that never got a certificate.
 fn reported_members(cluster: &Cluster) -> Option<Vec<KnownMember>> {
     let answers = cluster.node_client().ok()?.ask_all(&cluster.contacts(), ASK_LIMIT);
-    // A node without a leader may have missed changes.
+    // Ignore the report of a node that has no leader, because it may have missed membership
+    // changes.
     let status = newest(&answers).filter(|status| status.leader.is_some())?;
     let mut members = KnownMembers::from(status).members;
     members.retain(|member| cluster.keys_dir.join("nodes").join(&member.name).is_dir());
@@ -107,7 +113,8 @@ fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<
     let (name, nodes) = (&cluster.topology.cluster, &cluster.topology.nodes);
     let owners = in_parallel(nodes, |node| owner(cluster, &NodePaths::of(node)));
     let (mut foreign, mut roots, mut runs) = (Vec::new(), BTreeSet::new(), false);
-    // Skip hosts that cannot be inspected. They make `destroy` fail at a later step.
+    // Hosts that cannot be inspected can be skipped here, because a later step of `destroy` will
+    // fail on them.
     for (node, (found, owner)) in nodes.iter().zip(owners).filter_map(|(n, o)| Some((n, o.ok()?))) {
         match owner {
             Owner::OtherCluster(other) => {

@@ -1,5 +1,5 @@
-//! Stops, starts and restarts the sidecars that an operator names as `sidecar@HOST`. They keep
-//! their installed binary and settings.
+//! Stops, starts and restarts sidecars, which an operator specifies as `sidecar@HOST` on the
+//! command line. These commands do not change a sidecar's installed binary or settings.
 
 use super::sidecars::RECONNECT_PAUSE;
 use crate::controller::apply::nodes::exclusive::Exclusive;
@@ -39,7 +39,8 @@ pub(crate) fn is_sidecar(name: &str) -> bool {
     name.starts_with(&key_name(""))
 }
 
-/// Inspects a sidecar. Fails unless it is installed with a binary that can stop and start it.
+/// Inspects a sidecar. Fails if the sidecar is not installed, or if its `paxos` binary is too old
+/// to support the stop and start requests.
 fn inspect(
     cluster: &Cluster,
     keys: Option<&ClusterKeys>,

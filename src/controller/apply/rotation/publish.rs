@@ -1,14 +1,15 @@
 //! Writes the newest trust bundle (the signed list of trusted CAs and revocations) to the
 //! replicated log. Nodes can then receive it even if `paxos-ctl` cannot reach their hosts.
 //!
-//! This is a best-effort fallback. It needs a quorum and a valid operator certificate, and misses
-//! nodes that are partitioned from their peers. An unreachable node is therefore still reported as
-//! not updated, and a failure to publish is only a warning.
+//! Publishing is only a best-effort fallback for delivering the bundle to each host. It needs a
+//! quorum and a valid operator certificate, and it does not reach nodes that are partitioned from
+//! their peers. `paxos-ctl` therefore still reports a node on an unreachable host as not updated. A
+//! failure to publish is only a warning.
 //!
 //! A published bundle takes effect on all nodes at once. A CA rotation must remove the old CA from
 //! one node at a time, so it publishes only after it has updated the last node. A revocation is
-//! urgent, and is published even in the middle of a rotation. In that case the remaining nodes all
-//! drop the old CA together, and reconnect.
+//! urgent, and is published even in the middle of a rotation. The nodes that the rotation has not
+//! updated yet then all stop trusting the old CA at the same time, and have to reconnect.
 
 use super::commands::KeyManager;
 use super::delivery::Delivered;
@@ -19,7 +20,8 @@ use crate::controller::keys::ClusterKeys;
 use crate::wire::error::Failure;
 
 impl KeyManager<'_> {
-    /// Asks a node to write its active bundle to the log, unless the log already has it.
+    /// Asks a node to write the trust bundle that it is using to the log, unless the log already
+    /// contains that bundle.
     pub(crate) fn publish(
         &self,
         keys: &ClusterKeys,

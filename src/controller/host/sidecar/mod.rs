@@ -1,13 +1,14 @@
 //! Manages a sidecar on its host.
 //!
-//! To the cluster, a sidecar is an ordinary client whose certificate is kept in the controller's
-//! `people/` directory. So its certificate is listed, revoked and reissued after a CA rotation like
-//! any other client's.
+//! To the cluster, a sidecar is an ordinary client. Its certificate is kept in the controller's
+//! `people/` directory, and is managed like any other client certificate: it can be listed and
+//! revoked, and a CA rotation reissues it.
 //!
 //! * `call` defines the controller's requests, and `actions` executes them.
 //! * `paths` defines the locations of the sidecar's files.
 //! * `service` starts and stops the process, in the same way as for a node.
-//! * `copies` installs TLS files and passwords, and `client_cas` checks the CAs among them.
+//! * `copies` installs TLS files and passwords.
+//! * `client_cas` checks the CA file with which the sidecar verifies TLS clients.
 //! * `report` queries the state of a running sidecar.
 //!
 //! A sidecar's private key and access token never leave its host. A sidecar that belongs to another

@@ -1,10 +1,13 @@
 //! Limits the number of open connections on a listener. Each connection holds a permit, and the
 //! limit can be changed at run time.
 //!
-//! At the limit, a new connection evicts the connection that has been idle longest, and waits only
-//! if none is idle. Clients that hold idle connections therefore cannot lock others out. A
-//! connection can be given a grace period before it counts as idle, because its client may already
-//! have sent a request that has not arrived yet.
+//! At the limit, a new connection evicts the connection that has been idle longest. The new
+//! connection has to wait only if no connection is idle. Clients that hold idle connections
+//! therefore cannot lock others out.
+//!
+//! A connection may look idle while a request is already on its way from the client. To protect
+//! such requests, a connection can be given a *grace period* that must pass before it counts as
+//! idle.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -37,8 +40,9 @@ struct OpenConnections {
 
 #[derive(Debug)]
 struct Open {
-    /// The end of the grace period, with a sequence number to break ties. `None` while the
-    /// connection is busy.
+    /// The time from which the connection counts as idle, or `None` while it is busy. During a
+    /// grace period, this time is in the future. The sequence number orders connections with equal
+    /// times.
     idle_since: Option<(Instant, u64)>,
     lost: CancellationToken,
 }
@@ -83,8 +87,9 @@ impl Connections {
         }
     }
 
-    /// Takes a permit, evicting an idle connection if necessary. On failure, returns the earliest
-    /// end of a grace period, or `None` if all connections are busy.
+    /// Takes a permit, evicting an idle connection if necessary. If no connection can be evicted
+    /// yet, the error holds the time at which the next grace period ends, or `None` if all
+    /// connections are busy.
     fn try_enter(self: &Arc<Connections>) -> Result<HttpPermit, Option<Instant>> {
         let mut state = self.state();
         while state.open.len() >= state.max {

@@ -1,11 +1,14 @@
 //! The error type of [`Client`](super::Client), with one variant for each case that an application
 //! may want to handle separately.
 //!
-//! After [`Error::UnknownOutcome`], a write may have been applied. After [`Error::Other`], the
-//! message explains what to do. After any other variant, the write was not applied.
+//! If a write fails, the variant shows whether it may have been applied:
+//!
+//! * [`Error::UnknownOutcome`]: the write may have been applied.
+//! * [`Error::Other`]: no general rule applies, and the message explains what to do.
+//! * All remaining variants: the write was not applied.
 //!
 //! Each variant contains a [`Failure`], whose fields applications can read. That type is part of
-//! the stable API, and is separate from the crate's internal type of the same name.
+//! the stable API, unlike the internal type `wire::error::Failure`.
 
 use crate::wire::error::{self, Code};
 use crate::wire::failure::Failure;
@@ -54,8 +57,8 @@ pub enum Error {
     /// The wait for a lock timed out while another client held it.
     #[error("{}", text(.0))]
     NotAcquired(Failure),
-    /// A lease or lock has expired or may be about to. Its holder must stop the work that it
-    /// protects.
+    /// A lease or lock has expired, or may be about to expire. The application must stop all work
+    /// that relies on the lease or lock.
     #[error("{}", text(.0))]
     Lost(Failure),
     /// The ssh_config, or a file that it refers to, cannot be used.

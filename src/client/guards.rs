@@ -1,5 +1,5 @@
-//! Guards for leases, registered keys and locks. A background task renews each one until its guard
-//! is dropped.
+//! Guards for leases, registered keys and locks. Each guard has a background task that renews the
+//! underlying lease until the guard is dropped.
 
 use super::error::Error;
 use super::kv::{Client, copy, mismatch};
@@ -35,9 +35,11 @@ impl Lease {
         self.tenure.id
     }
 
-    /// Returns whether the holder must stop relying on the lease. If renewals fail, this becomes
-    /// true before the cluster can expire the lease, even if no node is reachable. The safety
-    /// margin is a fifth of the TTL, up to 5 seconds.
+    /// Returns whether the holder must stop relying on the lease.
+    ///
+    /// If renewals fail, this becomes true some time before the cluster can expire the lease. That
+    /// safety margin is a fifth of the TTL, up to 5 seconds. The check uses the local clock, so it
+    /// works even if no node is reachable.
     pub fn is_lost(&self) -> bool {
         self.lost.borrow().is_some() || self.tenure.stops().left().is_zero()
     }
@@ -60,7 +62,7 @@ impl Lease {
 }
 
 /// Keeps a key in the store. When this guard is dropped, the key is deleted in the background,
-/// unless another client has taken it over.
+/// unless another client has since taken over the key, for example by registering it too.
 #[derive(Debug)]
 pub struct Registration {
     stop: DropGuard,
@@ -147,8 +149,9 @@ impl LockOptions {
         LockOptions { wait: Some(wait), ..self }
     }
 
-    /// Makes the lock a semaphore that allows 1 to 1024 concurrent holders. All clients must use
-    /// the same number. A semaphore's tokens cannot be used for fencing.
+    /// Makes the lock a semaphore that allows `holders` concurrent holders, from 1 to 1024. All
+    /// clients must use the same number. The result of `Lock::token` cannot then be used for
+    /// fencing, because several holders with different tokens are valid at the same time.
     #[must_use]
     pub fn holders(self, holders: u64) -> LockOptions {
         LockOptions { holders: Some(holders), ..self }
@@ -278,8 +281,9 @@ impl Client {
             let key = holder.place.key().clone();
             let _may_be_dropped = give.send((Arc::clone(&holder.tenure), key, holder.place.token));
             tell.send_replace(stopped.run_until_cancelled(holder.keep(&client)).await);
-            // Wait for the guard to be dropped, even if the lock was reported as lost. The
-            // application may still be working, and a release would let the next holder start.
+            // Do not release the lock until the guard is dropped, even if the lock was reported as
+            // lost. The cluster may still consider the lock held. Releasing it would let the next
+            // holder start while this application may still be working.
             stopped.cancelled().await;
             holder.release(&client, Duration::ZERO).await
         });

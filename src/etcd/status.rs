@@ -73,9 +73,11 @@ impl Status {
 
     pub(crate) const CANCELLED: Status = Status::fixed(1, "context canceled");
 
-    /// The status that closes a stream and makes the client resume it. etcd's Go client resumes
-    /// after `INTERNAL` and `UNAVAILABLE`. `NO_LEADER` also has the code `UNAVAILABLE`, but cannot
-    /// be used here: the Go client recognises its text, and closes all its watches.
+    /// The status for closing a stream that the client should reopen.
+    ///
+    /// etcd's Go client reopens a stream that ends with the code `INTERNAL` or `UNAVAILABLE`,
+    /// unless the message is that of `NO_LEADER`. On that message, the client closes all its
+    /// watches. This status therefore has the same code as `NO_LEADER`, but a different message.
     pub(crate) const NOT_SERVED: Status =
         Status::fixed(UNAVAILABLE, "paxos: the cluster serves no requests at this moment");
 

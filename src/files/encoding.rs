@@ -1,8 +1,9 @@
-//! Converts text files to UTF-8. The supported encodings are UTF-8 and UTF-16, which Windows tools
-//! often write.
+//! Converts text files to UTF-8. The input may be UTF-8 or UTF-16. UTF-16 is supported because
+//! Windows tools often write it.
 //!
-//! A byte-order mark (BOM) selects the encoding, and is removed. Without a BOM, a file is taken as
-//! UTF-16 if one of its first two bytes is zero, because UTF-8 text does not start that way.
+//! If the file starts with a byte-order mark (BOM), the BOM determines the encoding and is removed.
+//! Without a BOM, a file is taken as UTF-16 if one of its first two bytes is zero. An ASCII
+//! character has a zero byte in UTF-16, but not in UTF-8.
 //!
 //! Legacy code pages such as Windows-1252 are rejected, because there is no way to tell which code
 //! page a file uses. The error shows the number of the first invalid line.
@@ -11,8 +12,8 @@ use std::io;
 use std::path::Path;
 use thiserror::Error;
 
-/// The byte that replaces invalid UTF-16. It is never valid in UTF-8, so the later UTF-8 check
-/// rejects the line.
+/// The byte that the decoder outputs for an invalid UTF-16 sequence. This byte never occurs in
+/// valid UTF-8, so `check` later rejects the line that contains it.
 const BROKEN: u8 = 0xFF;
 
 /// Each byte-order mark, and the encoding that it announces.
@@ -166,8 +167,9 @@ pub fn check(text: &[u8], first_line: u64) -> Result<&str, NotUtf8> {
     })
 }
 
-/// Decodes a whole file, replacing each invalid sequence with U+FFFD. This lets a parser reject
-/// invalid bytes in values but tolerate them in comments.
+/// Decodes a whole file, replacing each invalid sequence with U+FFFD. The caller can then parse the
+/// text and reject only the values that contain U+FFFD, so that invalid bytes in a comment do no
+/// harm.
 pub fn decode_lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(&to_utf8(bytes)).into_owned()
 }

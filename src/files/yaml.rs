@@ -125,7 +125,8 @@ pub enum YamlFault {
 /// # Errors
 /// Fails if the text is not YAML, has a second document, or exceeds a limit.
 pub fn parse(text: &str) -> Result<Node, ParseError> {
-    // Skip comments, because the parser can buffer only a limited number of them.
+    // Tell the parser not to emit comments. It can buffer only a limited number of them, so it
+    // would otherwise fail on a long block of comments.
     let options = granit_parser::options! { emit_comments: false };
     let mut composer = Composer::default();
     for next in Parser::new_from_str_with_options(text, options) {
@@ -159,7 +160,8 @@ enum Key {
     Merge,
 }
 
-/// The size of a value. It counts towards the limits each time that an alias copies the value.
+/// The size of a value. Each alias (`*name`) makes a copy of a value, and adds the value's size to
+/// the totals that are checked against the limits.
 #[derive(Clone, Copy)]
 struct Extent {
     nodes: usize,
@@ -169,7 +171,8 @@ struct Extent {
 }
 
 impl Extent {
-    /// Measures a value recursively. No value is deeper than [`DEPTH_MAX`], so the stack is safe.
+    /// Measures a value recursively. No value is nested deeper than [`DEPTH_MAX`], so the recursion
+    /// cannot overflow the stack.
     fn of(value: &Value) -> Extent {
         let empty = Extent { nodes: 1, bytes: 0, depth: 1 };
         match value {
@@ -296,8 +299,9 @@ impl Composer {
     }
 }
 
-/// Parses a YAML 1.1 boolean, such as `true`, `yes` or `off`. Helm rewrites `off` as `false` when
-/// it generates a settings file, so a setting that accepts one spelling must accept them all.
+/// Parses a YAML 1.1 boolean, such as `true`, `yes` or `off`. All spellings must be accepted,
+/// because tools convert between them. For example, Helm rewrites `off` as `false` when it
+/// generates a settings file.
 pub(crate) fn truth(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "on" | "yes" | "y" => Some(true),
@@ -334,8 +338,9 @@ fn name(key: Value) -> String {
     }
 }
 
-/// Combines a mapping's own entries with the entries from its merge key. Its own entries take
-/// precedence, and an earlier merged mapping takes precedence over a later one.
+/// Combines the entries written in a mapping (`own`) with the mappings that its merge key `<<`
+/// refers to. If a key occurs more than once, the entry in `own` is used, or else the entry in the
+/// first merged mapping that has the key.
 fn merge(own: Vec<Entry>, merged: Node) -> Result<Vec<Entry>, YamlFault> {
     let mappings = match merged.value {
         Value::List(items) => items.into_iter().map(|item| item.value).collect(),

@@ -13,16 +13,18 @@
 //! * [`exchange`]: the state machine that combines these parts. The caller supplies a random seed,
 //!   advances time in rounds, and sends the resulting messages.
 //!
-//! **Exchanges.** In each [round](ROUND_SECONDS), a node sends one partner a digest, which has a
-//! hash for each of the 32 buckets of its table. The partner responds with the record versions in
-//! the buckets that differ, and with the ages (see below) of some records in the other buckets.
-//! Each node then sends the records that the other lacks. Nodes with identical tables therefore
-//! exchange only a few bytes, regardless of the cluster's size.
+//! **Failure detection.** The *age* of a node's record is the time since that node was last seen
+//! alive by any node. Ages are gossiped with the records, and a node that hears different ages for
+//! a record keeps the lowest. Each node decides for itself who is dead, by comparing the ages with
+//! [timeouts](record::Patience), and never announces its decision. The nodes still reach nearly the
+//! same result, because they use the same timeouts and nearly the same ages.
 //!
-//! **Failure detection.** The *age* of a record is the time since any node last saw the record's
-//! node alive. Ages are gossiped with the records, and the lowest age wins. All nodes therefore
-//! compare nearly the same age with the same [timeouts](record::Patience). No node ever announces
-//! that another node is dead.
+//! **Exchanges.** The records in a table are divided into 32 buckets. In each
+//! [round](ROUND_SECONDS), a node sends one partner a digest, which has one hash per bucket. For
+//! the buckets whose hashes differ, the partner responds with the version of each record. For the
+//! other buckets, it sends only the ages of some records. Each node then sends the records that the
+//! other lacks. Nodes with identical tables therefore exchange only a few bytes, regardless of the
+//! cluster's size.
 //!
 //! **Limits.** A node stores only the records of members, and a record takes at most a few hundred
 //! bytes. Constants limit the message size, the number of partners and the rate of exchanges.

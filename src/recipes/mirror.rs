@@ -10,8 +10,8 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The default long-poll duration. A reachable node responds at least this often, so an outage is
-/// detected quickly.
+/// How long, by default, a node may hold a watch request open while there are no changes. A
+/// reachable node thus responds at least this often, so an outage is detected quickly.
 pub(crate) const POLL_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -30,7 +30,8 @@ pub(crate) struct Mirror {
 enum Source {
     /// Reading the range. Holds the keys received so far.
     Loading(Pages, BTreeMap<Bytes, Item>),
-    /// Watching for changes. Buffers the events of a revision that spans several responses.
+    /// Watching for changes. The events of one revision may arrive in several responses, and are
+    /// held in the vector until the revision is complete.
     Following(Follower, Vec<Event>),
 }
 
@@ -64,8 +65,8 @@ impl Mirror {
         matches!(self.source, Source::Loading(..))
     }
 
-    /// Processes the next response, retrying through outages. Returns true if the first load has
-    /// completed or the keys have changed. Cancel safe.
+    /// Waits for the next response from the cluster and applies it, retrying during outages.
+    /// Returns true if this call completed the first load or changed any key. Cancel safe.
     pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<bool, Failure> {
         loop {
             match self.step(cluster).await {

@@ -1,4 +1,5 @@
-//! The backward-compatible version of `controller::bench::load`, the benchmark's load generator.
+//! The public API of `controller::bench::load`, the benchmark's load generator, as earlier releases
+//! published it. It wraps the current implementation, and is kept for backward compatibility.
 
 use super::wire_failure::Failure;
 use crate::controller::tools::bench::latencies::Latencies;

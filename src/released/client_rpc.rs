@@ -1,4 +1,5 @@
-//! The released type `client::rpc::CallError`, kept for backward compatibility.
+//! The type `client::rpc::CallError` as earlier releases published it. It is kept for backward
+//! compatibility.
 
 use super::wire_failure::Failure;
 use crate::client::rpc_error::RpcError;

@@ -28,7 +28,7 @@ const STALL_MAX: Duration = Duration::from_secs(120);
 pub(super) struct Context {
     pub(super) cluster: Arc<Cluster>,
     pub(super) room: Arc<Room>,
-    /// The memory account for output that the client has not read yet.
+    /// Tracks and limits the memory used by output that the client has not read yet.
     pub(super) unread: Arc<Account>,
     /// The timeout of each cluster request.
     pub(super) timeout: Duration,
@@ -42,10 +42,11 @@ struct Running {
     context: Context,
     input: Mutex<Option<Bytes>>,
     output: mpsc::Sender<Vec<Bytes>>,
-    /// Signals the first output, or the error if the recipe fails before producing any.
+    /// Tells `answer` which HTTP status to send. It carries `Ok` when the recipe produces its first
+    /// output, or the error if the recipe fails before that.
     begun: Mutex<Option<oneshot::Sender<Result<(), Failure>>>>,
-    /// The memory reserved for the latest cluster response. It is released when that response is
-    /// printed or the next request is sent.
+    /// The memory reserved for the latest response from the cluster. It is released when the recipe
+    /// writes its output for that response, or sends its next request.
     unprinted: Mutex<Option<Charge>>,
 }
 
@@ -54,7 +55,8 @@ fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Ask for Running {
-    /// Sends a request, after waiting for the client to read any large pending output.
+    /// Sends a request to the cluster. If the HTTP client has too much unread output, first waits
+    /// for the client to read some of it.
     async fn ask(
         &self,
         request: Request,
@@ -113,8 +115,8 @@ pub(super) async fn answer(
     let (input, begun) = (Mutex::new(Some(body)), Mutex::new(Some(begun)));
     let running = Running { context, input, output, begun, unprinted: Mutex::default() };
     let is_one_answer = !recipe.is_stream() || matches!(recipe, Recipe::Import { .. });
-    // Use a separate task, so that a lock request leaves the lock's queue even if the client
-    // disconnects.
+    // This future is dropped if the client disconnects. Run the recipe in a separate task, so that
+    // a recipe that is waiting for a lock can still remove its entry from the lock's queue.
     tokio::spawn(async move {
         let Err(failure) = command::run(&running, &recipe, style, &running).await else { return };
         if let Some(begun) = lock(&running.begun).take() {

@@ -30,12 +30,12 @@ pub const REQUEST_ID_BYTES_MAX: usize = 128;
 /// collide.
 pub const SCOPED_ID_BYTES_MAX: usize = PRINCIPAL_BYTES_MAX + 1 + REQUEST_ID_BYTES_MAX;
 
-/// The maximum number of unacknowledged requests in a session. The store keeps the outcome of each
-/// request until it is acknowledged, so a full window takes about 1 MB.
+/// The maximum number of requests in a session whose outcomes the sender has not acknowledged yet.
+/// The store keeps each outcome until it is acknowledged, which takes about 1 MB at this limit.
 ///
-/// All plain `ssh` requests to a node share one session, so the window must be large. At 33,000
-/// requests per second, it takes a quarter of a second to fill, which is longer than a leader
-/// change takes.
+/// A node uses one session for the requests of all its plain `ssh` clients, so the limit must be
+/// high. Requests accumulate during a leader change. At 33,000 requests per second, the limit is
+/// reached after a quarter of a second, and a leader change takes less than that.
 pub const SESSION_WINDOW: usize = 8192;
 
 /// The ID of a session, which is the log slot in which the session was opened.
@@ -43,7 +43,8 @@ pub const SESSION_WINDOW: usize = 8192;
 pub struct SessionId(pub u64);
 
 impl SessionId {
-    /// The placeholder in a command that opens a session. No session is ever opened in slot 0.
+    /// The session ID in a command that opens a session, and so does not belong to one yet. It
+    /// cannot collide with a real ID, because no session is ever opened in slot 0.
     pub const NONE: SessionId = SessionId(0);
 }
 

@@ -29,12 +29,12 @@ pub(super) type ChangedKey = (Arc<[u8]>, [Option<Row>; 2]);
 /// Wraps an engine while a slot is being applied. Reads see the changes made so far.
 pub(super) struct Writer<'a, E> {
     engine: &'a mut E,
-    /// The changed rows of each space; empty for an engine that writes in place.
+    /// The buffered changes for each space (table). Empty for an engine that writes in place.
     draft: Vec<BTreeMap<Bytes, Option<Bytes>>>,
     digest: Digest,
     changed_rows: usize,
     changed_bytes: usize,
-    /// The work spent on reads, in the units of the `cost` module.
+    /// The work spent on reads for this slot, in the work units that the `cost` module defines.
     pub read_work: u64,
     /// The client that sent the slot's command.
     pub requester: Option<&'a Requester>,
@@ -55,12 +55,13 @@ pub(super) struct Writer<'a, E> {
     pub lease_shares: &'a mut LeaseShares,
 }
 
-/// The information, other than the changed keys, that is needed to update the history after a slot.
+/// Additional input for updating the store's change history after a slot. The main input is
+/// `Writer::changed_keys`.
 #[derive(Debug, Default)]
 pub(super) struct HistoryEdits {
-    /// One pair for each lease that expired in this slot: the end of its deletions in
-    /// `changed_keys`, and their revision. The changes after the last pair belong to the client's
-    /// command.
+    /// An `(end, revision)` pair for each lease that expired in this slot. The expiry deleted the
+    /// lease's keys at `revision`, and `end` is the length of `changed_keys` after those deletions.
+    /// The entries of `changed_keys` from the last `end` on were made by the client's command.
     pub own_revisions: Vec<(usize, u64)>,
     /// The changes before this revision are dropped.
     pub keep_from: u64,
@@ -142,8 +143,8 @@ impl<'a, E: Engine> Writer<'a, E> {
         self.changed_rows
     }
 
-    /// Attributes the key changes made so far to a lease expiry, rather than to the command's
-    /// client.
+    /// Call this after deleting the keys of an expired lease. The history then attributes those
+    /// deletions to the expiry, rather than to the client that sent the slot's command.
     pub(super) fn end_own_revision(&mut self) {
         self.edits.own_revisions.push((self.changed_keys.len(), self.meta.revision));
     }

@@ -80,8 +80,9 @@ impl Page {
         if let Some(detail) = view.report.key.as_ref().filter(|detail| detail.key == name) {
             return self.key_detail(detail);
         }
-        // Fall back to the key's row in the list. The details arrive only with the next refresh,
-        // and older nodes never send them.
+        // There are no details for this key, so show the summary from the list of keys. Details
+        // arrive with the first refresh after the user opens the key, or never if the node runs an
+        // older release.
         let Some(row) = view.key_rows().into_iter().find(|row| row.whole_key() == key) else {
             return self.remark("There is no such key.");
         };

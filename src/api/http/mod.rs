@@ -65,20 +65,25 @@ pub(crate) struct Grace {
 impl Grace {
     /// The grace periods for a service that accepts writes.
     ///
-    /// If a connection is evicted just as its client sends a write, the write fails and may not be
-    /// retried automatically (RFC 9112, 9.3.1). The periods are therefore long enough for a busy
-    /// client, which can take seconds between `connect` and its request.
+    /// If a connection is evicted just as its client sends a write, the write fails, and HTTP
+    /// clients are not supposed to retry it automatically (RFC 9112, 9.3.1). The periods are
+    /// therefore long. An overloaded client can take seconds between connecting and sending its
+    /// request.
     pub(crate) const FOR_WRITES: Grace =
         Grace { before_first: Duration::from_secs(3), between: Duration::from_secs(1) };
 
-    /// The grace periods for health endpoints. At the connection limit, a probe has to wait for a
-    /// grace period to end, so the periods are shorter than a probe's usual one-second timeout.
+    /// The grace periods for health endpoints. At the connection limit, a health probe may have to
+    /// wait until another connection's grace period ends. Probes usually time out after one second,
+    /// so the periods must be shorter than that.
     const FOR_PROBES: Grace =
         Grace { before_first: Duration::from_millis(500), between: Duration::from_millis(500) };
 }
 
-/// The memory accounts to which a listener charges request and response bodies. Each client gets a
-/// sub-account of `answers`, which the service finds in the request's extensions.
+/// The accounts (byte counters with limits) that track the memory of a listener's request bodies
+/// and response bodies.
+///
+/// Each client has its own account within `answers`. The server passes that account to the
+/// `Service` in the `extensions()` of each request.
 #[derive(Debug, Clone)]
 pub(crate) struct Accounts {
     pub(crate) requests: Arc<Account>,
@@ -114,8 +119,8 @@ pub trait Listener: Send + 'static {
     /// The type of an accepted connection.
     type Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static;
 
-    /// Whether a disconnected client is indistinguishable from a half-closed one until data is sent
-    /// to it, as with TCP.
+    /// Whether the server has to send data to find out that a client has disconnected. This is true
+    /// for TCP, where EOF may also mean that the client has closed only its sending side.
     const HIDES_CLOSE: bool = false;
 
     /// Accepts the next connection.

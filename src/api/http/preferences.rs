@@ -2,7 +2,7 @@
 
 use hyper::header::{ACCEPT, HeaderMap};
 
-/// The weight of a type without `q`, in thousandths.
+/// The highest weight (`q=1`), in thousandths. An `Accept` entry without `q` has this weight.
 const WEIGHT_MAX: u16 = 1000;
 
 /// How specifically a media range in `Accept` matches a media type.
@@ -13,8 +13,9 @@ enum Match {
     Named,
 }
 
-/// Returns whether the request prefers the media type `other` to `usual` (RFC 9110, 12.5.1). With
-/// equal weights, `other` wins only if it is listed explicitly, so `*/*` selects `usual`.
+/// Returns whether the request's `Accept` header prefers the media type `other` to the default type
+/// `usual` (RFC 9110, 12.5.1). If both have the same weight, `other` is preferred only if the
+/// header lists it by name. For example, `Accept: */*` selects `usual`.
 pub(crate) fn prefers(headers: &HeaderMap, other: &str, usual: &str) -> bool {
     let Some((found, weight)) = weight_of(headers, other) else { return false };
     let usual = weight_of(headers, usual).map_or(0, |(_, weight)| weight);

@@ -1,8 +1,8 @@
 //! Prevents large requests and responses from blocking other clients.
 //!
-//! [`workers`] moves long computations off the connection's thread, which may also run the node's
-//! event loop. [`size`] and [`frames`] decide which messages count as large. The total memory of
-//! all clients is limited by [`crate::tenants::holdings`].
+//! The thread that serves a connection may also run the node's event loop, so [`workers`] moves
+//! long computations to other threads. [`size`] and [`frames`] decide which messages count as
+//! large. The total memory of all clients is limited by [`crate::tenants::holdings`].
 
 pub(super) mod frames;
 pub(super) mod size;
@@ -23,8 +23,8 @@ const TIGHT_CHANNEL_BYTES_MAX: usize = 256 << 10;
 /// of the store.
 pub(super) const LISTS_MAX: usize = 32;
 
-/// Returns whether a channel that holds `bytes` must send responses before it accepts more
-/// requests.
+/// Returns whether a channel must stop accepting requests until it has sent some responses. `bytes`
+/// is the total size of the channel's running requests and unsent responses.
 pub(super) fn is_full(bytes: usize, holder: &ConnectionBudget) -> bool {
     bytes >= TIGHT_CHANNEL_BYTES_MAX && (bytes >= CHANNEL_BYTES_MAX || holder.is_tight())
 }

@@ -1,7 +1,10 @@
-//! Aggregates per-tenant usage statistics across nodes, for `paxos users` and `paxos top`. A tenant
-//! is either the holder of an SSH certificate, or a user behind a proxy (a sidecar) that logs in
-//! with its own certificate. Each node reports its statistics in a JSON message called a sample,
-//! and a census sums the samples.
+//! Aggregates per-tenant usage statistics across nodes, for `paxos users` and `paxos top`.
+//!
+//! A *tenant* is normally the holder of an SSH certificate. A sidecar (a proxy) uses one
+//! certificate on behalf of many users, and each of those users is a tenant too.
+//!
+//! Each node reports its statistics in a JSON message called a *sample*. A *census* is the sum of
+//! the samples of all nodes.
 
 use crate::config::tenant_name;
 use crate::config::tenants::Rate;
@@ -13,12 +16,12 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// The space for tenant statistics within a sample, which is limited to 1 MiB. It fits about 15,000
-/// tenants with typical names.
+/// The maximum size of the tenant statistics in a sample. It is enough for about 15,000 tenants
+/// with typical names. The whole sample is limited to 1 MiB.
 const SAMPLE_BYTES_MAX: usize = 768 << 10;
 
-/// The weights for ranking tenants by load. `BYTES_PER_LOAD` bytes per second count as much as one
-/// request per second, and so do `LEASES_PER_LOAD` leases.
+/// The divisors used in a tenant's load score. The score grows by one for each request per second,
+/// for every `BYTES_PER_LOAD` bytes per second, and for every `LEASES_PER_LOAD` leases.
 const BYTES_PER_LOAD: u64 = 1024;
 const LEASES_PER_LOAD: u64 = 100;
 
@@ -38,7 +41,8 @@ type Causes = BTreeMap<String, u64>;
 pub(super) struct NodeTenants {
     tenants: Vec<Entry>,
     more_tenants: bool,
-    /// The causes for each entry of `tenants`. Older nodes neither send nor read this field.
+    /// Each tenant's counts of rejected requests by cause, in the same order as `tenants`. Nodes
+    /// that run an older release neither send nor read this field.
     #[serde(default)]
     refusal_causes: Vec<Causes>,
 }
@@ -63,8 +67,9 @@ fn add(row: &mut UserRow, numbers: Numbers) {
     sums.into_iter().zip(numbers).for_each(|(sum, number)| *sum = sum.saturating_add(number));
 }
 
-/// Returns the score by which tenants are ranked. Each store row processed counts as much as a
-/// request, so a few expensive requests outweigh many cheap ones.
+/// Returns the score by which tenants are ranked. The score includes the number of store rows that
+/// the tenant's requests process per second. A tenant with a few expensive requests can thus rank
+/// above a tenant with many cheap ones.
 fn load(row: &UserRow) -> u64 {
     let parts = [
         row.connections,
@@ -161,9 +166,9 @@ impl Census {
             rows.entry(tenant).or_insert_with_key(empty).leases = Some(count);
         }
         for name in limits.keys() {
-            // A name can match several tenants, for example if it is unclear which of its slashes
-            // separates the certificate from the user. Add a row only if none of those tenants has
-            // one.
+            // A name in `limits` can match several tenants. For example, `via:ca:company/a/b/c` can
+            // mean user `b/c` of certificate `ca:company/a`, or user `c` of `ca:company/a/b`. Add
+            // an empty row only if none of the matching tenants has a row yet.
             let tenants = [tenant_name::shown_as(name), tenant_name::exactly(name)].concat();
             let has_row = tenants.iter().any(|tenant| rows.contains_key(tenant));
             if !has_row && let Some(tenant) = tenants.first() {

@@ -7,7 +7,8 @@
 //!   periodically while a binary is uploaded. The last line is the result or the error.
 //!
 //! The state is global, because all threads share one standard output and one terminal. Only one
-//! run is reported at a time, and a slow reader of the output blocks the run.
+//! run is reported at a time. Printing is synchronous, so the run pauses if its output goes to a
+//! pipe that is full.
 
 use crate::cli::output;
 use crate::cli::progress_view::{self, Foot};
@@ -51,9 +52,11 @@ pub(crate) enum StepEnd {
 }
 
 impl StepEnd {
-    /// Derives the outcome of the last step from the run's result. A signal normally lets the
-    /// current step finish, so that step counts as done. If the signal cancelled the step while it
-    /// was waiting for nodes, the step counts as failed.
+    /// Derives the outcome of the last step from the run's result.
+    ///
+    /// A run that is interrupted by a signal normally finishes its current step first, so that step
+    /// counts as done. The exception is a step that is waiting for nodes. The signal aborts the
+    /// wait, and the step counts as failed.
     pub(crate) fn of<T>(result: &Result<T, Failure>) -> StepEnd {
         match result {
             Err(failure) if failure.code != Code::Interrupted || was_cut_short() => StepEnd::Failed,

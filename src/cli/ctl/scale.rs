@@ -35,8 +35,8 @@ pub(super) fn scale_to(
     voters: usize,
 ) -> Result<Reply, Failure> {
     let (mut plan, facts, _) = after_repair(cluster, given, || {
-        // Skip the sidecars (client proxies). Their settings list every node, so changing which
-        // nodes vote does not affect them.
+        // Pass an empty set so that no sidecar (client proxy) is inspected. A sidecar's settings
+        // list all nodes, whether or not they vote, so scaling does not change those settings.
         let mut facts = gather(cluster, given.desired, Default::default(), Some(&[].into()))?;
         check_voters(&cluster.topology, &facts, voters)?;
         if let Some(state) = &mut facts.state {

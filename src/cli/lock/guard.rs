@@ -33,8 +33,9 @@ pub(super) const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// may hang in the kernel or remain a zombie.
 pub(super) const KILLED_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The message that tells the guard that the group has exited. The guard then sends no more
-/// signals, because the group ID may be reused.
+/// The message with which `paxos` tells the guard that the command's process group has exited. The
+/// guard then sends no more signals, because the kernel may give the group ID to unrelated
+/// processes.
 const GONE: &str = "gone";
 
 /// The instructions that `paxos` sends to the guard.
@@ -60,8 +61,8 @@ impl Orders {
         Some(Orders { group, grace, deadline: Moment::parse(words.next()?)? })
     }
 
-    /// Returns the orders for shutting down: the deadline is brought forward to one grace period
-    /// from now, unless it is already earlier.
+    /// Returns the orders that apply once the command is being terminated. The new deadline is the
+    /// earlier of the current deadline and `now + grace`.
     pub(super) fn ending(self) -> Orders {
         Orders { deadline: self.deadline.earlier(Moment::now().plus(self.grace)), ..self }
     }
@@ -110,7 +111,8 @@ impl Guard {
         Ok(())
     }
 
-    /// Waits for the guard to exit. If the exit was already observed, never completes. Cancel safe.
+    /// Waits for the guard to exit. If an earlier call has already seen the exit, this call never
+    /// completes. Cancel safe.
     pub(super) async fn ended(&mut self) {
         if self.verdict.is_some() {
             return std::future::pending().await;

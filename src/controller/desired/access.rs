@@ -15,14 +15,15 @@ use crate::controller::host::{Layout, pod, system};
 use crate::files::home_path;
 use std::path::{Path, PathBuf};
 
-/// Each of the following arrays lists the variable names for one Ansible option, from lowest to
-/// highest precedence. The paramiko names come last, and apply only to the paramiko plugin.
+/// Each of the following arrays lists the variables that can set one Ansible option, from lowest to
+/// highest precedence. The `ansible_paramiko_*` variables come last. They are read only for hosts
+/// that use Ansible's paramiko connection plugin.
 const CONNECTION: [&str; 1] = ["ansible_connection"];
 const HOST: [&str; 3] = ["ansible_host", "ansible_ssh_host", "ansible_paramiko_host"];
 const PORT: [&str; 3] = ["ansible_port", "ansible_ssh_port", "ansible_paramiko_port"];
 const USER: [&str; 3] = ["ansible_user", "ansible_ssh_user", "ansible_paramiko_user"];
 const KEY: [&str; 2] = ["ansible_private_key_file", "ansible_ssh_private_key_file"];
-/// The number of names at the start of `HOST`, `PORT` and `USER` that are not specific to paramiko.
+/// The length of `HOST`, `PORT` and `USER` without the final `ansible_paramiko_*` variable.
 const SSH_NAMES: usize = 2;
 /// The variables with extra `ssh` arguments, in the order in which they are passed. `ssh` uses the
 /// first value given for an option.
@@ -37,8 +38,8 @@ const BECOME_USER: [&str; 2] = ["ansible_become_user", "ansible_sudo_user"];
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Plugin {
     Local,
-    /// An SSH plugin. The value is how many of the names in `HOST`, `PORT` and `USER` the plugin
-    /// reads: all three for paramiko, and the first two otherwise.
+    /// An SSH plugin. `Ssh(n)` reads the first `n` variables in each of `HOST`, `PORT` and `USER`.
+    /// `n` is 3 for paramiko and 2 for the other plugins.
     Ssh(usize),
     Kubectl,
 }

@@ -12,10 +12,11 @@ pub fn host_port(host: &str, port: u16) -> String {
 }
 
 impl Checker {
-    /// Returns the address at which others reach the node.
+    /// Returns the address at which peers and clients reach the node.
     ///
-    /// This is `paxos_address` if it is set, and otherwise `ansible_host`. The default is 127.0.0.1
-    /// for a local node, the inventory name for an SSH host, and the DNS name for a pod.
+    /// This is `paxos_address` if it is set, and otherwise `ansible_host`. If neither is set, a
+    /// local node uses 127.0.0.1, an SSH host uses its name in the inventory, and a pod uses its
+    /// DNS name.
     pub(super) fn address(
         &mut self,
         host: &Host,
@@ -97,7 +98,8 @@ impl Checker {
     /// inventories may have any text there, and they must keep working.
     pub(super) fn http(&mut self, host: &Host) -> Option<String> {
         let (text, at) = self.text(host, "paxos_http")?;
-        // In YAML 1.1, "off" means false, so accept the other spellings of false too.
+        // `off` disables the endpoint. YAML 1.1 treats `off`, `no` and `false` as the same boolean
+        // value, so accept all three.
         if ["off", "no", "false"].contains(&text.to_ascii_lowercase().as_str()) {
             return Some("off".to_owned());
         }

@@ -1,5 +1,5 @@
-//! Reads the inventory variables that grant access to existing logins: Unix accounts on the hosts,
-//! and certificates from a company's SSH CA.
+//! Reads the inventory variables that let users access the cluster with credentials that they
+//! already have: a Unix account on a host, or a certificate from their company's SSH CA.
 //!
 //! ```yaml
 //! paxos_accounts: {"%ops": admin, deploy: "write:config/"}
@@ -56,7 +56,8 @@ impl Who {
         }
     }
 
-    /// Returns the same variant with a different `name`, which may also be a numeric UID or GID.
+    /// Returns a copy in which the user or group name is replaced by `name`. `name` may also be a
+    /// numeric UID or GID.
     pub(crate) fn called(&self, name: String) -> Who {
         match self {
             Who::User(_) => Who::User(name),

@@ -27,23 +27,25 @@ pub(super) const SETTINGS: &str = "paxos_settings";
 pub(super) const QUOTAS: &str = "paxos_quotas";
 pub(super) const LIMITS: &str = "paxos_limits";
 
-/// Pairs of a setting whose value is a mapping, and the inventory variable that is an alternative
-/// way to set it.
+/// The settings whose values are YAML mappings. Each is paired with an inventory variable that can
+/// be used instead of the entry in `paxos_settings`.
 const MAPPINGS: [(&str, &str); 2] = [("quotas", QUOTAS), ("limits", LIMITS)];
 
 /// A setting that can also be set with the variable `paxos_connections_max`.
 const CONNECTIONS: &str = "connections_max";
 
-/// The `dials_out` setting and its inventory variable. The setting is written only if it is true.
+/// The `dials_out` setting and its inventory variable. The setting is written to a node's settings
+/// file only if the variable is true.
 pub(super) const DIALS_OUT: (&str, &str) = ("dials_out", "paxos_dials_out");
 
-/// The setting that lists every node's zone. The features enabled by `AUTOPILOT` and `LEADER_ZONE`
-/// need it.
+/// The setting that lists every node's zone. A node needs this list if it has either of the two
+/// settings below.
 const ZONES: &str = "autopilot.zones";
 const AUTOPILOT: &str = "autopilot.mode";
 const LEADER_ZONE: &str = "leader.zone";
 
-/// Settings that are derived from the rest of the inventory, each paired with the variable to set
+/// The settings that are not allowed in `paxos_settings`, because they are derived from the rest of
+/// the inventory. Each is paired with the variable that the error message tells the user to set
 /// instead.
 const ELSEWHERE: [(&str, &str); 11] = [
     ("cluster", "paxos_cluster"),

@@ -53,8 +53,9 @@ pub(crate) fn gather(
         let numbered = Vec::from_iter(found.lists.accounts().map(|(who, _)| who));
         let unresolved = members.as_ref().and_then(|members| unresolved(node, members));
         let numbers = look_up(&*cluster.host, &NodePaths::of(node), &named, &numbered);
-        // Ignore a lookup failure if the inventory lists no accounts. The installed numeric IDs can
-        // be removed without knowing their names.
+        // Ignore a lookup failure if the inventory lists no accounts for this node. The deployment
+        // then only has to remove the UIDs and GIDs that currently have access, and it does not
+        // need their names for that.
         let numbers = numbers
             .or_else(|why| if named.is_empty() { Ok(Some([].into())) } else { Err(why.into()) });
         (numbers.transpose(), unresolved)
@@ -64,8 +65,9 @@ pub(crate) fn gather(
         (found.accounts, found.unresolved) = looked;
     }
     if nodes.iter().any(|node| node.tuning.contains_key("limits")) {
-        // The plan uses these names only to avoid warning about rate limits for unknown users. That
-        // is not worth failing a deployment for, so ignore read errors.
+        // The plan warns if `limits` contains an unknown user, and uses the names in issued
+        // certificates to recognise known users. Ignore read errors, because at worst they cause a
+        // false warning.
         let issued = cluster.open_keys()?.and_then(|keys| keys.issued().ok());
         facts.issued_names = issued.into_iter().flatten().filter_map(|it| it.person).collect();
     }
@@ -88,7 +90,7 @@ fn unresolved(node: &NodeSpec, members: &Membership) -> Option<String> {
 pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Failure> {
     let keys = cluster.open_keys().or_else(|failure| {
         // The keys may be unreadable because the command runs as the wrong user. If the nodes are
-        // found under another home directory, return that more helpful error.
+        // installed under another home directory, report that instead of the read error.
         must_not_be_elsewhere(cluster, &cluster.named_nodes(&[])?).and(Err(failure))
     })?;
     let state = cluster.state()?;
@@ -145,7 +147,7 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
 
         facts.nodes.insert(node.name.clone(), found);
     }
-    // Consider only the hosts that could be inspected.
+    // Ignore an unknown root key on a host, unless most of the reachable hosts have one.
     let looked = facts.nodes.values_mut().filter(|found| found.out_of_reach.is_none());
     discount(looked.map(|found| &mut found.newer_bundle));
     if let Some(keys) = keys.filter(|_| facts.operator) {
@@ -188,8 +190,8 @@ fn must_leave_ports(node: &NodeSpec, all: &[NodeSpec]) -> Result<(), Failure> {
     Err(Failure::new(Code::BadSettings, message, "give it another port in the inventory"))
 }
 
-/// Refuses to replace a node that is still running somewhere other than its inventory location. The
-/// replacement would take away the running node's vote.
+/// Refuses to replace a node that is still running at a different location than the inventory
+/// specifies. After the replacement, the running node would be unable to vote.
 fn must_not_run_elsewhere(cluster: &Cluster, replaced: &[String]) -> Result<(), Failure> {
     let mut running = found_elsewhere(cluster, replaced);
     running.retain(|stray| stray.evidence == Evidence::Runs);
@@ -202,9 +204,11 @@ fn must_not_run_elsewhere(cluster: &Cluster, replaced: &[String]) -> Result<(), 
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// Fails if the inventory lists different pods than the last deployment, and no node has a log. The
-/// operator then probably wants a second cluster, for example in another namespace. With the first
-/// cluster's keys, the new pods would be mistaken for members that have lost their logs.
+/// Fails if the inventory lists different pods than the last deployment, and no node has a log.
+///
+/// The operator is then probably creating a second cluster, for example in another namespace, but
+/// is still using the first cluster's keys directory. Without this check, the new pods would be
+/// treated as members of the first cluster that have lost their logs.
 fn must_not_be_a_second_cluster(
     cluster: &Cluster,
     seen: &[(&NodeSpec, &HostState)],
@@ -307,8 +311,9 @@ fn ask_running_nodes(
     let down = seen.flat_map(|status| &status.members).filter(|member| member.state == "down");
     facts.down = down.map(|member| member.name.clone()).collect();
     facts.voteless = voteless(&answers, facts.leader.as_deref());
-    // If a node is stopped but the leader reports it as connected, the leader must be talking to a
-    // clone of the node. Ignore the report that it cannot vote, which applies only to the clone.
+    // The leader may report a node as connected although that node is stopped on its host. The
+    // leader must then be connected to a clone of the node. If the leader lists the node as unable
+    // to vote, this describes the clone, so remove the node from the list.
     facts.voteless.retain(|name| {
         let is_stopped = |it: &NodeFacts| it.running.is_none() && it.out_of_reach.is_none();
         let is_connected = facts.leader.is_some() && !facts.down.contains(name);
@@ -353,8 +358,9 @@ fn find_unfit(cluster: &Cluster, facts: &mut Facts, version: u16) {
     }
 }
 
-/// Marks the nodes whose desired binary does not support `paxos_dials_out`, if any node sets it.
-/// Peers reach a node with that setting by requesting a call-back, which older binaries cannot do.
+/// If any node sets `paxos_dials_out`, marks every node whose desired binary does not support that
+/// feature. A node with this setting accepts no inbound connections, so its peers must ask it to
+/// connect to them. Older binaries cannot make that request.
 fn find_without_call_backs(cluster: &Cluster, facts: &mut Facts) {
     let mut known = BTreeMap::new();
     for node in cluster.topology.nodes.iter().filter(|node| node.layout != Layout::Image) {

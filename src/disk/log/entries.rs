@@ -16,15 +16,17 @@ use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The size of one disk read. It includes the following entries, which are usually needed next.
+/// The size of one disk read. Reading this much also fetches the entries after the requested entry,
+/// and those are usually needed next.
 const READ_BYTES: usize = 256 * 1024;
 
-/// The maximum number of slots that one read looks up while holding the lock. A longer range takes
-/// several reads.
+/// The maximum number of slots whose locations one call to `Entries::read` looks up. This limits
+/// how long the call holds the lock that it shares with the log's writer. A longer range takes
+/// several calls.
 const READ_SLOTS_MAX: usize = 16 * 1024;
 
-/// The assumed size of an entry. A read divides its byte limit by this size to estimate how many
-/// slots to look up.
+/// The assumed size of an entry. `Entries::read` divides `bytes_max` by this size to estimate how
+/// many slots to look up.
 const ENTRY_BYTES: usize = 64;
 
 /// Reads the entries of an open log.
@@ -40,14 +42,15 @@ struct Chunk {
     segment: u64,
     offset: u64,
     bytes: Bytes,
-    /// The open segment file. It is closed after each `Entries::read`, because a deleted file uses
-    /// disk space as long as it is open.
+    /// The open segment file. It is closed at the end of each `Entries::read`. If it stayed open,
+    /// deleting the segment would not free its disk space.
     file: Option<Box<dyn Handle>>,
 }
 
 impl Chunk {
-    /// Returns the position within the chunk of the frame at `offset` in `segment`, or `None`
-    /// unless the chunk contains the whole frame.
+    /// Looks for the frame (encoded record) that starts at `offset` in the file `segment`. Returns
+    /// the frame's start index in `bytes`, or `None` if this chunk does not contain the whole
+    /// frame.
     fn find(&self, segment: u64, offset: u64) -> Option<usize> {
         if segment != self.segment {
             return None;
@@ -93,7 +96,8 @@ impl Entries {
                 Found::OnDisk(place) => {
                     match self.read_entry(slot, place, &mut chunk) {
                         Ok(entry) => entry,
-                        // The segment was deleted after the location was looked up.
+                        // The log was truncated after the lookup, which deleted the segment. This
+                        // is not damage.
                         Err(_) if self.shared.is_dropped(slot) => break,
                         Err(error) => {
                             self.shared.found_damage(place.in_file().0, Some(slot), &error);

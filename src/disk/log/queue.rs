@@ -15,11 +15,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// The size that is counted for each queued record in addition to its command.
+/// When the size of the queue is computed, each record counts as the size of its command plus this
+/// fixed overhead.
 const RECORD_OVERHEAD_BYTES: usize = 128;
 
-/// The queue is flushed at this size even if no sync was requested. Otherwise a node that is
-/// catching up could queue more than a hundred megabytes within [`LAZY_SYNC`].
+/// The queue is flushed as soon as it reaches this size, even if no sync was requested. Otherwise
+/// records could wait for up to [`LAZY_SYNC`], and in that time a node that is catching up can
+/// queue more than a hundred megabytes.
 const LAZY_BYTES_MAX: usize = 2 << 20;
 
 /// The state shared by the node's thread and the writer. No lock is held during a system call.
@@ -46,8 +48,8 @@ struct QueueState {
     waiting_bytes: usize,
     /// Whether a sync has been requested for the queued records.
     wanted: bool,
-    /// Whether the writer is waiting on `wake`. This avoids needless notifications, each of which
-    /// costs a system call.
+    /// Whether the writer is waiting on `wake`. If it is not, `sync` skips the notification, which
+    /// would cost a system call.
     is_asleep: bool,
     stopping: bool,
     books: Books,
@@ -207,7 +209,8 @@ impl Shared {
         drop(state);
         self.metrics.unreadable.inc();
         if is_new {
-            // Omit the error's hint, which only applies at startup.
+            // The error's full text includes advice for a node that cannot start. That advice does
+            // not apply to a running node, so leave it out.
             let error = match error {
                 LogError::Corrupt { path, offset, why } => {
                     format!("{} is damaged at byte {offset}: {why}", path.display())
@@ -246,8 +249,8 @@ impl Shared {
         self.state().is_directory_missing
     }
 
-    /// Clears `is_damage_new`, and returns the number of the damaged segment. Returns `None` if
-    /// there is no damage, or if `damage_ends_at` has already been called for that segment.
+    /// Returns the number of a damaged segment that the writer has yet to handle, and clears
+    /// `is_damage_new`. A segment counts as handled once `damage_ends_at` has been called for it.
     pub(super) fn take_damaged_segment(&self) -> Option<u64> {
         let mut state = self.state();
         state.is_damage_new = false;
@@ -294,9 +297,9 @@ impl Shared {
         std::mem::take(&mut state.queue)
     }
 
-    /// Blocks until there is work, and returns `true`. Queued records count as work after a sync
-    /// request or after [`LAZY_SYNC`]. Returns `false` if the queue is empty and the log is
-    /// closing.
+    /// Blocks the writer until it has records to write or new damage to handle, and then returns
+    /// `true`. A sync request wakes the writer immediately. Otherwise the writer checks the queue
+    /// every [`LAZY_SYNC`]. Returns `false` if the queue is empty and the log is closing.
     pub(super) fn wait_for_work(&self) -> bool {
         loop {
             self.beat.busy(Work::Waiting);
@@ -324,7 +327,7 @@ impl Shared {
         waited.expect("see state()").0.stopping
     }
 
-    /// Records the locations of records that are now durable.
+    /// Stores the on-disk locations of the `written` records, which have just become durable.
     pub(super) fn settle(&self, written: &[Written], segment: u64, block_offset: u64) {
         let mut state = self.state();
         for record in written {

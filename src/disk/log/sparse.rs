@@ -1,27 +1,31 @@
 //! Sparse segments, which avoid writing every byte of the log twice when records are large.
 //!
-//! A [regular segment](super::segment) is first filled with a pseudo-random *pattern*, so that
-//! recovery can recognize a torn block of records. A sparse segment has the pattern only from the
-//! end of its last block to an offset called the *horizon*. The horizon is at least
-//! [`MARGIN_BYTES`] after that block, or at the end of the file.
+//! A [regular segment](super::segment) file is filled with a pseudo-random *pattern* before any
+//! block of records is written to it. Crash recovery uses the pattern to tell which bytes were
+//! never overwritten, and thus to recognize a torn block.
+//!
+//! A sparse segment is not filled in advance. It has the pattern only from the end of its last
+//! block to an offset called the *horizon*. The horizon is at least [`MARGIN_BYTES`] after that
+//! block, or at the end of the file.
 //!
 //! ```text
 //! segment   header | block | mark | block | … | pattern up to the horizon | anything
-//! mark      32 bytes: the complement of the pattern
+//! mark      32 bytes: the bitwise complement of the pattern
 //! ```
 //!
-//! A block that fits before the horizon, with this margin to spare, is written and recovered as in
-//! a regular segment. Any other block takes two syncs:
+//! If a new block ends at least `MARGIN_BYTES` before the horizon, it is written and recovered as
+//! in a regular segment. Any other block is written in two steps, each followed by a sync:
 //!
-//! 1. The block is written after a gap of 32 bytes, followed by more pattern.
-//! 2. A commit *mark* is written into the gap.
+//! 1. The writer skips a gap of 32 bytes, which keeps its pattern. After the gap, it writes the
+//!    block and then more pattern, up to a new horizon.
+//! 2. The writer commits the block by writing a *mark* into the gap.
 //!
 //! If recovery finds only the pattern in the gap, the block was never reported as durable, and is
-//! dropped. If it finds any part of the mark, the block was durable, so an error in the block is
-//! corruption.
+//! dropped. If recovery finds any part of the mark, step 1 must have completed. An invalid block is
+//! then corrupt rather than torn.
 //!
-//! The horizon is not stored. It is computed from the sizes of the segment and of the last marked
-//! block.
+//! The horizon is not stored. It is computed from the segment's size, and from the size and
+//! position of the last block that has a mark.
 
 use super::segment::{
     BLOCK_ALIGNMENT, BLOCK_HEADER_BYTES, SegmentHeader, Tail, fill_with_pattern, has_block,
@@ -30,17 +34,17 @@ use super::segment::{
 
 pub(super) const MARK_BYTES: usize = BLOCK_ALIGNMENT;
 
-/// The minimum amount of pattern after the last block: enough for a mark and a block header.
-/// Recovery erases a torn write only up to the horizon, so this margin ensures that the torn
-/// block's header is erased.
+/// The minimum amount of pattern after the last block: enough for a mark and a block header. The
+/// header of the next block thus always lies before the horizon. This matters if that block is
+/// torn: recovery must erase its header, and erases bytes only up to the horizon.
 pub(super) const MARGIN_BYTES: usize = MARK_BYTES + BLOCK_HEADER_BYTES;
 
-/// A block of at least this many units (see `unit`) counts as large. Only one unit of pattern is
-/// written after it, which is enough for a few small records.
+/// A block counts as large if its size is at least this many times the result of `unit`. After a
+/// large block, the writer adds only one unit of pattern, which is enough for a few small records.
 const LARGE_UNITS: u64 = 16;
 
-/// The number of units of pattern written after a small block, so that few of the following blocks
-/// need two syncs.
+/// The number of units of pattern that the writer adds after a small block that needed a mark. Many
+/// further small blocks then fit before the horizon, and each of them needs only one sync.
 const AHEAD_UNITS: u64 = 64;
 
 /// Returns the unit in which the pattern is extended: one page, or less for the small segments in
@@ -49,8 +53,9 @@ fn unit(segment_bytes: u64) -> u64 {
     (segment_bytes / 1024).clamp(MARGIN_BYTES as u64, 4096).next_power_of_two()
 }
 
-/// Returns whether a sparse segment would be faster than a regular one. For large records, a second
-/// sync costs less than filling their space with the pattern in advance.
+/// Returns whether a sparse segment would be faster than a regular one, for `records` records with
+/// a total size of `bytes`. This is the case if the average record is large. The extra sync per
+/// block then costs less than filling the whole segment with the pattern.
 pub(super) fn is_worthwhile(records: u64, bytes: u64, segment_bytes: u64) -> bool {
     let large = (LARGE_UNITS * unit(segment_bytes)).min(segment_bytes / 32);
     bytes.checked_div(records).is_some_and(|average| average >= large)
@@ -95,8 +100,9 @@ pub(super) fn is_part_of(mark: [u8; MARK_BYTES], found: [u8; MARK_BYTES]) -> boo
         && bytes.any(|(found, marked)| found == marked)
 }
 
-/// Classifies the bytes after the last valid block, like [`super::segment::judge`]. `tail` must not
-/// start with a mark. Only its first `patterned` bytes were filled with the pattern.
+/// Decides whether `tail`, the bytes after the last valid block, is unused, torn or corrupt. This
+/// is the counterpart of [`super::segment::judge`] for sparse segments. `tail` must not start with
+/// a mark. `patterned` is the number of bytes in `tail` that lie before the horizon.
 pub(super) fn judge(seed: u64, offset: u64, tail: &[u8], patterned: usize) -> Tail {
     let later = tail.get(MARGIN_BYTES..).unwrap_or_default();
     if has_block(seed, offset + MARGIN_BYTES as u64, later) {

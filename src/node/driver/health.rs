@@ -35,8 +35,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         Evidence { node, network, lag, own: condition.get(), service }
     }
 
-    /// Returns whether `status` is still current. Compares only the fields that can change while
-    /// the node receives nothing but heartbeats.
+    /// Returns whether the previously published `status` is still current. This is meant for an
+    /// idle node, which receives nothing but heartbeats, so it compares only the fields that can
+    /// change on such a node.
     pub(crate) fn is_shown_by(&self, status: &NodeStatus) -> bool {
         status.applied == self.applied()
             && status.unready == self.readiness.verdict()
@@ -88,10 +89,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         else {
             return;
         };
-        // The peer may have just reported that its large messages do not reach the leader. If so,
-        // send a large message to test this node's own link to the leader, because the leader needs
-        // both results to decide whether to step down. Do so at once, since the next regular test
-        // of an idle link could be seconds away.
+        // If the peer newly reports that its large messages do not reach the leader, the fault may
+        // be at the peer or at the leader. To decide whether to step down, the leader needs to know
+        // if this node's link is affected too. Test that link now by sending a large message,
+        // because the next regular test of an idle link could be seconds away.
         let before = self.network.outlook.condition(from, now);
         if let Some(leader) = replica.status().leader.filter(|id| *id != self.node.id())
             && condition.stalled_lanes.contains(&leader)

@@ -1,9 +1,11 @@
 //! The autopilot: replaces a dead acceptor with a learner.
 //!
 //! Only the leader acts. It tracks how long each member has been unresponsive, and evaluates the
-//! rules in `autopilot_rules` several times a second. Its membership changes take the same path as
-//! an operator's, so they pass the same checks and never override an earlier change. The timers are
-//! not replicated, so a new leader waits the full time again.
+//! rules in `autopilot_rules` several times a second. These times are not replicated, so a new
+//! leader starts counting from zero.
+//!
+//! The autopilot submits membership changes through the same code as an operator does. Its changes
+//! therefore pass the same checks, and never override an earlier change.
 
 use super::Members;
 use super::autopilot_rules::{Idle, Replacement, Seen, View, decide, span};
@@ -34,9 +36,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// paused. The pause is not added to the time for which members have been unresponsive.
 const LOOK_GAP_MAX: Duration = Duration::from_millis(500);
 
-/// After this long without a leader, the autopilot resets its timers for unresponsive members. Such
-/// a long gap means that the quorum was lost, and the unresponsive nodes may just be restarting.
-/// Shorter gaps are normal, because each membership change needs a new election.
+/// If the cluster has had no leader for this long, the autopilot forgets how long members have been
+/// unresponsive. Such a long period means that the quorum was lost, perhaps because several nodes
+/// are restarting, and those nodes should not be declared dead. Shorter periods without a leader
+/// are normal, because each membership change causes an election.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
 /// Watches the acceptors, and decides when to replace one.
@@ -52,8 +55,9 @@ pub(crate) struct Autopilot {
     decision: String,
     /// The time and description of the last membership change that this autopilot made.
     last: Option<(Duration, String)>,
-    /// The dead acceptor and its successor in the last reported replacement. This prevents later
-    /// evaluations from reporting the same replacement, or its second step, again.
+    /// The dead acceptor and its successor in the replacement that was last logged and counted in
+    /// the metrics. A replacement spans several evaluations and two membership changes, and this
+    /// field ensures that it is logged and counted only once.
     reported: Option<(NodeId, Option<NodeId>)>,
 }
 
@@ -125,7 +129,8 @@ impl Autopilot {
         } else if now.saturating_sub(self.led) > LEADERLESS_MAX {
             self.silent_since.clear();
         }
-        // Keep tracking members while this node is being re-elected, as in a membership change.
+        // Track the members even if there is no leader at the moment. This node may only be waiting
+        // for its re-election, which every membership change requires.
         self.observe(replica.configurations().newest(), node, network);
         if !replica.is_leading() {
             self.decision = "no leader is known".to_owned();

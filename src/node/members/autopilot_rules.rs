@@ -49,7 +49,8 @@ pub(crate) struct View<'a> {
     pub(crate) configuration: &'a Configuration,
     /// The members that have a role in `configuration`.
     pub(crate) members: BTreeMap<NodeId, Seen>,
-    /// Whether the leader's first no-op in this configuration is chosen.
+    /// Whether the leader is established in this configuration, which means that the no-op that it
+    /// proposed after its election has been chosen.
     pub(super) is_settled: bool,
     /// Whether a membership change is in progress.
     pub(crate) is_changing: bool,
@@ -79,7 +80,8 @@ pub(crate) enum Idle {
     AllAnswer,
     /// These acceptors are unresponsive or cannot vote.
     SeveralMissing(Vec<String>),
-    /// Most nodes with a role are unresponsive. Holds their number and the total.
+    /// More than half of the nodes that have a role are unresponsive. Holds the number of
+    /// unresponsive nodes, and the number of nodes that have a role.
     MostSilent(usize, usize),
     /// This acceptor is unresponsive, but it is too early to count it as dead.
     Silent(String, Duration),
@@ -188,8 +190,8 @@ pub(crate) fn decide(view: &View<'_>, settings: &AutopilotSettings) -> Result<Re
         return Err(Idle::Pause(name(configuration, dead), ago));
     }
     let learner = successor(view, dead, settings)?;
-    // The learner also inherits the proposer role. Otherwise successive failures would leave no
-    // proposer.
+    // If the dead acceptor is also a proposer, give the learner that role too. Otherwise each
+    // replacement would remove a proposer, until none was left.
     let to = RoleSet { learner: false, ..roles };
     let change = MemberChange::Promote { name: name(configuration, learner), to };
     Ok(Replacement { dead, silent: silence, learner: Some(learner), change })
@@ -199,8 +201,8 @@ fn name(configuration: &Configuration, id: NodeId) -> String {
     configuration.member(id).map_or_else(|| id.to_string(), |member| member.name.clone())
 }
 
-/// Chooses the learner to promote. It must have caught up, and the zone with the fewest surviving
-/// acceptors is preferred.
+/// Chooses the learner to promote. Among the learners that have caught up, prefers the one whose
+/// zone has the fewest live acceptors.
 fn successor(view: &View<'_>, dead: NodeId, settings: &AutopilotSettings) -> Result<NodeId, Idle> {
     let members = view.configuration.members();
     let zone = |member: &Member| settings.zones.get(&member.name);
@@ -310,8 +312,8 @@ mod tests {
         assert_eq!(decided(&dead), Ok(demote(3, true)));
         let after = configuration("aala");
         assert_eq!(decided(&silent(view(&after), &[3], LONG)), Err(Idle::AllAnswer));
-        // A pure acceptor does not become a learner when demoted, and its successor does not become
-        // a proposer.
+        // Here the dead node has only the acceptor role. Demoting it does not make it a learner,
+        // and its successor does not become a proposer.
         let acceptor = RoleSet { acceptor: true, ..RoleSet::default() };
         let [before, between] = ["aavl", "aavv"].map(configuration);
         assert_eq!(decided(&silent(view(&before), &[3], LONG)), Ok(promote(4, acceptor)));
@@ -394,7 +396,8 @@ mod tests {
         assert_eq!(with([("n4", "a"), ("n5", "b"), ("n6", "c")]), Some(6));
         assert_eq!(with([("n4", "a"), ("n5", "d"), ("n6", "c")]), Some(5));
         assert_eq!(with([("n4", "b"), ("n5", "a"), ("n6", "a")]), Some(4), "all are as good");
-        // Unlisted nodes share one zone, so only n6 is in a zone without a surviving acceptor.
+        // Nodes without a configured zone count as being in the same zone. Here that is every node
+        // except n6, so n6 is the only learner whose zone has no live acceptor.
         assert_eq!(chosen(&[("n6", "c")]), Some(6));
         assert_eq!(chosen(&[]), Some(4));
     }

@@ -11,7 +11,7 @@ pub(crate) struct Campaigns {
     follows: Option<(NodeId, Ballot)>,
     /// Whether the current leader has asked this node to take over.
     is_successor: bool,
-    /// The last node that refused to reconnect after its connection was lost.
+    /// The peer that most recently refused this node's attempt to reconnect to it.
     refused: Option<NodeId>,
     /// The default cause for the next campaign. It is overridden if leadership is being transferred
     /// to this node, or if this node campaigns while it is already the leader.
@@ -30,8 +30,8 @@ impl Campaigns {
         *self = Campaigns { follows, is_successor: false, refused: None, next };
     }
 
-    /// Records that a node refused a connection. If that node is the leader, the core then reports
-    /// the leader as lost.
+    /// Records that `node` refused a connection. If `node` is the leader, a call to `lost` follows,
+    /// and the next campaign gets the cause `LeaderDown` instead of `LeaderSilent`.
     pub(crate) fn refused(&mut self, node: NodeId) {
         self.refused = Some(node);
     }
@@ -44,8 +44,8 @@ impl Campaigns {
         (self.follows, self.is_successor) = (None, false);
     }
 
-    /// Records a request to take over leadership. It counts only if it came from the current
-    /// leader.
+    /// Records that `node` asked this node to take over leadership. The next campaign is labelled
+    /// as a transfer only if `node` is the current leader.
     pub(super) fn asked_by(&mut self, node: NodeId, ballot: Ballot) {
         self.is_successor = self.follows == Some((node, ballot));
     }

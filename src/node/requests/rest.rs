@@ -4,13 +4,14 @@
 //! After a long pause, a node waits before it submits another expensive write.
 //!
 //! Each node may have one expensive write in flight. Without a cooldown, the stores would apply
-//! these writes back to back, and a lease renewal could have to wait for an expensive write from
-//! every node.
+//! these writes back to back. In a cluster of five nodes, a lease renewal could then be queued
+//! behind five expensive writes.
 //!
-//! All stores apply the same writes, so all nodes start their cooldowns together. To keep them from
-//! also ending together, each cooldown has a random length. The node with the shortest cooldown
-//! submits its write first. That write usually pauses the stores while the other nodes are still
-//! waiting, so those nodes start a new cooldown instead of submitting their writes.
+//! All stores apply the same writes, so all nodes start their cooldowns at the same time. If the
+//! cooldowns also ended at the same time, all nodes would submit their writes at once. Each
+//! cooldown therefore has a random length. The node with the shortest cooldown submits its write
+//! first. This write usually causes the next pause before the other nodes' cooldowns have ended, so
+//! those nodes keep waiting and start a new cooldown.
 
 use std::time::Duration;
 
@@ -19,8 +20,8 @@ use std::time::Duration;
 /// an import down.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// When the cooldown is computed, a longer pause counts as only this long. This keeps the cooldown
-/// well below the default request timeout.
+/// The length of a pause is capped at this value before the cooldown is computed from it. This
+/// keeps the cooldown well below the default request timeout.
 const PAUSE_COUNTED_MAX: Duration = Duration::from_millis(500);
 
 /// A cooldown lasts between 1 and `1 + SPREAD` times as long as the pause that caused it.

@@ -1,13 +1,14 @@
 //! Serves watches on a node with a store. Each watch is a cursor into the history of changes.
 //!
 //! A client polls for one page of events at a time, so nothing is buffered for a slow client. A
-//! watch with no unread events is *quiet*. The [`Matcher`] looks up each new change in an index of
-//! the quiet watches, and wakes those that cover its key. The other quiet watches count as having
-//! read past that change, so compacting it does not invalidate them.
+//! watch with no unread events is *quiet*. The [`Matcher`] looks up the key of each new change in
+//! an index of the quiet watches, and wakes the watches that cover the key. All other quiet watches
+//! implicitly advance past the change, so they stay valid if the change is later compacted.
 //!
-//! Three activities each have a [`Budget`] per *turn* (iteration of the event loop): matching
-//! changes, serving watches that are nearly current, and serving watches that are far behind.
-//! Leftover watches wait for the next turn, in queues that are served round-robin by tenant.
+//! The work in one *turn* (iteration of the event loop) is limited. There is one [`Budget`] for
+//! matching changes, one for serving watches that are nearly current, and one for serving watches
+//! that are far behind. When a budget runs out, the remaining watches wait for the next turn, in
+//! queues that are served round-robin by tenant (client identity).
 
 use super::pools::WATCHES_MAX;
 use super::watch_index::Span;
@@ -40,34 +41,35 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How long a cursor is kept after its last response if the client does not poll again.
 const CURSOR_KEPT: Duration = Duration::from_secs(15);
 
-/// A watch lags if its next event is older than this, in nanoseconds of replicated time.
+/// A watch is reported as lagging if its oldest unread event is older than this many nanoseconds.
+/// The age is measured on the cluster's replicated clock.
 const LAGGING_FROM: u64 = 5_000_000_000;
 
 /// After this long without a leader, polls fail so that clients fail over to another node.
 const LEADERLESS_MAX: Duration = Duration::from_secs(1);
 
-/// The time that the throttle (`Pace`) charges for one response. It is more than a response really
-/// takes, so that the event loop has time left for writes.
+/// The processing time that the throttle (`Pace`) assumes for one response. It is deliberately
+/// higher than the real cost, so that the event loop has time left for writes.
 const ANSWER_COST: Duration = Duration::from_micros(500);
 
-/// Responses are not throttled until their accumulated charge exceeds this.
+/// Responses are throttled only while `Pace::spent_until` is more than this far in the future.
 const BURST: Duration = Duration::from_millis(8);
 
 /// The longest cooldown between two responses to one watch.
 const REST_MAX: Duration = Duration::from_millis(20);
 
-/// Throttles responses when many watches are busy. The watches then get fewer, larger pages, and do
-/// not starve writes.
+/// Throttles responses when many watches are busy, so that watches do not starve writes. After a
+/// response, a throttled watch must wait for a *cooldown*, so it gets fewer and larger pages.
 #[derive(Default)]
 struct Pace {
-    /// The time at which the charges for all responses so far will have elapsed.
+    /// The time at which all responses so far would be finished, if each took `ANSWER_COST`.
     spent_until: Duration,
     /// The watches that have events but are cooling down, ordered by the end of their cooldown.
     resting: BTreeSet<(Duration, u64)>,
 }
 
 impl Pace {
-    /// Charges one response, and returns when the watch's cooldown ends.
+    /// Accounts for one response to a watch, and returns when that watch's cooldown ends.
     fn count_answer(&mut self, now: Duration) -> Duration {
         self.spent_until = (self.spent_until.max(now) + ANSWER_COST).min(now + BURST + REST_MAX);
         self.spent_until.saturating_sub(BURST)
@@ -114,10 +116,10 @@ struct Cursor {
     progress: Progress,
     /// The callback of the pending poll, if any.
     reply: Option<Reply<Answered>>,
-    /// The error with which to fail the pending poll when it is next served.
+    /// If set, the pending poll fails with this error when the cursor is next served.
     refusal: Option<fn() -> RequestError>,
-    /// While a poll is pending, the time at which it returns an empty page. Otherwise, the time at
-    /// which the cursor expires.
+    /// If a poll is pending, the time at which the poll times out and returns an empty page. If no
+    /// poll is pending, the time at which the cursor is dropped.
     until: Duration,
     /// The end of the cooldown. No events are sent before then, unless the poll times out.
     rests_until: Duration,
@@ -239,8 +241,8 @@ impl Default for WatchPools {
 /// All watches of a node.
 #[derive(Default)]
 pub(crate) struct Watches {
-    /// The cursors by watch id. They are boxed, because a B-tree leaves a third of its capacity
-    /// unused.
+    /// The cursors by watch id. About a third of the entries that a B-tree allocates stay unused.
+    /// With boxed cursors, an unused entry wastes the size of a pointer instead of a whole cursor.
     cursors: BTreeMap<u64, Box<Cursor>>,
     pools: WatchPools,
     matcher: Matcher,
@@ -248,9 +250,11 @@ pub(crate) struct Watches {
     ready: Queue,
     /// The ready cursors that are more than `NEAR_CHANGES_MAX` changes behind.
     far_behind: Queue,
-    /// The cursors that are waiting for the matcher to finish a revision.
+    /// The cursors that cannot be served yet, because their next events belong to a revision that
+    /// the matcher has processed only in part.
     early: Vec<u64>,
-    /// The last matched revision when the `early` cursors were last requeued.
+    /// The previous value of `Matcher::matched`. When that value changes, the `early` cursors are
+    /// moved back to `ready`.
     early_after: u64,
     pace: Pace,
     next_look: Duration,
@@ -334,8 +338,8 @@ impl Watches {
         }
     }
 
-    /// Picks up the changes of a slot. Called after every slot, before a later slot can compact
-    /// them.
+    /// Passes the changes of a newly applied slot to the matcher. This must be called after every
+    /// slot, because the next slot may be a compaction that removes those changes from the history.
     pub(crate) fn follow_slot(&mut self, store: &Store<MemoryEngine>) {
         if !self.cursors.is_empty() {
             self.follow(store);
@@ -355,8 +359,8 @@ impl Watches {
             self.matcher.follow(history, revision);
             return self.wake();
         }
-        // A snapshot has skipped some changes. Requeue all watches, so that those that needed the
-        // skipped changes get an error.
+        // The store was replaced by a snapshot, so the matcher has missed some changes. Make every
+        // watch read from its own position. A watch that needs the missing changes gets an error.
         let unmatched = Position::at(self.matcher.matched().min(revision) + 1);
         for cursor in self.cursors.values_mut() {
             cursor.progress =
@@ -407,8 +411,8 @@ impl Watches {
         (self.matcher.budget, self.ready.budget, self.far_behind.budget) = Default::default();
     }
 
-    /// Drops a limited number of watches after this node has lost its store. Their next polls are
-    /// forwarded to a node that has a store.
+    /// Drops the watches after this node has lost its store. Each call drops only as many as one
+    /// turn's budget allows. The clients' next polls are forwarded to a node that has a store.
     fn give_up(&mut self, now: Duration) {
         let ids: Vec<u64> = self.cursors.keys().copied().take(TURN_WORK / WATCH_WORK).collect();
         ids.into_iter().for_each(|id| self.remove(id, now));
@@ -486,7 +490,8 @@ impl Watches {
         self.serve_queues(history, now);
     }
 
-    /// Fails all pending polls. Those that exceed this turn's budget fail in later turns.
+    /// Fails all pending polls with `error`. If this turn's budget runs out, the remaining polls
+    /// are queued and fail in later turns.
     pub(crate) fn refuse(&mut self, error: fn() -> RequestError, now: Duration) {
         for cursor in self.cursors.values_mut().filter(|cursor| cursor.reply.is_some()) {
             cursor.refusal = Some(error);
@@ -519,8 +524,8 @@ mod tests {
     use bytes::Bytes;
     use std::sync::Mutex;
 
-    /// A fixture with watches on one key. Each polls again at once, and records the events it
-    /// receives.
+    /// A fixture with several watches on one key. After each response, the fixture records the
+    /// events and immediately polls that watch again.
     struct Rig {
         store: Store<MemoryEngine>,
         watches: Watches,
@@ -790,7 +795,8 @@ mod tests {
         assert!(crowd.got.iter().all(|got| *got == ["a1", "a2", "a3", "a4"]));
     }
 
-    /// Each response examines a bounded number of changes, so counting responses measures the work.
+    /// The node examines only a limited number of changes for each response. A watch that scanned
+    /// the whole history would need many responses, so the test counts the responses.
     #[test]
     fn watches_that_catch_up_do_not_each_walk_the_history() {
         const KEYS: usize = 70_000;
@@ -802,8 +808,8 @@ mod tests {
                 part.iter().map(|it| Op::put(key(*it), "")).collect(),
             )));
         }
-        // The watches of the first rounds build an index of the history by key. The later rounds
-        // check that the index still works after compactions.
+        // While it serves the first rounds, the node builds an index of the history by key. The
+        // later rounds check that the index still works after compactions.
         for (round, from) in [1, 1, 1, 150, 400].into_iter().enumerate() {
             crowd.apply(&Contents { upkeep: Some(Upkeep::Compact(from)), ..Contents::default() });
             let (watchers, before) = (round * 50..(round + 1) * 50, crowd.answers);

@@ -1,13 +1,14 @@
 //! The handle through which async tasks send requests to the driver and read its published state.
+//! The driver is the event loop that owns the node's state.
 //!
 //! The handle is cheap to clone. The driver publishes the node's status and a view of the store.
 //! The handle reads both without a lock, even while the driver is busy or stuck. However, the
 //! driver withdraws the view while it applies slots, and readers must then wait for the next view.
 //!
-//! The driver completes every request by its deadline, unless the driver itself is stuck. To cover
-//! that case, the handle sets its own timer for requests that are rare or whose callers have no
-//! timer. It sets none for reads and writes: their callers (such as `api`) already have a timer,
-//! and a second timer would add cost to every request.
+//! The driver completes every request by its deadline, unless the driver itself is stuck. A stuck
+//! driver can be detected only by a timer outside the driver. For reads and writes, the callers
+//! (such as `api`) provide that timer, and the handle avoids the cost of a second one. For other
+//! requests, which are rare or whose callers have no timer, the handle sets the timer.
 
 use super::gossip::GossipView;
 use super::inbox::Inbox;
@@ -48,9 +49,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
 
-/// How long past a request's deadline to wait before the driver counts as stuck. The grace period
-/// lets the driver report the timeout itself, because it knows whether the request may have been
-/// applied.
+/// How long past a request's deadline to wait before the driver counts as stuck. This grace period
+/// gives the driver time to report the timeout itself. The driver's error is more useful, because
+/// only the driver knows whether the request may have been applied.
 const STUCK_AFTER: Duration = Duration::from_millis(500);
 
 /// A handle to a running node, for use by other tasks.
@@ -121,8 +122,8 @@ impl NodeHandle {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Makes the settings available to the status and to clients, through all clones of this
-    /// handle.
+    /// Stores the settings, so that they can be reported in the status and shown to clients. This
+    /// also affects all existing clones of this handle.
     pub(crate) fn attach_settings(&self, settings: Arc<LiveSettings>) {
         let _first = self.settings.set(settings);
     }
@@ -330,8 +331,9 @@ impl NodeHandle {
         status
     }
 
-    /// Returns the node's status, including any stalled loops. This works even if the driver is
-    /// stuck, because it uses the last published status and reports its age.
+    /// Returns the node's status, including any threads or tasks that the watchdog finds stalled.
+    /// The result is based on the status that the driver last published, and includes the age of
+    /// that status. It is therefore available even if the driver is stuck.
     pub(crate) fn node_status(&self) -> Arc<NodeStatus> {
         let published = self.status.latest();
         let now = self.started.elapsed();
@@ -397,7 +399,8 @@ impl NodeHandle {
     pub(crate) async fn recorded_events(&self, since: u64) -> Result<Recalled, RequestError> {
         let (reply, answer) = channel();
         self.push(Event::Recall(Recall { since, reply }))?;
-        // The grace period is enough: the driver responds in its next loop iteration.
+        // The driver responds in its next loop iteration, so use the current time as the deadline.
+        // `answered` still waits for `STUCK_AFTER` beyond that.
         answered(answer, Instant::now()).await.unwrap_or_else(|why| Err(why.into()))
     }
 
@@ -469,8 +472,9 @@ pub struct Borrowed {
     token: u64,
     linearizable: bool,
     deadline: Instant,
-    /// The number of pages received. Reset to 0 after the final page, when there is no view to
-    /// release.
+    /// The number of pages received. While it is above 0, the peer holds a view that must be
+    /// released on drop. The peer releases the view itself after the final page, so the counter is
+    /// then reset to 0.
     page: AtomicU64,
     /// The revision of the first page.
     revision: AtomicU64,
@@ -501,8 +505,9 @@ impl Borrowed {
         let found = answered(answer, deadline).await.unwrap_or_else(|why| Err(why.into()))?;
         let before = self.revision.swap(found.revision, Ordering::Relaxed);
         if page > 0 && before != found.revision {
-            // The revision changed between pages. This can happen after a failover from one peer to
-            // another and back, if the first peer has created a new view for the same token.
+            // This page comes from a different view than the previous page. That can happen if this
+            // node switched from peer A to peer B and back, and A has meanwhile created a new view
+            // for this listing's `token`.
             return Err(list_lost());
         }
         self.page.store(if found.ended { 0 } else { page + 1 }, Ordering::Relaxed);
@@ -513,8 +518,9 @@ impl Borrowed {
 impl Drop for Borrowed {
     fn drop(&mut self) {
         if self.page.load(Ordering::Relaxed) > 0 {
-            // Use the queue that never drops events, or the remote view would stay pinned for a
-            // long time. There is at most one such event per listing.
+            // Tell the peer to release its view. If this event were dropped, the peer would keep
+            // the view in memory for a long time, so use the queue that never drops events. That
+            // queue stays bounded, because each listing adds at most one event.
             self.node.inbox.push_news(Event::Leave(self.token));
         }
     }

@@ -19,8 +19,8 @@ pub(super) struct Load {
     pub(super) reads: f64,
 }
 
-/// The load that is assumed at each node with a store if the whole cluster had no requests, so that
-/// an idle cluster also gets a well-placed leader.
+/// If the cluster has received no requests at all, the estimate assumes this load at each node that
+/// stores data. Possible leaders can then be compared even in an idle cluster.
 const IDLE_LOAD: Load = Load { writes: 1.0, reads: 0.0 };
 
 pub(super) fn is_idle(loads: &BTreeMap<NodeId, Load>) -> bool {
@@ -30,9 +30,9 @@ pub(super) fn is_idle(loads: &BTreeMap<NodeId, Load>) -> bool {
 /// Which round-trip times an estimate uses.
 #[derive(Clone, Copy)]
 pub(super) enum RoundTrips {
-    /// The minimum, which load does not affect.
+    /// The minimum round-trip time, which does not depend on how busy the link is.
     Quickest,
-    /// The 95th percentile, or the minimum where a node does not report the percentile.
+    /// The 95th percentile. For a link whose nodes report no percentile, the minimum is used.
     Tail,
 }
 
@@ -68,8 +68,10 @@ pub(super) fn relayed_nodes(leader: NodeId, sites: &BTreeMap<NodeId, Site>) -> u
 
 /// Returns the mean latency that the requests in `loads` would have if `leader` were the leader.
 ///
-/// Returns `None` if measurements are missing. The estimate needs direct links from `leader` to
-/// enough acceptors to win an election, and a route through at most one relay to every other node.
+/// Returns `None` unless the measurements show both of the following:
+///
+/// * `leader` has direct links to enough acceptors to win an election.
+/// * Every other node can reach `leader`, either directly or through one relay.
 pub(super) fn mean_latency(
     leader: NodeId,
     (loads, round_trips): (&BTreeMap<NodeId, Load>, RoundTrips),
@@ -91,7 +93,9 @@ pub(super) fn mean_latency(
         let time = |needed: usize, pair: usize| {
             way + if is_pair && needed <= pair { Duration::ZERO } else { acceptors[needed - 1] }
         };
-        // A non-voting node learns the outcome directly from the acceptors, not through the leader.
+        // A non-voting node receives the votes directly from the acceptors, so its write travels
+        // from the node to the leader, then to an acceptor, and back to the node. Each of these
+        // three hops takes half a round trip.
         let by_way_of = |acceptor: NodeId| {
             let onward = to_leader(acceptor)?;
             Some((way + onward + between(acceptor, id).unwrap_or(onward + way)) / 2)
@@ -104,8 +108,8 @@ pub(super) fn mean_latency(
         };
         Some((write, time(quorums.confirmation(), WITNESSES)))
     };
-    // The latency of a write and of a read through a relay. For such a read, the leader always
-    // contacts a quorum.
+    // The latency of a write and of a read at a node that uses a relay. A relayed read always
+    // includes one round trip from the leader to a quorum.
     let through = |id: NodeId, relay: NodeId| {
         let hop = between(id, relay)?;
         let read = to_leader(relay)? + acceptors[quorums.confirmation() - 1];

@@ -24,22 +24,25 @@ use std::time::Duration;
 /// A transfer must reduce the mean latency by at least `current latency / GAIN_PART`.
 const GAIN_PART: u32 = 3;
 
-/// A transfer must save at least this much latency, which rules out transfers within one site.
+/// A transfer must save at least this much latency. Nodes at the same site differ by less, so
+/// leadership does not move between them.
 const GAIN_MIN: Duration = Duration::from_millis(5);
 
 /// How long a node must remain the better choice before a transfer. This filters out bursts of load
 /// and temporary route changes.
 const GAIN_LASTS: Duration = Duration::from_secs(60);
 
-/// The requests are evaluated in windows of this length. A node must be the better choice in every
-/// window.
+/// Latencies are estimated from the requests in a sliding window of this length. A transfer
+/// requires the other node to be the better leader in every window throughout `GAIN_LASTS`.
 const WINDOW: Duration = Duration::from_secs(10);
 
-/// The penalty for a node outside the preferred zone. It outweighs any latency.
+/// The penalty that is added to a node's entry in `Placement::costs` if the node is outside the
+/// preferred zone. It outweighs any latency.
 const OTHER_ZONE_COST: u64 = 1 << 32;
 
-/// The penalty for a site where the leader recently turned out to be slower than estimated. It
-/// outweighs any latency, but is smaller than the zone penalty.
+/// The penalty for the nodes at a site to which leadership was recently transferred, if requests
+/// then turned out slower than before. It outweighs any latency, but is smaller than the zone
+/// penalty.
 const AVOIDED_COST: u64 = OTHER_ZONE_COST / 2;
 
 /// A node counts as caught up if it has all slots that were chosen this many survey intervals ago.
@@ -50,12 +53,13 @@ pub(crate) struct Placement {
     pub(crate) settings: LeaderSettings,
     /// The zone of each node, by node name.
     pub(crate) zones: BTreeMap<String, String>,
-    /// The cost of each eligible node as leader: its latency in milliseconds, plus any zone
-    /// penalty. The replica uses these costs whenever it picks a successor.
+    /// A score for each node that could take over as leader, where lower is better. The score is
+    /// the estimated request latency in milliseconds, plus any penalties. The Paxos replica also
+    /// uses these scores whenever it has to pick the next leader.
     pub(crate) costs: BTreeMap<NodeId, u64>,
     /// The nodes that would be a better leader than this node, and when each of them became better.
     better: BTreeMap<NodeId, Duration>,
-    /// The previous leader, while leadership should move back to it.
+    /// The previous leader, if the transfer to this node made latency worse and should be undone.
     returns_to: Option<NodeId>,
     looked: Duration,
     /// The highest chosen slot at each of the last evaluations, oldest first.
@@ -107,8 +111,9 @@ impl Placement {
                 _ if is_avoided => continue,
                 _ if is_idle(&loads) && slows_last_clients(from, to, survey, governing) => continue,
                 (here, there, Some(before)) if here == there && is_worth_a_move(before, after) => {
-                    // If the 95th percentile shows no gain, restart the waiting period. Otherwise a
-                    // lossy link could pass this check in one lucky second.
+                    // After `GAIN_LASTS`, confirm the gain with the 95th percentile. If that fails,
+                    // wait for `GAIN_LASTS` again. If the check were repeated at every evaluation,
+                    // a node with a lossy link would sooner or later pass it by chance.
                     if now >= since + GAIN_LASTS && !tails_agree(from, to, survey, governing, now) {
                         since = now;
                     }
@@ -128,8 +133,9 @@ impl Placement {
     }
 }
 
-/// Returns the cheapest candidate whose gain has lasted long enough. Each entry has a candidate's
-/// cost, the time since which it has been better, its id, and the reason.
+/// Returns the candidate with the lowest cost among those that have been better than this leader
+/// for long enough. Each entry of `due` holds a candidate's cost, the time at which it became
+/// better, its id, and the reason for a transfer.
 fn best_due(
     mut due: Vec<(u64, Duration, NodeId, Reason)>,
     now: Duration,
@@ -143,8 +149,10 @@ fn best_due(
     due.into_iter().min_by_key(|it| it.0).map(|(_, _, to, reason)| (to, reason))
 }
 
-/// Returns whether a transfer would slow down the most recent clients. In an idle cluster, the
-/// estimated gain is based on an assumed load, whereas these clients are real and likely to return.
+/// Returns whether a transfer would increase the latency for the clients that were active most
+/// recently. An idle cluster has no requests to measure, so its estimates assume equal load on all
+/// nodes that store data. The recent clients are likely to return, so they take priority over that
+/// assumption.
 fn slows_last_clients(
     from: NodeId,
     to: NodeId,
@@ -174,11 +182,13 @@ fn tails_agree(
     })
 }
 
-/// Reviews the transfer that made this node, `me`, the leader. It acts only during the second
-/// minute after the transfer.
+/// Reviews the transfer that made this node, `me`, the leader. Does nothing unless the transfer
+/// happened between one and two minutes ago.
 ///
-/// The first call replaces the estimated latencies with measurements. If the latency has become
-/// clearly worse, later calls return the previous leader, so that leadership moves back.
+/// `reasons` records the latency before and after the transfer, initially as estimates. The first
+/// call in this period replaces both values with measurements. If the measurements show that
+/// latency has become clearly worse, later calls return the previous leader, so that leadership
+/// moves back.
 fn review(survey: &Survey, reasons: &mut Reasons, me: NodeId) -> Option<(NodeId, Reason)> {
     let (Reason::Latency { from, before, after, basis }, age) = reasons.current()? else {
         return None;

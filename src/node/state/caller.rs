@@ -1,6 +1,6 @@
-//! Identifies the client behind a request: its user, its connection, and whether it is still
-//! connected. Load is accounted per *tenant*: a client certificate, or one user behind a
-//! certificate.
+//! Identifies the client that sent a request: its user, its connection, and whether it is still
+//! connected. Load is tracked per *tenant*. A tenant is a client certificate, or one of several
+//! users that share a certificate through a proxy.
 
 use crate::store::leases::holders::Insight;
 use crate::store::leases::scope::{LoginName, Requester, Scope};
@@ -11,11 +11,14 @@ use crate::tenants::turns::Lane;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// The next connection number. Only the relative order of the numbers matters, so simulations that
-/// share this counter remain deterministic.
+/// The next connection number.
+///
+/// Simulation tests that run in one process share this counter, so the numbers that a simulation
+/// gets vary between runs. The simulation is still deterministic, because behaviour depends only on
+/// the order of the numbers.
 static CONNECTIONS: AtomicU64 = AtomicU64::new(1);
 
-/// One connection of one user. Clones are the same caller.
+/// One connection of one user. All clones refer to the same connection and share its state.
 #[derive(Debug, Clone)]
 pub struct Caller(Arc<State>);
 
@@ -38,7 +41,8 @@ impl Caller {
         Caller::with_insight(user, None, writable, insight)
     }
 
-    /// Creates a caller for an admin on the node's host, with a self-declared login name.
+    /// Creates a caller for an admin on the node's host. `login` is the Unix login name that the
+    /// client reports. It is only displayed, and is not verified.
     pub fn claiming(user: &str, login: &str) -> Caller {
         Caller::with_insight(user, LoginName::new(login.as_bytes()), None, Insight::Admin)
     }
@@ -53,8 +57,8 @@ impl Caller {
         Caller::on(CONNECTIONS.fetch_add(1, Ordering::Relaxed), requester, insight)
     }
 
-    /// Creates a caller that may write all keys. Callers created this way for the same user count
-    /// as one connection.
+    /// Creates a caller that may write all keys. Its connection number is always 0, so all such
+    /// callers of one user are scheduled as if they shared one connection.
     pub(crate) fn named(user: &str) -> Caller {
         Caller::on(0, Requester { user: user.into(), ..Requester::default() }, Insight::Nothing)
     }
@@ -104,7 +108,8 @@ impl Caller {
         self.0.is_gone.load(Ordering::Relaxed)
     }
 
-    /// Returns the counter of pending lease renewals that use this connection's reserved capacity.
+    /// Each connection has a few permits that are reserved for its lease renewals. Returns the
+    /// counter of those permits that are in use.
     pub(crate) fn renewals(&self) -> &AtomicUsize {
         &self.0.renewals
     }

@@ -1,9 +1,10 @@
-//! Probes that distinguish a slow read from a stuck upstream. The *upstream* is the node to which a
-//! node without a store forwards its reads.
+//! Probes that distinguish a slow read from a stuck upstream. A node that stores no data forwards
+//! its reads to another node, called its *upstream*.
 //!
 //! While a read is taking long, the node sends empty linearizable reads as probes. If they succeed,
-//! the upstream is healthy and the read itself is slow. Switching to another upstream would then
-//! only restart the read, and abort the paginated listings of all other clients.
+//! the upstream is healthy and the read itself is slow, so the node keeps its upstream. Switching
+//! would not help, because the read would start over. It would also abort the paginated listings
+//! that other clients are reading from the current upstream.
 
 use crate::store::answer::{Purpose, Question};
 use crate::store::leases::scope::Requester;
@@ -11,12 +12,12 @@ use crate::store::request::Request;
 use crate::store::txn::Txn;
 use std::time::Duration;
 
-/// The interval between probes. Several probes fit into the time after which an upstream counts as
-/// stuck.
+/// The interval between probes. It is short enough that several probes are sent before an
+/// unresponsive upstream is considered stuck.
 pub(crate) const PROBE_EVERY: Duration = Duration::from_millis(500);
 
-/// Probe tokens count up from this value, so that they do not collide with the tokens of other
-/// requests.
+/// Each request to the upstream carries a token that identifies its response. The tokens of probes
+/// count up from this value, so that they do not collide with the tokens of other requests.
 const FIRST_TOKEN: u64 = 1 << 61;
 
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! Reads keys and leases from etcd for an import, page by page, and reauthenticates when the auth
-//! token expires. An import never writes to etcd; an export sends its writes through
-//! [`Source::ask`].
+//! token expires. An import never writes to etcd. `paxos export --to-etcd` reuses the connection
+//! code in this module, and does write to etcd through [`Source::ask`].
 
 use crate::etcd::client::{Client, PORT_CLOSED, TlsFiles};
 use crate::etcd::frames::Message;
@@ -31,12 +31,12 @@ const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// How long to wait for etcd to restart. This is twice the time that etcd may take to stop.
 const RESTART_MAX: Duration = Duration::from_secs(30);
 
-/// The interval between connection attempts. It is short because clients cannot write until the
-/// migration finishes.
+/// The interval between connection attempts. Applications cannot write during the migration from
+/// etcd, so a longer interval would add to their downtime.
 const CONNECT_EVERY: Duration = Duration::from_millis(100);
 
-/// The maximum number of reauthentications per call. Token expiry has a resolution of one second,
-/// so a new token may already have expired when it is used.
+/// The maximum number of reauthentications per call. One may not be enough: etcd tracks a token's
+/// expiry in whole seconds, so a new token with a short lifetime may expire before it is used.
 const LOGINS_MAX: usize = 3;
 
 /// The number of keys per page, the same as Kubernetes uses.
@@ -196,8 +196,9 @@ impl Source<'_> {
         if let Some(request) = reader.next.take_if(|_| reader.page.is_empty()) {
             let request = RangeRequest { revision: reader.revision, ..request };
             let mut page = self.ask(Method::Range.grpc_path(), &request).await;
-            // If the revision was compacted, continue at the latest revision. Writers are stopped
-            // during an import, so only keys with expired leases can differ.
+            // If etcd has compacted the revision being read, continue at the latest revision.
+            // Applications do not write during an import, so the two revisions differ only in keys
+            // whose leases have expired in between.
             if page.as_ref().is_err_and(|status| *status == Status::COMPACTED) {
                 reader.revision = 0;
                 let newest = RangeRequest { revision: 0, ..request.clone() };

@@ -1,5 +1,6 @@
 //! Translates etcd's key-value requests into store operations, and stored items into etcd's
-//! `KeyValue`. Requests are validated in the same order as in etcd.
+//! `KeyValue`. The validity checks run in the same order as in etcd, so a request with several
+//! mistakes gets the same error.
 
 use crate::etcd::frames::{Format, Splitter};
 use crate::etcd::messages::{
@@ -37,9 +38,9 @@ pub(super) fn key_range(key: Bytes, end: Bytes) -> Result<KeyRange, Status> {
 }
 
 pub(super) fn read(mut request: RangeRequest) -> Result<RangeRead, Status> {
-    // To fetch the next page, a client appends a byte to the last key that it received, and starts
-    // there. If that key already had the maximum length, the start key is too long. In that case,
-    // truncate it and start just after the truncated key, which selects the same keys.
+    // If the last key of a page is `K`, a client starts the next page at `K` plus a zero byte. If
+    // `K` already has the maximum length, that start key is too long for the store. In that case,
+    // truncate the start key to `K` and read the keys after `K`, which gives the same result.
     let is_beyond = request.key.len() > KEY_BYTES_MAX && !request.range_end.is_empty();
     if is_beyond {
         request.key.truncate(KEY_BYTES_MAX);
@@ -150,8 +151,9 @@ pub(super) fn txn(request: TxnRequest) -> Result<Txn, Status> {
     }
 }
 
-/// Parses `body` as transactions in both gRPC and JSON, and returns how many are valid. This is a
-/// fuzzing entry point; it uses transactions because they contain every kind of field.
+/// A fuzzing entry point. Parses `body` as a sequence of transaction requests, once as gRPC and
+/// once as JSON, and returns the number of valid requests. Transactions are fuzzed because they
+/// contain every kind of field.
 ///
 /// # Panics
 /// If a message changes after being encoded and decoded in either format.

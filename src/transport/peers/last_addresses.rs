@@ -1,8 +1,10 @@
-//! An on-disk cache of resolved host names. It holds the IP addresses of each peer as of the last
-//! connection to it, and the addresses on which this node last listened.
+//! An on-disk cache of resolved host names. For each peer, it holds the IP addresses that the
+//! peer's name had when this node last connected to it. It also holds the addresses on which this
+//! node last listened.
 //!
 //! The DNS server may itself depend on this cluster, so a node must be able to start without DNS.
-//! An outdated address is harmless, because the host certificate identifies the node that responds.
+//! An outdated address is harmless: if a different machine responds there, it fails the check of
+//! the host certificate.
 
 use crate::names;
 use crate::paxos::ballot::NodeId;
@@ -16,8 +18,9 @@ use tracing::warn;
 
 /// The path of the cache file within the data directory. Each line has the form `ID NAME ADDRESS…`.
 ///
-/// The file is in `store/` for the sake of older versions, which do not know it. They ignore it
-/// there, and delete it together with that directory when the node is removed.
+/// The file is in `store/` so that older releases, which do not know about it, handle it correctly.
+/// They ignore unknown files in that directory, and delete the whole directory when the node is
+/// removed.
 const FILE: &str = "store/last-addresses";
 
 type Known = BTreeMap<NodeId, BTreeMap<String, Vec<SocketAddr>>>;
@@ -51,13 +54,15 @@ impl LastAddresses {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Caches the resolved addresses of each `HOST:PORT` in `at`, where `node` was reached or is
-    /// listening. The file is written in the background.
+    /// Caches the IP addresses to which each `HOST:PORT` in `at` last resolved. If `node` is a
+    /// peer, `at` is where the peer was reached. If `node` is this node, `at` holds its listen
+    /// addresses. The file is written in the background.
     pub(super) fn found(self: &Arc<Self>, node: NodeId, at: &[&str]) {
         let answer = |address: &&str| {
             let (host, _) = parse_address(address).ok()?;
             let mut addresses = names::last_answer(&host);
-            // Sort the addresses, because name servers rotate their order.
+            // Name servers rotate the order of addresses. Sort them, so that a different order does
+            // not look like a change and cause the file to be rewritten.
             addresses.sort_unstable();
             (!addresses.is_empty()).then_some((host, addresses))
         };

@@ -43,8 +43,9 @@ pub(super) fn check_algorithm(
     Err(Refusal::Algorithm { what: what.to_owned(), algorithm: algorithm.to_string() })
 }
 
-/// Checks the algorithm of the certified key with `accepted`. The CA's signature may use any
-/// algorithm that is allowed for users, because the CA key may be on a security key.
+/// Checks the two algorithms in a certificate. The certified key's algorithm must satisfy
+/// `accepted`. The CA's signature may use any of the `PERSON_ALGORITHMS`, because the CA's private
+/// key may be stored on a hardware security key.
 pub(super) fn check_algorithms(
     certificate: &Certificate,
     accepted: fn(&Algorithm) -> bool,
@@ -68,10 +69,10 @@ pub(crate) fn check_signature<'a>(
         let (ca, cluster) = (print.to_string(), cluster.to_owned());
         return Err(Refusal::UnknownCa { key_id, ca, role, cluster });
     }
-    // `validate_at` checks both the signature and the dates. Pass the start of the validity period,
-    // so that only the signature can fail. `check_dates` checks the dates separately, with a more
-    // specific error. A certificate with an empty validity period also fails here, but such a
-    // certificate is never valid anyway.
+    // Only the signature should be checked here, because `check_dates` gives more specific errors
+    // for the dates. `validate_at` checks both, so give it a time at which the dates are valid: the
+    // start of the validity period. If that period is empty, the certificate is reported as badly
+    // signed, but it would have been rejected anyway.
     certificate
         .validate_at(certificate.valid_after(), [&print])
         .map_err(|_| Refusal::BadSignature(key_id))

@@ -1,11 +1,11 @@
 //! Authenticates the remote end of a connection. Both clients and servers check certificates and
 //! keys here.
 //!
-//! russh verifies that the remote end holds the private key. For a client certificate, it also
-//! checks the signature and the dates (with an error of one second). This module repeats those two
-//! checks in case the library ever drops them. It is the only place that checks the CA, certificate
-//! type, principals, critical options, revocations and algorithms. No check uses the network or
-//! waits, because peers must authenticate each other before a quorum exists.
+//! russh verifies that the remote end holds the private key. For a client certificate, russh also
+//! checks the signature and the validity dates, although its date check is off by one second. This
+//! module repeats those two checks, in case a future russh omits them. Only this module checks the
+//! CA, certificate type, principals, critical options, revocations and algorithms. No check blocks
+//! or queries the cluster, because peers must authenticate each other before a quorum exists.
 //!
 //! Certificates have these principals:
 //!
@@ -68,9 +68,10 @@ pub enum Principal {
 }
 
 impl Principal {
-    /// Returns the name under which the principal appears in the log and owns client sessions.
-    /// Different kinds of principals cannot get the same name: user names issued by the cluster
-    /// contain no colon, and all other names have a prefix such as `node:`, `ca:` or `unix:`.
+    /// Returns the name that identifies the principal in the log, and as the owner of client
+    /// sessions. Different kinds of principals cannot get the same name. User names issued by the
+    /// cluster contain no colon, and all other names have a prefix such as `node:`, `ca:` or
+    /// `unix:`.
     pub fn label(&self) -> String {
         match self {
             Principal::Node { id } => format!("node:{}", id.0),
@@ -88,7 +89,7 @@ impl Principal {
 /// How to treat a current member whose certificate has expired but is not revoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum PeerExpiry {
-    /// Accept the certificate with a warning, because an outage would do more harm.
+    /// Accept the certificate with a warning, because rejecting members could cause an outage.
     #[default]
     Warn,
     /// Reject the certificate.
@@ -247,7 +248,8 @@ impl Trust {
         self.with_members(old.members.clone()).with_peer_expiry(old.peer_expiry)
     }
 
-    /// Sets the members' peer certificates, which are used to recognize their plain keys.
+    /// Sets this node's copies of the members' peer certificates. If a member logs in with its key
+    /// alone, `accept_key` identifies the member by finding that key in these certificates.
     pub fn with_member_certificates(mut self, certificates: Vec<Certificate>) -> Trust {
         self.member_certificates = certificates;
         self
@@ -436,9 +438,12 @@ impl Trust {
         })
     }
 
-    /// Verifies a plain key. The key must belong to a user in the inventory, or to a member whose
-    /// certificate this node has. Members fall back to their plain key because russh rejects an
-    /// expired certificate before this module sees it.
+    /// Verifies a key that was presented without a certificate. The key must belong to a user in
+    /// the inventory, or to a member of whose certificate this node has a copy.
+    ///
+    /// A member logs in this way once its certificate has expired. It cannot present the
+    /// certificate, because russh would reject it before this module could apply the `PeerExpiry`
+    /// policy.
     ///
     /// # Errors
     /// Fails if the key is not listed, or is revoked.
@@ -529,7 +534,8 @@ impl Trust {
     }
 }
 
-/// Parses a number without a sign or leading zeros, so that each ID has exactly one principal.
+/// Parses a node ID. Rejects a sign or leading zeros, so that `node:CLUSTER:07` is not a second
+/// name for `node:CLUSTER:7`.
 fn decimal(text: &str) -> Option<u64> {
     text.parse::<u64>().ok().filter(|number| number.to_string() == text)
 }

@@ -1,6 +1,6 @@
 //! Maps each kind of data request, such as `put` or `lock`, to the syntax and the parser of its
-//! subcommand (*verb*). The match is exhaustive, so a new kind of request does not compile until it
-//! has a subcommand.
+//! subcommand (*verb*). The `match` in `verb` has no wildcard arm, so adding a kind of request
+//! without a subcommand causes a compile error.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 

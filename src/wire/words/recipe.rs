@@ -62,8 +62,9 @@ pub(crate) enum Recipe {
     /// Shows the holders and waiters of a lock.
     Show {
         name: Bytes,
-        /// Whether this is an election. The keys of a lock may store how many holders the lock
-        /// allows. The keys of an election store the candidates' values, and there is one holder.
+        /// Whether `name` is an election rather than a lock. This determines how the values of its
+        /// keys are read. For a lock, a value may give the number of holders allowed. For an
+        /// election, each value is published by a candidate, and only one holder is allowed.
         is_election: bool,
     },
     /// Prints each successive leader of an election.
@@ -118,7 +119,8 @@ impl Recipe {
             (Recipe::Hold(HoldPlan { lock, .. }) | Recipe::Take(lock, _), Code::NotAcquired) => {
                 return lock.conflict;
             }
-            // These errors normally exit with 75. `lock` reserves 75 for a lost lock, so use 69.
+            // Other commands exit with status 75 for these errors. For `lock`, status 75 must mean
+            // only that the lock was lost, so use 69, the status of `NoQuorum`.
             (Recipe::Hold(_), Code::NoSpace | Code::Busy) => Code::NoQuorum.exit(),
             (_, code) => code.exit(),
         };
@@ -193,8 +195,8 @@ pub(crate) struct RegisterPlan {
     pub(crate) check: Option<(Vec<u8>, Duration)>,
     /// Whether the key stays registered after SIGTERM or SIGINT.
     pub(crate) keeps_until_exit: bool,
-    /// SIGTERM or SIGINT removes the key. If the child command is still running after this much
-    /// time, the key is registered again.
+    /// How long the child command has to exit after SIGTERM or SIGINT. The signal removes the key.
+    /// If the command is still running after this time, the key is registered again.
     pub(crate) drain_time: Duration,
     pub(crate) command: Vec<Vec<u8>>,
 }

@@ -11,8 +11,8 @@ use thiserror::Error;
 /// Default address for health checks and metrics, as in `k8s/base`.
 const HTTP: &str = "0.0.0.0:7023";
 
-/// Maximum length of a StatefulSet name. Kubernetes appends 11 characters to it for a pod label,
-/// which is limited to 63.
+/// Maximum length of a StatefulSet name. Kubernetes builds a pod label by appending 11 characters
+/// to the name, and a label value may have at most 63 characters.
 const NAME_CHARS_MAX: usize = 52;
 
 /// Why one StatefulSet cannot run the nodes of an inventory.
@@ -54,7 +54,8 @@ impl From<Misfit> for Failure {
 /// The nodes of an inventory as the pods of one StatefulSet.
 pub(crate) struct Workload<'i> {
     pub(crate) topology: &'i Topology,
-    /// The name of the StatefulSet and of all other objects.
+    /// The name of the StatefulSet. The cluster's other Kubernetes objects, such as its Service,
+    /// use this name too.
     pub(crate) name: &'i str,
     /// If `None`, the objects go to kubectl's current namespace.
     pub(crate) namespace: Option<&'i str>,
@@ -95,7 +96,8 @@ impl<'i> Workload<'i> {
         let (own_http, common_http) = (http_text(node), self.http.to_string());
         let (own_tuning, common_tuning) = (in_words(&node.tuning), in_words(&self.first.tuning));
         let own = format!("{}.{}", node.name, self.name);
-        // Allow a DNS suffix, which is needed to resolve the name from other namespaces.
+        // The node's address must be `POD.SERVICE`. It may be followed by a DNS suffix, which
+        // clients in other namespaces need in order to resolve it.
         let is_own = node
             .host
             .strip_prefix(&own)

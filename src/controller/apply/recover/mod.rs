@@ -8,12 +8,12 @@
 //!
 //! Safety depends on the operator listing only nodes that are really lost. If those nodes return
 //! and form their own quorum, the result is a split brain. There are two safeguards. A node cannot
-//! be declared lost while its host is reachable and has its log. In addition, the new `known_hosts`
-//! file makes clients reject the lost nodes.
+//! be declared lost if its host is reachable and the node's log is still there. In addition, the
+//! recovery writes a new `known_hosts` file that makes clients reject the lost nodes.
 //!
-//! Progress is recorded in the state file and on the chosen survivor's host, so any operator with
-//! the keys can repeat the command to finish it. A recovery never switches to a different
-//! survivor's log midway.
+//! Progress is recorded in the state file and on the host of the survivor from step 4. If a
+//! recovery is interrupted, any operator with the cluster's keys can finish it by repeating the
+//! command. The repeated command must continue from the same survivor's log.
 //!
 //! `look` inspects the survivors, [`survivors`] chooses the log to continue from, `roles` assigns
 //! missing roles, and `decision` builds the recovery file.
@@ -52,16 +52,18 @@ use survivors::Decision;
 /// The result of inspecting the survivors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SurvivorReport {
-    /// The best candidates to continue from come first.
+    /// The surviving nodes, starting with those whose logs are the best basis for the recovery.
     pub survivors: Vec<Survivor>,
-    /// Whether so few voters were lost that the survivors must hold every acknowledged write.
+    /// Whether every acknowledged write is certain to be on some survivor. This is the case if too
+    /// few voters were lost to have chosen a write on their own.
     pub loses_nothing: bool,
     /// The nodes to declare lost.
     pub lost: Vec<String>,
     /// Descriptions of the roles that survivors would gain.
     pub promoted: Vec<String>,
-    /// Whether the cluster version is known to be too old for a revision jump. A jump advances the
-    /// store's revision, so that the revisions of lost writes are not reused.
+    /// Whether the cluster version is known to be too old to support a *revision jump*. In a
+    /// revision jump, the recovery raises the store's revision, so that new writes do not reuse the
+    /// revision numbers of lost writes.
     pub cannot_jump: bool,
 }
 
@@ -69,10 +71,11 @@ pub(crate) struct SurvivorReport {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Survivor {
     pub name: String,
-    /// Whether the node is running. If so, its status report is used instead of its log.
+    /// Whether the node is running. The log of a running node is not read, so the other fields are
+    /// then based on the node's status report.
     pub running: bool,
-    /// Whether the node is a voter. For a running node, this is based on the membership and not on
-    /// its log.
+    /// Whether the node is a voter. A stopped node counts as a voter only if it still has the log
+    /// with which it voted. For a running node, only the membership is checked.
     pub votes: bool,
     /// All slots up to this slot are chosen. `None` if the node is running but unresponsive.
     pub chosen_slot: Option<u64>,
@@ -96,17 +99,18 @@ pub(crate) struct Recovered {
     pub carried: Option<Carried>,
     /// Descriptions of the roles that this run gave to survivors.
     pub promoted: Vec<String>,
-    /// The store's revision after the revision jump. `None` if the cluster version does not support
-    /// jumps.
+    /// The store's revision after the recovery has raised it past the revisions of any lost writes.
+    /// `None` if the cluster version does not support this.
     pub revision: Option<u64>,
 }
 
-/// The changes to the log from which the survivors continue.
+/// The changes that the recovery made to the selected survivor's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Carried {
     /// The last recovered slot.
     pub last: u64,
-    /// Number of slots whose value was adopted although no survivor knew it to be chosen.
+    /// The number of slots that no survivor knew to be chosen, and that the recovery filled with a
+    /// value that a survivor had voted for.
     pub taken_over: u64,
     /// Number of slots for which no survivor had a value.
     pub empty: u64,
@@ -121,10 +125,11 @@ pub(crate) struct Recovery<'a> {
     pub(crate) revision: Option<u64>,
 }
 
-/// Continues the cluster from the log of `from`, without the `lost` nodes. This is safe to repeat.
+/// Recovers the cluster from the log of the survivor `from`, and removes the `lost` nodes. This is
+/// safe to repeat.
 ///
-/// Fails in the same cases as [`look_at_survivors`]. Also fails if the cluster cannot continue from
-/// `from`, or if a survivor could not catch up.
+/// Fails in the same cases as [`look_at_survivors`]. Also fails if that survivor's log is
+/// unsuitable, or if another survivor could not catch up.
 pub(crate) fn recover(
     cluster: &Cluster,
     from: &str,
@@ -139,8 +144,8 @@ pub(crate) fn recover(
     }
     let manager = KeyManager::of(cluster);
     let mut issuer = manager.bundle_issuer()?;
-    // Unlock the signing key now, so that a prompt or failure does not come while the survivors are
-    // stopped.
+    // Revoking the lost nodes needs the signing key. Unlock it before stopping the survivors, so
+    // that they do not stay down because of a passphrase prompt or an unusable key.
     if is_to_revoke(&issuer, lost) {
         issuer.prepare(Signing::Bundle)?;
     }
@@ -213,8 +218,8 @@ impl<'a> Recovery<'a> {
         Ok(self.cluster.host.survey(&NodePaths::of(node))?)
     }
 
-    /// Returns the configuration number in a recovery file that the node `from` has not applied
-    /// yet.
+    /// If the node `from` has a recovery file that it has not applied yet, returns the number of
+    /// the membership configuration in that file.
     fn waiting_recovery(&self, from: &NodeSpec) -> Result<Option<u64>, Failure> {
         let files = [names::UNSAFE_RECOVERY.to_owned()];
         let wanted = Wanted { executable: None, files: &files };
@@ -269,8 +274,8 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// Starts `from` and then the other survivors, which catch up from it. Returns the new revision
-    /// if the recovery skipped ahead.
+    /// Starts `from` and then the other survivors, which catch up from it. If the recovery raised
+    /// the store's revision, returns the new revision.
     fn start_survivors(
         &self,
         from: &NodeSpec,
@@ -349,8 +354,9 @@ fn begun(state: &mut ClusterState, from: &str, lost: &[String]) -> Result<Option
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// Records the lost nodes and the new configuration in `state`. Replaces the record of an earlier
-/// attempt that never reached a log.
+/// Records the lost nodes and the new configuration in `state`. An earlier attempt at the same
+/// recovery may have been interrupted before it changed any node's log. In that case, the record of
+/// that attempt is replaced.
 fn give_up(
     state: &mut ClusterState,
     begun: Option<Begun>,

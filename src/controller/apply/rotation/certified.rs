@@ -77,8 +77,8 @@ impl KeyManager<'_> {
 }
 
 impl Issuer {
-    /// Renews a node's certificates if they are due. Skips a revoked key, which other nodes would
-    /// reject with any certificate.
+    /// Renews a node's certificates if they are due. Does nothing if the node's key is revoked,
+    /// because other nodes would reject that key even with a new certificate.
     pub(crate) fn renew_if_due(
         &self,
         node: &NodeSpec,
@@ -131,8 +131,8 @@ impl Certified {
         Ok(())
     }
 
-    /// Checks that dropping the old CA would not lock out a node or person that has no new
-    /// certificate.
+    /// Checks that a CA rotation may stop trusting the old CA. Fails if a node or person has no
+    /// certificate from the new CA yet, and would therefore be locked out.
     pub(crate) fn may_drop(&self, role: CaRole, phase: Phase) -> Result<(), Failure> {
         match role {
             _ if phase != Phase::DroppingOld || role == CaRole::Root => Ok(()),
@@ -150,9 +150,11 @@ impl Certified {
         failure
     }
 
-    /// Fails unless everything was signed. This must be checked even after a successful delivery. A
-    /// node that was unreachable only during signing has been sent its old certificates, and the
-    /// next stage of a CA rotation would lock it out.
+    /// Fails unless all certificates were signed.
+    ///
+    /// A successful delivery to all nodes does not prove this. A node may have been unreachable
+    /// during signing but reachable during delivery, in which case it received its old certificates
+    /// again. The next stage of a CA rotation would lock that node out.
     pub(crate) fn must_be_all(&self) -> Result<(), Failure> {
         self.must_be("the nodes were brought what there is, but not everything was signed")
     }

@@ -1,12 +1,13 @@
 //! Checks for clock skew between this machine, which issues certificates, and the nodes.
 //!
 //! If this machine's clock is wrong, it signs certificates that the nodes consider expired or not
-//! yet valid. Commands that sign therefore first query the running nodes through their local
-//! sockets, which need no certificate. A node reports the remaining lifetime of its certificate.
-//! Subtracting that from the certificate's expiry time gives the time on the node.
+//! yet valid. Before signing, a command therefore determines the time on each running node. It
+//! queries the node's local socket, which needs no certificate. The node reports the remaining
+//! lifetime of its certificate, so the node's current time is the certificate's expiry time minus
+//! that lifetime.
 //!
-//! This check is impossible if no node is running, so hosts and nodes also validate the
-//! certificates that they receive.
+//! This check is impossible if no node is running. As a second safeguard, hosts and nodes validate
+//! the certificates that they receive.
 
 use super::commands::KeyManager;
 use crate::controller::desired::NodeSpec;
@@ -27,8 +28,8 @@ struct Disagreement {
 }
 
 impl KeyManager<'_> {
-    /// Fails if most running nodes have a clock skew above `BACKDATE`, the margin that certificates
-    /// allow.
+    /// Fails if the clocks of most running nodes differ from this machine's clock by more than
+    /// `BACKDATE`. Certificates are backdated by that amount, so a smaller difference is harmless.
     pub(crate) fn must_agree_on_time(&self) -> Result<(), Failure> {
         let Some(Disagreement { nodes, ahead }) = self.disagreement() else { return Ok(()) };
         let (way, nodes) = (if ahead < 0 { "ahead of" } else { "behind" }, nodes.join(", "));
@@ -44,8 +45,8 @@ impl KeyManager<'_> {
         Err(Failure::new(Code::BadSettings, message, hint))
     }
 
-    /// Returns the current time, corrected to match most nodes. Used by commands that must work
-    /// despite clock skew.
+    /// Returns the current time, for commands that must work despite clock skew. If most nodes
+    /// disagree with this machine's clock, returns their time instead of the local time.
     pub(super) fn time_of_nodes(&self) -> SystemTime {
         let ahead = self.disagreement().map_or(0, |found| found.ahead);
         shifted(SystemTime::now(), ahead)

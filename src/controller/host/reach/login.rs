@@ -1,8 +1,9 @@
 //! Builds the `ssh` command lines for logging in to a host's sshd.
 //!
-//! Many Ansible inventories disable host key checking, which must have no effect here. OpenSSH uses
-//! the first value given for an option, so the mandatory options come first on the command line.
-//! All other options come from the operator's own configuration.
+//! Some options are mandatory. For example, host keys must always be checked, although many Ansible
+//! inventories disable that check. OpenSSH uses the first value given for an option, so the
+//! mandatory options come first on the command line. All other options come from the operator's own
+//! configuration.
 
 use super::child::{Tethered, deaf};
 use crate::transport::client::config_text::escape_tokens;
@@ -44,8 +45,9 @@ const ALWAYS: [&str; 10] = [
 /// inventory can raise it for a slow link or a busy bastion.
 const PATIENCE: &str = "ConnectTimeout=5";
 
-/// The timeout for testing port forwarding, including the login. Without a timeout, a suspended
-/// node would keep the test connection open forever.
+/// The timeout for testing whether a host's sshd allows port forwarding, including the login. The
+/// test connects to the node's port. If the node's process is suspended, it never closes that
+/// connection, so the test would hang without a timeout.
 const FORWARDING_TRIAL_LIMIT: Duration = Duration::from_secs(5);
 
 /// How to reach a host's own sshd.
@@ -71,9 +73,9 @@ impl Login {
         self.words_with(&[])
     }
 
-    /// Like [`Login::words`], but enables connection sharing (`ControlMaster`). Sharing reduces the
-    /// number of logins at a bastion. By default, sshd starts to drop connections when ten logins
-    /// are in progress.
+    /// Like [`Login::words`], but enables connection sharing (`ControlMaster`). Without sharing,
+    /// the many parallel logins could overload a bastion: by default, sshd starts to drop
+    /// connections when ten logins are in progress.
     pub fn words_of_master(&self) -> Vec<OsString> {
         match control_path() {
             Some(path) => self.words_with(&["-o", "ControlMaster=auto", "-o", &path]),
@@ -114,11 +116,12 @@ impl Login {
         shell_words::join(words)
     }
 
-    /// Returns a `ProxyCommand` that connects to `%h:%p` through this host.
+    /// Returns a `ProxyCommand` with which an outer `ssh` can reach its target through this host.
+    /// The command runs an inner `ssh -W %h:%p`, which logs in to this host.
     ///
-    /// The inventory's arguments may contain their own `%` tokens, for example in a bastion's
-    /// `ProxyCommand`. Those tokens refer to this host. They are escaped, because the `ssh` that
-    /// runs the returned command would otherwise replace them with the final target.
+    /// The inventory's arguments for the inner `ssh` may contain tokens too, such as `%h` in a
+    /// bastion's `ProxyCommand`. That `%h` must expand to this host. It is therefore escaped as
+    /// `%%h`, so that the outer `ssh` does not replace it with its own target.
     pub fn proxy_command(&self) -> Vec<String> {
         self.forwarding(&[])
     }
@@ -148,8 +151,8 @@ impl Login {
     /// Returns whether the host's sshd refuses to forward connections to its local `port`. The
     /// result is cached for the life of the process.
     ///
-    /// The test uses a separate login, because `ssh` does not print the reason for a refusal on a
-    /// shared connection.
+    /// The test opens a new SSH connection. Over a shared (`ControlMaster`) connection, `ssh` would
+    /// not print why the forwarding failed.
     pub(crate) fn forbids_forwarding(&self, port: u16) -> bool {
         type Answers = HashMap<(Login, u16), Arc<OnceLock<bool>>>;
         static KNOWN: LazyLock<Mutex<Answers>> = LazyLock::new(Mutex::default);
@@ -224,8 +227,9 @@ static CONTROL: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
     let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
     let bases = runtime.into_iter().chain([std::env::temp_dir(), "/tmp".into()]);
     let name = format!("paxos-ctl-{:016x}", rand::rng().random::<u64>());
-    // A socket path is limited to about 100 characters, including the suffix that `ssh` adds, so
-    // the usual `TMPDIR` of macOS is too long. If no directory fits, connections are not shared.
+    // Use the first directory whose path is short enough. The full path of a socket is limited to
+    // about 100 characters, which rules out the usual `TMPDIR` of macOS. If no directory is
+    // suitable, connections are not shared.
     bases.filter(|base| base.is_absolute()).map(|base| base.join(&name)).find(|directory| {
         let fits = directory.as_os_str().len() + CONTROL_NAME_CHARS <= CONTROL_PATH_CHARS_MAX;
         fits && DirBuilder::new().mode(0o700).create(directory).is_ok()

@@ -27,7 +27,8 @@ pub fn judge_port(node: &NodeSpec, found: &HostState, refused: Option<&HostError
     }
 }
 
-/// Returns the failure for a new listen address that does not exist on the node's host.
+/// Returns the report row for a failed check: the inventory gives the node a new listen address,
+/// but the node's host does not have that address.
 pub(super) fn no_address(node: &NodeSpec, address: String) -> Row {
     let blocker = Blocker::NoAddress { node: node.name.clone(), address };
     Row::new(Grade::Fail, &node.name, "port", blocker.to_string(), blocker.hint())

@@ -1,11 +1,12 @@
 //! `paxos-ctl verify`: runs eight checks of the Paxos roles against a live cluster.
 //!
-//! It makes the leader resign, but kills nothing. Test keys are written under [`PREFIX`] and
-//! deleted at the end. Nodes are queried in parallel, with deadlines, through the [`Nodes`] trait,
-//! so that tests can supply faulty nodes.
+//! The command makes the leader resign, but does not stop any node. Test keys are written under
+//! [`PREFIX`] and deleted at the end. Nodes are queried in parallel and with deadlines. All queries
+//! go through the [`Nodes`] trait, so that tests can simulate faulty nodes.
 //!
-//! `streams` sends the requests. [`verdict`], [`transfer`] and `traces` evaluate the results.
-//! `recorded` parses the output of a node's recorder, its buffer of recent protocol events.
+//! Each node keeps its recent protocol events in a buffer called the *recorder*, and the module
+//! `recorded` parses these events. `streams` sends the requests. [`verdict`], [`transfer`] and
+//! `traces` evaluate the results.
 
 mod recorded;
 pub(crate) mod streams;
@@ -31,7 +32,8 @@ use verdict::{
 /// The prefix of all keys that `verify` writes.
 pub const PREFIX: &str = "_verify/";
 
-/// Maximum attempts to get a leadership transfer that overlaps with a request.
+/// The maximum number of leadership transfers. One check needs a request to be in progress during a
+/// transfer, so the transfer is repeated until that happens.
 const TRANSFERS_MAX: usize = 8;
 
 /// Request timeout, long enough for a request to wait through a few elections.
@@ -47,13 +49,13 @@ pub struct Pace {
     /// How long to wait for all nodes to reflect an election or a write. Allows for slow disks and
     /// networks.
     pub settle: Duration,
-    /// How long the leader is watched.
+    /// How long the cluster is monitored to check that the leader does not change.
     pub watch: Duration,
 }
 
 impl Default for Pace {
-    /// `watch` is ten times the shortest election timeout (250 ms). That is ample, because a
-    /// follower that does not hear from the leader starts an election after one timeout.
+    /// `watch` is ten times the shortest election timeout (250 ms). A follower that does not hear
+    /// from the leader starts an election after one timeout, so the check has ample time to see it.
     fn default() -> Pace {
         Pace {
             leader: Duration::from_secs(10),
@@ -66,14 +68,14 @@ impl Default for Pace {
 /// How many events to request from a recorder initially.
 const EVENTS_FIRST: usize = 1024;
 
-/// Growth factor for the number of requested events, if they do not go back far enough.
+/// The factor by which a request for events grows if the events do not go back far enough in time.
 const EVENTS_MORE: usize = 8;
 
 /// The command that prints a node's recorded events.
 const RECORDER: &str = "paxos logs --protocol -o json";
 
-/// Search terms for phase-1 and leadership events. The node applies the filter, so its whole
-/// recorder is searched but only the matches are transferred.
+/// Search terms for events about phase 1 and leader changes. The node searches its whole recorder
+/// for these terms, and sends only the matching events.
 const HISTORY: [&str; 3] = ["prepare", "promise", "leads"];
 
 /// Maximum number of leftover keys to delete. Each interrupted run leaves a few.
@@ -117,7 +119,8 @@ pub struct Stream {
 pub struct Meanwhile {
     /// The result of the command.
     pub asked: NodeCommand,
-    /// The command's start and end times, on the same time base as the requests.
+    /// The command's start and end times, measured from the same instant as the times in
+    /// `requests`.
     pub span: (Duration, Duration),
     /// The results of the requests, by node.
     pub requests: BTreeMap<String, Vec<Timed>>,
@@ -171,7 +174,7 @@ struct Checks<'a> {
 struct JudgedTransfer {
     waited: Verdict,
     elected: Verdict,
-    /// Whether there was an election just now.
+    /// Whether the transfer resulted in a new leader.
     is_new: bool,
     is_telling: bool,
 }
@@ -245,7 +248,8 @@ impl Checks<'_> {
         asked.into_iter().map(|(name, asked)| (name, status(&asked))).collect()
     }
 
-    /// Fetches each node's events back to its position in `marks`, or all events if it has none.
+    /// Fetches each node's recent events, going back at least to the position that `marks` holds
+    /// for that node. For a node without such a position, fetches all recorded events.
     fn recordings(
         &self,
         names: &[&str],
@@ -373,7 +377,9 @@ impl Checks<'_> {
         let only = self.roster.sole_proposer();
         let marks = match only {
             None => self.marks(&self.proposers()),
-            // A sole proposer cannot hand over, so examine its original election instead.
+            // With only one proposer, leadership cannot be transferred. Set no marks, so that the
+            // check reads all recorded events and finds the election that this proposer won
+            // earlier.
             Some(_) => BTreeMap::new(),
         };
         if let Some(before) = transfer.before.clone() {
@@ -493,9 +499,9 @@ impl Checks<'_> {
         };
         let Some(leader) = probe.leader.clone() else { return self.judge(&probe) };
         let key = self.key("probe", &leader);
-        // Make an extra write first. Other clients' proposals may have been in flight while we
-        // noted each recorder's position (`marks`), so some of their events precede the marks. All
-        // events for slots after this write are sure to follow the marks.
+        // The checks read only the events after `marks`, and need all events of the slots they
+        // examine. A slot that another client was writing when the marks were taken has some events
+        // before the marks. So make an extra write first, and examine only later slots.
         probe.write = self.request(&leader, &format!("put {key} marked-{}", self.run));
         if !probe.write.done() {
             return self.judge(&probe);
@@ -505,8 +511,8 @@ impl Checks<'_> {
         if !probe.write.done() {
             return self.judge(&probe);
         }
-        // Determine the slot range once, before checking. If it grew with other clients' writes, a
-        // healthy learner could always appear to be behind.
+        // Determine the range of slots only once. If each poll extended the range to include other
+        // clients' new writes, even a healthy learner might always appear to be behind.
         self.settle(self.pace.settle, || {
             let slots = before.zip(self.chosen(&leader)).map(|(before, last)| (before + 1, last));
             probe.slots = slots.filter(|(first, last)| first <= last);
@@ -545,14 +551,14 @@ impl Checks<'_> {
         ]
     }
 
-    /// Registers keys left by earlier runs for cleanup. This may include keys of a concurrent run,
-    /// which writes them again as it needs them.
+    /// Finds leftover keys from earlier runs, and adds them to the keys to delete. Keys of a
+    /// concurrent run may be deleted too, but that run rewrites its keys when it needs them.
     fn find_earlier(&self) {
         let command = format!("paxos list {PREFIX} --keys-only --limit {EARLIER_MAX}");
         let listed = self.each(&self.proposers(), &command);
         let lines = listed.values().find(|asked| asked.done()).map_or("", |asked| &*asked.stdout);
-        // `verify` never puts special characters in its keys. Skip such keys, which would be unsafe
-        // in a command line.
+        // Skip keys that contain special characters. `verify` did not write them, and they would be
+        // unsafe to put in the command line of `paxos delete`.
         let plain = |c: char| c.is_ascii_alphanumeric() || "_/.-".contains(c);
         let keys = lines.lines().filter(|key| key.starts_with(PREFIX) && key.chars().all(plain));
         self.keys.borrow_mut().extend(keys.map(str::to_owned));

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// Maximum failed requests to list per node.
 pub(super) const FAILED_SHOWN: usize = 3;
 
-/// How much of a node's output goes into a line of evidence.
+/// The maximum number of characters of a node's output that a line of evidence quotes.
 const SAID_SHOWN: usize = 240;
 
 /// One of the fixed checks.
@@ -256,8 +256,8 @@ pub(super) fn proposer_reachable(roster: &Membership, reaches: &[ProposerAnswers
             }
             Err(error) => findings.wrong(format!("{node}: no status: {error}")),
         }
-        // Accept any exit status, because it reflects the cluster's health and not this node's
-        // reachability.
+        // This check only tests that the node responds. Accept any exit status, because
+        // `paxos health` also exits with an error if the cluster is unhealthy.
         match reach.health.exit {
             Some(_) if !reach.health.stdout.trim().is_empty() => {
                 findings.saw(format!("{node}: health: {}", reach.health.stdout.trim()));
@@ -388,7 +388,8 @@ pub(super) fn leader_knows(roster: &Membership, watch: &LeaderWatch) -> Verdict 
             Some(Err(error)) if node == leader => {
                 findings.wrong(format!("{node}: no status: {error}"));
             }
-            // The reachability check already fails for an unresponsive node.
+            // Do not fail this check for an unresponsive follower, because `proposer_reachable`
+            // already reports that problem.
             Some(Err(error)) => findings.saw(format!("{node}: nothing is known of it: {error}")),
         }
     }

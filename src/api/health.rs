@@ -1,13 +1,15 @@
 //! A node's liveness, startup and readiness probes, for supervisors and load balancers.
 //!
-//! * **Live**: the process's event loops are not blocked. Disks, peers and credentials are ignored,
-//!   because a restart would fix none of them.
+//! * **Live**: the process's event loops are not blocked. A supervisor restarts a node that fails
+//!   this probe. The probe therefore ignores problems with disks, peers and credentials, which a
+//!   restart would not fix.
 //! * **Startup**: the log has been read from disk. A node that is waiting for its credentials also
 //!   counts as started.
 //! * **Ready**: the node can serve requests. Its disk responds, it is not far behind the other
-//!   nodes, it knows a leader, and its own linearizable reads succeed. An acceptor must also be
-//!   able to vote. Kubernetes counts the ready nodes to decide whether it may stop another node, so
-//!   every ready acceptor must count towards the quorum.
+//!   nodes, it knows a leader, and its own linearizable reads succeed.
+//!
+//! An acceptor is ready only if it is also able to vote. Kubernetes may stop a node when enough
+//! others are ready. If some of those could not vote, the cluster could lose its quorum.
 //!
 //! Probes read the status that the node's thread last published, and take no long-held lock. They
 //! therefore respond immediately even if the node is overloaded, its disk hangs, or there is no
@@ -24,9 +26,9 @@ use std::sync::Arc;
 
 /// The lag, in log slots, above which a node is not ready.
 ///
-/// The limit is above the lag of a healthy follower under full load. A leader has up to four
-/// batches of 1024 slots in flight, and a follower learns that a batch is committed only when the
-/// next batch arrives.
+/// Under full load, even a healthy follower lags by several thousand slots, and the limit must
+/// allow for that. A leader has up to four batches of 1024 slots in flight, and a follower learns
+/// that a batch is committed only when the next batch arrives.
 const LAG_MAX: u64 = 8 * 1024;
 
 /// The startup stage of a node.
@@ -136,8 +138,8 @@ fn caught_up(status: &NodeStatus) -> Check {
         _ if lag > LAG_MAX => Some(format!("{lag} slots behind the other nodes")),
         (Some(transfer), _) => Some(format!("this node gets a snapshot from {}", transfer.from)),
         (None, Some(behind @ Unready::Behind(_))) => Some(behind.to_string()),
-        // Without a leader the node cannot know whether it is behind, and the `leader` check fails
-        // instead.
+        // A node that has just started cannot know whether it is behind until it finds a leader.
+        // Until then this check passes, and the `leader` check reports the problem.
         (None, Some(start @ Unready::Starting)) => {
             status.leader.as_ref().map(|_| start.to_string())
         }

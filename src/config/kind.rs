@@ -143,7 +143,8 @@ impl Kind {
     fn read_text(&self, text: &str, settings: &mut Settings) -> Result<(), Option<String>> {
         match self {
             Kind::Name(field) => *field(settings) = name(text).ok_or(None)?,
-            // Replace commas with spaces, because commas separate the items of a zone list.
+            // A zone name must not contain commas, because it also appears in comma-separated lists
+            // of `NODE=ZONE`. Replace them with spaces.
             Kind::Zone(field) => *field(settings) = text.replace(',', " ").trim().to_owned(),
             Kind::Id(field) => *field(settings) = id(text).ok_or(None)?,
             Kind::Path(field) => *field(settings) = crate::files::home_path::resolved(text),
@@ -211,10 +212,12 @@ impl Kind {
         }
     }
 
-    /// Returns the setting's value in a form that older releases of the node can also parse.
+    /// Returns the text to write to a node's settings file for this setting, in a form that older
+    /// releases can also parse.
     ///
-    /// `written` is the user's text, which has already been parsed into `settings`. It is returned
-    /// unchanged if older releases accept it, so that existing settings files stay the same.
+    /// `written` is the value as the user wrote it, and `settings` holds the parsed value. If older
+    /// releases accept `written`, it is returned unchanged, so that regenerating a settings file
+    /// does not change the file.
     pub(super) fn portable(&self, written: &str, settings: &mut Settings) -> String {
         let is_one_of = |words: &[&str]| words.iter().any(|w| written.eq_ignore_ascii_case(w));
         let is_portable = match self {

@@ -1,4 +1,5 @@
-//! Reads on one thread while another thread uses the data, so that a node starts sooner.
+//! Speeds up a node's startup by reading the next part of a file on one thread while another thread
+//! processes the previous part.
 
 use std::sync::mpsc::sync_channel;
 

@@ -2,9 +2,12 @@
 //!
 //! A configuration is an ordinary log entry. If it is chosen at slot *i*, it *governs* (applies to)
 //! the slots from *i* + α onwards (Lamport, Malkhi, Zhou, "Reconfiguring a State Machine", §3). The
-//! window α also limits how far the leader may propose beyond the chosen prefix, so the leader
-//! always knows the configuration of a slot that it proposes for. Only the log decides which nodes
-//! vote; files, flags and gossip do not.
+//! constant α is called the *window*.
+//!
+//! A leader proposes for slot *s* only once all slots up to *s* − α are chosen. It therefore always
+//! knows which configuration governs *s*.
+//!
+//! Only the log decides which nodes vote; files, flags and gossip do not.
 
 use super::ballot::{ClusterId, NodeId, ProposerId, Slot, VoterGeneration};
 use super::quorum::{QuorumError, QuorumSystem};
@@ -13,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// The maximum number of removed node IDs in a configuration. Beyond it, the lowest IDs are
-/// dropped. Each log segment starts with a copy of the configuration, to which these IDs add less
-/// than 150 kB.
+/// dropped. The limit keeps the list below 150 kB, which matters because each log segment starts
+/// with a copy of the configuration.
 const REMOVED_MAX: usize = 16_384;
 
 /// The sequence number of a configuration. A cluster's initial configuration has number 1.
@@ -182,9 +185,10 @@ impl Configuration {
 
     /// Returns whether this configuration would take effect if it were chosen after `newest`.
     ///
-    /// Two changes can have the same number: a leader proposes one and fails, the next leader
-    /// commits another, and a later phase 1 recovers the first. The change that is chosen second is
-    /// ignored, because leaders rely on configuration numbers being unique.
+    /// Two configurations with the same number can both be chosen. For example, a leader proposes A
+    /// and fails. The next leader does not see A, and commits B with the same number. A third
+    /// leader then finds A in phase 1, and commits it in a later slot. A is ignored, because
+    /// leaders rely on configuration numbers being unique.
     pub fn succeeds(&self, newest: &Configuration) -> bool {
         self.number > newest.number || planted!(OvertakenChangeCounts)
     }
@@ -222,9 +226,11 @@ impl Configuration {
     /// Returns whether node `id` must store data, assuming that this is the newest configuration
     /// that the node knows.
     ///
-    /// A learner stores data. So does a joining node, which knows only the initial configuration
-    /// and may turn out to be a learner. If all peers have truncated their logs, it can find out
-    /// its roles only by installing a snapshot, which includes the data.
+    /// A member stores data if it is a learner.
+    ///
+    /// A joining node knows only the initial configuration, which does not list it. It stores data
+    /// in case it turns out to be a learner. It cannot wait until it knows its roles: if all peers
+    /// have truncated their logs, the roles and the data arrive in the same snapshot.
     pub fn keeps_store(&self, id: NodeId) -> bool {
         let joins = self.number == ConfigurationNumber(1);
         self.member(id).map_or(joins, |member| member.roles.learner)
@@ -327,8 +333,8 @@ impl Configurations {
     }
 
     /// Returns all known configurations, newest first: the pending, the current and the previous
-    /// one. The previous configuration is kept so that removed or demoted members learn of the
-    /// change.
+    /// one. The previous configuration is kept so that removed or demoted members still receive
+    /// messages, and thus learn of the change.
     pub fn known(&self) -> impl Iterator<Item = &Configuration> {
         self.by_first_slot.values().rev()
     }

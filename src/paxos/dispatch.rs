@@ -17,7 +17,7 @@ use super::proposer::{Phase, Proposer};
 use super::replica::Replica;
 use std::sync::Arc;
 
-/// The maximum number of parts in a promise: ample for a full window of the largest values.
+/// A large promise is sent in parts. This many are ample for a full window of the largest values.
 const PROMISE_PARTS_MAX: u32 = 64 * 1024;
 
 /// The maximum number of relays between the node that holds a request and the leader.
@@ -25,9 +25,9 @@ const RELAY_HOPS_MAX: u8 = 1;
 
 impl<V: Value> Replica<V> {
     pub(super) fn deliver(&mut self, from: NodeId, message: Message<V>, effects: &mut Effects<V>) {
-        // Chosen entries are exchanged with any node that has a peer certificate of this cluster. A
-        // node that missed membership changes does not know the current members, and could
-        // otherwise never catch up.
+        // Allow fetch messages even from a node that is not a known member, since it has a peer
+        // certificate of this cluster. A node that missed membership changes does not know the
+        // current members, and could otherwise never catch up.
         let is_about_chosen = matches!(
             message,
             Message::Statement(Statement::Fetch { .. } | Statement::Fetched { .. })
@@ -71,7 +71,8 @@ impl<V: Value> Replica<V> {
                 if first > last || first.0 == 0 {
                     return Err(Offence::Malformed);
                 }
-                // The learner counts only a slot's highest ballot, so a bogus one would hide votes.
+                // The learner counts only the votes with a slot's highest ballot. A vote with a
+                // bogus high ballot would make it ignore the real votes.
                 self.check_plausible(ballot)?;
                 let voter = (from, generation);
                 self.learner.on_votes(voter, ballot, (first, last), &self.configurations);
@@ -390,7 +391,7 @@ impl<V: Value> Replica<V> {
             round,
             generation: self.acceptor.as_ref().and_then(|a| a.durable_generation(self.durable)),
             promised: self.promised(),
-            // A member without a role echoes the leader's ballot, to request fewer heartbeats.
+            // For a member without a role, echoing the leader's ballot requests fewer heartbeats.
             hears: self.hears().filter(|heard| *heard > ballot || self.is_client()),
             disk: self.disk,
             chosen: self.learner.chosen(),
@@ -429,13 +430,13 @@ impl<V: Value> Replica<V> {
             self.on_client_ack(from, ballot, hears);
             return Ok(());
         }
-        // Non-voting members are tracked as followers too, because they may lead next. An acceptor
-        // that lost its log, or whose generation differs from the configuration, must not count.
+        // Stop here for an acceptor that has lost its log or has the wrong voter generation. A
+        // member that is not an acceptor is tracked below, because it may be the next leader.
         let is_voter = generation.is_some_and(|life| self.governing().is_voter(from, life));
         if !is_voter && self.is_acceptor(from) && !planted!(StaleGenerationCounts) {
             return if generation.is_some() { Err(Offence::StaleGeneration) } else { Ok(()) };
         }
-        // Ignore the promise of a non-voter, which does not justify a new campaign.
+        // A higher promise normally triggers a new campaign. Ignore it if the sender cannot vote.
         let promised = if is_voter { promised } else { Ballot::ZERO };
         if promised > ballot {
             self.hear_from(from);
@@ -498,9 +499,9 @@ impl<V: Value> Replica<V> {
         self.outbox(effects).say(from, report);
     }
 
-    /// Returns whether a pre-vote may count on this node to write a promise to disk. An ordinary
-    /// candidate may wait for a stalled disk. But if this node is transferring leadership, its
-    /// successor must be able to win without the stalled disk.
+    /// Returns whether this node tells a pre-vote candidate that it can write a promise to disk. A
+    /// stalled disk normally qualifies, because the candidate can wait. It does not while this node
+    /// is transferring leadership, because the successor must be able to win without that disk.
     fn can_promise(&self) -> bool {
         let transfers = self.proposer.as_ref().is_some_and(Proposer::is_transferring);
         match self.disk {
@@ -510,9 +511,9 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Returns the ballot of a campaign in progress, if this node is the candidate or is still
-    /// writing its promise to disk. Reporting the ballot in a pre-vote response keeps other nodes
-    /// from campaigning. A ballot that belongs to `asker` is not reported.
+    /// Returns the ballot of a campaign in progress: either this node's own, or one for which this
+    /// node is still writing a promise to disk. A pre-vote response reports this ballot to keep
+    /// `asker` from starting a rival campaign. Returns `None` if the ballot belongs to `asker`.
     fn waits_for(&self, asker: NodeId) -> Option<Ballot> {
         let mine = self.proposer.as_ref().and_then(Proposer::preparing);
         let others = self.promising.map(|(ballot, _)| ballot);

@@ -130,8 +130,8 @@ pub(crate) fn read_list(parts: Parts<'_>) -> Result<HttpCall, Failure> {
     Ok(HttpCall::new(asked, limit(&query, parts.timeout)?))
 }
 
-/// Parses a query string in which `timeout` is the only allowed parameter. The `timeout` argument
-/// is the default.
+/// Parses a query string that may only contain `timeout=DURATION`, and returns that duration.
+/// Returns the `timeout` argument if the query string does not set one.
 ///
 /// # Errors
 /// `usage` if the query string is invalid.
@@ -145,7 +145,8 @@ pub fn revision_of(tag: &[u8]) -> Option<u64> {
     number(digits, "an ETag", 1, u64::MAX).ok()
 }
 
-/// Parses an `Idempotency-Key` value. The quotes of the structured header syntax are optional.
+/// Parses an `Idempotency-Key` value. The header's specification puts the value in double quotes,
+/// but an unquoted value is accepted too.
 pub(crate) fn request_id(given: &[u8]) -> Result<String, Failure> {
     let inner = given.strip_prefix(b"\"").and_then(|given| given.strip_suffix(b"\""));
     parse_id(inner.unwrap_or(given), "Idempotency-Key")
@@ -166,8 +167,8 @@ pub(crate) fn limit(query: &Query, otherwise: Duration) -> Result<Duration, Fail
     let Some(text) = query.get("timeout") else { return Ok(otherwise) };
     match parse_timeout(text) {
         Ok(timeout) if timeout <= TIMEOUT_MAX => Ok(timeout),
-        // Replace the parser's error, because its hint quotes the higher limit that applies on the
-        // command line.
+        // Do not pass on the error of `parse_timeout`. Its hint states the maximum timeout of the
+        // command line, which is higher than the maximum over HTTP.
         _ => Err(Failure::usage(
             format!("\"{}\" cannot be used as timeout", printable(text)),
             format!("write it as 5s or 500ms; above zero, at most {}s", TIMEOUT_MAX.as_secs()),

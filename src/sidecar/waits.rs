@@ -19,9 +19,10 @@ const KEPT_ONE_IN: usize = 8;
 /// waiting for a permit, so a second is needed for short requests.
 const KEPT_MIN: usize = 2;
 
-/// How long a request waits for a permit. The sidecar takes about a second to notice a closed TCP
-/// connection. A client that reconnects may therefore find that its old connection still holds the
-/// last permit.
+/// How long a request waits for a permit if none is free.
+///
+/// Waiting helps a client that has just reconnected. Its old connection may still hold the last
+/// permit, because the sidecar takes about a second to notice a closed TCP connection.
 const STAND_BY_MAX: Duration = Duration::from_secs(2);
 
 /// The wait permits of one listener.
@@ -53,9 +54,11 @@ impl Waits {
         self.count + self.kept
     }
 
-    /// Returns how many connections logged-in users may hold in total. Connections beyond this
-    /// number are closed when a new client is waiting to connect. The number includes half of the
-    /// reserved connections, so these users can still send short requests.
+    /// Returns how many connections all logged-in etcd users together are entitled to. Any further
+    /// connections of theirs are closed when a new client is waiting to connect.
+    ///
+    /// The result is the number of wait permits plus half of the reserved connections. These users
+    /// can therefore still send short requests when all permits are taken.
     pub(super) fn connections_of_users(&self) -> usize {
         self.count + self.kept / 2
     }

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 /// Converts OpenMetrics text to the older Prometheus format, which node_exporter's textfile
-/// collector reads. That format has no `info` or `unknown` types, and its family names include
-/// suffixes such as `_total`.
+/// collector reads.
+///
+/// That format has no `info` or `unknown` types. Its `# TYPE` and `# HELP` lines also use a
+/// metric's full name, such as `requests_total`, where OpenMetrics has `requests`.
 pub fn to_prometheus(page: &str) -> String {
-    // Maps each family name to the suffix of its samples.
+    // For each metric, the suffix to append to its name in `# TYPE` and `# HELP` lines.
     let suffixes: BTreeMap<&str, &str> = page
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '))

@@ -4,7 +4,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The number of lines allowed in a burst. It is high enough not to affect manual troubleshooting.
+/// The number of lines allowed in a burst. A person who retries by hand to debug a problem does not
+/// reach it.
 const BURST: u32 = 50;
 
 /// The interval between lines once the burst is used up. This rate produces about three megabytes
@@ -15,7 +16,8 @@ const PAUSE: Duration = Duration::from_secs(6);
 pub(crate) struct Throttle(Mutex<Budget>);
 
 struct Budget {
-    /// When the whole burst is available again.
+    /// The time at which `BURST` lines will be allowed again. Each logged line postpones it by
+    /// `PAUSE`.
     full_at: Option<Instant>,
     suppressed: u64,
 }

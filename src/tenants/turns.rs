@@ -104,8 +104,9 @@ impl<T> Turns<T> {
         Some(request)
     }
 
-    /// Removes and returns the next request for which `may_go` returns true. A request that is not
-    /// ready blocks only the later requests of its own connection.
+    /// Removes and returns the next request, in round-robin order, for which `may_go` returns true.
+    /// Only the oldest request of each connection is considered. If `may_go` rejects it, the search
+    /// continues with the next connection.
     pub(crate) fn pop_if(&mut self, mut may_go: impl FnMut(&T) -> bool) -> Option<T> {
         let mut first_of = |connections: &OfUser<T>| {
             connections.in_turn().find_map(|(connection, requests)| {

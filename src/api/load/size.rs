@@ -1,5 +1,5 @@
-//! Estimates the memory of requests and responses. The estimate also serves as a measure of the
-//! work to parse or encode them.
+//! Estimates how much memory a request or response uses. The estimate also serves as a measure of
+//! the CPU time needed to parse the request or encode the response.
 
 use crate::store::request::{Request, Response};
 use crate::store::txn::OpResult;
@@ -12,8 +12,8 @@ pub(in crate::api) const ITEM_BYTES: usize = 192;
 /// node's event loop, so parsing a larger request there would delay heartbeats.
 pub(in crate::api) const INLINE_REQUEST_BYTES_MAX: usize = 64 << 10;
 
-/// The largest response that is encoded inline. A larger one waits for a memory reservation and is
-/// encoded on another thread.
+/// The largest response that is encoded on the connection's thread. A larger response is encoded on
+/// another thread, once memory has been reserved for it.
 pub(in crate::api) const INLINE_ANSWER_BYTES_MAX: usize = 256 << 10;
 
 /// The assumed size of a report about the node, such as its status.
@@ -22,8 +22,9 @@ const REPORT_BYTES: usize = 16 << 10;
 /// The memory that a response holds until it is encoded.
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::api) struct Size {
-    /// The bytes of keys and values. They are shared with the store, so they cost extra memory only
-    /// if the store overwrites them in the meantime.
+    /// The bytes of keys and values. The response refers to the store's buffers instead of copying
+    /// them. They cost extra memory only if a key is overwritten, because the response then keeps
+    /// the old value alive.
     pub(in crate::api) shared: usize,
     /// The bytes allocated for this response alone.
     pub(in crate::api) own: usize,

@@ -1,6 +1,6 @@
 //! Opens a backup as a seekable, uncompressed file. Input from a pipe is copied to a temporary
-//! file. A compressed file is decompressed by running an external tool such as `gzip`, as `tar`
-//! does.
+//! file. Like `tar`, this module runs an external tool such as `gzip` to decompress a compressed
+//! file.
 
 use crate::advice;
 use crate::disk::snapshots::file::MAGIC;
@@ -75,7 +75,8 @@ pub(super) fn open(path: &Path) -> Result<Unpacked, Failure> {
         file.rewind().map_err(failed)?;
         return Ok(Unpacked { file: unpack(path, file, program)?, is_copy: true });
     }
-    // A path such as `-` is meaningful only in this process, so it cannot be reopened later.
+    // Even a regular file cannot be reopened by its path if that path is only meaningful in this
+    // process, such as `-` for redirected standard input.
     let is_passing = path == Path::new(STANDARD) || path.canonicalize().is_err();
     Ok(Unpacked { file, is_copy: !kind.is_file() || is_passing })
 }
@@ -92,9 +93,11 @@ fn start_of(source: &mut impl Read) -> io::Result<Vec<u8>> {
     Ok(start)
 }
 
-/// Checks that `start` looks like the start of a backup. Six of the eight magic bytes must match.
-/// The tolerance lets a backup with a slightly corrupt header be reported later as damaged, instead
-/// of as an unknown kind of file.
+/// Checks that `start` looks like the first bytes of a backup.
+///
+/// Only six of the eight magic bytes must match. A backup with a slightly corrupt header thus
+/// passes, and the later verification reports it as damaged. Rejecting it here would suggest that
+/// it is not a backup at all.
 fn must_be_backup(path: &Path, start: &[u8]) -> Result<(), Failure> {
     if start.iter().zip(MAGIC).filter(|(found, wanted)| **found == *wanted).count() >= 6 {
         return Ok(());

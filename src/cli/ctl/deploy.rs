@@ -67,8 +67,8 @@ pub(super) fn after_repair(
     let work = |say: Say<'_>| apply(cluster, "repair", &repair, &facts, None, say);
     match journaled(cluster, "repair", &[], &mut speaker(given.format), work) {
         Err(failure) if matches!(failure.code, Code::Interrupted | Code::Busy) => Err(failure),
-        // Other failures are not fatal: the new plan retries the repair, and can continue without
-        // the affected node.
+        // Plan again even if the repair failed for another reason. The new plan retries the repair,
+        // and skips the affected node if necessary.
         _ => make().map(|(plan, facts)| (plan, facts, true)),
     }
 }
@@ -145,7 +145,8 @@ pub(super) fn raise(
         confirm()?;
     }
     let mut say = speaker(given.format);
-    // Record the target version, so that a resumed run does not raise the version a second time.
+    // Write the explicit target version to the journal from which an interrupted command is
+    // resumed. If the journal said "the next version", resuming could raise the version twice.
     let operation = Operation::Raise(Some(version));
     journaled(cluster, operation.verb(), &operation.words(), &mut say, |say: Say<'_>| {
         say(&format!("raise the cluster version to {version}"))?;
@@ -186,8 +187,9 @@ pub(super) fn carry_out(
     let mut say = speaker(given.format);
     let verb = operation.verb();
     let apply = |say: Say<'_>| apply(cluster, verb, plan, facts, given.revision, say);
-    // An empty plan normally needs no journal entry. The exception is when an earlier deployment
-    // was interrupted: the new entry then marks that deployment as finished.
+    // The journal records operations so that an interrupted one can be resumed. An empty plan
+    // changes nothing, so it normally gets no entry. If an earlier deployment was interrupted, the
+    // entry is still written, because it marks that deployment as finished.
     let ssh_config = if plan.is_empty() && !plan.unfinished.has_deployment {
         with_progress(cluster, &mut say, None, "deploy again".to_owned(), |_step| {}, apply)?
     } else {

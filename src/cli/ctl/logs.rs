@@ -18,7 +18,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Lines of each log that are shown by default.
+/// The default number of lines to show from each node's log.
 const LOG_LINES: usize = 50;
 
 #[derive(Args)]

@@ -5,14 +5,16 @@
 //! A node reports that it is ready as soon as it is listening, without waiting for a quorum.
 //! Otherwise, starting a stopped cluster one node at a time would block forever on the first node.
 //!
-//! Reading the log may take longer than the unit's `TimeoutStartSec=`, so [`LogProgress`] keeps
-//! extending the timeout. Each `EXTEND_TIMEOUT_USEC=` message sets a new deadline relative to the
-//! message's arrival, and never shortens the current deadline. Each message must arrive before the
-//! current deadline (sd_notify(3), systemd.service(5); systemd 236 or later). Messages are sent
-//! only after a successful read, so startup still times out if the disk hangs.
+//! Reading the write-ahead log may take longer than the unit's `TimeoutStartSec=`, so
+//! [`LogProgress`] keeps extending the timeout with `EXTEND_TIMEOUT_USEC=` messages (sd_notify(3),
+//! systemd.service(5); systemd 236 or later). Each message must arrive before the current deadline.
+//! systemd then measures the new timeout from the message's arrival, but never moves the deadline
+//! earlier. A message is sent only after a successful read from disk, so startup still times out if
+//! the disk hangs.
 //!
-//! It is safe to leave `NOTIFY_SOCKET` in the environment. The node starts no child processes, and
-//! systemd accepts messages only from the main process (`NotifyAccess=main`).
+//! Daemons often unset `NOTIFY_SOCKET` so that their children cannot use it. That is unnecessary
+//! here: the node starts no child processes, and systemd accepts messages only from the main
+//! process (`NotifyAccess=main`).
 
 use crate::controller::host::unit::START_TIMEOUT;
 use crate::disk::files::{Handle, Storage};
@@ -36,13 +38,14 @@ const VARIABLE: &str = "NOTIFY_SOCKET";
 /// The send timeout, which applies when the supervisor's socket buffer is full.
 const SEND_LIMIT: Duration = Duration::from_secs(5);
 
-/// The longest interval between progress reports. Each report extends the deadline by
-/// [`START_TIMEOUT`], so losing several reports is harmless. A startup of one hour adds only a few
-/// hundred lines to `paxos.log`.
+/// The longest interval between progress reports. It is far shorter than the [`START_TIMEOUT`] that
+/// each report grants, so losing several reports is harmless. It is long enough that a startup of
+/// one hour adds only a few hundred lines to `paxos.log`.
 pub(super) const REPORT_EVERY: Duration = Duration::from_secs(10);
 
-/// The delay before progress is first logged, where `paxos-ctl status` can read it. The interval
-/// between reports then doubles until it reaches [`REPORT_EVERY`].
+/// The delay before the first progress message is written to `paxos.log`. `paxos-ctl status` reads
+/// the progress from that file. The interval between reports then doubles until it reaches
+/// [`REPORT_EVERY`].
 const FIRST_REPORT: Duration = Duration::from_secs(1);
 
 /// The supervisor's socket, if there is one.
@@ -202,7 +205,8 @@ impl LogProgress {
 }
 
 /// Returns the delay until the next report. `since` is the time from the first read to the latest
-/// report, so reports are sent after 1, 2, 4, ... seconds.
+/// report. Waiting that long again doubles it, so reports are sent 1, 2, 4, ... seconds after the
+/// first read.
 fn pause(since: Duration) -> Duration {
     since.max(FIRST_REPORT)
 }
@@ -247,7 +251,8 @@ impl Storage for ObservedDisk {
             let begins = path.file_name().and_then(|name| pass.begins.get(name).copied());
             begins.map_or((0, None), |begins| (begins, Some(pass.bytes)))
         };
-        // For other files, such as snapshots, progress is measured against the file's own length.
+        // Progress in a log segment is relative to the total size of all segments. Progress in any
+        // other file, such as a snapshot, is relative to the size of that file.
         let bytes = all.map_or_else(|| file.length(), Ok)?;
         Ok(Box::new(ObservedFile { file, begins, bytes, progress: Arc::clone(&self.progress) }))
     }
@@ -279,8 +284,9 @@ impl Storage for ObservedDisk {
 
 struct ObservedFile {
     file: Box<dyn Handle>,
-    /// The combined size of the files that precede this one. `bytes` is the total size of all files
-    /// in the current step.
+    /// A read at `offset` in this file is reported as progress `begins + offset` out of `bytes`.
+    /// For a log segment, `begins` is the size of the earlier segments, and `bytes` that of all
+    /// segments.
     begins: u64,
     bytes: u64,
     progress: Arc<LogProgress>,

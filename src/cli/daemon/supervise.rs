@@ -21,15 +21,15 @@ use tokio::signal::unix::{SignalKind, signal};
 /// The initial restart delay, which is long enough for the node's port to be released.
 const WAIT_MIN: Duration = Duration::from_millis(200);
 
-/// The maximum restart delay. It is similar to systemd's limits, but this supervisor never gives
-/// up.
+/// The maximum restart delay, which is comparable to the limits that systemd uses. Unlike systemd,
+/// this supervisor does not limit the number of restarts.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// After a node has run for this long, the restart delay is reset.
 const RAN_WELL: Duration = Duration::from_secs(60);
 
-/// How often the supervisor reopens the log file if it was rotated, so that the old file's space
-/// can be freed.
+/// How often the supervisor checks whether the log file has been rotated, and if so opens the new
+/// file. The old file's disk space cannot be freed while the supervisor has it open.
 const FOLLOW_EVERY: Duration = Duration::from_secs(60);
 
 /// Runs and restarts the command until a stop signal arrives or the command fails permanently.
@@ -57,8 +57,9 @@ async fn watch(program: &OsString, words: &[OsString]) -> std::io::Result<u8> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;
     let mut wait = WAIT_MIN;
-    // The child rotates the log file. The supervisor must switch to the new file too, because the
-    // next child inherits its descriptors.
+    // The supervisor's standard output and error go to the same log file as the child's. When the
+    // child rotates that file, the supervisor must switch to the new file too. Otherwise a
+    // restarted child would inherit descriptors for the old file.
     let names = [log_file::OF_NODE, log_file::OF_SIDECAR];
     let mut log = names.into_iter().find_map(|name| LogFile::at(name.as_ref()));
     let mut follow_log = || log.iter_mut().for_each(LogFile::follow);
@@ -110,8 +111,10 @@ fn last_word(status: ExitStatus) -> Option<u8> {
     last.contains(&exit).then_some(exit)
 }
 
-/// Forwards SIGHUP, but only if the node has installed its handler. Without the handler, the signal
-/// would kill the node. Such a node is still starting, and will read the new keys anyway.
+/// Forwards SIGHUP, which tells the node to reload its keys.
+///
+/// The signal is dropped if the node has not installed its handler yet, because it would kill the
+/// node. Nothing is lost: the node is still starting, and will read the new keys anyway.
 fn hang_up(child: &Child) {
     if let Some(pid) = child.id().filter(|pid| process::catches_hangup(*pid))
         && let Some(pid) = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw)
@@ -140,7 +143,8 @@ async fn end(child: &mut Child) -> std::io::Result<u8> {
 pub fn end_with_supervisor() -> std::io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
-    // The supervisor may have died before the request above. In that case, init is now our parent.
+    // If the supervisor died before the call above, the kernel will never send the signal. Detect
+    // that case by checking whether init has become our parent.
     match rustix::process::getppid() {
         Some(parent) if parent.is_init() => {
             Err(std::io::Error::other("the supervisor is gone already"))

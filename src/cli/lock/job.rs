@@ -29,11 +29,12 @@ use tokio::sync::watch;
 /// SIGKILL is sent this long before the lease can expire, to give the kernel time to deliver it.
 const KILL_TIME: Duration = Duration::from_millis(100);
 
-/// How long leftover processes, such as `gzip` in `tee >(gzip)`, may keep running after the command
-/// exits.
+/// How long other processes in the command's group may keep running after the command exits. For
+/// example, in `tee >(gzip)`, `gzip` is still writing when `tee` exits.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// How often to retry moving a command that needs the terminal to the foreground.
+/// If the command needs the terminal, `paxos` tries at this interval to make the command's process
+/// group the foreground group.
 const TERMINAL_EVERY: Duration = Duration::from_millis(200);
 
 /// The command, its process group and its helpers.
@@ -74,8 +75,9 @@ impl Job {
         reaper: Reaper,
         signals: Signals,
     ) -> io::Result<Job> {
-        // Reap orphans in this process. A container's PID 1 may not reap them, and their zombies
-        // would keep the group alive forever.
+        // Make this process adopt the command's orphaned descendants, so that it can reap them. A
+        // container's PID 1 might never reap them. Their zombies would then stay in the process
+        // group, and `paxos` would wait for the group forever.
         #[cfg(target_os = "linux")]
         let _may_be_refused = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
         let guard = Guard::start().await?;
@@ -195,8 +197,9 @@ impl Job {
         Ok(exit)
     }
 
-    /// Handles one event, waiting at most `most`. Forwards a signal to the command, or a renewed
-    /// deadline to the guard.
+    /// Waits for one event, with `most` as the timeout, and handles it. A signal is forwarded to
+    /// the command, and also returned. After a lease renewal, the guard is sent the new deadline
+    /// for killing the group.
     async fn attend(&mut self, most: Duration) -> Result<Option<Signal>, Failure> {
         tokio::select! {
             (signal, sender) = self.signals.next_with_sender() => {
@@ -226,14 +229,15 @@ impl Job {
         match signal {
             Signal::CHILD | Signal::TSTP => {}
             WANTED => self.terminal.iter_mut().for_each(|terminal| terminal.is_wanted = true),
-            // The terminal sent SIGTTIN or SIGTTOU because a process in our own group, such as
-            // another pipeline stage, tried to use it. That does not concern the command.
+            // The terminal sent SIGTTIN or SIGTTOU to the process group of `paxos`, because one of
+            // its members, such as another pipeline stage, accessed the terminal. The command has
+            // its own group, so do not forward the signal.
             _ if is_of_terminal && STOPPING.contains(&signal) => {}
             _ if self.signals_group || is_of_terminal || is_second => self.signal(signal),
             _ => self.command.signal(signal),
         }
-        // A command that is waiting for the terminal is suspended, and must be resumed to handle
-        // the signal.
+        // The command may be suspended while it waits for the terminal. Resume it, so that it can
+        // handle the termination signal.
         if ENDING.contains(&signal) {
             self.signal(Signal::CONT);
         }
@@ -256,7 +260,8 @@ impl Job {
     /// Terminates the remaining processes with SIGTERM and then SIGKILL. Returns whether all of
     /// them have exited.
     pub(super) async fn stop(mut self) -> bool {
-        // Stop the ear first. As a member of the group, it would keep the group alive.
+        // Stop the ear first. It is a member of the command's process group, and the code below
+        // waits for that group to become empty.
         self.ear = None;
         let orders = self.orders().ending();
         if !self.is_over() {

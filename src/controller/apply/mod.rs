@@ -1,5 +1,7 @@
-//! The part of `paxos-ctl` that modifies hosts. From the inventory, this code sees only where nodes
-//! and sidecars run. Permissions and settings reach it only through the steps of a deployment plan.
+//! The part of `paxos-ctl` that modifies hosts.
+//!
+//! This code reads only the locations of nodes and sidecars from the inventory. It gets permissions
+//! and settings from the steps of a deployment plan, so it can only apply what the plan contains.
 //!
 //! [`deploy`] executes plans. [`nodes`] locks hosts, and stops and restarts nodes. [`rotation`]
 //! delivers keys, and [`recover`] recovers from quorum loss. [`kubernetes`] writes manifests and

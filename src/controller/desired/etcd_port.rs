@@ -76,7 +76,8 @@ pub(crate) struct EtcdPort {
     /// the client's user name.
     pub(crate) ignores_names: bool,
     pub(crate) advertised: Option<String>,
-    /// The advertised URLs of all sidecars. Empty if this sidecar does not advertise a URL.
+    /// The member list that this sidecar reports to etcd clients: the advertised URLs of all
+    /// sidecars. Empty if this sidecar does not advertise a URL.
     pub(crate) members: Vec<String>,
     /// The value of the sidecar's `etcd_await_import` setting, which is a boolean or a key prefix.
     pub(crate) awaited_import: Option<String>,
@@ -85,8 +86,8 @@ pub(crate) struct EtcdPort {
 }
 
 impl EtcdPort {
-    /// Returns whether clients authenticate as etcd users or with client certificates, so that no
-    /// shared token is needed.
+    /// Returns whether clients authenticate as etcd users or with client certificates. If so, they
+    /// do not need the access token that the sidecar otherwise requires from all clients.
     pub(crate) fn has_proofs(&self) -> bool {
         self.users.is_some()
             || (self.tls.contains_key("etcd_client_ca") && self.ports.iter().all(|it| it.is_tls))

@@ -1,8 +1,9 @@
 //! Parses an Ansible inventory into hosts and groups, and resolves each host's variables.
 //!
-//! This module is independent of clusters. It supports only YAML inventories and does not expand
-//! templates. Each variable keeps its file and line for error messages. Only `paxos_*` and
-//! `ansible_*` variables are kept, because the others are never used and can be large.
+//! This module implements only Ansible's rules, and does not interpret the variables. It supports
+//! only YAML inventories and does not expand templates. Each variable keeps its file and line for
+//! error messages. Only `paxos_*` and `ansible_*` variables are kept, because the others are never
+//! used and can be large.
 //!
 //! Variable precedence is the same as in Ansible, from lowest to highest:
 //!
@@ -250,7 +251,8 @@ impl Reader {
                     }
                 }
                 // Ansible ignores unknown keys, and some inventories use such keys to hold YAML
-                // anchors. So report only a likely typo or a misplaced variable.
+                // anchors. So report an unknown key only if it looks like a misspelling of `hosts`,
+                // `children` or `vars`, or like a variable that belongs under `vars`.
                 key if names::is_slip_of_section(key)
                     || has_sections && names::is_relevant(key) =>
                 {

@@ -2,12 +2,13 @@
 //! syntax.
 //!
 //! A pattern is a list of terms separated by commas or colons. Each term is a host name or a group
-//! name, in which `*` matches any characters. The prefix `!` excludes the matching hosts, and the
-//! prefix `&` intersects with them. Exclusions and intersections are applied last, regardless of
-//! their position.
+//! name, in which `*` matches any characters. A term with the prefix `!` removes the matching hosts
+//! from the selection, and a term with `&` keeps only the matching hosts. For example, `db*,&west`
+//! selects the `db` hosts in the group `west`. These two kinds of terms are applied last,
+//! regardless of their position.
 //!
-//! A term that matches nothing is an error. It is probably a typo, and ignoring it could select
-//! more hosts than intended.
+//! A term that matches nothing is an error, because it is probably a typo. Ignoring a mistyped
+//! exclusion would select more hosts than intended.
 
 use super::Topology;
 use super::membership::ALL;

@@ -42,8 +42,8 @@ pub(crate) struct NodeFacts {
     /// Whether the settings have changed, and the node can reload all the changes without a
     /// restart.
     pub settings_reload: bool,
-    /// Whether some settings are deferred because the node's current or next binary may not support
-    /// them.
+    /// Whether some desired settings are left out of `settings_text` for now, because the node's
+    /// binary, or the binary about to be installed, may not support them.
     pub settings_wait: bool,
     /// How the node's installed keys and certificates compare with the desired files.
     pub keys: FileState,
@@ -54,10 +54,10 @@ pub(crate) struct NodeFacts {
     /// The UIDs and GIDs of the accounts in the installed and the desired access lists. `None` if
     /// the host cannot look them up.
     pub accounts: Option<Result<Numbers, Failure>>,
-    /// The lookup error, if the controller must connect to the node's new address but cannot
-    /// resolve it.
+    /// The DNS error, if the controller must connect to the node's new address but cannot resolve
+    /// it.
     pub unresolved: Option<String>,
-    /// Whether the running node has not activated the newest trust bundle.
+    /// Whether the running node still uses an older trust bundle than the controller's.
     pub behind: bool,
     /// Whether the node's key is revoked.
     pub revoked: bool,
@@ -104,8 +104,8 @@ impl NodeFacts {
         self.running.is_some() && (!is_same || self.settings_outdated)
     }
 
-    /// Returns whether the node is running and its settings file is changing. If such a node also
-    /// gets a new address, the move involves a restart.
+    /// Returns whether changing this node's address would require a restart. That is the case if
+    /// the node is running and its settings file changes too.
     pub(crate) fn restarts_to_move(&self) -> bool {
         self.running.is_some() && self.settings != FileState::Same
     }
@@ -115,8 +115,8 @@ impl NodeFacts {
         self.running.is_some() && self.settings != FileState::Same && !self.needs_restart()
     }
 
-    /// Returns whether the running node must reload its keys or access lists, and will not be
-    /// restarted anyway.
+    /// Returns whether the running node must be told to reload its keys or access lists. Returns
+    /// false if the node needs a restart, which loads them anyway.
     pub(crate) fn needs_reload(&self, has_new_lists: bool) -> bool {
         let is_behind = self.keys != FileState::Same || self.keys_outdated || self.behind;
         self.running.is_some() && (is_behind || has_new_lists) && !self.needs_restart()
@@ -155,10 +155,11 @@ pub(crate) struct Facts {
     pub told: Option<Membership>,
     /// The members that the leader reports as down.
     pub down: Vec<String>,
-    /// The members with a fault. A plan restarts them first, and prefers other nodes as voters.
+    /// The members with a health problem. A rolling restart begins with these members. When a plan
+    /// chooses which nodes should vote, it prefers the healthy ones.
     pub faulty: BTreeSet<String>,
-    /// The users that this keys directory has issued certificates for. The list is read only if
-    /// the inventory has rate limits.
+    /// The users that this keys directory has issued certificates for. The list serves to check the
+    /// user names in the inventory's rate limits, and is left empty if there are no such limits.
     pub issued_names: BTreeSet<String>,
     /// The keys of the cluster's own CAs.
     pub own_cas: Vec<PublicKey>,
@@ -184,11 +185,12 @@ impl Facts {
         Some(self.told.clone().unwrap_or_else(|| state.into()))
     }
 
-    /// Returns whether `id`, which a new node requests, has already been used by another member.
+    /// Returns whether `id`, which the inventory assigns to a new node, belonged to a former
+    /// member.
     ///
-    /// The saved state may list a member that is missing from the nodes' reports. If the cluster
-    /// has a leader, the reports are trusted. That member then counts as removed, and its ID as
-    /// used.
+    /// The ID may also belong to a member that the saved state still lists, but that the nodes do
+    /// not report. If the cluster has a leader, the nodes' reports are taken to be current. That
+    /// member must then have been removed, so the result is true.
     pub(crate) fn had_id(&self, id: NodeId) -> bool {
         self.state.as_ref().is_some_and(|state| {
             let is_noted = || state.known().members.iter().any(|member| member.id == id.0);
@@ -208,8 +210,8 @@ impl Facts {
         let Some(members) = self.members() else { return false };
         let founder = self.state.as_ref().and_then(|state| state.node(node));
         let is_founded = founder.is_some_and(|founder| founder.genesis == Handout::Pending);
-        // A node that was added after the cluster's creation counts as new until it has consumed
-        // its genesis file.
+        // For an initial member, an unconsumed genesis file counts as having a log. A node that
+        // joined later needs a real log.
         let joined = self.state.is_some() && founder.is_none();
         let has_log = found.log || (found.genesis_waiting && !joined);
         members.member(node).is_none() || !(has_log || is_founded)

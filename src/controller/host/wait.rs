@@ -19,7 +19,8 @@ pub fn poll_until<T, E>(
 ) -> Result<Option<T>, E> {
     let deadline = Instant::now() + limit;
     loop {
-        // Check the time first, so that the final poll starts after the deadline.
+        // Read the clock before calling `look`. This guarantees that the function gives up only
+        // after a call that started after the deadline.
         let over = Instant::now() >= deadline;
         let seen = look()?;
         if seen.is_some() || over {
@@ -85,16 +86,15 @@ pub(crate) fn poll_unless_stopped<T>(
     })
 }
 
-/// The number of times that progress may go backwards, for example because a snapshot transfer
-/// restarts.
+/// How many times `poll_while_advancing` tolerates a decrease in progress. Progress decreases when
+/// a snapshot transfer restarts, for example.
 const SETBACKS_MAX: u32 = 3;
 
 /// Waits for work to finish, for as long as it makes progress. `look` returns the current progress,
 /// or `None` when the work is done.
 ///
-/// The inner error holds the last progress value. It is returned if the value does not change for
-/// `limit`, or goes backwards too often. The outer error means that a stop signal interrupted the
-/// wait.
+/// Returns `Ok(Err(progress))`, with the last progress value, if that value does not change for the
+/// duration `limit`, or decreases too often. Returns `Err(_)` if a stop signal interrupts the wait.
 pub(crate) fn poll_while_advancing<P: Ord + Copy>(
     limit: Duration,
     look_every: Duration,

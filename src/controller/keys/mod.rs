@@ -4,8 +4,8 @@
 //! * `root`, `root.pub`: the root key. It signs only trust bundles and may be kept offline.
 //! * `host-authority`, `peer-authority`, `operator-authority`: the CA keys, each with a `.pub`
 //!   file.
-//! * `ROLE-authority.new`, `root.new`: the new key during a rotation. The bundle determines which
-//!   key signs.
+//! * `ROLE-authority.new`, `root.new`: the new key during a rotation. The trust bundle records
+//!   whether the old or the new key is currently used for signing.
 //! * `bundle`: the trust bundle for the nodes, with the cluster ID, trusted CAs and revocations.
 //! * `known_hosts`: one `@cert-authority` line per host CA.
 //! * `people/NAME`, with `NAME.pub`, `NAME-cert.pub` and `NAME.ssh_config`: a person's key,
@@ -13,15 +13,18 @@
 //! * `nodes/NAME/`: a node's `node_key.pub`, `host-cert.pub` and `peer-cert.pub`.
 //! * `sidecars/NAME.yaml`: where a host's sidecar was installed.
 //! * `issued`, `certificates`, `revoked`: the records of certificates and revocations.
-//! * `serial`: the counter from which older releases take their serials.
+//! * `serial`: the counter that older releases of `paxos-ctl` use for certificate serial numbers.
 //! * `lock`: the lock file, with the holder's pid.
 //! * `.gitignore`: keeps the directory out of git.
 //!
 //! [`ClusterKeys`] gives read-only access, which is enough for planning. An [`Issuer`] holds the
 //! lock and can write.
 //!
-//! Three rules always hold: a private key that other users can read is never used, a node's private
-//! key is never copied here, and the cluster ID in the bundle never changes.
+//! Three rules always hold:
+//!
+//! * A private key is never used if other users can read its file.
+//! * A node's private key is never copied to this directory.
+//! * The cluster ID in the bundle never changes.
 //!
 //! [`issuer`] creates the keys and signs bundles. `nodes` and [`people`] sign certificates, and
 //! [`signers`] loads the private keys for signing. [`issued`] lists and revokes certificates, and
@@ -68,7 +71,8 @@ pub use openssh::{ConfigFiles, SshTarget};
 
 pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// The name of the admin certificate that `deploy` issues and the generated ssh_config uses.
+/// The name in the admin certificate that `deploy` issues. The generated ssh_config logs in with
+/// this certificate.
 pub const OPERATOR: &str = "operator";
 
 pub(super) const KNOWN_HOSTS: &str = "known_hosts";
@@ -76,11 +80,11 @@ pub(super) const SERIAL: &str = "serial";
 
 /// Returns the default keys directory for an inventory in the directory `DIR`.
 ///
-/// The normal location is `DIR/../keys/CLUSTER`. If it already exists and is writable, it is always
-/// used. Otherwise, `DIR/keys/CLUSTER` replaces it in any of these cases:
+/// If `DIR/../keys/CLUSTER` exists and is writable, it is always the result. It is also the default
+/// for a new directory, except that `DIR/keys/CLUSTER` is used in these cases:
 ///
 /// * `DIR` is the home directory.
-/// * `DIR` is writable, but the normal location is not.
+/// * `DIR` is writable, but `DIR/../keys/CLUSTER` could not be created.
 /// * `DIR` is directly under `/`, and `/keys` does not exist.
 pub fn default_directory(inventory: &Path, cluster: &str) -> PathBuf {
     let folder = inventory.parent().unwrap_or(Path::new(""));
@@ -124,7 +128,7 @@ pub struct ClusterKeys {
     pub(super) bundle: Bundle,
     pub(crate) released_bundle: ReleasedCopy,
     signed_bundle: String,
-    /// The root key that signs now.
+    /// The public half of the root key that currently signs trust bundles.
     root: PublicKey,
 }
 
@@ -337,7 +341,7 @@ pub(super) mod tests {
         if !Path::new("/keys").exists() {
             assert_eq!(directory_for(Path::new("/tmp"), None, "c"), Path::new("/tmp/keys/c"));
         }
-        // Keys that already exist in the normal location are used even for a home directory.
+        // An existing `../keys/c` is used even if the inventory is in the home directory.
         fs::create_dir_all(root.path().join("keys/c")).unwrap();
         assert_eq!(place(&home), home.join("../keys/c"));
     }

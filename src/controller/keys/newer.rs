@@ -60,10 +60,12 @@ pub(crate) fn file_in<'a>(found: &'a HostState, name: &str) -> Option<&'a [u8]> 
     found.files.get(at)?.as_deref()
 }
 
-/// Compares a host's files with `keys`, and returns any evidence that the host's are newer.
+/// Compares the key files on a host with the local `keys`. Returns evidence that the host has newer
+/// keys, if there is any.
 pub(crate) fn newer(keys: &ClusterKeys, found: &HostState) -> Option<Newer> {
     let text = |name| std::str::from_utf8(file_in(found, name)?).ok();
-    // The files on a host with neither a log nor a running node are leftovers.
+    // Ignore an unknown root key on a host that has neither a log nor a running node. Such a key is
+    // only left over from an earlier installation.
     let is_node = found.log || found.running.is_some();
     let root = text(identity::ROOT).and_then(|line| PublicKey::from_openssh(line.trim()).ok());
     if is_node && root.is_some_and(|root| !keys.had_root(&root)) {
@@ -71,7 +73,8 @@ pub(crate) fn newer(keys: &ClusterKeys, found: &HostState) -> Option<Newer> {
     }
     let ours = keys.trust_bundle();
     let there = Bundle::verify_by_any(text(identity::BUNDLE)?, &ours.roots(keys.root())).ok()?;
-    // Different bundles with the same epoch were signed from two copies of the keys directory.
+    // If two different bundles have the same epoch, each must have been signed from its own copy of
+    // the keys directory.
     let is_other = there.epoch == ours.epoch && there != *ours;
     // A bundle keeps all revocations of its predecessors. If an older bundle has a revocation that
     // ours lacks, it must have been signed from another copy of the keys directory.
@@ -81,7 +84,8 @@ pub(crate) fn newer(keys: &ClusterKeys, found: &HostState) -> Option<Newer> {
     (there > here || is_other || revokes_more).then_some(Newer::Bundle { there, here })
 }
 
-/// Ignores an unknown root key unless more than half of the nodes report one.
+/// Clears every `Newer::Root` in `nodes`, unless more than half of the nodes have one. An unknown
+/// root key cannot be verified, so a compromised node could have made it up.
 pub(crate) fn discount<'a>(nodes: impl Iterator<Item = &'a mut Option<Newer>>) {
     let nodes: Vec<_> = nodes.collect();
     let claims = nodes.iter().filter(|newer| ***newer == Some(Newer::Root)).count();

@@ -1,5 +1,5 @@
-//! The steps that make up a deployment or a CA rotation, and their descriptions in the plan output,
-//! the journal and the progress view.
+//! The steps that make up a deployment or a CA rotation. The `Display` text of a step appears in
+//! the printed plan, in the journal of `paxos-ctl` runs, and in the progress view.
 
 use super::access::{Access, Change};
 use super::blocker::Blocker;
@@ -31,7 +31,8 @@ pub(crate) struct Plan {
 /// Work that earlier runs began and did not complete.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Unfinished {
-    /// Describes the work that a deployment does not complete, and how to continue it.
+    /// Messages about interrupted work that this deployment will not finish. Each tells the
+    /// operator how to continue that work.
     pub notes: Vec<String>,
     /// Whether a key operation was interrupted. A rotation that the operator paused with `--until`
     /// does not count.
@@ -64,9 +65,11 @@ impl Plan {
         self
     }
 
-    /// Returns a step that reinstalls missing or damaged binaries, if needed. Remote hosts are
-    /// inspected through the binary, so the rest of this plan is unreliable until that step has
-    /// run.
+    /// Returns a step that reinstalls missing or damaged `paxos` binaries, if needed.
+    ///
+    /// `paxos-ctl` inspects a remote host by running the binary there. Without a working binary,
+    /// the facts about that host are incomplete, so the plan must be computed again after this
+    /// step.
     pub fn repair(&self, facts: &Facts) -> Option<Step> {
         let sending = self.steps.iter().filter(|step| step.action == Action::SendProgram);
         let mut nodes = Vec::from_iter(sending.flat_map(|step| step.nodes.clone()));
@@ -88,7 +91,8 @@ impl Plan {
 pub(crate) enum Action {
     /// Makes the root key, the CAs and the bundle.
     CreateKeys,
-    /// Uploads the binary. On remote hosts, all later steps are executed through it.
+    /// Uploads the `paxos` binary. On a remote host, `paxos-ctl` runs this binary to execute all
+    /// later steps.
     SendProgram,
     /// Creates each node's key on its host, and certifies these keys.
     Certify,
@@ -133,7 +137,8 @@ pub(crate) enum Action {
         /// Whether its data is deleted.
         purge: bool,
     },
-    /// Acts on a sidecar. Includes the resulting permission changes.
+    /// Performs an action on a sidecar. The last field lists the permission changes that the action
+    /// causes.
     Sidecar(Box<Sidecar>, SidecarAction, Vec<Change>),
 }
 
@@ -151,7 +156,8 @@ pub(crate) enum SidecarAction {
     SetUsers(String),
     Remove,
     Revoke,
-    /// Revokes the certificate with this key ID, once the sidecar uses its newest one.
+    /// Revokes the sidecar's old certificate with this key ID, after the sidecar has switched to
+    /// its newest certificate.
     RevokeOld(String),
 }
 
@@ -178,7 +184,8 @@ impl Action {
 pub(crate) enum CaAction {
     /// Makes the new CA, which signs nothing yet.
     Create(CaRole),
-    /// Renews the certificates that the current CAs did not sign, or that expire soon.
+    /// Renews each certificate that expires soon, or that was signed by a CA other than the current
+    /// signer.
     Certify,
     /// Delivers the trust bundle with this epoch (version number), and the certificates, to all
     /// nodes.
@@ -187,13 +194,13 @@ pub(crate) enum CaAction {
     Switch(CaRole),
     /// Makes the old CA the signer again.
     Return(CaRole),
-    /// Verifies that no node still needs the outgoing CA.
+    /// Logs in to every running node, to verify that none still needs the CA that is being retired.
     Prove,
-    /// Removes the outgoing CA from the trust bundle.
+    /// Removes the CA that is being retired from the trust bundle.
     Retire(CaRole),
-    /// Makes one node stop trusting the outgoing CA.
+    /// Makes one node stop trusting the CA that is being retired.
     Drop(CaRole),
-    /// Removes the private key that is not used any more.
+    /// Deletes the private key of the retired CA.
     Settle(CaRole),
 }
 
@@ -234,8 +241,9 @@ impl Step {
         }
     }
 
-    /// Returns the step without the `left_out` nodes, or `None` if no target remains. Changes to
-    /// the cluster version or quorum sizes are dropped if any node is left out.
+    /// Returns the step without the `left_out` nodes, or `None` if no target node remains. A change
+    /// to the cluster version or quorum sizes affects all nodes, so it yields `None` if any node is
+    /// left out.
     pub(crate) fn without(&self, left_out: &[&String]) -> Option<Step> {
         let mut step = self.clone();
         step.nodes.retain(|node| !left_out.contains(&node));

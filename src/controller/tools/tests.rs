@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// Returns a cluster of one node that was never deployed, with everything in `folder`.
+/// Returns a one-node cluster that has never been deployed. All of its files are under `folder`.
 fn cluster(folder: &Path, name: &str) -> Cluster {
     let text = format!(
         "all:\n  vars: {{paxos_cluster: {name}, ansible_connection: local}}\n  hosts:\n    \
@@ -136,7 +136,8 @@ fn destroy_refuses_the_keys_of_another_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let cluster = cluster(folder.path(), "one");
     drop(Issuer::open_or_init(&cluster.keys_dir, "two", nobody).unwrap());
-    // The keys must be refused even if the state file next to them belongs to this cluster.
+    // `destroy` must refuse to delete the keys of cluster "two", even though the state file in the
+    // same directory belongs to cluster "one".
     let state = ClusterState::founded(&cluster.topology, ClusterId(1), || 1);
     state.save(&cluster.keys_dir).unwrap();
     let before = everything_in(&cluster.keys_dir);

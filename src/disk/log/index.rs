@@ -1,13 +1,14 @@
 //! An in-memory index from each slot to the log record that holds its value.
 //!
-//! A slot can have several records. All log implementations select among them by three rules:
+//! A slot can have several records. Three rules, shared by all log implementations, determine which
+//! record holds the slot's value:
 //!
 //! * A later `Accepted` record replaces an earlier one, because the later ballot is at least as
 //!   high.
 //! * A `Learned` record holds the chosen value, so a later `Accepted` record does not replace it.
 //!   The `Accepted` record could hold a different value, from a delayed proposal of an old leader.
-//! * For the same reason, slots in the *chosen prefix* never change. The chosen prefix is the
-//!   gap-free run of chosen slots at the start of the log.
+//! * No record replaces the value of a slot in the *chosen prefix*, because that value is chosen
+//!   too. The chosen prefix is the gap-free run of chosen slots at the start of the log.
 //!
 //! The index uses eight bytes for each slot that is not covered by a snapshot. In return, a read
 //! needs only one seek.

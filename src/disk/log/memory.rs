@@ -23,8 +23,8 @@ struct MemoryState {
     records: Vec<Record<Bytes>>,
     durable: usize,
     full: bool,
-    /// A generation number that increases on every open or crash. Only a log of the current
-    /// generation may append.
+    /// A counter that increases on every open or crash. Each `MemoryLog` remembers the value at
+    /// which it was opened, and may append only while the counter still has that value.
     life: u64,
 }
 

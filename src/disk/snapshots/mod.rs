@@ -40,8 +40,8 @@ use store_notes::StoreNotes;
 /// network frame, and bounds the disk I/O of one step.
 pub const PIECE_BYTES: usize = 1 << 20;
 
-// A snapshot copies the trust bundles (signed lists of CAs) from the store's rows. The cluster
-// version that introduced snapshots must therefore already keep the bundles in the store.
+// Snapshots rely on the store's rows to contain the trust bundles (signed lists of CAs). Check that
+// this is true at every cluster version that supports snapshots.
 const _: () = assert!(BUNDLES_VERSION <= SNAPSHOTS_VERSION);
 
 /// A read-only view of the store at one slot.
@@ -58,14 +58,19 @@ pub struct SnapshotHead {
     pub time: ClusterTime,
     /// The cluster version.
     pub cluster_version: u16,
-    /// The published trust bundles (signed lists of CAs) in log order, each with its unverified
-    /// version number. A node that installs the snapshot verifies each bundle against the previous
-    /// bundle. When a snapshot with a store is written, this field is ignored, because the store's
-    /// rows already contain the bundles.
+    /// The published trust bundles (signed lists of CAs) in log order, each with the version number
+    /// that it claims to have. They are unverified: a node that installs the snapshot verifies each
+    /// bundle against the previous one.
+    ///
+    /// This field is not written to a snapshot that includes a store, because the store's rows
+    /// already contain the bundles.
     pub bundles: Vec<(u64, Bytes)>,
-    /// The size in bytes of the log entries since the last scheduled snapshot, which determines
-    /// when the next snapshot is due. It is 0 in a scheduled snapshot, and only matters in an extra
-    /// snapshot that replaces a damaged one.
+    /// The size in bytes of the log entries between the last scheduled snapshot and this one.
+    /// Snapshots are scheduled by log size, so a node that loads this snapshot continues counting
+    /// from this value.
+    ///
+    /// It is 0 in a scheduled snapshot. It only matters in an extra snapshot, which a node takes to
+    /// replace a damaged file.
     pub counted: u64,
 }
 
@@ -215,12 +220,13 @@ pub trait Snapshots: Send {
     /// arrived.
     fn receive(&mut self, piece: SnapshotPiece);
 
-    /// Reports that the log now depends on the snapshot at `slot`, so older snapshots can be
-    /// deleted.
+    /// Reports that the log has been truncated and now needs the snapshot at `slot`. Older
+    /// snapshots can be deleted.
     fn keep_from(&mut self, slot: Slot);
 
-    /// Reports the size of the log entries since the last snapshot. If the log grows slowly, the
-    /// snapshot is written slowly too, which interferes less with log writes.
+    /// Reports the size of the log entries since the last snapshot, which determines how fast a
+    /// snapshot is written. While the log grows slowly there is no hurry, so the snapshot is
+    /// throttled to interfere less with log writes.
     fn logged(&mut self, _bytes: u64) {}
 
     /// Performs one step of a rebuild. The node must not take snapshots during a rebuild.
@@ -234,8 +240,8 @@ pub trait Snapshots: Send {
         StoreNotes::default()
     }
 
-    /// Replaces the `StoreNotes` on disk. The write happens before any piece from a later call to
-    /// `receive` is stored.
+    /// Replaces the `StoreNotes` on disk. If the node calls `note` and then `receive`, the notes
+    /// are written before the piece.
     fn note(&mut self, _notes: StoreNotes) {}
 }
 

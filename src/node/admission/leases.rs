@@ -1,14 +1,17 @@
-//! Keeps one tenant's leases from filling the store. A tenant is a client certificate, or one user
-//! behind a certificate. Quotas do not help here, because they apply to key prefixes, and a lease
-//! is not a key.
+//! Keeps one tenant's leases from filling the store. A tenant is either a client certificate, or
+//! one user of a sidecar (a proxy whose users share one certificate). Quotas do not help here,
+//! because they apply to key prefixes, and a lease is not a key.
 //!
 //! While the store is nearly full, a tenant gets no new lease if its leases use at least twice the
-//! memory that is still free. A simpler rule would refuse only the tenant with the most leases. But
-//! two tenants that leak leases could then take turns at being the smaller one, and fill the store.
+//! memory that is still free.
 //!
-//! The holder of a certificate could evade the limit by inventing user names, so the users of one
-//! certificate also have a combined limit. Beyond that limit, their leases must fit in the *lock
-//! reserve*: a small amount of memory that is set aside so that locks work in a full store.
+//! It would not be enough to refuse only the tenant with the most leases. If two tenants both leak
+//! leases, whichever has fewer could always add more, until the store is full.
+//!
+//! User names are not verified, so the holder of a certificate could evade the limit by inventing
+//! them. The users of one certificate therefore also have a combined limit. Beyond that limit, a
+//! new lease is granted only if it fits in the *lock reserve*: a small amount of memory that is set
+//! aside so that locks work in a full store.
 
 use super::{Admission, Tightest, is_nearly_full};
 use crate::disk::engine::MemoryEngine;
@@ -22,19 +25,20 @@ use crate::tenants::Tenant;
 use crate::wire::show::escape::visible;
 use crate::wire::show::usage::size;
 
-/// A tenant's leases may use this many times the free memory.
+/// The limit on the memory of one tenant's leases, as a multiple of the store's free memory.
 const TENANT_TIMES: u64 = 2;
 
-/// The leases of all users of one certificate may use this many times the free memory. This limit
-/// is higher, so that one user who reaches its own limit does not block the other users.
+/// The combined limit for all users of one certificate, as a multiple of the store's free memory.
+/// It is higher than `TENANT_TIMES`, so that one user who reaches its own limit does not block the
+/// other users.
 const CERTIFICATE_TIMES: u64 = 8;
 
 /// A tenant is exempt from the limit while its leases use less than `store limit / FEW_PART` bytes.
 /// This amount equals one tenant's share of the lock reserve.
 const FEW_PART: u64 = 200;
 
-/// The minimum size of that exemption, which matters in very small stores. It holds about 30
-/// leases.
+/// A tenant is also exempt while its leases use less than this many bytes, which is about 30
+/// leases. This only matters in very small stores.
 const FEW_BYTES: u64 = 16 << 10;
 
 /// Returns whether leases that use `held` bytes would be over their limit after growing by `added`
@@ -57,9 +61,12 @@ pub(super) fn is_certificate_at_limit(
     exceeds(held, 0, CERTIFICATE_TIMES, memory)
 }
 
-/// Returns how many leases a request may add. A put with a TTL does not count if its key already
-/// has a lease, because clients repeat such a put to renew the key. The leases of an admin's import
-/// do not count either, because the import has checked beforehand that all of its data fits.
+/// Returns how many new leases a request can create, for the purpose of the limits. Two kinds are
+/// left out:
+///
+/// * A put with a TTL whose key already has a lease. Clients repeat such a put to keep the key
+///   alive.
+/// * The leases in an admin's import. The import has checked beforehand that all of its data fits.
 pub(super) fn new_leases(request: &Request, store: Option<&Store<MemoryEngine>>) -> u64 {
     if matches!(request, Request::Import(_)) {
         return 0;
@@ -105,7 +112,8 @@ impl Admission {
         store: Option<&Store<MemoryEngine>>,
     ) -> Result<(), RequestError> {
         let Some(earlier) = new_leases(request, store).checked_sub(1) else { return Ok(()) };
-        // Check the request's last lease as if its earlier ones had been granted.
+        // A request may create several leases. It is enough to check the last one, with the memory
+        // of the others counted as already used.
         let earlier = earlier * (LEASE_MEMORY + holders::memory_of(client));
         let (tenant, memory) = (client.tenant(), (tightest.bytes, tightest.bytes_max));
         let stake = store.map_or(Stake::alone(0), |store| store.lease_shares.stake(&tenant));

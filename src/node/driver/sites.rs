@@ -1,4 +1,5 @@
-//! Driver methods for clusters that span several sites: measuring latency and placing the leader.
+//! The part of the node's event loop that serves clusters with several sites. It measures the
+//! latency between nodes, and transfers leadership to the node in the best location.
 
 use super::Driver;
 use crate::disk::Log;
@@ -10,12 +11,12 @@ use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::wire::peer::sites::SiteMessage;
 
-/// A leadership transfer is abandoned after this many election timeouts, which leaves time for all
-/// retries.
+/// A transfer of leadership to a better location is abandoned after this many election timeouts.
+/// That is long enough for every retry of the transfer.
 const MOVE_ELECTIONS: u32 = 16;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
-    /// Returns the explanation of the leader's placement that `paxos status` shows.
+    /// Returns the text in `paxos status` that explains why leadership is at its current node.
     #[doc(hidden)]
     pub fn placement_text(&self) -> Option<String> {
         self.reasons.report.as_ref().map(ToString::to_string)

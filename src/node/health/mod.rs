@@ -1,15 +1,17 @@
-//! Determines whether this node and its peers are healthy. None of this affects which values are
-//! chosen.
+//! Determines whether this node and its peers are healthy. The safety of Paxos does not depend on
+//! any of this.
 //!
-//! * `service` measures reads and writes with `read_probe` and `write_probe`. `series` decides
-//!   whether their times are slow, and `slow_service` describes them.
+//! * `service` measures read and write latency with the test requests of `read_probe` and
+//!   `write_probe`. `series` decides whether the latencies are too high, and `slow_service`
+//!   describes the problem to the operator.
 //! * `readiness` determines whether this node can serve reads in time.
 //! * `own_condition` detects this node's own faults from the measurements in `vitals`, and reports
 //!   them to its peers.
 //! * `lag` detects lagging nodes, and `faults` describes nodes that respond but are unhealthy.
-//! * `connections` explains why a member cannot be reached, and reports cloned nodes.
-//! * `link_test` measures whether this node would be a faster leader, and `comparison` prepares
-//!   the figures for that decision.
+//! * `connections` explains why a member cannot be reached, and reports members that run as two
+//!   processes at once.
+//! * `link_test` measures whether this node would be a faster leader, and `comparison` prepares the
+//!   figures for that decision.
 //! * `margin` computes how many more nodes the cluster can lose.
 
 pub(crate) mod comparison;

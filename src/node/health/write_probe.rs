@@ -1,10 +1,15 @@
-//! Times no-op writes after a client's write or a lease renewal has been slow.
+//! Measures write latency with no-op writes. Probing starts when a client's write or a lease
+//! renewal has been slow, and stops once the no-ops are fast again.
 //!
-//! The no-op is a renewal of no leases. It passes through the leader, the links and the disks like
-//! any write, but it needs no session, changes no data, and is accepted when the store is full.
+//! The no-op is a lease renewal with an empty list of leases. It passes through the leader, the
+//! links and the disks like any write, but it needs no session, changes no data, and is accepted
+//! when the store is full.
 //!
-//! Renewals require cluster version 4, and a node without a role does not see its no-op being
-//! applied. In those two cases, the clients' own writes are timed instead.
+//! In two cases no-ops cannot be used, and the latency of the clients' own writes is measured
+//! instead:
+//!
+//! * The cluster version is below 4, so the log does not support renewals.
+//! * This node has no Paxos role, so it would not see its no-op being applied.
 
 use super::series::{CLIENT_RESULT_COUNTS, FAILS_AFTER, LONG_TIMEOUT, RESULTS, Series};
 use crate::node::requests::latencies::Latencies;
@@ -18,11 +23,15 @@ use std::time::Duration;
 /// The minimum interval between no-ops, including retries. Each costs every acceptor a disk sync.
 const NOOP_EVERY: Duration = Duration::from_secs(1);
 
-/// While the results do not change, the next no-op waits for this multiple of the last one's time.
-/// No-ops overtake clients' writes, and would starve them where few slots are chosen per second.
+/// While no-ops are consistently slow or consistently fast, the interval between them is this many
+/// times the latency of the last one.
+///
+/// The leader proposes no-ops ahead of queued client writes. In a cluster that commits only a few
+/// slots per second, frequent no-ops would therefore starve the clients.
 const PAUSE_TIMES: u32 = 8;
 
-/// The longest such pause. It limits how late a node without clients notices a recovery.
+/// The maximum interval between no-ops. It bounds how long a node without client traffic takes to
+/// notice that writes are fast again.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// A no-op is sent again after this long, so that one lost message does not fail the probe.
@@ -40,18 +49,24 @@ pub(super) struct WriteProbe {
     pause: Duration,
     /// The node to which the last no-op was sent, and the ballot at that time.
     route: Option<(NodeId, Ballot)>,
-    /// When a client's write last completed, if such writes are timed instead of no-ops.
+    /// When the last client write completed. Set only while client writes are measured instead of
+    /// no-ops, and one of the recent ones was slow.
     timed_client: Option<Duration>,
-    /// When a write last exceeded a long timeout, and how long it had waited.
+    /// When a client's write last timed out after waiting for at least `LONG_TIMEOUT`, and how long
+    /// it had waited.
     timeout: Option<(Duration, Duration)>,
-    /// Without no-ops: set if no write has succeeded since such a timeout, and holds the last time
-    /// at which a write was pending. Like a no-op in flight, it survives a change of leader.
+    /// Keeps the node degraded after a client's write has timed out, if no-ops cannot be used.
+    ///
+    /// The value is the last time at which a client's write was pending. It is cleared when a write
+    /// succeeds, or when none has been pending for `CLIENT_RESULT_COUNTS`. A change of leader does
+    /// not clear it, just as it does not cancel a no-op in flight.
     unserved: Option<Duration>,
 }
 
 impl WriteProbe {
     /// Evaluates the clients' writes since the last tick, and proposes a no-op if one is due.
-    /// `waited` is the age of the oldest pending write or renewal.
+    /// `waited` is the age of the oldest pending write or renewal, and `bound` is the latency from
+    /// which a write is slow.
     pub(super) fn tick(
         &mut self,
         clients: &Latencies,
@@ -64,7 +79,7 @@ impl WriteProbe {
             self.timeout = Some((now, took));
         }
         self.timeout.take_if(|(when, _)| now >= *when + CLIENT_RESULT_COUNTS);
-        // `clients.write` also includes the time of a write that timed out.
+        // `clients.write` is also set by a write that timed out, so it alone does not show success.
         let has_succeeded = clients.write.is_some() && clients.write_timeout.is_none();
         self.unserved.take_if(|when| has_succeeded || now >= *when + CLIENT_RESULT_COUNTS);
         if replica.is_client() || !node.applied.has_marks() {
@@ -108,7 +123,8 @@ impl WriteProbe {
         }
     }
 
-    /// Completes the no-op if it is the batch of renewals that was just applied.
+    /// Called when the lease renewal with the id `batch` has been applied. If that renewal is this
+    /// probe's no-op, records its latency.
     pub(super) fn applied(&mut self, batch: (u64, u64), now: Duration, bound: Duration) {
         if self.batch.take_if(|own| *own == batch).is_some() {
             let is_fast = self.series.finish(now, bound);
@@ -124,8 +140,11 @@ impl WriteProbe {
         (self.timeout, self.pause) = (None, Duration::ZERO);
     }
 
-    /// Returns the longest recent time, if writes make this node degraded. A no-op overtakes the
-    /// leader's queue, so fast no-ops do not outweigh clients' writes that time out.
+    /// Returns the highest recent write latency if writes are slow enough to make this node
+    /// degraded, and `None` otherwise.
+    ///
+    /// A client write that timed out makes the node degraded even if the no-ops are fast. No-ops
+    /// skip the leader's queue, so they do not show how long clients wait in it.
     pub(super) fn degraded_time(&self, now: Duration, bound: Duration) -> Option<Duration> {
         let timeout = self.timeout.map(|(_, took)| took).or(self.unserved.map(|_| FAILS_AFTER));
         self.series.degraded_time(now, bound).max(timeout)

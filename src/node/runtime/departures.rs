@@ -20,7 +20,8 @@ use crate::wire::peer::store_call::{StoreAnswer, StoreCall};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Larger queries use the bulk lane. A query for a few keys of typical length is below this size.
+/// A client's query that is forwarded to a peer uses the bulk lane if it is larger than this. A
+/// query for a few keys of typical length is smaller.
 const SHORT_QUESTION_BYTES: usize = 1024;
 
 /// The production implementation of `Peers`, which sends over SSH.
@@ -107,14 +108,16 @@ pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
             Lane::Consensus
         }
         _ if bytes > BULK_BYTES && !planted!(ValuesDelayVotes) => Lane::Bulk,
-        // Clients control the size and number of queries, so large queries must not delay votes.
+        // Clients can send any number of large queries. Keep those off the consensus lane, where
+        // they would delay votes.
         PeerMessage::Call(StoreCall::Ask { question, .. })
             if question.request.bytes() > SHORT_QUESTION_BYTES =>
         {
             Lane::Bulk
         }
-        // Responses to lease renewals and to their permission checks must not wait behind large
-        // responses.
+        // A lease may expire if its renewal waits behind large responses. So the next two arms use
+        // the consensus lane for the result of the permission check that precedes a renewal, and
+        // for the response to the renewal itself.
         PeerMessage::Answer(StoreAnswer::Answered { answer: Answer::Passed { .. }, .. }) => {
             Lane::Consensus
         }

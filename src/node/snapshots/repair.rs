@@ -1,11 +1,12 @@
 //! Repairs damaged files by writing a new snapshot from memory.
 //!
 //! A damaged snapshot is replaced by a newer snapshot. A damaged log segment is deleted once a
-//! snapshot covers its entries. A node with a store writes that snapshot itself. A node without a
-//! store requests snapshots from the stores, and waits until the leader allows it to truncate.
+//! snapshot covers its entries. A node that stores data writes that snapshot itself. Any other node
+//! asks the nodes that store data to take snapshots, and waits until the leader allows it to
+//! truncate its log.
 //!
-//! No promise or vote is lost: they stay in memory throughout, and the checkpoint in a later
-//! segment repeats the promise.
+//! Deleting the segment loses no promise or vote. The node keeps them in memory throughout, and a
+//! later segment starts with a checkpoint that records the promise again.
 
 use super::own::{Newest, OwnSnapshots};
 use super::schedule::Due;
@@ -17,10 +18,11 @@ use crate::store::versions::SNAPSHOTS_VERSION;
 use std::time::Duration;
 
 /// How long to wait for all slots of a damaged segment to be chosen, so that one snapshot can
-/// replace the whole segment.
+/// replace the whole segment. After this time, the node takes a snapshot that covers at least the
+/// unreadable entry.
 ///
 /// An unlimited wait could deadlock. Choosing those slots may need the vote of a lagging peer, and
-/// that peer may be waiting for the unreadable entry.
+/// that peer cannot catch up until it gets either the unreadable entry or a snapshot.
 const CHOSEN_WITHIN: Duration = Duration::from_secs(1);
 
 /// The delay before retrying a snapshot that could not be written.
@@ -82,8 +84,9 @@ impl LogRepair {
     /// damage.
     pub(super) fn wanted(&self, newest: Option<Newest>, node: &Node<impl World>) -> Option<Slot> {
         let target = self.0.filter(|_| node.applied.store().is_none())?.target(node)?;
-        // This node truncates only when the stores have a snapshot that is newer than its own. So
-        // request a slot after its own snapshot, even if the damage is earlier.
+        // This node can truncate its log only once the nodes that store data have a newer snapshot
+        // than this node has. So request a slot after this node's newest snapshot, even if the
+        // damage is at an earlier slot.
         Some(target.max(newest.map_or(Slot(0), |newest| newest.slot.next())))
     }
 

@@ -80,8 +80,8 @@ impl Etcd {
         Some(Answer::page(status, text))
     }
 
-    /// Serves a gRPC health check. As in etcd, only the empty service name is known, which stands
-    /// for the whole server.
+    /// Serves a gRPC health check. As in etcd, the request must have an empty service name, which
+    /// asks about the server as a whole.
     pub(super) async fn health(&self, request: HealthRequest) -> Result<HealthResponse, Status> {
         if !request.service.is_empty() {
             return Err(Status::fixed(NOT_FOUND, "unknown service"));

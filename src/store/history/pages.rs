@@ -10,20 +10,22 @@ use crate::store::tenant::Tenant;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// A page ends once it has this many changes or bytes. The last change may overshoot the byte
-/// limit, and a frame is large enough to allow for that.
+/// A page ends once it has `PAGE_CHANGES` changes or `PAGE_BYTES` bytes. The last change may take
+/// the page over the byte limit, but the page still fits in one network frame.
 const PAGE_CHANGES: usize = 1024;
 const PAGE_BYTES: usize = 256 << 10;
 
-/// The maximum number of changes examined for one page, which takes about a millisecond. Long keys
-/// reduce the number.
+/// The maximum number of changes examined for one page, including those that do not match the
+/// request. Examining this many takes about a millisecond. If the requested key is long, each
+/// comparison counts more than once.
 const PAGE_LOOKS: usize = 64 * 1024;
 
-/// Building a [`Change`] costs as much as examining this many changes.
+/// The cost of adding a [`Change`] to a page, where examining one change costs 1.
 const CHANGE_WORK: usize = 8;
 
-/// A page reports the history's free space rounded down to `1 / ROOM_STEPS` of its memory limit. An
-/// exact figure would reveal the size of other users' changes.
+/// A page reports how much free space the history has. The figure is rounded down to a multiple of
+/// `memory limit / ROOM_STEPS`, because an exact figure would reveal the size of other users'
+/// changes.
 const ROOM_STEPS: u64 = 64;
 
 impl Change {
@@ -99,7 +101,8 @@ impl History {
     }
 
     /// Returns how many bytes the history can grow before the change at `index` is compacted.
-    /// Compaction starts at `bytes_max`, and frees `1 / FREED_PART` of that limit.
+    /// Compaction starts when the history reaches `bytes_max`, and drops the oldest changes until
+    /// `bytes_max / FREED_PART` bytes are free.
     fn room_from(&self, index: usize, bytes_max: u64) -> u64 {
         let goal = bytes_max - bytes_max / FREED_PART;
         let until_one_begins = bytes_max.saturating_sub(self.memory_from(0));

@@ -1,8 +1,8 @@
 //! Allocates a lease ID when the client does not specify one.
 //!
-//! IDs are allocated sequentially, but clients may already have chosen a long run of the next IDs.
-//! The storage engine counts the rows in a range quickly, so an exponential search skips such a run
-//! in a few steps.
+//! IDs are allocated sequentially. Clients can also choose their own IDs, so many consecutive IDs
+//! may already be taken. Instead of testing them one by one, this module tests ranges of doubling
+//! size. That is fast because the storage engine can count the rows in a range cheaply.
 
 /// Returns the first unused ID at or after `first`. `taken(start, n)` must return the number of
 /// used IDs in `start..start + n`.

@@ -38,8 +38,8 @@ pub enum Outcome {
     },
     /// Not executed: the session does not exist, has expired, or belongs to another node or user.
     SessionUnknown,
-    /// Not executed: the command is a duplicate, and its outcome was deleted after the sender
-    /// acknowledged it.
+    /// Not executed: the command is a duplicate. The original outcome cannot be returned, because
+    /// the store deleted it when the sender acknowledged receiving it.
     SequenceAcknowledged,
     /// Not executed: the sequence number is too far ahead of the session's acknowledgements. The
     /// sender must acknowledge earlier outcomes, and retry with the same sequence number.
@@ -81,8 +81,8 @@ pub enum Refusal {
     Version(u16),
     /// The transaction would cost more than this budget allows.
     OverBudget(Budget),
-    /// The lease has keys that the client may not write, or it has no keys and belongs to another
-    /// user.
+    /// The client may not use this lease. Either the lease has keys that the client may not write,
+    /// or it has no keys and belongs to another user.
     ForeignLease(LeaseId),
 }
 
@@ -94,7 +94,8 @@ pub enum Budget {
     ComparedRows,
     /// The number of value bytes that the comparisons examine.
     ComparedBytes,
-    /// The total size of the values copied by puts that keep a key's current value.
+    /// The total size of the values that the transaction copies. A put copies a value if it keeps
+    /// the key's current value instead of supplying a new one.
     KeptBytes,
 }
 
@@ -104,8 +105,8 @@ impl From<Refusal> for Outcome {
     }
 }
 
-/// The stored outcome of a transaction. The results of its operations are computed from the
-/// history.
+/// The outcome of a transaction, as the store records it. It omits the results of the individual
+/// operations, which are reconstructed from the store's history of changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TxnOutcome {
     /// The store's revision after the transaction.

@@ -1,8 +1,9 @@
 //! The byte stream underneath an SSH connection: either a TCP socket, or the standard input and
 //! output of a proxy command, like OpenSSH's ProxyCommand.
 //!
-//! A proxy command is started without a shell, and is killed when the connection closes. A command
-//! that may still be logging in to a bastion gets time to finish: see [`super::unused_login`].
+//! A proxy command is started without a shell, and is killed when the connection closes. If it may
+//! still be logging in to a bastion, it is first given time to finish, because sshd penalises
+//! aborted logins. See [`super::unused_login`].
 
 use super::unused_login::LoginAttempt;
 use crate::wire::show::escape::one_line;
@@ -18,7 +19,8 @@ use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Notify, watch};
 
 tokio::task_local! {
-    /// Notified when a proxy command that this task started delivers the node's first bytes.
+    /// Notified when this task reads the first output of a proxy command. That output comes from
+    /// the node, so it shows that the node has been reached.
     pub(crate) static NODE_REACHED: Arc<Notify>;
 }
 
@@ -77,8 +79,9 @@ impl LastWords {
 }
 
 impl Through {
-    /// Starts the proxy command, replacing `%h` with `host` and `%p` with `port`. Standard error is
-    /// captured, because repeated dials would otherwise flood the terminal.
+    /// Starts the proxy command, replacing `%h` with `host` and `%p` with `port`. Its standard
+    /// error is captured. Otherwise every failed connection attempt would print another error on
+    /// the terminal.
     pub(crate) fn start(words: &[String], host: &str, port: u16) -> io::Result<Through> {
         let filled = |word: &String| fill(word, host, port);
         let mut words = words.iter().map(filled);

@@ -1,11 +1,12 @@
-//! Requests and makes call-backs, which reach a node that cannot be dialled.
+//! Requests and makes *call-backs*, through which node A connects to a node B that accepts no
+//! inbound connections, for example behind NAT.
 //!
-//! Such a node sends an *offer* on its own link to a peer. When the peer needs a connection, it
-//! sends a one-time *ticket* back over that link. The node then opens a TCP connection to the peer,
-//! sends the ticket, and acts as the SSH server.
+//! 1. B opens a link to A, and sends an *offer* to make call-backs.
+//! 2. When A needs a connection to B, it sends a one-time *ticket* back over that link.
+//! 3. B opens a new TCP connection to A, sends the ticket, and acts as the SSH server.
 //!
-//! A node only calls back to the address that it dialled for the link, so a peer cannot make it
-//! connect anywhere else.
+//! B only calls back to the address that it dialled in step 1, so A cannot make it connect anywhere
+//! else.
 
 use super::presence::Exchange;
 use crate::paxos::ballot::NodeId;
@@ -62,8 +63,8 @@ pub(super) async fn race<T, A, B>(
     }
 }
 
-/// Waits until `peer` offers call-backs. If the last argument is `false`, waits instead until the
-/// peer has no such offer.
+/// If `stands` is true, waits until `peer` offers call-backs. If it is false, waits until `peer`
+/// does not offer them.
 pub(super) async fn until_offer(call_backs: &CallBacks, peer: NodeId, stands: bool) {
     let mut offers = call_backs.offers.subscribe();
     while call_backs.way_to(peer).is_some() != stands && offers.changed().await.is_ok() {}
@@ -76,7 +77,8 @@ pub(super) async fn request(call_backs: &CallBacks, peer: NodeId) -> io::Result<
     let mut open = open.ok_or_else(|| io::Error::other("too many tickets are open"))?;
     let (mut offers, mut used) = (call_backs.offers.subscribe(), None::<Replies>);
     loop {
-        // Resend the ticket on each new link, because the previous link may already have been dead.
+        // Send the ticket again whenever the peer opens a new link. The previous link may have been
+        // broken already when the ticket was sent over it.
         if let Some(way) = call_backs.way_to(peer)
             && used.as_ref().is_none_or(|used| !used.same_channel(&way))
         {

@@ -3,8 +3,11 @@
 //!
 //! Any client that may propose commands can put a forged bundle with any epoch into the log. A
 //! bundle is therefore ignored unless it is signed by a root key listed in the previous valid
-//! bundle. Bundles must be verified in log order: during a root key rotation, one bundle is signed
-//! by both keys, and the next may be signed by the new key alone.
+//! bundle.
+//!
+//! Bundles must be verified in log order. During a root key rotation, one bundle introduces the new
+//! key and is signed by both keys. The next may be signed by the new key alone, which a node trusts
+//! only after it has verified the first bundle.
 //!
 //! Verification runs on the node's main thread, including during log replay at startup. It does no
 //! I/O and never waits, and each signature takes a few hundred microseconds. Valid bundles are
@@ -32,7 +35,8 @@ pub struct Published {
 pub(crate) struct Seen {
     /// The epoch of the newest valid bundle in the log, or 0 if there is none.
     pub(super) in_log: AtomicU64,
-    /// The number of bundles that claimed to be newer and were rejected.
+    /// The number of bundles that failed verification. A bundle with an outdated epoch is skipped
+    /// without verification, and is not counted.
     pub(crate) refused: AtomicU64,
 }
 

@@ -144,9 +144,9 @@ struct ScopedRequest<'a>(
 
 /// Encodes a command to be proposed.
 ///
-/// `left` is the time until the client's deadline, and must be `None` below cluster version 4. If
-/// it is set, the cluster therefore has at least version 4, and puts and deletes are encoded in the
-/// newer formats that record the user.
+/// `left` is the time until the client's deadline. Callers must pass `None` below cluster version
+/// 4. This function therefore takes `Some` as proof of version 4 or later, and then encodes puts
+/// and deletes in the newer formats that record the user.
 pub(crate) fn encode_command(command: &Command, left: Option<Duration>) -> Bytes {
     let envelope = Envelope(
         command.session.0,
@@ -239,8 +239,8 @@ pub fn publishes_bundle(input: &Bytes) -> bool {
     matches!(split(COMMAND, COMMAND_VERSION, unwrapped(input)), Ok((PUBLISH_BUNDLE, _)))
 }
 
-/// Returns whether the command is `Operation::RefuseId`. That operation replaces a write in the log
-/// when the store has no space to record the write's request id.
+/// Returns whether the command is `Operation::RefuseId`. A node proposes that operation instead of
+/// a write when the store has no space to record the write's request id.
 pub fn refuses_request_id(input: &Bytes) -> bool {
     decode_command(input).is_ok_and(|command| command.operation == Operation::RefuseId)
 }
@@ -258,8 +258,10 @@ pub fn written_key(input: &[u8]) -> Option<&[u8]> {
 }
 
 /// Returns a command's session id and sequence number without decoding the rest, or `None` if the
-/// input is not a command. A command that opens a session has no session yet, so the result is
-/// `SessionId::NONE` and the command's nonce folded to 64 bits.
+/// input is not a command.
+///
+/// A command that opens a session has neither yet. For such a command, the result is
+/// `SessionId::NONE` and the XOR of the two halves of its 128-bit nonce.
 pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {
     let (kind, fields) = split(COMMAND, COMMAND_VERSION, unwrapped(input)).ok()?;
     let envelope = match kind {

@@ -1,11 +1,13 @@
-//! Format 2 of the commands in the log. Client commands use format 1. Format 2 adds wrappers, which
-//! attach metadata to another command, and internal commands, which the nodes propose themselves.
-//! It may be used once the cluster has been upgraded to cluster version 4.
+//! Encodes the commands whose first byte, the format version, is 2. (Client commands have format
+//! version 1.) The second byte is the kind. There are two groups of kinds: *wrappers* attach
+//! metadata to another command, and *internal commands* are proposed by the nodes themselves. Both
+//! may be used once the cluster has been upgraded to cluster version 4.
 //!
 //! A wrapper is a header followed by the unchanged inner command, so unwrapping copies nothing:
 //!
 //! * Kind 0, *marked*, is stored in the log. Its *mark* identifies the leader that first proposed
-//!   the entry, and a slot that this leader had applied by then. The inner command may be empty.
+//!   the entry, and records how far that leader had applied the log. The inner command may be
+//!   empty.
 //! * Kind 1, *timed*, is used while a command is sent to the leader. It holds the microseconds
 //!   until the client's deadline.
 //! * Kind 9, *timed and exclusive*, is like kind 1, but the leader keeps only one command of this
@@ -20,7 +22,8 @@
 //! * Kind 6 expires leases, and has no fields.
 //! * Kind 7 renews a batch of leases. It holds the sending node's *incarnation* (a random id that
 //!   changes at each restart), the batch number and the lease ids.
-//! * Kind 8 holds a node's id and its history limit in bytes. It requires cluster version 5.
+//! * Kind 8 holds a node's id, and that node's memory limit for the history, in bytes. It requires
+//!   cluster version 5.
 
 use crate::paxos::ballot::{Ballot, Incarnation, NodeId, ProposalNumber, Slot};
 use crate::paxos::configuration::ConfigurationNumber;

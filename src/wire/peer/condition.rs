@@ -16,10 +16,11 @@ pub use crate::released::v0_4::report::{Report, decode_report, encode_report};
 
 const WHAT: &str = "report of a node's condition";
 
-/// The layout of padding, and of reports to peers that are older than [`HEALTH_PROTOCOL`].
+/// The format version of padding messages. Reports also use it if the recipient's protocol is older
+/// than [`HEALTH_PROTOCOL`].
 const VERSION: u8 = 1;
 
-/// The layout of a report that consists of a [`WireCondition`] and a [`WireExtension`].
+/// The format version of a report that consists of a [`WireCondition`] and a [`WireExtension`].
 const EXTENDED_VERSION: u8 = 2;
 
 /// The kind byte, which must be unique among all peer messages.
@@ -54,9 +55,11 @@ pub struct Condition {
     pub(crate) is_stuck: bool,
     /// Whether the node has just stepped down as leader.
     pub(crate) has_given_way: bool,
-    /// The rate at which the node can send data to a quorum, in bytes per second. The leader
-    /// reports its rate when low bandwidth delays replication. In response, each other node
-    /// measures and reports its own rate, without counting the leader as part of the quorum.
+    /// The rate at which the node can send data to a quorum, in bytes per second. It is used to
+    /// find a faster leader.
+    ///
+    /// The leader reports its rate when low bandwidth delays replication. Each other node then
+    /// measures and reports its own rate to a quorum that does not include the current leader.
     pub(crate) line_rate: Option<u64>,
     /// Whether a file of the node's log is damaged or was deleted, so that the node's votes would
     /// not survive a restart.
@@ -70,8 +73,10 @@ pub struct Condition {
     pub(crate) slow_write_millis: Option<u64>,
     /// The peer through which the node reaches the leader, if it cannot do so directly.
     pub(crate) relay: Option<NodeId>,
-    /// Whether the node is applying a log entry that takes a long time. This field and the next two
-    /// give possible causes of slow probes. They are always false if the probes are fast.
+    /// Whether the node is applying a log entry that takes a long time.
+    ///
+    /// This field, `has_moving_batches` and `has_queued_writes` explain why the node's test reads
+    /// or writes are slow. All three are false while those are fast.
     pub(crate) applies_large_slot: bool,
     /// Whether the node is a leader whose replication is slow but making progress: its oldest batch
     /// is still in transit to a quorum. False if another node is known to be a better leader.

@@ -45,8 +45,8 @@ pub enum WordsError {
     /// The line ends in a backslash that escapes nothing.
     #[error("the line ends in a backslash that escapes nothing")]
     Backslash,
-    /// The line contains a bare carriage return. Accepting CR-only line endings would merge several
-    /// requests into one.
+    /// The line contains a carriage return without a line feed. In a file with CR-only line
+    /// endings, treating it as a space would merge several requests into one.
     #[error("it holds a carriage return without a line feed")]
     Return,
 }
@@ -78,7 +78,8 @@ const WORDS_MAX: usize = 16 * 1024;
 /// return separates words if `may_return` is set, and is an error otherwise.
 fn cut(line: &[u8], may_return: bool, most: usize) -> Result<Vec<Vec<u8>>, WordsError> {
     let mut words = Vec::new();
-    // `None` between words. This differs from an empty word, which `''` produces.
+    // The word being read, or `None` between words. `Some` with no bytes is the empty word that
+    // `''` produces.
     let mut word: Option<Vec<u8>> = None;
     let mut bytes = line;
     while let from @ [byte, rest @ ..] = bytes {
@@ -94,8 +95,9 @@ fn cut(line: &[u8], may_return: bool, most: usize) -> Result<Vec<Vec<u8>>, Words
                 word.get_or_insert_default().push(escaped);
             }
             _ => {
-                // Copy all bytes up to the next whitespace, quote or backslash at once. The range
-                // also matches some ordinary bytes, which the next iteration then copies.
+                // Copy all bytes up to the next whitespace, quote or backslash at once. The pattern
+                // below also stops at a few ordinary bytes, such as `#`. That is harmless, because
+                // the next iteration copies them.
                 let plain = rest.iter().position(|byte| matches!(byte, 0..=b'\'' | b'\\'));
                 let plain = 1 + plain.unwrap_or(rest.len());
                 word.get_or_insert_default().extend_from_slice(&from[..plain]);

@@ -23,8 +23,8 @@ pub(super) const MARK: &[u8] = b"\xEF\xBB\xBF";
 /// The flags and operands of a subcommand, from a command line or from an HTTP request.
 pub(crate) struct Arguments<'a> {
     pub(crate) sorted: &'a Sorted,
-    /// Returns a flag's name as error messages should show it. An HTTP client passes flags as query
-    /// parameters, which are spelled differently.
+    /// Converts a flag's command-line name to the name that error messages should show. For an HTTP
+    /// request, that is the name of the corresponding query parameter.
     pub(crate) spelling: fn(&str) -> String,
 }
 

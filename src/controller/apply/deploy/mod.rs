@@ -2,11 +2,11 @@
 //! deadline.
 //!
 //! If `paxos-ctl` dies at any point, the next run can continue, because files are written
-//! atomically and in a fixed order. First, `paxos-ctl` saves its local state file. Next, it sends
-//! each node a genesis file, from which the node creates its log. It records that delivery in the
-//! state file, and only then starts the node.
+//! atomically and in a fixed order. To create a cluster, `paxos-ctl` first saves its local state
+//! file. Next, it sends each node a genesis file, from which the node creates its log. It records
+//! that delivery in the state file, and only then starts the node.
 //!
-//! * `preconditions` refuses a plan that another operator's changes have made outdated.
+//! * `preconditions` refuses a plan if another operator has changed the cluster since it was made.
 //! * `member_steps` changes the membership, using `member_requests`. `moving` changes addresses.
 //! * `upgrade` changes the binary, `replaced` saves the old binary, and `raise` raises the cluster
 //!   version.
@@ -14,8 +14,9 @@
 //! * `sidecars` deploys the sidecars, and `reconcile` supports the Helm chart's Job.
 //! * `sidecar_control` stops and starts sidecars without deploying anything.
 //! * [`destroy`] deletes the cluster, after the safety checks in `destroy_check`.
-//! * `operation` encodes a run for the journal, and `resume` finds the remaining work of an
-//!   interrupted run. `superseded` decides whether a later run has taken over that work.
+//! * `operation` describes a command in the journal, where `paxos-ctl` records each of its runs.
+//! * `resume` finds the remaining work of an interrupted run, and `superseded` decides whether a
+//!   later run has taken over that work.
 
 pub mod destroy;
 pub(crate) mod destroy_check;
@@ -84,9 +85,9 @@ pub struct Deployer<'a> {
     revision: Option<u64>,
 }
 
-/// Executes the plan and returns the path of the generated ssh_config. `what` is the command name
-/// shown in the host locks. `revision` optionally sets the first revision of a cluster restored
-/// from a backup.
+/// Executes the plan and returns the path of the generated ssh_config. The hosts are locked
+/// meanwhile, and each lock records `what`, the name of the running command. `revision` optionally
+/// sets the first revision of a cluster restored from a backup.
 ///
 /// Fails without changing anything if another controller has locked the hosts, or has changed them
 /// since the facts were gathered. A failed step aborts the run if later steps depend on it. Other
@@ -116,12 +117,13 @@ pub(crate) fn apply(
     if steps.iter().any(signs) {
         KeyManager::of(cluster).must_agree_on_time()?;
     }
-    // Asks for passphrases now, and not while the hosts are locked.
+    // Ask for passphrases now, so that the hosts do not stay locked while the operator types.
     issuer.prepare_to_deploy(cluster, plan)?;
     let exclusive = match first.map(Step::of_sidecar) {
         None => None,
         Some(None) => Some(Exclusive::of_all(cluster, what)?),
-        // The plan has only sidecar steps. The locks on the nodes' hosts protect the sidecars too.
+        // Sidecar steps come last, so this plan has no other steps. Sidecars have no locks of their
+        // own, so lock the hosts of the nodes.
         Some(Some(_)) => Some(Exclusive::of_installed(cluster, what, false)?),
     };
     let state = cluster.state()?;
@@ -167,7 +169,8 @@ impl<'a> Deployer<'a> {
             let Some(step) = step.without(&failed) else { continue };
             let is_early = step.action == Action::SendProgram;
             if let Some(exclusive) = exclusive.take_if(|_| !is_early) {
-                // A host can only be locked once it has the binary, so lock the new hosts now.
+                // Locking a host requires the `paxos` binary there, so new hosts could not be
+                // locked earlier. The binary has been sent by now.
                 exclusive.extend()?;
                 self.check_plan(all_steps)?;
             }
@@ -201,9 +204,11 @@ impl<'a> Deployer<'a> {
         Ok(ssh_config)
     }
 
-    /// Executes a step and returns the per-node failures that do not affect other nodes. Any other
-    /// failure aborts the run. For example, after a failed restart the next node must not be
-    /// stopped.
+    /// Executes a step. If it fails on individual nodes and the deployment can continue without
+    /// them, returns those nodes with their errors.
+    ///
+    /// Returns `Err` if the whole deployment must stop. For example, after a failed restart, the
+    /// next node must not be stopped.
     fn take(&mut self, step: &Step, say: Say<'_>) -> Result<Vec<(String, Failure)>, Failure> {
         if step.action.changes_members() {
             return self.change_members(step).map(|()| Vec::new());
@@ -258,7 +263,8 @@ impl<'a> Deployer<'a> {
             }
             Action::Raise(version) => {
                 let manager = self.manager()?;
-                // Raising queries all members, so also wait for nodes that this run did not start.
+                // All members must respond for the version to be raised. So wait for every node,
+                // and not only for those that this run started.
                 manager.wait(&cluster.named_nodes(&[])?)?;
                 manager.raise_up_to(*version)?;
                 self.note_version(Some(*version))?;
@@ -292,8 +298,9 @@ impl<'a> Deployer<'a> {
     /// immediately.
     fn wait(&mut self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
         match self.manager()?.wait_with_grace(nodes, Duration::ZERO) {
-            // The failure may be due to clock skew, which makes nodes reject certificates. Check
-            // the clocks again, because the earlier check skipped nodes that were stopped.
+            // The failure may be due to clock skew, which makes nodes reject certificates. If so,
+            // report the skew instead. The clock check in `apply` could have missed it, because it
+            // skips nodes that are not running.
             Err(failure) if failure.code != Code::Interrupted => {
                 KeyManager::of(self.cluster).must_agree_on_time().and(Err(failure))
             }
@@ -340,8 +347,8 @@ impl<'a> Deployer<'a> {
         Ok(())
     }
 
-    /// A new cluster's state file holds a target for the cluster version. Records that this target
-    /// has been reached, if `version` is high enough.
+    /// When a cluster is created, the state file records the cluster version to which it is to be
+    /// raised. If the current `version` has reached that target, marks the raise as done.
     fn note_version(&mut self, version: Option<u16>) -> Result<(), Failure> {
         if let Some(state) = &mut self.state
             && state.is_raised_by(version)
@@ -354,8 +361,8 @@ impl<'a> Deployer<'a> {
     fn install(&self, node: &NodeSpec, settings: Option<&str>) -> Result<(), Failure> {
         self.check_lists(node)?;
         let mut files = self.issuer.keys().credentials(&node.name)?;
-        // Write the list of people even though it is unchanged, because `paxos-ctl` 0.3.0 treats a
-        // missing list as incorrect.
+        // Write back the node's current list of people, so that the file exists even if the list is
+        // empty. `paxos-ctl` 0.3.0 treats a missing file as a wrong list.
         let text = self.facts.nodes[&node.name].lists.people.clone();
         files.push(KeyFile { name: identity::PEOPLE, mode: 0o644, text });
         KeyManager::of(self.cluster).install(node, &files)?;
@@ -396,9 +403,11 @@ impl<'a> Deployer<'a> {
     }
 }
 
-/// Returns whether a node may have settings that the binary to be installed does not support. Such
-/// settings are replaced before the binary. Otherwise, a node that crashed between the two writes
-/// could not restart.
+/// Returns whether a node's installed settings may be too new for the binary that is about to be
+/// installed, as in a rollback.
+///
+/// The settings file must then be replaced first. In the other order, a node that crashed between
+/// the two writes would fail to restart, because its binary would reject its settings.
 fn has_settings_too_new(found: &NodeFacts) -> bool {
     found.settings_wait && found.settings == FileState::Differs
 }

@@ -4,12 +4,14 @@
 //! all hosts and restarts the nodes one by one, the leader last. If the controller is killed, any
 //! later deployment finishes the work.
 //!
-//! The cluster version is stored in the log and raised separately (see [`raise`](super::raise)). A
-//! binary that does not support the cluster version must never be sent to the hosts, so a rollback
-//! is possible only until the version is raised.
+//! The *cluster version* determines which data formats the nodes may write. It is stored in the log
+//! and raised separately (see [`raise`](super::raise)). A binary that does not support the cluster
+//! version must never be sent to the hosts, so a rollback is possible only until the version is
+//! raised.
 //!
-//! The state file also records the direction of the last change, so that repeating a failed
-//! `rollback` finishes it instead of undoing it.
+//! The state file also records whether the last change was an upgrade or a rollback. If a
+//! `rollback` fails and is run again, it therefore keeps its target instead of switching back to
+//! the newer binary.
 
 use super::operation::Operation;
 use super::raise::reported_or_stored_version;
@@ -63,8 +65,9 @@ impl ProgramChange {
         Ok(ProgramChange { direction: Direction::Rollback, program, binary, replaced: None })
     }
 
-    /// Downloads the old binary from the hosts. `facts` must describe which hosts have a binary
-    /// that differs from the target binary.
+    /// Downloads the binary that the hosts have now, to keep it for a later rollback. `facts` must
+    /// have been gathered for the target binary, so that they show which hosts have a different
+    /// one.
     pub(crate) fn fetch_replaced(
         &mut self,
         cluster: &Cluster,
@@ -95,8 +98,9 @@ impl ProgramChange {
             return program.keep_in(file, keys_dir);
         }
         program.keep_in(file, keys_dir)?;
-        // The rollback target is the binary of the last upgrade, or else the downloaded binary, or
-        // else the binary that an earlier deployment saved.
+        // Choose the binary that a later rollback returns to. In order of preference, it is the
+        // target of the last upgrade, the binary just downloaded from the hosts, or the binary that
+        // an earlier deployment saved.
         let replaced =
             replaced.map(|fetched| fetched.keep(cluster, program)).transpose()?.flatten();
         state.previous = state.program.take().or(replaced).or(state.previous.take());
@@ -106,7 +110,7 @@ impl ProgramChange {
         state.raise_to = None;
         state.save(keys_dir)?;
         let kept: Vec<&Program> = state.program.iter().chain(&state.previous).collect();
-        // Leftover copies only cost space.
+        // Delete the other saved binaries. A failure is ignored, because it only wastes disk space.
         let _left = Program::forget_others(keys_dir, &kept);
         Ok(())
     }
@@ -182,7 +186,8 @@ fn must_run(cluster: &Cluster, program: &Program) -> Result<(), Failure> {
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// Rejects a binary that would disconnect the nodes that make only outbound connections.
+/// Rejects a binary that is too old to support outbound-only nodes (`paxos_dials_out`), if the
+/// cluster has such nodes. Their peers would be unable to connect to them.
 fn must_link(cluster: &Cluster, program: &Program, binary: &Path) -> Result<(), Failure> {
     let Some(why) = lacks_call_backs(cluster, binary) else { return Ok(()) };
     let message = format!("{} {why}; nothing was changed", program.name());

@@ -1,5 +1,5 @@
-//! Stores the keys directory in a Kubernetes Secret, so that a Job and human operators can share
-//! it.
+//! Stores the keys directory in a Kubernetes Secret, so that human operators can share it with a
+//! Kubernetes Job that runs `paxos-ctl`.
 //!
 //! The local directory is a working copy. It is updated from the Secret before a command, and
 //! written back before each change to a pod and when the command finishes. Writes are conditional
@@ -9,8 +9,8 @@
 //!
 //! * A pod never gets a certificate from a CA that is not saved in the Secret.
 //! * A directory is never overwritten with another cluster's keys.
-//! * A CA's private key is never deleted from the directory or the Secret just because the other
-//!   side lacks it.
+//! * If a CA's private key exists only in the directory or only in the Secret, synchronizing does
+//!   not delete it.
 
 use super::apply::{apply, get, why_not_running};
 use crate::controller::facts::cluster::Cluster;
@@ -39,7 +39,8 @@ use std::{fs, io};
 /// The file in which a working copy records which Secret it came from.
 const ORIGIN: &str = "secret.json";
 
-/// The Secret's only key: a JSON object with the text of each file, by its path.
+/// The name of the Secret's only entry. Its value is a JSON object that maps the path of each file
+/// to its text.
 const FILES: &str = "keys.json";
 
 /// Kubernetes refuses a larger Secret.
@@ -83,9 +84,11 @@ pub(crate) struct KeysSecret {
 }
 
 impl KeysSecret {
-    /// Updates the keys directory from the Secret `name`, and wraps `cluster.host` so that changes
-    /// are saved back. `name` defaults to the Secret that the directory was copied from. Returns
-    /// `None` if no Secret is in use.
+    /// Updates the keys directory from the Secret `name`, which defaults to the Secret that the
+    /// directory was copied from. Returns `None` if no Secret is in use.
+    ///
+    /// Also replaces `cluster.host` with a wrapper that saves the directory to the Secret before
+    /// each call that changes a pod.
     pub(crate) fn attach(
         cluster: &mut Cluster,
         name: Option<&str>,
@@ -132,8 +135,8 @@ impl KeysSecret {
                  the Secret again: {}; if the cluster has ended, move the copy away",
                 "status --keys-secret {name}"
             );
-            // Recreate a missing Secret only if the pods are running. Otherwise kubectl may be
-            // pointing at the wrong Kubernetes cluster.
+            // If the Secret existed before, recreate it only if the pods are running. If they are
+            // missing too, kubectl may be pointing at the wrong Kubernetes cluster.
             return if may_create && (noted.is_none() || why_not_running(&self.pod).is_none()) {
                 Ok(())
             } else {
@@ -181,9 +184,9 @@ impl KeysSecret {
             "metadata": {"name": name, "labels": {"app.kubernetes.io/name": "paxos"}},
             "stringData": {FILES: text},
         });
-        // If we expect to create the Secret, the write must fail if another run created it first.
-        // Version 1 achieves that: it matches no existing Secret, and the server ignores
-        // `resourceVersion` on creation.
+        // To create the Secret only if it does not exist, send `resourceVersion` 1. The server
+        // ignores the version when it creates a Secret. If another run has created the Secret
+        // first, its version is not 1, so this write fails.
         let version = if origin.uid.is_empty() { "1" } else { &origin.version };
         object["metadata"]["resourceVersion"] = json!(version);
         let stored = apply(&object, Some(&self.pod), None);

@@ -3,8 +3,9 @@
 //! A renewed certificate gets a full new lifetime. The old certificate stays valid until it
 //! expires, so no login fails and an interrupted run can safely be repeated.
 //!
-//! [`KeyManager::renew`] is designed to run on a schedule. It renews the certificates that are due,
-//! and continues past unreachable nodes and Kubernetes Secrets. The next run retries those.
+//! [`KeyManager::renew`] is designed to run on a schedule, and renews the certificates that are
+//! due. If it cannot reach a node or update a Kubernetes Secret, it continues with the others. The
+//! next run retries what failed.
 
 use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
@@ -41,7 +42,8 @@ pub(crate) struct Renewal {
     /// What could not be renewed or delivered.
     pub(crate) missed: Vec<Missed>,
     pub(crate) delivered: Vec<Delivered>,
-    /// When the next renewal is due. If anything failed, this is the time of the run.
+    /// When the next renewal is due. If anything failed, a renewal is due immediately, so this is
+    /// the time at which this run started.
     pub(crate) next_due: Option<SystemTime>,
 }
 
@@ -114,8 +116,9 @@ impl KeyManager<'_> {
             sidecars::adopt_permissions(self.cluster, &issuer, self.left_out, |one, _| {
                 people.contains(one.key_name().as_str())
             });
-        // Skip the sidecars whose current permissions could not be checked. If their certificates
-        // are due, `sidecars::renew` below tries again and reports the error.
+        // `people` may include sidecars. Skip those whose permissions could not be read from their
+        // hosts, because renewing could restore outdated permissions. If such a certificate is due,
+        // `sidecars::renew` below tries again and reports the error.
         people.retain(|name| !unchecked.names.iter().any(|skipped| skipped == name));
         for name in people {
             match issuer.renew_person_if_due(name, now) {
@@ -181,8 +184,9 @@ impl KeyManager<'_> {
         Ok(missed)
     }
 
-    /// Renews every certificate of a kind: the host or peer certificates of all nodes, or the valid
-    /// certificates of people in the keys directory. Revoked ones stay revoked.
+    /// Renews every certificate that the CA `role` issues, whether or not it is due. Depending on
+    /// `role`, these are the nodes' host certificates, their peer certificates, or the valid
+    /// certificates of the people in the keys directory. Revoked certificates are not renewed.
     pub(crate) fn renew_all(&self, role: CaRole, say: Say<'_>) -> Result<Renewed, Failure> {
         let issuer = self.issuer()?;
         issuer.prepare(Signing::All(role))?;
@@ -217,7 +221,8 @@ impl KeyManager<'_> {
         let delivered = self.deliver(issuer.keys(), say)?;
         certified.must_be_all()?;
         if !unchecked.failures.is_empty() {
-            // The other sidecars still get their new certificates.
+            // Some sidecars could not be renewed. Deliver the new certificates of the others before
+            // reporting the error.
             let undelivered = sidecars::deliver(self.cluster, &issuer, self.left_out, say)?;
             let missed: BTreeMap<_, _> =
                 undelivered.into_iter().chain(unchecked.failures).collect();

@@ -54,8 +54,9 @@ impl Service for NodePaths {
 
     fn install_unit(&self, systemd: &Systemd) -> io::Result<bool> {
         let Some(cluster) = cluster_of(self) else { return Ok(false) };
-        // Pin the unit to the current version's real path, so that a crash or a reboot during a
-        // later deployment does not upgrade the node by accident.
+        // Give the unit the binary's real path, and not the symlink to the current version. A later
+        // deployment changes that symlink. A crash or a reboot would then upgrade the node before
+        // the deployment is ready to restart it.
         let (executable, directory, listen) = (&system::current()?, &self.directory, &self.listen);
         systemd.install(&systemd::Service { cluster, directory, listen, executable })
     }
@@ -75,8 +76,9 @@ impl Service for NodePaths {
             output: self.open()?.owned_by(account).append(names::OUTPUT)?,
             executable: match self.layout {
                 Layout::Own | Layout::Image => self.executable(),
-                // Resolve the symlink to the current version now. A node should change version only
-                // when the operator restarts it, and not when its supervisor does.
+                // Resolve the symlink to the current version now, so that the supervisor always
+                // restarts the same binary. A node should change version only when the operator
+                // restarts it.
                 Layout::System { .. } => system::current()?,
             },
             arguments: vec!["node".into(), "--config".into(), self.path(names::SETTINGS).into()],

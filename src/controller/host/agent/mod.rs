@@ -83,11 +83,12 @@ struct Agent {
 }
 
 impl Agent {
-    /// Renews the locks that keep other controllers off this host, but only during a call. The
-    /// controller cannot send a renewal while it waits for a response.
+    /// Renews this host's locks while a call is in progress. The locks keep other controllers from
+    /// changing the host. The controller normally renews them itself, but cannot do so while it
+    /// waits for the call's response.
     ///
-    /// Between calls, the controller must renew the locks itself. So the locks expire if the
-    /// controller has died, even if its connection still appears open.
+    /// The agent deliberately does not renew them between calls. If the controller dies, its locks
+    /// therefore expire, even if its connection still appears open.
     fn keep_renewing(&self, ended: Receiver<()>) {
         while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(RENEW_EVERY) {
             if self.works.load(Ordering::Relaxed) {

@@ -1,5 +1,5 @@
-//! Makes `paxos-ctl status` suggest a recovery when too many nodes are lost. The usual advice would
-//! not work then, because deploying and replacing nodes both need a quorum.
+//! Makes `paxos-ctl status` suggest a recovery when too many nodes are lost. `status` normally
+//! suggests deploying again or replacing the lost nodes, but both need a quorum.
 
 use super::overview::{Observed, Overview};
 use crate::controller::apply::recover::Recovery;
@@ -38,8 +38,9 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
         return;
     }
     let mut is_needed = !can_do_without(&members, &wiped);
-    // Inspect the survivors only if all are running, because reading a stopped node's log is too
-    // slow for `status`.
+    // The state of the surviving nodes shows more precisely whether a recovery is needed. Query it
+    // only if all of them are running. For a stopped node, it would have to be read from the log,
+    // which is too slow for `status`.
     if all_run && unreached.is_empty() && (!wiped.is_empty() || overview.health == "no_quorum") {
         let recovery = Recovery { cluster, lost: &wiped, state, revision: None };
         let Ok(survivors) = recovery.see() else { return };

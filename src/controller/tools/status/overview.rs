@@ -63,8 +63,8 @@ pub struct Overview {
     pub why: String,
     /// The suggested next command.
     pub next: String,
-    /// False if the cluster appears never to have been deployed, because neither the keys directory
-    /// nor any host has files for it.
+    /// Whether the cluster may exist. False if neither the keys directory nor any host has a trace
+    /// of it.
     pub exists: bool,
     /// Every node of the inventory.
     pub nodes: Vec<NodeOverview>,

@@ -28,8 +28,8 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long a client may stall while sending a value on standard input. The request's own timeout
-/// starts only when the value is complete.
+/// The longest pause that is allowed while a client sends a value on standard input. A separate
+/// limit is needed because the request's timeout starts only after the whole value has arrived.
 const STDIN_STALL_MAX: Duration = Duration::from_secs(60);
 
 /// Serves a session until it ends.
@@ -60,8 +60,8 @@ pub(super) async fn serve<B: Backend>(
         return rpc::serve(Arc::clone(executor), access, Dialect::Second, stdin, output).await;
     }
     let frames = match &request {
-        // Local sockets have no SSH subsystems, so a local client sends the subsystem's name as its
-        // command.
+        // A client on the node's Unix socket does not use SSH, so it cannot request a subsystem. It
+        // sends the subsystem's name as its command instead.
         ExecRequest::Exec(line) if access.is_on_host() => dialect_of(line),
         ExecRequest::Subsystem(name) => dialect_of(name.as_bytes()),
         _ => None,
@@ -326,8 +326,10 @@ fn stalled(time: Duration) -> Failure {
     )
 }
 
-/// Reads standard input into the request, for commands such as `put KEY -`. A large value is
-/// charged to `memory`. For other commands, standard input is discarded.
+/// Reads standard input into the request, for commands such as `put KEY -`. For other commands,
+/// standard input is discarded.
+///
+/// A large value counts towards the memory budget `memory` until the returned `Charge` is dropped.
 pub(crate) async fn read_value(
     verb: &mut Verb,
     mut stdin: Stdin,

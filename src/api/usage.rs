@@ -1,9 +1,9 @@
 //! `paxos usage`: reports how much data is stored under a key prefix, together with the quotas from
-//! this node's settings. A quota is a limit on the bytes under a prefix.
+//! this node's settings. A quota limits the number of bytes that may be stored under a prefix.
 //!
-//! To find out how full a quota is, the node runs an ordinary usage query with the client's
-//! permissions. The client therefore learns nothing that it could not query itself. This also works
-//! on a node that stores no data, because such a node forwards the query.
+//! To find out how much of a quota is used, the node runs an additional usage query for the quota's
+//! prefix. That query runs with the client's permissions, so it reveals nothing that the client is
+//! not allowed to see. A node that stores no data forwards the query to a node that does.
 
 use super::access::Access;
 use super::executor::Executor;
@@ -21,8 +21,11 @@ const QUERIES_MAX: usize = 8;
 
 /// Returns the bytes stored under `prefix`, if the report already has a row for that prefix.
 fn listed_bytes(usage: &Usage, prefix: &Bytes) -> Option<u64> {
-    // A row describes either a group of keys or a single key, and only a group's row can be used.
-    // In a report on `app/`, the row `app/x/` is a group, but `app/x` and `app//` are single keys.
+    // Like a directory listing, the report has a row for each group of keys that share the next
+    // path component, and a row for each remaining key. Only a group's row covers all keys under a
+    // prefix. For example, in a report on `app/`, the row `app/x/` is a group, but the row `app/x`
+    // is a single key and does not include `app/xy`. An empty path component forms no group, so the
+    // row `app//` is a single key too.
     let is_group = prefix.ends_with(b"/") && prefix.len() > usage.total.name.len() + 1;
     let mut rows = usage.parts.iter().filter(|_| is_group).chain([&usage.total]);
     rows.find(|row| row.name == *prefix).map(|row| row.bytes)
@@ -53,7 +56,7 @@ impl<B: Backend> Executor<B> {
     }
 
     /// Returns the quotas whose prefixes overlap `prefix`. A quota is included only if the client
-    /// has read permission for some part of it.
+    /// may read at least some keys under the quota's prefix.
     fn quotas_affecting(&self, access: &Access, prefix: &[u8]) -> Vec<QuotaUsage> {
         let Some(live) = self.backend().settings() else { return Vec::new() };
         let standing = live.standing();

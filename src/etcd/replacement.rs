@@ -1,5 +1,6 @@
-//! Decides whether a new TLS file may replace the one in use. The sidecar and `paxos-ctl` apply the
-//! same rule: a working file is replaced only by another file that works right now.
+//! Decides whether a new TLS file may replace the file in use. The sidecar and `paxos-ctl` apply
+//! the same rule: if the old file is currently usable, the new file must be usable too. For
+//! example, a valid certificate is not replaced by a certificate that only becomes valid tomorrow.
 
 use super::tls::Pem;
 use super::x509::Facts;
@@ -40,7 +41,8 @@ impl CertificateFile {
     }
 }
 
-/// Returns the reason why clients would reject this chain, whichever root CA they trust.
+/// Looks for a defect in a server's certificate chain that would make every client reject it,
+/// regardless of which root CAs the client trusts. Returns a description of the defect.
 fn server_fault(chain: &[Facts<'_>], now: u64) -> Option<&'static str> {
     let (own, others) = chain.split_first()?;
     // Check only the CA that issued the server's certificate. An expired CA higher in the chain may

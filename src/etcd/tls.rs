@@ -1,13 +1,14 @@
 //! Client and server TLS that accepts the same certificate files as etcd and etcdctl.
 //!
-//! rustls verifies certificates, with these adjustments to match Go's behaviour:
+//! rustls verifies certificates. etcd uses Go's TLS library, so this module makes these adjustments
+//! to match Go's behaviour:
 //!
-//! * A peer certificate that appears in the CA file is trusted directly.
+//! * If the peer's own certificate is in the CA file, it is trusted without checking its issuer.
 //! * A certificate in the CA file acts as an issuer only if it is allowed to sign and is currently
 //!   valid.
-//! * A client certificate may have the extended key usage "any".
-//! * Key usages, path lengths and critical extensions apply to every certificate in a client's
-//!   chain, including the one from the CA file.
+//! * A client certificate may have the extended key usage "any" instead of `clientAuth`.
+//! * Key usages, path lengths and critical extensions are checked for every certificate in a
+//!   client's chain, including the trusted certificate from the CA file.
 
 use super::x509::{CLIENT_PURPOSES, Facts, Restriction, revoked_serials};
 use std::cell::Cell;
@@ -111,9 +112,9 @@ impl Pem {
     }
 }
 
-/// Loads the certificate chain and private key that this side presents. This function checks that
-/// the key belongs to the certificate. It does not use rustls's check, which rejects X.509 version
-/// 1 certificates.
+/// Loads the certificate chain and private key that this process presents to its TLS peers, and
+/// checks that the key belongs to the certificate. rustls offers the same check, but its
+/// implementation rejects X.509 version 1 certificates.
 pub(crate) fn identity(certificate: &Pem, key: &Pem) -> Result<Arc<SingleCertAndKey>, String> {
     let chain = certificate.certificates()?;
     // Discard the parser's error, which may quote part of the private key.
@@ -149,9 +150,11 @@ impl<V: ?Sized> Verifier<V> {
         inner: impl FnOnce(RootCertStore) -> Option<Arc<V>>,
     ) -> Result<Self, String> {
         let (mut authorities, mut roots) = (file.certificates()?, RootCertStore::empty());
-        // Drop revoked intermediates from the trusted CAs. Otherwise, a client could bypass the
-        // revocation by omitting the intermediate from its chain. A root can only be revoked by
-        // removing it from the file.
+        // The CA file may list an intermediate CA that has been revoked. Remove such CAs here. The
+        // handshake checks only the certificates that the client sends for revocation, so a client
+        // could otherwise avoid the check by not sending the intermediate.
+        //
+        // Root CAs are kept. To stop trusting a root, the operator must remove it from the file.
         let stands = |one: &CertificateDer<'_>| {
             Facts::of(one).is_some_and(|it| it.is_self_issued() || !revoked.contains(it.serial))
         };
@@ -264,8 +267,9 @@ impl From<Refusal> for Error {
 }
 
 impl Verifier<dyn ClientCertVerifier> {
-    /// Returns whether a chain that was accepted at time `since` is still trusted: it is not
-    /// revoked, and its CA is still in the file. Expiry after `since` is ignored.
+    /// Returns whether a client's certificate chain, which was accepted at the time `since`, is
+    /// still trusted. This requires that none of its certificates is revoked, and that its CA is
+    /// still in the CA file. A certificate that has expired since then is still trusted.
     pub(crate) fn still_trusts(&self, all: &[CertificateDer<'_>], since: UnixTime) -> bool {
         let Some((certificate, chain)) = all.split_first() else { return false };
         let is_revoked = |it: Facts<'_>| self.revoked.contains(it.serial);
@@ -274,9 +278,12 @@ impl Verifier<dyn ClientCertVerifier> {
                 || self.check_chain(|_| true, certificate, chain, since).is_ok())
     }
 
-    /// Checks that a client's chain is valid at `time` and leads to a CA that satisfies the
-    /// predicate `counts`. If there are several paths to such a CA, one valid path is enough. The
-    /// error is the restriction that a path violates, or `None` if there is no path at all.
+    /// Checks that a client's chain is valid at `time` and leads to a CA in the CA file. Only CAs
+    /// for which `counts` returns true are considered. If several certification paths exist, one
+    /// valid path is enough.
+    ///
+    /// Returns `Err(Some(_))` if a path exists but violates a restriction of one of its CAs.
+    /// Returns `Err(None)` if there is no path at all.
     fn check_chain(
         &self,
         counts: impl Fn(&Facts<'_>) -> bool,
@@ -292,9 +299,10 @@ impl Verifier<dyn ClientCertVerifier> {
             .unzip();
         let refusal = Cell::new(None);
         let check_path = |path: &VerifiedPath<'_>| -> Result<(), webpki::Error> {
-            // Find the CA certificate of this trust anchor by pointer. An anchor omits the key
-            // usages and the path length, so the anchors of two different certificates can compare
-            // equal.
+            // webpki reports only the trust anchor at which the path ends, so look up the CA
+            // certificate that the anchor was built from. Compare pointers instead of values: an
+            // anchor omits the key usages and the path length, so two different certificates can
+            // yield equal anchors.
             let root = roots.iter().position(|root| std::ptr::eq(root, path.anchor()));
             let root = signers[root.ok_or(webpki::Error::UnknownIssuer)?];
             let intermediates = Vec::from_iter(path.intermediate_certificates().map(|it| it.der()));
@@ -317,9 +325,9 @@ impl Verifier<dyn ClientCertVerifier> {
 
 impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // Send no list of acceptable CAs. Given such a list, a Go client presents its certificate
-        // only if one of those CAs issued it. That would exclude a client whose own certificate is
-        // in the CA file.
+        // Send no list of acceptable CAs. Given such a list, a Go client sends its certificate only
+        // if the issuer is listed. But a client is also trusted if the CA file contains the
+        // client's own certificate without its issuer, and that client would then send nothing.
         &[]
     }
 

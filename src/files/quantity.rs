@@ -23,7 +23,8 @@ pub(crate) fn size(text: &str) -> Option<u64> {
     let (number, unit) = text.split_at(end);
     let unit = u128::from(unit_bytes(&unit.trim().to_ascii_lowercase())?);
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    // `010` could be meant as octal, and the point in `2.048` as a thousands separator.
+    // Reject numbers that the user may have meant differently. `010` could be octal. In a plain
+    // byte count such as `2.048`, the point could be a thousands separator.
     let is_ambiguous =
         (whole.len() > 1 && whole.starts_with('0')) || (unit == 1 && !fraction.is_empty());
     if is_ambiguous || fraction.len() > FRACTION_DIGITS_MAX {

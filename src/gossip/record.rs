@@ -14,7 +14,8 @@ pub const PROGRAM_BYTES_MAX: usize = 64;
 pub enum Health {
     /// The node has no problems.
     Healthy,
-    /// The node serves requests, but a member is missing or something needs attention.
+    /// The node serves requests, but has a problem that needs attention, such as an unreachable
+    /// member.
     Degraded,
     /// The node cannot serve writes.
     NoQuorum,
@@ -23,7 +24,8 @@ pub enum Health {
 /// A node's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// The health of the node itself; missing peers do not count.
+    /// The health of the node itself. In this field, an unreachable peer does not make the node
+    /// `Degraded`.
     pub health: Health,
     /// The `host:port` at which the node listens.
     pub address: String,
@@ -44,10 +46,11 @@ impl Report {
 /// A version stamp that orders the records of one node. Only that node increases it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
-    /// Increases with each restart of the node. It is the process's start time in milliseconds
-    /// since 1970, or a higher number if the clock was set back.
+    /// A number that increases with each restart of the node. It is normally the process's start
+    /// time, in milliseconds since 1970. If the clock was set back, a higher number is used so that
+    /// the value still increases.
     pub incarnation: u64,
-    /// Counts the records of one process.
+    /// A counter that increases with each record that the process publishes.
     pub version: u64,
 }
 
@@ -73,16 +76,17 @@ pub enum State {
     Unknown,
 }
 
-/// The seconds of silence after which a node becomes `Suspect` and `Unknown`. The timeouts depend
-/// only on the number of records, so they are the same on all nodes.
+/// The failure detection timeouts: after how many seconds of silence a node becomes `Suspect`, and
+/// after how many it becomes `Unknown`. They depend only on the size of the cluster (one record per
+/// node), so all nodes use the same timeouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
     suspect: u64,
     unknown: u64,
 }
 
-/// The `Suspect` timeout of a small cluster, in gossip rounds. It is three times as long as
-/// liveness information takes to spread when no message is lost.
+/// The `Suspect` timeout of a small cluster, in gossip rounds. If no message is lost, the news that
+/// a node is alive reaches all other nodes in a third of this time.
 const ROUNDS: u64 = 30;
 
 /// The `Suspect` timeout grows by one round for every `RECORDS_PER_ROUND` records. A message has a
@@ -107,8 +111,9 @@ impl Patience {
         }
     }
 
-    /// Returns the unit, in seconds, in which messages express how long a node has been silent.
-    /// That time is sent as a single byte, so the unit is chosen to make the `unknown` timeout fit.
+    /// Returns the number of seconds per unit of silence in a gossip message. A message encodes how
+    /// long a node has been silent as one byte that counts these units. The unit is just large
+    /// enough for that byte to represent the `unknown` timeout.
     pub(super) fn unit(self) -> u64 {
         self.unknown / u64::from(u8::MAX - 1) + 1
     }

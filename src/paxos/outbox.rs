@@ -1,9 +1,12 @@
 //! Routes the outgoing messages of a Paxos role, either to peers or to another role on this node.
 //!
-//! Roles communicate only through messages, even within a node. A local *pledge* (a promise or a
-//! vote) is delivered once the log is durable, because the leader's own vote must be as durable as
-//! any other before it counts. Any other local message (a *statement*) is delivered before the
-//! current step ends.
+//! Roles communicate only through messages, even within a node. The timing of a local delivery
+//! depends on the kind of message:
+//!
+//! * A *pledge* (a promise or a vote) is delivered only after it is durable in the log. Otherwise a
+//!   leader could count its own vote towards a quorum, and then lose that vote in a crash.
+//! * Any other message, called a *statement*, is delivered in the current *step*, that is, before
+//!   the replica finishes handling its current input.
 
 use super::ballot::NodeId;
 use super::depths::Depth;
@@ -12,9 +15,11 @@ use super::message::{Message, Pledge, Statement};
 use super::record::{LogPosition, Record};
 use std::collections::VecDeque;
 
-/// The maximum number of local pledges waiting for the disk. Normal operation stays far below it,
-/// with one pledge per batch in flight or per part of a promise. Further pledges are dropped, and
-/// are recovered by retransmission like any lost message.
+/// The maximum number of local pledges that wait for a disk sync. Further pledges are dropped. This
+/// is safe because the proposer repeats its request, as it would after any lost message.
+///
+/// Normal operation stays far below the limit. There is only one vote for each batch in flight, and
+/// one pledge for each of the messages into which a promise is split.
 const HELD_MAX: usize = 16 * 1024;
 
 /// The messages that a node sends to itself.
@@ -33,7 +38,7 @@ impl<V> Default for Loopback<V> {
 }
 
 impl<V> Loopback<V> {
-    /// Returns the number of waiting pledges and its limit.
+    /// Returns how many pledges are waiting for a disk sync, and how many are allowed.
     pub(super) fn depth(&self) -> Depth {
         Depth::new("pledges to itself", self.held.len(), HELD_MAX)
     }

@@ -102,13 +102,17 @@ impl QuorumSystem {
         usize::from(self.phase2)
     }
 
-    /// Returns the number of acceptors that must acknowledge a leader to confirm a read. Any set of
-    /// this size intersects every phase-1 quorum, so it would reveal a newer leader.
+    /// Returns how many acceptors must confirm that a node is still the leader before it serves a
+    /// linearizable read.
+    ///
+    /// Any set of this size intersects every phase-1 quorum. If a newer leader has been elected, at
+    /// least one acceptor in the set has promised to that leader, and will not confirm.
     pub fn confirmation(self) -> usize {
         self.acceptors() - self.phase1() + 1
     }
 
-    /// Returns the number of acceptors that a candidate must reach before it campaigns.
+    /// Returns how many acceptors must be reachable before a node starts an election. This is the
+    /// larger of the two quorum sizes, because the node needs to both win and get values chosen.
     pub fn campaign(self) -> usize {
         self.phase1().max(self.phase2())
     }

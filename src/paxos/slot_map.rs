@@ -1,11 +1,12 @@
-//! A fast map keyed by log slot, for slots that are in flight. Every write passes through several
-//! of these maps on each node.
+//! A map keyed by log slot, for slots that are in flight. It has to be fast, because every write
+//! passes through several of these maps on each node.
 //!
 //! The map is a sorted deque. Slots are almost always consecutive, inserted at the back and removed
-//! from the front, so a slot's index can be computed from its number. If some slots are missing, a
-//! lookup falls back to binary search, and inserting a missing slot shifts other elements. That
-//! cost is bounded, because a leader may have only a limited number of slots in flight, and a map
-//! holds at most a few times that number.
+//! from the front. A slot's index is then simply its distance from the first slot.
+//!
+//! If there are gaps between the slots, a lookup falls back to binary search, and filling a gap
+//! shifts other elements. These slower cases are acceptable because a map stays small. A leader may
+//! have only a limited number of slots in flight, and a map holds at most a few times that number.
 
 use super::ballot::Slot;
 use std::collections::{BTreeMap, VecDeque};

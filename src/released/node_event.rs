@@ -38,7 +38,8 @@ pub use v0_4::{Lookup, Read, Recall, Reply, RequestError, TakeSnapshot, Trace, T
 
 /// A write request from a client of this node.
 pub struct Write {
-    /// The client's name. Each principal has its own namespace of request ids.
+    /// The client's name. Request ids only need to be unique among writes with the same
+    /// `principal`.
     pub principal: String,
     /// The operation to apply.
     pub operation: Operation,
@@ -54,8 +55,8 @@ pub struct Write {
 pub enum Event {
     /// A Paxos message arrived from a peer that was authenticated by its certificate.
     Peer(NodeId, Message<Bytes>),
-    /// A peer reported the highest promise or vote that it has seen from this node. This lets the
-    /// node detect that its disk was rolled back.
+    /// A peer reported the highest promise or vote that it has received from this node. If that
+    /// promise or vote is missing from this node's log, the disk was rolled back to an older state.
     RollbackCheck(NodeId, HighestPledge),
     /// The log is durable up to the given position. The duration is the time that the sync took.
     Persisted(LogPosition, Duration),
@@ -81,8 +82,8 @@ pub enum Event {
     Read(Read),
     /// A client requested a read that this node must forward to a learner.
     Lookup(Lookup),
-    /// A client has finished its forwarded reads. The token identifies the view of the store that
-    /// the learner kept for those reads, and can now release.
+    /// A client has finished a paginated read that was forwarded to a learner. The learner kept a
+    /// view of its store for that read, and can now release it. The number identifies the read.
     Leave(u64),
     /// A node that stores no data sent a request to this learner.
     StoreCall(NodeId, StoreCall),
@@ -183,8 +184,9 @@ impl From<Event> for v0_4::Event {
 }
 
 impl Event {
-    /// Converts from the current type. Returns `None` for an event that this type cannot represent.
-    /// If that event is a request, its client receives an error.
+    /// Converts the event type that the node uses today to this backward-compatible type. Returns
+    /// `None` if the event has no equivalent here. If such an event is a request, its client
+    /// receives an error.
     fn of(event: new::Event) -> Option<Event> {
         Some(match event {
             new::Event::Write(write) => Self::Write(Write::of(write)?),
@@ -328,8 +330,8 @@ impl NodeHandle {
 }
 
 impl FoundingError {
-    /// Returns the exit code for the node's process. After `Code::BadSettings` an operator must
-    /// intervene. After any other code the process is restarted.
+    /// Returns the exit code for the node's process. After `Code::Corrupt` or `Code::BadSettings`,
+    /// an operator must intervene. After any other code, the process is restarted automatically.
     pub fn code(&self) -> Code {
         self.failure_code().into()
     }

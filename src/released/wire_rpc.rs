@@ -160,7 +160,8 @@ impl From<Call> for ClientRequest {
 }
 
 impl Reply {
-    /// Converts the response to a [`Call`] from the current type.
+    /// Converts a `Response`, the type that the client uses today, to a `Reply`. Fails for a kind
+    /// of response that no [`Call`] can produce.
     pub(super) fn of(response: Response) -> Result<Reply, Failure> {
         Ok(match response {
             Response::Written { revision } => Reply::Written { revision },
@@ -197,9 +198,11 @@ pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
 
 /// Decodes the body of a request frame. The key and value are slices of `body` and are not copied.
 ///
+/// Size limits are not checked here, but by [`Call::into_verb`]. The caller then knows the
+/// request's id, and can send an error response for an oversized request.
+///
 /// # Errors
-/// Fails if the body is malformed or has an unknown version. Size limits are checked later, by
-/// [`Call::into_verb`], so that a violation can be reported to the client.
+/// Fails if the body is malformed or has an unknown version.
 pub fn decode_request(body: &Bytes) -> Result<Request, DecodeError> {
     let Framed { id, timeout, asked } = rpc::decode_framed(body)?;
     let newer = DecodeError::Kind { what: rpc::REQUEST, found: rpc::ANY_REQUEST };

@@ -27,8 +27,8 @@ impl<S: ReadEngine> View<S> {
         &self.history
     }
 
-    /// Returns a copy without the history, so that a slow reader does not keep the history in
-    /// memory.
+    /// Returns a copy of this view without the history of past revisions. A slow reader that holds
+    /// the copy does not prevent compacted history from being freed.
     pub(crate) fn without_history(&self) -> View<S>
     where
         S: Clone,
@@ -94,7 +94,8 @@ impl<S: ReadEngine> View<S> {
         self.meta.applied
     }
 
-    /// Returns the replicated time at the view's last slot.
+    /// Returns the cluster's time as of the view's last slot. This time comes from the timestamps
+    /// in the log, so it is the same on every node.
     pub fn time(&self) -> ClusterTime {
         self.meta.time
     }

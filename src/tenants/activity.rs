@@ -20,8 +20,9 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// The record of a tenant that has no connections is removed after this much inactivity.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
-/// The maximum number of tenant records, which take about 500 bytes each. Beyond this limit, a new
-/// user's activity is attributed to its certificate.
+/// The maximum number of tenant records, which take about 500 bytes each. Once this limit is
+/// reached, a new user of a sidecar gets no record. That user's activity is counted in the record
+/// of the sidecar's certificate.
 const TENANTS_MAX: usize = 32 * 1024;
 
 /// The maximum number of records per certificate. It prevents one certificate from filling the
@@ -31,14 +32,16 @@ const OF_CERTIFICATE_MAX: usize = TENANTS_MAX / 2;
 /// The minimum interval between log lines for the same tenant and cause of rejection.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
-/// The maximum number of log lines per `LOG_EVERY`, across all tenants. Rejections that are not
-/// logged are included in the count of a later line.
+/// The maximum number of log lines per `LOG_EVERY`, across all tenants. Each line reports how many
+/// rejections occurred since the previous line for that tenant and cause, so suppressed rejections
+/// are still counted.
 const LINES_MAX: u32 = 100;
 
 /// The records of all tenants. They can be global because a process runs only one node or sidecar.
 static RECORDS: LazyLock<Mutex<Records>> = LazyLock::new(Mutex::default);
 
-/// The start of the current `LOG_EVERY` interval, and the number of log lines attempted in it.
+/// The start of the current `LOG_EVERY` interval, and the number of lines that were logged or
+/// suppressed in that interval.
 static LINES: Mutex<Option<(Instant, u32)>> = Mutex::new(None);
 
 /// In a sidecar, the name under which the sidecar logs in to the nodes. `None` in a node.
@@ -118,7 +121,8 @@ pub(crate) struct Figures {
     pub(crate) requests_per_second: f64,
     /// The throughput of keys and values, in both requests and responses.
     pub(crate) bytes_per_second: f64,
-    /// The rate of rows scanned or changed, excluding the single row of a simple put or get.
+    /// The number of rows that the tenant's requests scan or change per second. A simple put or get
+    /// counts as zero rows.
     pub(crate) work_per_second: f64,
     pub(crate) refusals_per_second: f64,
     /// The number of rejections since the tenant's record was created, by cause.
@@ -225,8 +229,8 @@ impl Activity {
         counts.bytes += bytes as u64;
     }
 
-    /// Records the size of a response. To avoid reading the clock, the bytes are added to the
-    /// period of the last request.
+    /// Records the size of a response. The bytes are counted in the same period as the tenant's
+    /// last request, even if that period has ended. This saves reading the clock.
     pub(crate) fn answered(&self, bytes: usize) {
         lock(&self.recent).current.bytes += bytes as u64;
     }

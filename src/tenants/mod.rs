@@ -5,13 +5,15 @@
 //! certificate through a proxy (a *sidecar*). Resources are divided first among certificates, and
 //! then among the users of each certificate.
 //!
-//! * [`shares`] tracks each tenant's usage, and decides which tenant to evict.
+//! * [`shares`] tracks each tenant's usage, and decides which tenant has to give up capacity when a
+//!   resource is exhausted.
 //! * [`turns`] is a queue that serves tenants in round-robin order.
-//! * [`pool`] provides non-revocable permits, for example for requests. It keeps a reserve for
-//!   other tenants.
-//! * [`loans`] provides revocable permits for long-lived resources, such as streams.
-//! * [`memory`] limits memory usage, and [`holdings`] applies it to the buffers of a node's
-//!   connections.
+//! * [`pool`] provides permits that cannot be revoked, for example for requests. A single tenant
+//!   can never take all of them.
+//! * [`loans`] provides permits for long-lived resources, such as streams. A permit can be revoked
+//!   if another tenant needs it.
+//! * [`memory`] implements memory limits.
+//! * [`holdings`] applies those limits to the buffers of a node's connections.
 //! * [`activity`] records each tenant's statistics, and logs its rejected requests.
 //!
 //! Invariant: no tenant can use so much of a resource that another tenant is starved.

@@ -1,9 +1,10 @@
-//! A fast path that writes a small message to russh's queue from the caller's thread, bypassing the
-//! channel's writer task. This avoids waking that task for every request and response.
+//! A fast path for writing small messages to an SSH channel. Normally a message is queued for the
+//! channel's writer task, which passes it to russh. The *shortcut* passes it to russh directly from
+//! the caller's thread. This avoids waking the writer task for every request and response.
 //!
-//! Cancelling a russh write would permanently leak part of the SSH window. If a write cannot
-//! complete immediately, it is therefore handed to the writer task, and the shortcut is disabled
-//! until the write completes.
+//! A direct write may be unable to complete immediately. It cannot simply be cancelled, because
+//! russh would never give back the part of the SSH flow-control window that the write has taken.
+//! The writer task therefore finishes such a write, and the shortcut is disabled until then.
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -42,8 +43,8 @@ impl std::fmt::Debug for Shortcut {
 }
 
 impl Shortcut {
-    /// Creates a shortcut to a channel. Write errors are ignored, because the channel's reader
-    /// detects that it has closed.
+    /// Creates a shortcut to a channel. Write errors are ignored: they mean that the channel has
+    /// closed, and the task that reads from the channel handles that.
     pub(super) fn to<M>(half: &Arc<ChannelWriteHalf<M>>) -> Shortcut
     where
         M: From<(ChannelId, ChannelMsg)> + Send + Sync + 'static,
@@ -55,8 +56,8 @@ impl Shortcut {
         })
     }
 
-    /// Creates a shortcut that is only used while the available window is at least twice
-    /// `SHORTCUT_BYTES_MAX`, so that part of the window always remains.
+    /// Creates a shortcut that never uses up the channel's SSH flow-control window. It accepts a
+    /// message only while at least twice `SHORTCUT_BYTES_MAX` of the window is available.
     pub(super) fn within_window<M>(half: &Arc<ChannelWriteHalf<M>>) -> Shortcut
     where
         M: From<(ChannelId, ChannelMsg)> + Send + Sync + 'static,
@@ -97,8 +98,9 @@ impl Shortcut {
         true
     }
 
-    /// Disables the shortcut until calls to `release` add up to `amount`. Callers do this when they
-    /// queue data for the writer task, so that a direct write cannot overtake that data.
+    /// Adds `amount` to a counter that disables the shortcut until `release` has brought it back to
+    /// zero. Call this when queueing data for the writer task, so that a direct write cannot
+    /// overtake that data.
     pub(crate) fn hold(&self, amount: usize) {
         self.lock().holds += amount;
     }

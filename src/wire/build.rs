@@ -14,8 +14,8 @@ use memchr::memmem;
 use std::hint::black_box;
 use std::sync::LazyLock;
 
-/// The build marker. It cannot be extended, because released controllers reject extra fields. A
-/// test checks that its cluster versions match [`CLUSTER_VERSIONS`].
+/// The build marker. No fields can be added to it, because existing releases of `paxos-ctl` would
+/// reject the marker. A test checks that its cluster versions match [`CLUSTER_VERSIONS`].
 static MARK: &str =
     concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-7;");
 
@@ -35,7 +35,8 @@ const CAPABILITIES_BYTES_MAX: usize = 4096;
 static OLD_LIVE_SETTINGS: &str = "paxos-settings/1 http;";
 
 /// The string that indicates [`Capability::StoreLimit`] and [`Capability::Autopilot`] in old
-/// binaries. It is the name of a setting, and newer binaries must also keep it.
+/// binaries, which contain it as the name of a setting. Old controllers search for this string, so
+/// every newer binary must contain it too.
 static OLD_AUTOPILOT: &str = "autopilot.dead_after";
 
 /// The prefix of the build marker.
@@ -70,7 +71,8 @@ pub(crate) enum Capability {
     Leader,
     /// Accepts the settings `quotas` and `limits`.
     Limits,
-    /// Accepts the setting `dials_out`, and can ask a peer with that setting to connect back.
+    /// Accepts the setting `dials_out`, which marks a node that some peers cannot dial. The binary
+    /// can also ask such a node to open the connection from its side.
     DialsOut,
     /// Accepts the setting `probe_slow_after`.
     Probes,
@@ -162,9 +164,9 @@ impl Capabilities {
 
     /// Returns the space-separated names in the capability marker, if there is a valid marker.
     fn words(executable: &[u8]) -> Option<&str> {
-        // Take the prefix from our own marker, so that the compiler keeps the marker in the binary.
-        // A separate constant for the prefix would also end up in the binary, where a search could
-        // mistake it for the start of a marker.
+        // Take the search prefix from `CAPABILITIES` instead of defining a separate constant. This
+        // use keeps the compiler from removing the marker from the binary. It also avoids a second
+        // copy of the prefix in the binary, which a search could mistake for the marker.
         let prefix = &black_box(CAPABILITIES).as_bytes()[..CAPABILITIES_PREFIX_BYTES];
         let is_plain = |byte: &&u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b' ');
         memmem::find_iter(executable, prefix).find_map(|place| {
@@ -259,8 +261,9 @@ mod tests {
         assert_eq!(Capabilities::of(&executable), Capabilities::own());
     }
 
-    /// Builds a capability marker at run time. A string literal would be embedded in the test
-    /// binary, where `this_executable_describes_itself` could find it.
+    /// Builds a capability marker at run time. A string literal would put a second marker into the
+    /// test binary. That could break `this_executable_describes_itself`, which searches that binary
+    /// for the real marker.
     fn second_line(rest: &str) -> String {
         format!("{}{rest}", &black_box(CAPABILITIES)[..CAPABILITIES_PREFIX_BYTES])
     }

@@ -1,5 +1,6 @@
-//! `ClientRequest`, the common form into which every client interface converts a request, and the
-//! validation of its limits. This module also re-exports the store's request and response types.
+//! Defines `ClientRequest`, and checks requests against the size limits. Every client interface,
+//! such as the command line or RPC, converts its requests to this type. This module also re-exports
+//! the store's request and response types.
 
 use super::error::{Code, Failure};
 use super::show::escape::printable;

@@ -1,6 +1,6 @@
 //! An encoding that covers every type of request and response.
 //!
-//! A *mirror* repeats the definition of a type from the `store` module. `#[serde(remote)]` then
+//! A *mirror* is a copy of the definition of a type from the `store` module. `#[serde(remote)]`
 //! derives the original type's encoding from the mirror. A mirror must list every variant, so a new
 //! request type does not compile until it has an encoding.
 //!
@@ -8,9 +8,11 @@
 //! dedicated formats for put, get, delete and list. All requests that were added in cluster version
 //! 4 or later use the mirrors. (The cluster version determines which formats nodes may write.)
 //!
-//! Variants are encoded by name and fields by position, so fields must not be reordered. Cluster
-//! versions 5 and 6 appended some fields, which are not encoded if they are empty. Older receivers
-//! cannot decode these fields, so the sender must leave them empty for such receivers.
+//! Variants are encoded by name and fields by position, so fields must not be reordered.
+//!
+//! Cluster versions 5 and 6 added fields at the end of some types. Such a field is omitted from the
+//! encoding if it is empty. An older receiver fails if the field is present, so the sender must
+//! clear the field before it encodes a message for such a receiver.
 
 use crate::store::command::Condition;
 use crate::store::events::{Event, Events, Poll, Position};

@@ -1,6 +1,8 @@
-//! Rejects an RPC request that has too many parts, such as transaction operations, before it is
-//! decoded. One frame can hold millions of tiny parts, and decoding them would take thirty times
-//! the frame's size in memory.
+//! Checks the number of *parts* in an RPC request before the request is decoded, and rejects it if
+//! there are too many. A part is an element such as one operation of a transaction.
+//!
+//! The frame size limit alone is not enough. One frame can hold millions of tiny parts, whose
+//! decoded form would need thirty times as much memory as the frame.
 
 use super::error::{Code, Failure};
 use super::rpc::ANY_REQUEST;
@@ -13,8 +15,8 @@ use std::fmt;
 /// `TXN_BYTES_MAX`.
 const PARTS_MAX: usize = TXN_BYTES_MAX / 16;
 
-/// The maximum number of MessagePack arrays and maps in a valid request. The most complex part, a
-/// read in a transaction, is encoded with six of them.
+/// The maximum number of MessagePack arrays and maps in a valid request. No part needs more than
+/// six arrays and maps. The part that needs the most is a read in a transaction.
 const CONTAINERS_MAX: usize = 6 * PARTS_MAX;
 
 /// A serde visitor that counts the arrays and maps in its input, without building any values.
@@ -66,9 +68,9 @@ impl<'de> Visitor<'de> for &mut Counter {
         let (before, length) = (self.containers, list.size_hint().unwrap_or(0));
         self.add(1)?;
         while list.next_element_seed(&mut *self)?.is_some() {}
-        // An array with more than `PARTS_MAX` elements is allowed if it holds only integers,
-        // because it is then a byte string. If it holds arrays or maps, the request has too many
-        // parts.
+        // Reject an array that has more than `PARTS_MAX` elements and contains arrays or maps.
+        // Adding `CONTAINERS_MAX` forces the error. A long array of plain integers is allowed,
+        // because it encodes a byte string instead of a list of parts.
         let is_too_long = length > PARTS_MAX && self.containers > before + 1;
         self.add(if is_too_long { CONTAINERS_MAX } else { 0 })
     }

@@ -41,8 +41,9 @@ pub(crate) struct RecoverArgs {
     revision: Option<u64>,
 }
 
-/// Recovery normally jumps to a much higher revision, so that the revisions of lost writes are not
-/// reused. This warning is printed if the cluster version is too old for the jump.
+/// A recovery normally advances the store's revision by a large amount, so that new writes do not
+/// get the same revision numbers as lost writes. This warning is printed if the cluster version is
+/// too old to support that.
 const CANNOT_JUMP: &str = "below cluster version 4 revisions cannot jump: those of lost writes are \
                            given out again, so a condition on an old revision may hold of another \
                            value\n";

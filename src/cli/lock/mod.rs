@@ -4,11 +4,14 @@
 //! [`job`] supervises the command. It uses three helper processes, which [`spawn`] starts from the
 //! same binary:
 //!
-//! * The [`guard`] kills the group before the lock's lease expires, even if `paxos` dies. If the
-//!   command runs a nested `paxos lock`, [`nesting`] forwards the deadline to that lock's guard.
-//! * The [`gate`] waits until the guard has been sent the process group ID, then executes the
-//!   command.
-//! * The [`ear`] joins the command's group to observe signals from the terminal.
+//! * The [`guard`] kills the process group if the lock's lease is about to expire. It does so even
+//!   if the main `paxos` process has died.
+//! * The [`gate`] executes the command. It first waits until the process group ID has been sent to
+//!   the guard, so that the command never runs unguarded.
+//! * The [`ear`] joins the command's process group to observe signals from the terminal.
+//!
+//! The command may itself run `paxos lock`, which creates a second process group with its own
+//! guard. [`nesting`] forwards the outer lock's deadline to that inner guard.
 //!
 //! Invariant: the lock is never released while a process is still running in the command's group or
 //! in the group of a nested lock.

@@ -21,15 +21,16 @@ const KINDS: [(u32, &str, MountKind); 16] = [
     (0x0bd0_0bd0, "lustre", MountKind::Network),
     (0x6573_5546, "fuse", MountKind::Program),
     (0x794c_7630, OVERLAY, MountKind::Disk),
-    // The remaining entries are copy-on-write file systems. btrfs needs no warning, because on
-    // btrfs the node disables copy-on-write for its write-ahead log.
+    // The remaining entries are copy-on-write file systems. btrfs is one too, but is not listed,
+    // because it lets the node disable copy-on-write for the write-ahead log.
     (0x2fc1_2fc1, "zfs", MountKind::Disk),
     (0xca45_1a4e, "bcachefs", MountKind::Disk),
     (0x0000_3434, "nilfs2", MountKind::Disk),
 ];
 
-/// The name of a container's root file system. All other [`MountKind::Disk`] entries in `KINDS` are
-/// copy-on-write file systems.
+/// The type name of a container's root file system. It needs a different warning from the other
+/// [`MountKind::Disk`] entries in `KINDS`: its data is lost with the container, whereas the others
+/// are listed because they are copy-on-write.
 pub(crate) const OVERLAY: &str = "overlayfs";
 
 /// Where a file system stores its data.

@@ -1,9 +1,10 @@
 //! Keeps copies of a cluster's current and previous `paxos` binaries in the controller's keys
-//! directory. The copies allow a rollback, and allow another controller to take over.
+//! directory. The previous binary is needed for a rollback. The current binary lets `paxos-ctl` on
+//! another machine deploy the same version, given only the keys directory.
 //!
-//! At first, `paxos-ctl deploy` installs the controller's own binary on the nodes. An upgrade or a
-//! rollback pins the cluster to a specific binary. From then on, every deployment installs the
-//! pinned binary, whatever the version of the controller.
+//! Until a cluster is first upgraded, `paxos-ctl deploy` installs the controller's own binary on
+//! the nodes. An upgrade or a rollback pins the cluster to a specific binary. From then on, every
+//! deployment installs the pinned binary, whatever the version of the controller.
 //!
 //! Each copy takes about 30 MB for each architecture.
 
@@ -79,7 +80,8 @@ impl Program {
             let mut to = to.write(true).create(true).truncate(true).mode(0o755).open(&temporary)?;
             io::copy(&mut File::open(file)?, &mut to)?;
             to.sync_all()?;
-            // A file that is open for writing cannot be executed.
+            // Close the copy before it gets its final name, because a file that is open for writing
+            // cannot be executed.
             drop(to);
             fs::rename(&temporary, path)?;
             File::open(folder)?.sync_all()

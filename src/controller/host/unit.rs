@@ -1,5 +1,5 @@
-//! Generates a node's systemd unit. All clusters on a host share one template, and a node gets a
-//! drop-in if it needs more access than the template allows.
+//! Generates a node's systemd unit. All clusters on a host share one template unit. If a node needs
+//! more access than the template allows, it also gets a drop-in file that overrides the template.
 //!
 //! | path | contents |
 //! |---|---|
@@ -7,21 +7,21 @@
 //! | `….service.d/10-paxos.conf` | the drop-in for a custom data directory or a port below 1024 |
 //! | `/etc/paxos/CLUSTER.program` | a symlink to the version that was last started |
 //!
-//! The unit runs the `CLUSTER.program` symlink instead of `/opt/paxos/current`. An interrupted
-//! deployment can leave `current` pointing to a new version. A crash or a reboot would then upgrade
-//! the node at an arbitrary time, possibly on several hosts at once. With the separate symlink, the
-//! version changes only when the controller starts the node. The built-in supervisor behaves in the
-//! same way.
+//! The unit runs the `CLUSTER.program` symlink, which changes only when the controller starts the
+//! node. It does not run `/opt/paxos/current`, because an interrupted deployment can leave
+//! `current` pointing to a new version. A crash or a reboot would then upgrade the node at an
+//! arbitrary time, possibly on several hosts at once. The built-in supervisor, which is the
+//! alternative to systemd, also restarts a crashed node with the same version.
 //!
-//! The unit does not use `StandardOutput=append:`, because systemd opens that file as root and
-//! follows symlinks. An attacker who controls the node's directory could then append to any file on
-//! the host. Instead, the unit runs a hidden subcommand that opens the log file as the node's
-//! account and then executes the node (see [`become_service`]). Errors before that point go to the
-//! journal.
+//! The unit does not use `StandardOutput=append:` for the log file, because systemd opens that file
+//! as root and follows symlinks. An attacker who controls the node's directory could then append to
+//! any file on the host. Instead, the unit runs a hidden subcommand that opens the log file as the
+//! node's account and then executes the node (see [`become_service`]). Errors that occur before the
+//! log file is open go to the systemd journal.
 //!
-//! The unit uses only settings that systemd 252 supports, so that `systemd-analyze verify` reports
-//! nothing. In particular, restarts have no backoff, because `RestartSteps=` was added in version
-//! 254.
+//! The unit uses only settings that systemd 252 supports, so that `systemd-analyze verify` prints
+//! no warnings on that version. In particular, restarts have no backoff, because `RestartSteps=`
+//! was added in version 254.
 //!
 //! [`become_service`]: super::agent::background::become_service
 
@@ -50,10 +50,10 @@ pub const SERVE: &str = "become-service";
 /// can report the problem.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a starting node may take until it listens.
+/// How long systemd waits for a starting node to accept connections.
 ///
-/// While the node replays its write-ahead log, it resets this timeout whenever it makes progress.
-/// So a large log does not cause a timeout, but a hung disk does.
+/// While the node replays its write-ahead log, it asks systemd to extend this timeout whenever it
+/// makes progress. So a large log does not cause a timeout, but a hung disk does.
 pub const START_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The delay before restarting a crashed node. It keeps a crash loop from overloading the host, and
@@ -137,9 +137,9 @@ WantedBy=multi-user.target
 
 /// The sandboxing options for nodes and sidecars.
 ///
-/// An old systemd blocks system calls that it does not know, such as `clone3`. glibc can fall back
-/// to an older system call, but does so only on ENOSYS. So `SystemCallErrorNumber` makes blocked
-/// calls return that error.
+/// `SystemCallErrorNumber=ENOSYS` is needed for old versions of systemd, which block newer system
+/// calls such as `clone3`. If the blocked call fails with ENOSYS, glibc falls back to an older
+/// system call. With any other error, it does not.
 pub(crate) const HARDENING: &str = "
 NoNewPrivileges=yes
 CapabilityBoundingSet=
@@ -196,7 +196,8 @@ pub fn drop_in(cluster: &str, directory: &Path, listen: &[String]) -> Option<Str
         line("\n[Service]");
         line("StateDirectory=");
         line(&format!("ReadWritePaths={}", quoted(&path)));
-        // systemd cannot expose just a part of a hidden directory, so relax the whole restriction.
+        // The template hides the home and temporary directories from the node. systemd cannot make
+        // an exception for just the data directory, so relax the option that hides it.
         if below(&HOMES) {
             line("ProtectHome=read-only");
         }
@@ -204,7 +205,8 @@ pub fn drop_in(cluster: &str, directory: &Path, listen: &[String]) -> Option<Str
             line("PrivateTmp=no");
         }
         line("ExecStart=");
-        // Escape `$` only here, because systemd expands variables only in command lines.
+        // systemd expands `$VARIABLE` in command lines, so `$` must be escaped in `ExecStart=`. The
+        // other settings above take `$` literally.
         line(&start_line(&quoted(&path).replace('$', "$$")));
     }
     if low {

@@ -1,11 +1,17 @@
-//! Finds differences between the inventory, the controller's state file and the running cluster.
+//! Finds *drift*: differences between the inventory, the controller's state file and the running
+//! cluster.
 //!
-//! The membership that the nodes report is authoritative. The state file may be stale, because
-//! another operator may have used a different copy of the keys directory. If the inventory differs
-//! from the state file and from the cluster in the same way, that is reported only once.
+//! The membership that the nodes report is authoritative. The state file, which is in the keys
+//! directory, may be stale: another operator may have changed the cluster using a different copy of
+//! that directory.
 //!
-//! From cluster version 3 on, a deployment can change the membership (see `member_plan`). This
-//! module handles older clusters and immutable attributes.
+//! The inventory is compared with both the state file and the cluster. A difference that appears in
+//! both comparisons is reported only once.
+//!
+//! At cluster version 3 and later, a deployment resolves most differences by changing the
+//! membership (see `member_plan`). This module reports the differences that a deployment cannot
+//! resolve: any membership change in an older cluster, and changes to fixed attributes such as a
+//! node's ID.
 
 use super::blocker::{Attribute, Blocker};
 use crate::controller::desired::{NodeSpec, Topology};
@@ -38,9 +44,12 @@ pub(crate) fn changed(node: &NodeSpec, facts: &Facts) -> Option<Attribute> {
     same.into_iter().find(|(_, same)| !same).map(|(what, _)| what)
 }
 
-/// Returns a blocker if the inventory changes the quorum sizes. If the inventory omits an acceptor,
-/// only explicitly configured sizes are compared. Its default sizes would be majorities of the
-/// wrong number of acceptors.
+/// Returns an error that blocks the deployment if the inventory's quorum sizes differ from the
+/// cluster's.
+///
+/// A size that the inventory does not set defaults to a majority of the inventory's acceptors. If
+/// the cluster has a different number of acceptors, that default is meaningless, so only explicitly
+/// set sizes are compared.
 pub(super) fn other_quorums(topology: &Topology, state: &ClusterState) -> Option<Blocker> {
     let formed = state.quorums();
     let all_there = topology.quorums.acceptors() == state.acceptors().count();
@@ -59,7 +68,8 @@ pub(super) fn other_quorums(topology: &Topology, state: &ClusterState) -> Option
 pub(crate) fn drift(topology: &Topology, state: &ClusterState, told: &Membership) -> Vec<Blocker> {
     let mut wanted = Membership::from(topology);
     for node in &mut wanted.members {
-        // A recovery may have removed a node's acceptor role. Do not report that as drift.
+        // A recovery from quorum loss may have removed a node's acceptor role, while the inventory
+        // still lists the role. Do not report that as drift.
         let may_vote = state.acceptors().any(|founder| founder.name == node.name);
         node.roles.retain(|role| role != "acceptor" || may_vote);
     }
@@ -78,8 +88,8 @@ pub(crate) fn drift(topology: &Topology, state: &ClusterState, told: &Membership
                     format!("in the inventory it is {wanted}, and in the running cluster {found}");
                 (node, what)
             }
-            // A node that is also missing from the state file is skipped here, because it is
-            // reported as `Blocker::NotAMember`.
+            // The node is in the inventory, but not in the running cluster. Report it here only if
+            // the state file lists it. Otherwise it is already reported as `Blocker::NotAMember`.
             (Some(node), None) if state.members().any(|founder| founder.name == node.name) => {
                 let what = "it is in the inventory, but not a member of the running cluster";
                 (node, what.to_owned())

@@ -61,18 +61,22 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use writer::Writer;
 
-/// The default segment size, which holds about 40,000 writes of 256 bytes. Larger segments would
-/// waste disk space and slow down startup: the log occupies up to three segments more than its
-/// entries need, and startup reads two of the three.
+/// The default segment size. One segment holds about 40,000 writes of 256 bytes.
+///
+/// Larger segments would have two costs. They would waste disk space, because the log can occupy up
+/// to three segments more than its entries need. They would also slow down startup, which reads two
+/// of those extra segments.
 const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 
-/// The maximum segment size. Offsets must fit in 32 bits, and recovery reads the whole tail of a
-/// segment into memory.
+/// The maximum segment size. Offsets within a segment must fit in 32 bits. The size also affects
+/// memory usage, because crash recovery reads the whole remainder of a segment at once.
 const SEGMENT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
-/// The size of the write queue above which the node should reject proposals. A slow disk (30 MB/s)
-/// needs two seconds to write this much, which is longer than an election timeout. A longer queue
-/// would be pointless, because a new leader could serve the requests sooner.
+/// The node should reject proposals while more than this many bytes are queued for writing.
+///
+/// A slow disk (30 MB/s) needs two seconds to write this much, which is longer than an election
+/// timeout. Electing another leader would therefore serve further requests sooner than queueing
+/// them here.
 const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const LOCK_NAME: &str = "LOCK";
@@ -80,7 +84,8 @@ const LOCK_NAME: &str = "LOCK";
 /// Only the node's user may enter the directory.
 const DIRECTORY_MODE: u32 = 0o700;
 
-/// The group and other write bits, which must not be set on the directory.
+/// The permission bits that give write access to the group and to other users. They must not be set
+/// on the directory.
 const EXPOSED_MODE: u32 = 0o022;
 
 /// The mode that Kubernetes gives a volume when a pod has an `fsGroup`. Although it is
@@ -101,8 +106,9 @@ impl Default for LogSettings {
     }
 }
 
-/// The location of a value, packed into eight bytes. For a queued record this is its log position.
-/// For a written record it is the segment number and the offset within the segment.
+/// The location of the record that holds a slot's value, packed into eight bytes. While the record
+/// is queued in memory, the location is its position in the log. Once the record is on disk, the
+/// location is a segment number and an offset within that segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FrameLocation(u64);
 
@@ -149,10 +155,10 @@ pub struct DiskLog {
     _lock: Option<FileLock>,
 }
 
-/// Opens the log in `directory`, which is created if it is missing, and replays it.
+/// Opens the log in `directory` and replays it. The directory is created if it is missing.
 ///
-/// `beat` is the writer's watchdog heartbeat (see [`super::watched`]). `on_event` is called from
-/// the log's threads and must not block.
+/// The writer thread reports its progress through `beat`, so that the watchdog can detect a stall
+/// (see [`super::watched`]). `on_event` is called from the log's threads and must not block.
 ///
 /// # Errors
 /// Fails if the directory is in use, belongs to another node, is writable by other users, is
@@ -207,9 +213,12 @@ pub fn open_with(
     Ok((log, recovered))
 }
 
-/// Like [`open_with`], but starts no threads. The caller must call `step` on the returned writer,
-/// and on a [`DiskLog::reader`] to serve peers. The directory is neither created nor locked, so it
-/// must exist and must not be used by another process.
+/// Like [`open_with`], but starts no threads. Records are written only when the caller calls `step`
+/// on the returned writer. To serve peers, the caller must also create a reader with
+/// [`DiskLog::reader`], and call its `step`.
+///
+/// The directory is neither created nor locked, so it must exist and must not be used by another
+/// process.
 ///
 /// # Errors
 /// Fails if the directory belongs to another node, is damaged, or cannot be read or written.

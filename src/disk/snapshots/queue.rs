@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// The limit on queued requests from peers for snapshot chunks. It allows a few requests per
-/// concurrent transfer, and a healthy disk serves all of them within a second.
+/// The maximum number of queued chunk requests from peers. This is enough for several concurrent
+/// transfers with a few requests each. A healthy disk serves a full queue within a second.
 const WANTED_MAX: usize = 64;
 
 /// The limit on received chunks that are queued for writing. This is 16 MiB, several times the
@@ -22,8 +22,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 struct SnapshotQueueState {
-    /// The snapshot to write next. Only the newest is kept, because each queued snapshot retains
-    /// the rows that the store has since replaced.
+    /// The snapshot to write next. A newer snapshot replaces one that is still queued. Keeping both
+    /// would waste memory, because a snapshot holds on to the old value of every row that has
+    /// changed since it was taken.
     snapshot: Option<Snapshot>,
     notes: Option<StoreNotes>,
     rejected: Option<Slot>,
@@ -31,15 +32,16 @@ struct SnapshotQueueState {
     are_files_changed: bool,
     wanted: VecDeque<PieceWanted>,
     pieces: VecDeque<SnapshotPiece>,
-    /// The slot of the snapshot that the truncated log depends on.
+    /// The slot of the oldest snapshot that must be kept. The log has been truncated, and the node
+    /// needs this snapshot in place of the removed entries.
     needed: Slot,
     /// Whether `needed` has increased, so that older snapshots can be deleted.
     has_risen: bool,
-    /// The queued steps for rebuilding the store, which run before all other requests. The node
-    /// waits for a rebuild's `Begin` step to complete before it queues more, so this holds at most
-    /// three steps.
+    /// The queued steps for rebuilding the store, which run before all other requests. This queue
+    /// needs no explicit limit. After queueing a `Begin` step, the node waits for its result before
+    /// it queues another step, so there are never more than three.
     rebuild: VecDeque<RebuildStep>,
-    /// The size of the log entries since the newest snapshot.
+    /// The number of bytes appended to the log since the newest snapshot was taken.
     logged: u64,
     is_ending: bool,
 }
@@ -131,8 +133,9 @@ impl Requests {
         self.state().logged = bytes;
     }
 
-    /// Returns the size of the log entries since the snapshot that is being written, or `None` if
-    /// the next snapshot is already queued.
+    /// Returns how many bytes have been appended to the log since the current snapshot was taken.
+    /// The current snapshot is the one being written. Returns `None` if the next snapshot is
+    /// already queued.
     pub(super) fn logged(&self) -> Option<u64> {
         let state = self.state();
         state.snapshot.is_none().then_some(state.logged)
@@ -156,8 +159,8 @@ impl Requests {
         self.wake.notify_one();
     }
 
-    /// Returns three flags that show whether the queue has a snapshot to write, a peer's request,
-    /// and a received chunk.
+    /// Returns whether each of these is queued, in this order: a snapshot to write, a peer's
+    /// request for a chunk, and a chunk received from a peer.
     pub(crate) fn waiting(&self) -> [bool; 3] {
         let state = self.state();
         [state.snapshot.is_some(), !state.wanted.is_empty(), !state.pieces.is_empty()]

@@ -1,9 +1,12 @@
-//! Loads or verifies a snapshot file, which may still be arriving from a peer. A file consists of a
-//! *head* (metadata) and blocks of *rows* from each of the store's *spaces* (tables).
+//! Loads or verifies a snapshot file. Reading can begin while the file is still being received from
+//! a peer.
 //!
-//! The input is not trusted. The reader validates every length before using it, the checksum of
-//! every block, the layout of every row, and the totals in the last block. Errors include the byte
-//! offset. Apart from the loaded rows, only a few blocks are in memory at a time.
+//! A file starts with a block of metadata, called the *head*. The following blocks hold the *rows*
+//! (key-value pairs) of the store's tables, which are called *spaces*.
+//!
+//! The input is not trusted. The reader validates every length before using it. It also checks the
+//! checksum of every block, the layout of every row, and the totals in the last block. Errors
+//! include the byte offset. Apart from the loaded rows, only a few blocks are in memory at a time.
 
 use super::file::{
     BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, END, HEAD, HISTORY, LAYOUT_VERSION, MAGIC, SPACES,
@@ -114,13 +117,13 @@ impl Advise for SnapshotError {
     }
 }
 
-/// Selects how much of a file is read and kept. The trust bundles (signed lists of CAs) are always
-/// kept. `Load` and `Check` also keep the store's metadata row.
+/// Selects how much of a file is read, and which rows are loaded into memory. The trust bundles
+/// (signed lists of CAs) are loaded in every mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// Load all rows into a store.
     Load,
-    /// Verify all rows without keeping them.
+    /// Verify all rows, but load only the trust bundles and the store's metadata.
     Check,
     /// Read only the head and the trust bundles.
     Head,
@@ -150,8 +153,9 @@ pub(crate) struct SnapshotReader {
     block: Vec<u8>,
     head: Option<FileHead>,
     rows: MemoryEngine,
-    /// Loads the history of past revisions. It is set at the first history block, after which
-    /// ordinary rows are not allowed.
+    /// The loader for the history of past revisions. It is `None` until the first history block is
+    /// read. The history follows all ordinary rows in a file, so an ordinary row is an error once
+    /// this is `Some`.
     history: Option<HistoryLoader>,
     /// The index in [`SPACES`] of the most recently read space.
     place: usize,
@@ -402,7 +406,8 @@ pub(crate) fn head_in(start: &[u8]) -> Option<FileHead> {
     decode_head(block.get(1..).filter(|_| crc32c::crc32c(block) == read_u32(header, 4))?).ok()
 }
 
-/// Returns whether the first bytes of a file show that it has a head but no store.
+/// Returns whether a snapshot file holds only metadata, without the store's data. `start` is the
+/// first bytes of the file.
 pub fn lacks_rows(start: &[u8]) -> bool {
     head_in(start).is_some_and(|head| !head.has_store)
 }
@@ -434,7 +439,7 @@ pub struct Checked {
     pub digest: u64,
 }
 
-/// Verifies a whole snapshot file from any cluster, without loading its rows.
+/// Verifies a whole snapshot file without loading its rows. The file may belong to any cluster.
 ///
 /// # Errors
 /// Fails if the file is unreadable, is damaged, or has an unsupported version.
@@ -449,7 +454,7 @@ pub fn check(path: &Path) -> Result<Checked, SnapshotError> {
     Ok(Checked { head: loaded.head, revision, file_bytes: bytes, keys, row_bytes, digest })
 }
 
-/// Reads a complete file of any cluster.
+/// Reads a complete snapshot file, without checking which cluster it belongs to.
 pub(crate) fn read_whole(
     path: &Path,
     file: Arc<dyn Handle>,

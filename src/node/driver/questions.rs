@@ -15,7 +15,8 @@ use crate::telemetry::coordination_metrics::CoordinationMetrics;
 use std::time::Duration;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
-    /// Sets `history_bytes_max`.
+    /// Applies the setting `history_bytes_max`, which limits the memory for the history of past
+    /// revisions.
     pub fn set_history_limit(&mut self, bytes: u64) {
         self.history_limit = bytes;
     }
@@ -52,7 +53,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// Runs the follow-up steps that reply callbacks have queued. Returns whether there were any.
+    /// Continues the requests that take several steps. When a step completes, its callback queues
+    /// the next step, and this function runs the queued steps. Returns whether there were any.
     pub(super) fn follow_replies(&mut self) -> bool {
         let mail = self.questions.take_mail();
         let has_mail = !mail.is_empty();
@@ -77,9 +79,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         Some(HistoryBudget::new(self.store()?, self.history_limit, memory))
     }
 
-    /// Delays expensive writes while the history is far over its memory budget. A store with its
-    /// own history limit compacts itself, so it needs no delay. Without that limit, the history
-    /// grows until a compaction has been proposed and applied.
+    /// Delays expensive writes while the history uses far more memory than its budget. This keeps
+    /// the history from growing further while a compaction is proposed and applied.
+    ///
+    /// No delay is needed once a log entry has set a history limit in the store. The store then
+    /// compacts the history by itself as it applies writes.
     pub(super) fn follow_history(&mut self) {
         let is_unbounded = self.store().is_some_and(|store| store.history_limit().is_none());
         let is_over = is_unbounded && self.history_budget().is_some_and(|it| it.is_far_exceeded());

@@ -4,22 +4,27 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The typical sync time is the median of this many syncs, so that one slow sync is not a fault.
+/// The reported sync time is the median of this many recent syncs, so that a single slow sync does
+/// not make the disk look faulty.
 const SYNCS: usize = 5;
 
-/// How long a sync sample stays valid. Even an idle cluster syncs `SYNCS` times within this period,
-/// as long as a session is open.
+/// Syncs that are older than this are left out of the median. The period is long enough to contain
+/// `SYNCS` syncs even without client writes, because the leader keeps appending entries as long as
+/// any session is open.
 const SYNC_COUNTS: Duration = Duration::from_secs(20);
 
-/// A gap this long between ticks means that the thread was not running. No iteration of the event
-/// loop takes this long by itself.
+/// If two ticks are at least this far apart, the event loop's thread counts as *delayed* for that
+/// time. No iteration of the loop takes this long, so the thread must have been kept from running.
 const HELD_UP_FROM: Duration = Duration::from_millis(50);
 
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// How many recent one-second windows are kept. A window is bad if the thread was delayed for at
-/// least half of it, and the node is short of CPU if most windows are bad. A single long pause
-/// counts as only one bad window.
+/// The thread's delays are measured in windows of about one second, and this many recent windows
+/// are kept. The node is short of CPU if, in most of these windows, the thread was delayed for at
+/// least half of the time.
+///
+/// A window ends only at a tick. A single pause therefore affects only one window, however long it
+/// lasts.
 const WINDOWS: usize = 9;
 const SHORT_FROM_PERCENT: u8 = 50;
 
@@ -72,8 +77,8 @@ impl Vitals {
         median(times)
     }
 
-    /// Returns the percentage of time that the thread is delayed, if it indicates a shortage of
-    /// CPU.
+    /// If the node is short of CPU, returns the percentage of time for which its thread is delayed.
+    /// Otherwise returns `None`.
     pub(super) fn shortage(&self) -> Option<u8> {
         Some(median(self.windows)).filter(|percent| *percent >= SHORT_FROM_PERCENT)
     }

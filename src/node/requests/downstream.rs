@@ -1,9 +1,13 @@
 //! Serves *downstream* nodes, which have no store of their own. This node sends them the outcomes
 //! of their writes, and runs their reads.
 //!
+//! A *lookup* is a forwarded `get` or `list`, and is identified by a number called its *token*. All
+//! pages of a listing must show the same revision. This node therefore *pins* a view of the store:
+//! it keeps that immutable view in memory until the listing ends.
+//!
 //! The state for a downstream node expires shortly after its last request, so a node that has gone
-//! away costs nothing. All state is bounded: there is one entry per member, and each member may pin
-//! a limited number of store views for paginated listings.
+//! away uses no memory here. All state is bounded: there is one entry per member, and each member
+//! may pin a limited number of views.
 
 use super::answer_budget::AnswerBudget;
 use super::job::Job;
@@ -35,8 +39,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// How long this node keeps pushing outcomes to a downstream node after that node's last poll. A
-/// downstream node with pending writes polls twenty times in this period.
+/// A downstream node's poll subscribes it to the outcomes of its writes for this long. While it has
+/// pending writes, it polls twenty times per period, which renews the subscription.
 const SUBSCRIPTION: Duration = Duration::from_secs(1);
 
 /// The maximum number of views pinned for paginated listings. It applies per downstream node, so
@@ -44,21 +48,22 @@ const SUBSCRIPTION: Duration = Duration::from_secs(1);
 /// memory.
 const VIEWS_MAX: usize = 32;
 
-/// How long a view is kept after its latest page was read. If the client reads slowly, the
-/// downstream node sends three keep-alives in this period.
+/// How long a view is kept after the last page request or keep-alive. While a client pauses between
+/// pages, the downstream node sends a keep-alive every 10 seconds.
 const VIEW_KEPT: Duration = Duration::from_secs(30);
 
-/// How long a view is kept after the final page was sent, in case that page is lost. The downstream
-/// node retries every half second, and releases the view once it has the page.
+/// How long a view is kept after the final page was sent, so that the page can be sent again if it
+/// is lost. The downstream node repeats its request every half second. Once it has the page, it
+/// tells this node to release the view.
 const ENDED_KEPT: Duration = Duration::from_secs(5);
 
-/// How long the token (request id) of a finished listing is remembered, so that delayed retries can
-/// be ignored. Such a retry would otherwise pin a new view, which the downstream node would never
-/// release.
+/// How long this node remembers the token of a finished listing, in order to ignore retries that
+/// arrive late. Such a retry would otherwise look like a new listing. It would pin a new view,
+/// which the downstream node would never release.
 const LEFT_REMEMBERED: Duration = Duration::from_secs(1);
 
-/// The maximum number of remembered tokens. If a token does not fit, a delayed retry may pin a view
-/// until `VIEW_KEPT` has passed.
+/// The maximum number of finished listings whose tokens are remembered. Beyond this limit, a late
+/// retry is not recognized, and may pin a view until `VIEW_KEPT` has passed.
 const LEFT_MAX: usize = 1024;
 
 /// The maximum bytes of keys and values in one response. This is well below the maximum frame size.
@@ -118,7 +123,8 @@ pub(crate) struct Downstreams {
     /// The lookups that are waiting for a read index. Retries of them are ignored, so that each
     /// lookup takes only one entry in this node's bounded read queue.
     awaited: BTreeSet<(NodeId, u64)>,
-    /// The caller of each query in progress, by node and token.
+    /// The queries in progress, keyed by downstream node and token. The `Caller` is used to cancel
+    /// a query if its client disconnects.
     askers: BTreeMap<(NodeId, u64), Caller>,
     /// The tokens of recently released views, each with the time at which it may be forgotten.
     left: BTreeMap<(NodeId, u64), Duration>,
@@ -196,8 +202,9 @@ impl Downstreams {
         if !is_served || self.askers.contains_key(&(from, token)) {
             return None;
         }
-        // Use the bitwise complement of the node id as the connection number. It is too large to
-        // collide with the connection number of a local client.
+        // A `Caller` needs a number that identifies the client's connection. For a peer, use the
+        // bitwise complement of its node id. The result is very large, so it cannot collide with
+        // the number of a local client's connection.
         let caller = Caller::on(!from.0, question.requester.clone(), question.insight.clone());
         self.askers.insert((from, token), caller.clone());
         let answers = Arc::clone(&self.answers);
@@ -236,7 +243,8 @@ impl Downstreams {
                     // learner.
                     None
                 } else if let Some(kept) = self.views.get(&(from, token)) {
-                    // A token always reads the same view, even when the first page is retried.
+                    // This listing has already pinned a view. Use that view even for a retry of the
+                    // first page, so that all pages show the same revision.
                     Some(match kept.view.with(|view| Arc::clone(view)) {
                         Some(view) => self.answer_lookup(from, place, &query, &view, now),
                         None => place.unreadable(true, VIEW_ENDED),
@@ -291,10 +299,12 @@ impl Downstreams {
         now: Duration,
     ) -> StoreAnswer {
         let principal = node_principal(from, &self.cluster);
-        // Prefer the session id that the downstream node sent. A lookup by nonce could find the
-        // wrong session, because a late duplicate of `OpenSession` may have opened a second session
-        // with the same nonce. If the given session has expired, the downstream node finds out when
-        // its next command fails.
+        // Look up the session by its nonce only if the downstream node does not know the session id
+        // yet. A nonce can be ambiguous, because a delayed duplicate of `OpenSession` may have
+        // opened a second session with the same nonce.
+        //
+        // An id that the downstream node sent is not validated here. If that session has expired,
+        // the downstream node finds out when its next command fails.
         let session = match session {
             SessionId::NONE => store.session_of(&principal, nonce).unwrap_or(session),
             named => named,

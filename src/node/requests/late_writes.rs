@@ -1,13 +1,17 @@
-//! Makes the leader notice an overload that it would otherwise miss.
+//! Helps the leader to detect that it is overloaded.
 //!
-//! Each forwarded write carries the time left until its deadline. The leader detects overload when
-//! that time runs out while the write is in its queue. With high network latency or a slow clock,
-//! the leader believes that more time is left than really is. It may then keep committing writes
-//! whose clients have just timed out, without ever detecting the overload.
+//! When this node forwards a write to the leader, it includes the time that remains until the
+//! client's deadline. The leader considers itself overloaded if that time runs out while the write
+//! is still in the leader's queue.
 //!
-//! So when a write is applied after its client has timed out, this node sends its next write with a
-//! shortened time. If the leader is overloaded, that write expires in its queue. This node then
-//! resends the write with its true remaining time.
+//! If the network latency is high or the leader's clock is slow, the leader overestimates the
+//! remaining time. It may then keep committing writes just after their clients have timed out, and
+//! never detect the overload.
+//!
+//! This node notices when a write is applied after its client has timed out. It then deliberately
+//! understates the remaining time of its next write. If the leader is overloaded, that write
+//! expires in the leader's queue, and the leader detects the overload. The write is not lost,
+//! because this node resends it with the true remaining time.
 
 use std::time::Duration;
 
@@ -15,8 +19,9 @@ use std::time::Duration;
 pub(super) struct LateWrites {
     /// The sequence number and timeout of the last write that timed out while in flight.
     given_up: Option<(u64, Duration)>,
-    /// How much to subtract from the next write's remaining time. It is proportional to the late
-    /// write's timeout, so that a client with a short timeout has little effect on others.
+    /// How much to subtract from the next write's remaining time: half the timeout of the write
+    /// that was applied late. If that write was late only because its timeout was very short, the
+    /// margin is small, and hardly affects other clients.
     margin: Duration,
 }
 

@@ -1,10 +1,12 @@
-//! The session under which a node proposes its clients' writes, such as those from plain `ssh`. The
-//! store uses it to detect duplicates.
+//! The session under which a node proposes writes on behalf of its clients, such as users of plain
+//! `ssh`. The store uses the session to detect duplicate writes.
 //!
-//! A node opens a session through the log for its first write, and opens another when the session
-//! has expired. Each write gets an increasing sequence number and keeps it across retries, so it is
-//! executed at most once. Each command also acknowledges all sequence numbers below the oldest
-//! pending write.
+//! Before its first write, a node opens a session by proposing an `OpenSession` command. It opens a
+//! new session whenever the previous session has expired. Each write gets the next sequence number
+//! and keeps that number across retries, so the store executes it at most once.
+//!
+//! Each command also carries the sequence number of the node's oldest pending write. Earlier writes
+//! will not be retried, so the store can forget their outcomes.
 
 use super::waiting::WRITES_WAITING_MAX;
 use crate::paxos::depths::Depth;
@@ -15,8 +17,9 @@ use crate::store::sessions::SESSION_TTL;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A session that has been idle for this long is treated as possibly expired. This is only half of
-/// the real idle timeout, which leaves time for the next command to reach the store.
+/// A session that has been idle for this long is treated as possibly expired. The store expires a
+/// session only after twice this time. The margin allows for the time that a command takes to reach
+/// the store.
 const DOUBTFUL_AFTER: Duration = Duration::from_nanos(SESSION_TTL / 2);
 
 #[derive(Debug)]
@@ -58,8 +61,9 @@ impl NodeSession {
         }
     }
 
-    /// Builds the command that opens a session. If a session is already being opened, the command
-    /// repeats the nonce of that attempt, and the `nonce` argument is ignored.
+    /// Builds the command that opens a session. `nonce` is a random number by which this node later
+    /// recognizes the session as its own. If an earlier attempt is still pending, the command
+    /// reuses that attempt's nonce, and the argument is ignored.
     pub(crate) fn open(&mut self, nonce: u128, now: Duration) -> Command {
         self.tried = Some(now);
         let nonce = match self.state {
@@ -116,8 +120,9 @@ impl NodeSession {
         true
     }
 
-    /// Records that a command was executed under this session. `sent` is when the command was first
-    /// sent, so the session was still alive at that time.
+    /// Records that a command was executed under this session. `sent` is the time at which the
+    /// command was first sent. The command was executed after that time, which proves that the
+    /// session had not expired by then.
     pub(crate) fn used(&mut self, sent: Duration) {
         self.proven = self.proven.max(sent);
     }

@@ -29,8 +29,9 @@ use crate::wire::peer::store_call::{SEQUENCES_MAX, StoreCall};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Returns the client's identity to record in the log entry. It includes the client's permissions
-/// only if the store needs them, and omits fields that the cluster version does not support.
+/// Returns the client's identity to record in the log entry. The client's permissions are included
+/// only for requests about leases, which the store authorizes when it applies them. Fields that the
+/// cluster version does not support are omitted.
 fn requester_in_log(write: &Write, node: &Node<impl World>) -> Requester {
     let Requester { user, scope, login } = write.caller.requester();
     let is_judged = |_: &&Scope| {
@@ -41,9 +42,10 @@ fn requester_in_log(write: &Write, node: &Node<impl World>) -> Requester {
     Requester { user: user.clone(), scope: scope.as_ref().filter(is_judged).cloned(), login }
 }
 
-/// Returns the operation to record in the log entry. Below cluster version 5, the client's
-/// descriptive note is removed from a lease grant, because older nodes would skip an entry that has
-/// one.
+/// Returns the operation to record in the log entry.
+///
+/// A request for a new lease may include a note that describes the client. Below cluster version 5,
+/// this note is removed, because older nodes would skip the whole entry if it contained a note.
 fn operation_in_log(write: &Write, node: &Node<impl World>) -> Operation {
     let mut operation = write.operation.clone();
     if let Operation::Request(request) = &mut operation
@@ -61,7 +63,8 @@ pub(crate) struct Handout {
     late: LateWrites,
     /// The leader and ballot to which requests were last submitted.
     leadership: Option<(NodeId, Ballot)>,
-    /// Completed writes. Their replies are sent once the published view of the store includes them.
+    /// Completed writes whose clients have not had a reply yet. The replies wait until the writes
+    /// are visible to readers.
     answers: Vec<(Reply<Outcome>, Outcome)>,
 }
 
@@ -97,21 +100,26 @@ impl Handout {
 
     /// Handles the expiry of the session under which the pending writes were submitted.
     ///
-    /// A node with a store has seen every outcome, either by applying the slot or in a snapshot.
-    /// Its pending writes were therefore not executed, and can be resubmitted under a new session.
-    /// A node without a store may have missed an outcome while it was disconnected, and that
-    /// outcome is now lost.
+    /// A node with a store learns the outcome of every executed write, either by applying its slot
+    /// or from a snapshot. So a write that is still pending was not executed, and can be
+    /// resubmitted under a new session.
+    ///
+    /// A node without a store gets outcomes from a peer, and may have missed some while it was
+    /// disconnected. The outcomes were deleted with the session, so the node cannot find out
+    /// whether its pending writes were executed.
     fn on_session_lost(&mut self, node: &mut Node<impl World>) {
         let is_certain = node.applied.store().is_some();
         self.change_session(is_certain, node);
     }
 
-    /// Opens a new session. Pass `is_certain` if no pending write was executed under the old
-    /// session. Otherwise the writes that were already submitted fail with an unknown outcome.
+    /// Opens a new session. `is_certain` must be true only if no pending write was executed under
+    /// the old session. If it is false, all writes that were already submitted fail with an unknown
+    /// outcome.
     ///
-    /// That includes very recent writes, because a session can end unexpectedly soon after
-    /// executing a write. The session may be evicted because there are too many sessions, or the
-    /// local clock may have stopped while the machine was suspended.
+    /// Even a write that was submitted a moment ago fails in this way. A session normally lives
+    /// long after executing a write, but there are two exceptions. The store may evict the session
+    /// because there are too many sessions. Or the write may be much older than it seems, because
+    /// the local clock stopped while the machine was suspended.
     fn change_session(&mut self, is_certain: bool, node: &mut Node<impl World>) {
         self.session.lost();
         if !is_certain {
@@ -125,11 +133,12 @@ impl Handout {
         self.open_session(node);
     }
 
-    /// Resolves the pending writes after this node has skipped slots by installing a snapshot.
+    /// Looks up the outcomes of the pending writes after this node has installed a snapshot. The
+    /// writes may have been executed in slots that the node has skipped.
     ///
-    /// As long as the session exists, the store keeps the outcome of every unacknowledged write. A
-    /// write with no stored outcome has therefore not been executed yet. It must keep its sequence
-    /// number, or it could be executed twice.
+    /// As long as the session exists, the store keeps the outcome of every write that is pending
+    /// here. A write with no stored outcome has therefore not been executed yet. It may still be in
+    /// flight, so it must keep its sequence number. Under a new number, it could be executed twice.
     pub(crate) fn installed(&mut self, node: &mut Node<impl World>) {
         // A node without a store always gets its outcomes from other nodes.
         let Some(store) = node.applied.store() else { return };
@@ -159,9 +168,11 @@ impl Handout {
     /// Returns the session under which to submit a write, or `None` if the write must wait.
     /// `has_left` is true if the write was submitted before.
     ///
-    /// A node that has no store, or is about to install a snapshot, cannot learn the outcome of a
-    /// write whose session has expired. So if the session may have expired, such a node delays new
-    /// writes. Once the writes in flight have finished, it opens a new session.
+    /// If the session turns out to have expired, only a node that applies every slot knows that its
+    /// writes were not executed. A node that has no store, or is about to install a snapshot, would
+    /// have to report an unknown outcome. Such a node therefore submits no new writes under a
+    /// session that may have expired. It waits for the writes in flight to finish, and then opens a
+    /// new session.
     fn session_for_write(
         &mut self,
         has_left: bool,
@@ -176,7 +187,8 @@ impl Handout {
         let applies_all = node.applied.store().is_some() && !node.lacks_entries();
         let is_safe = applies_all || !self.session.is_doubtful(node.now());
         if is_safe || has_left {
-            // A write that may have been executed under this session must not move to another.
+            // A retry always uses the same session as the first attempt. Under a new session, the
+            // store would not recognize it as a duplicate.
             return Some(session);
         }
         if !self.requests.is_any_handed_out() {
@@ -280,10 +292,10 @@ impl Handout {
         }
     }
 
-    /// Submits the writes that no leader has received, and retries those pending for at least
-    /// `retry`, with exponential backoff.
+    /// Submits the writes that no leader has received yet. Also retries the writes that have had no
+    /// response for the duration `retry`. This interval doubles with each retry of a write.
     ///
-    /// A submitted write is not retried in two cases:
+    /// A submitted write is not retried in two cases, because it cannot be assumed lost:
     ///
     /// - This node is the leader, so the local proposer still has the write.
     /// - Messages to the leader are still queued, and the write may be among them.
@@ -337,11 +349,12 @@ impl Handout {
         reads.into_iter().for_each(|token| self.hand_out_reads(token, node));
     }
 
-    /// Resubmits the pending requests when the leader, its ballot, or the relay to the leader has
-    /// changed, because the new leader may never have received them.
+    /// Resubmits the pending requests if the leader or its ballot has changed, because the new
+    /// leader may never have received them. The same applies if a different peer now relays this
+    /// node's requests to the leader.
     ///
-    /// This runs before the next batch is sent, so that requests that waited for an election are in
-    /// the leader's first batch and share its first sync.
+    /// This must run before the next batch of commands is sent. Requests that waited for an
+    /// election then get into the new leader's first batch, and need no additional disk sync.
     pub(crate) fn follow_leadership(
         &mut self,
         node: &mut Node<impl World>,
@@ -359,9 +372,10 @@ impl Handout {
             outlook.follow();
         }
         if leadership.is_some() {
-            // Writes submitted since the last flush are still buffered in the replica, which will
-            // forward them to the new leader. Skip those writes, unless the new leader is this
-            // node.
+            // The local replica buffers submitted writes until its next flush, and will then
+            // forward them to the new leader. So resubmit only the writes from before the last
+            // flush. If this node is itself the new leader, nothing is forwarded, so resubmit all
+            // writes.
             let sent = if status.leading.is_some() { node.now() } else { node.flushed() };
             self.hand_out_all(sent, node);
             self.requests.elected(node.now());
@@ -452,8 +466,8 @@ impl Handout {
         }
     }
 
-    /// Replies to the completed writes. The view of the store is published first, so that clients
-    /// can read their own writes.
+    /// Replies to the completed writes. The store's new state is made visible to readers first, so
+    /// that a client that reads after the reply sees its own write.
     pub(crate) fn answer(&mut self, applied: &Applied) {
         if self.answers.is_empty() {
             return;

@@ -36,13 +36,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the upstream is polled while requests are pending: the heartbeat interval. The
-/// upstream pushes outcomes, so polling only recovers lost messages and checks that it is alive.
+/// How often this node polls the upstream while requests are pending (the heartbeat interval). The
+/// upstream sends outcomes unasked, so polls only recover lost messages and test its liveness.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
-/// The lower bound of the *silence timeout*, after which this node fails over from an upstream that
-/// does not respond. It covers three polls. The silent time accumulates across requests, so a
-/// failover happens even if each request times out sooner than this.
+/// The lower bound of the *silence timeout*: if the upstream responds to no poll for that long,
+/// this node fails over. The bound allows for three polls. The timer does not restart with each
+/// request, so a failover happens even if all requests have shorter timeouts.
 const UPSTREAM_PATIENCE: Duration = Duration::from_millis(175);
 
 /// The upper bound of the silence timeout. The timeout doubles with each consecutive failover,
@@ -52,9 +52,9 @@ const UPSTREAM_PATIENCE_MAX: Duration = Duration::from_secs(4);
 /// The silence timeout is this many times the upstream's last response time.
 const ANSWERS_PER_PATIENCE: u32 = 4;
 
-/// The lower bound of the *stuck timeout*: how long this node waits for a result before the
-/// upstream counts as stuck. It is long enough to send a full page over a slow link. It also leaves
-/// a request with the usual timeout enough time to succeed at the next upstream.
+/// The lower bound of the *stuck timeout*: an upstream that delivers no result for that long counts
+/// as stuck. The bound is long enough to send a full page over a slow link. It is short enough that
+/// a request with the default timeout can still succeed at the next upstream.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 
 /// The stuck timeout is at least this many election timeouts, to allow for electing a leader.
@@ -63,15 +63,15 @@ const STUCK_ELECTIONS: u32 = 2;
 /// The stuck timeout is at least this many times the silence timeout.
 const STUCK_PATIENCES: u32 = 4;
 
-/// The stuck timeout doubles with each consecutive stuck upstream, at most this many times. If all
-/// upstreams are stuck, failing over does not help, and only aborts the open listings.
+/// The stuck timeout doubles each time that the next upstream is stuck too, up to this many times.
+/// If all learners are stuck, frequent failovers would only abort the listings in progress.
 const STUCK_DOUBLINGS_MAX: u32 = 3;
 
 /// The interval at which an unanswered lookup is resent.
 const LOOKUP_RETRY: Duration = Duration::from_millis(500);
 
-/// The keep-alive interval for the view of a slowly read listing. The upstream keeps a view for 30
-/// seconds, so two keep-alives may be lost.
+/// During a listing, the upstream keeps a *view* (a frozen state of its store), which expires after
+/// 30 idle seconds. This node renews it at this interval, so two keep-alives may be lost.
 const KEEP_EVERY: Duration = Duration::from_secs(10);
 
 /// How long a client may pause between pages, for example while a person reads. After that the
@@ -81,8 +81,8 @@ const LIST_IDLE_MAX: Duration = Duration::from_secs(600);
 /// The maximum number of forwarded watches per user. Each is resent twice a second.
 const POLLS_MAX: usize = 16 * 1024;
 
-/// A watch takes one extra permit for every `POLL_BYTES` of its keys. This limits the bytes that
-/// are resent, which could otherwise saturate the link.
+/// A watch with long keys counts as several watches towards `POLLS_MAX`: one more for every
+/// `POLL_BYTES` of its keys. Resending many such watches could otherwise saturate the link.
 const POLL_BYTES: usize = 256;
 
 /// The permits for forwarded watches.
@@ -171,8 +171,8 @@ impl Waits for Waiting {
 /// The current upstream, and the requests that are waiting for it.
 #[derive(Default)]
 pub(crate) struct Upstream {
-    /// A random offset that is added to outgoing tokens and subtracted from incoming tokens, so
-    /// that a response meant for a previous process matches no request.
+    /// A random offset that is added to each token (request number) on the wire. After a restart, a
+    /// late response to a request from before the restart then matches no pending request.
     base: u64,
     /// The current upstream.
     id: Option<NodeId>,
@@ -184,9 +184,10 @@ pub(crate) struct Upstream {
     polls: Polls,
     /// The listings for which the upstream holds a view.
     begun: BTreeMap<u64, Begun>,
-    /// Since when writes have been pending without any result from the upstream.
+    /// The time since which writes have been waiting without any result from the upstream.
     unsettled: Option<Duration>,
-    /// When this node last had no leader. Delays up to then are not the upstream's fault.
+    /// The last time at which this node knew no leader. No upstream can make progress without a
+    /// leader, so the stuck timeout starts no earlier than this time.
     leaderless: Duration,
     /// How many consecutive upstreams were abandoned as stuck.
     stuck: u32,
@@ -209,8 +210,8 @@ impl Upstream {
         self.lookups.len()
     }
 
-    /// Returns whether to postpone a failover, which would abort the open listings. This is the
-    /// case if the only pending lookups are health probes that have not waited long.
+    /// Returns whether to postpone a failover because it would abort a listing in progress. It is
+    /// postponed if no client's lookup is waiting, and no health probe has waited for long.
     fn protects_listing(&self, now: Duration) -> bool {
         let is_recent = |it: &Waiting| it.asked.is_none_or(|asked| now < asked + STUCK_AFTER);
         !self.begun.is_empty()
@@ -232,8 +233,8 @@ impl Upstream {
         self.stuck = 0;
     }
 
-    /// Returns whether a result has been outstanding for longer than `limit`. Later pages of a
-    /// listing are ignored, because no other upstream could serve them.
+    /// Returns whether a request has waited for its result for longer than `limit`. Requests that
+    /// continue a listing are ignored, because no other upstream could serve them.
     fn is_stuck(&self, limit: Duration, now: Duration) -> bool {
         let limit = limit * 2_u32.pow(self.stuck.min(STUCK_DOUBLINGS_MAX));
         let waited = |since: Duration| now.saturating_sub(since) > limit;
@@ -249,7 +250,8 @@ impl Upstream {
             || self.lookups.values().any(|it| waits(it))
     }
 
-    /// Returns an empty read with which to probe the upstream, if a real read is taking long.
+    /// If a client's read is slow, returns an empty read to send to the upstream. A response to the
+    /// empty read shows that the upstream is not stuck, and that the client's read is expensive.
     fn probe(&mut self, now: Duration) -> Option<StoreCall> {
         let is_slow = |waiting: &Waiting| {
             waiting.may_take_long() && waiting.asked.is_some_and(|at| now >= at + PROBE_EVERY)
@@ -313,7 +315,7 @@ impl Upstream {
         handout: &Handout,
         network: &mut Network<impl Peers>,
     ) {
-        // Lookups that began before this node had a store still finish at the upstream.
+        // If this node has since obtained a store, its earlier lookups still use the upstream.
         let has_store = node.applied.store().is_some();
         if (has_store && self.lookups.is_empty() && self.begun.is_empty())
             || node.replica().is_none()
@@ -394,7 +396,8 @@ impl Upstream {
         };
         let mut learners: Vec<NodeId> = newest.learners().filter(keeps_store).collect();
         if silent || learners.is_empty() {
-            // Try all learners: one may have built a store, and its report may have been lost.
+            // Also try the learners that reported having no store. Such a learner may have built a
+            // store since, and the message that announced it may have been lost.
             learners = newest.learners().filter(|id| *id != node.id()).collect();
         }
         // Leave a disconnected or stuck upstream only if another learner is connected.
@@ -498,8 +501,8 @@ impl Upstream {
                     self.patience = (took * ANSWERS_PER_PATIENCE).min(UPSTREAM_PATIENCE_MAX);
                 }
                 if node.applied.store().is_some() {
-                    // Trust only the local store. If a peer that is ahead reported the session as
-                    // expired, writes not yet applied here would be resubmitted and run twice.
+                    // Ignore the peer, which may be ahead. If it reported the session as expired,
+                    // this node would resubmit writes that are chosen but not yet applied here.
                     return;
                 }
                 let is_opened = handout.session_opened(session, nonce, node);
@@ -513,8 +516,8 @@ impl Upstream {
             }
             StoreAnswer::Found { token, page, found } => {
                 let token = token.wrapping_sub(self.base);
-                // Responses can be duplicated or late, so accept only the awaited page. From a
-                // previous upstream accept only a final page, since no more can be fetched there.
+                // Ignore any page but the expected page. Also ignore a previous upstream's page if
+                // more pages follow, because the current upstream cannot continue that listing.
                 if !self.awaits(token, page) || !(found.ended || is_upstream) {
                     return;
                 }

@@ -31,22 +31,22 @@ use std::time::Duration;
 /// The maximum number of pending writes on one node, over all users.
 pub(crate) const WRITES_WAITING_MAX: usize = with_reserve(pools::WRITES_MAX);
 
-/// The maximum total size of pending writes. The extra 8 MiB is for small writes, which the byte
-/// pool does not count.
+/// The maximum total size of pending writes. Small writes are exempt from `pools::BYTES_MAX`, so
+/// this allows an extra 8 MiB for them.
 const WRITES_WAITING_BYTES_MAX: usize = with_reserve(pools::BYTES_MAX) + (8 << 20);
 
 /// The maximum number of pending reads: the limit for local clients, plus as many forwarded reads.
 pub(super) const READS_WAITING_MAX: usize = 2 * with_reserve(pools::READS_MAX);
 
-/// A write with a request id may be proposed only for this long after its arrival, whatever its
-/// deadline. The store remembers ids long enough to cover this period.
+/// A write with a request id must be proposed within this time of its arrival, even if its deadline
+/// is later. After that, the store might have forgotten the id, and would miss a duplicate.
 const NAMED_WRITE_PROPOSED_WITHIN: Duration = Duration::from_nanos(REQUEST_ID_PROPOSED_MAX);
 
 /// How many times the retry interval of a write may double.
 const RETRY_DOUBLINGS_MAX: u32 = 2;
 
-/// Caps the measured time for sending a large write to the leader (at 100 KB/s). The measurement
-/// can be too high, because it includes other writes on the same connection.
+/// An upper bound, equal to 100 KB/s, on the measured time to send a large write to the leader. The
+/// measurement can be too high, because it includes other writes on the same connection.
 const DELIVERY_PER_BYTE_MAX: Duration = Duration::from_micros(10);
 
 /// The key that a node without a store reads as its health probe. The key need not exist.
@@ -57,7 +57,8 @@ pub(crate) struct WaitingWrite {
     pub(crate) write: Write,
     arrived: Duration,
     pub(super) demand: Demand,
-    /// When the write entered the window, reset when a leader is elected. `None` while it is held.
+    /// When the write entered the write window, or `None` while it is held. After an election, this
+    /// is set to the time of the election.
     entered: Option<Duration>,
     /// The write's sequence number, once a session is open.
     pub(crate) sequence: Option<u64>,
@@ -92,7 +93,8 @@ impl WaitingWrite {
         let doublings = if planted!(ForwardedTwiceAtOnce) { 0 } else { doublings };
         let waited = now.saturating_sub(tried);
         self.delivery = self.delivery.filter(|(of, _)| *of == tried);
-        // During the first tick, the write may not have reached the connection yet.
+        // The send queue is empty, so the write has been delivered. This does not hold during the
+        // first tick, when the write may not even have been queued yet.
         if self.demand.bytes >= BULK_BYTES && waited > TICK {
             let most = DELIVERY_PER_BYTE_MAX * self.demand.bytes as u32;
             self.delivery.get_or_insert((tried, waited.min(most)));
@@ -156,8 +158,8 @@ struct QueuedWrite {
 /// The pending reads and writes.
 #[derive(Default)]
 pub(crate) struct Requests {
-    /// The counter for request tokens. It starts at a random value, so that a late response meant
-    /// for a previous process matches no request.
+    /// The counter for *tokens*, which identify requests. It starts at a random value, so that a
+    /// late response to a request from before a restart matches no new request.
     next_token: u64,
     pub(crate) writes: Table<WaitingWrite>,
     write_bytes: usize,
@@ -235,15 +237,16 @@ impl Requests {
         self.window.waits_for_history = waits;
     }
 
-    /// Sets whether expensive writes must wait for a cooldown to end.
+    /// Sets whether expensive writes are delayed because the store has just applied such a write.
     pub(crate) fn rest(&mut self, rests: bool) {
         self.window.rests = rests;
     }
 
-    /// Returns whether to start a linearizable read in order to unblock the held writes.
+    /// Returns whether to start a linearizable read in order to free capacity in the write window.
     ///
-    /// A write that timed out still counts against the window, because the stores may yet have to
-    /// apply it. It stops counting when the read completes, which shows that a store has caught up.
+    /// A write that timed out still occupies the window, because it may be waiting in the log to be
+    /// applied. A linearizable read completes only after a store has caught up with the log. The
+    /// capacity of such writes can then be released.
     pub(crate) fn begin_clearing(&mut self) -> bool {
         !self.held.is_empty() && self.window.begin_clearing()
     }
@@ -315,9 +318,11 @@ impl Requests {
         None
     }
 
-    /// Removes a write that has completed or timed out, and adapts the window to its latency.
-    /// The latency of an expensive write is not typical, and is used only for leader placement. The
-    /// caller must reply.
+    /// Removes a write that has completed or timed out. The caller must reply to the client.
+    ///
+    /// The write's latency is used to resize the write window, unless the write is so expensive
+    /// that its latency is untypical. Every latency is recorded for deciding which node should
+    /// lead.
     pub(super) fn end_write(&mut self, token: u64, now: Duration) -> Option<WaitingWrite> {
         let waiting = self.writes.get(&token)?;
         if let Some(entered) = waiting.entered.filter(|_| waiting.handed_out > 0) {
@@ -409,8 +414,9 @@ impl Requests {
         self.writes.values().any(|waiting| waiting.handed_out > 0)
     }
 
-    /// Removes all writes submitted under the current session. The caller must reply to them. Keeps
-    /// writes from earlier sessions, which were never executed (see [`Requests::unnumber`]).
+    /// Removes all writes that were submitted under the current session. The caller must reply to
+    /// them. A write that was submitted only under an earlier session stays pending, because it is
+    /// known not to have been executed (see [`Requests::unnumber`]).
     pub(super) fn take_handed_out(&mut self) -> Vec<WaitingWrite> {
         let is_out = |waiting: &WaitingWrite| waiting.handed_out > 0 && waiting.sequence.is_some();
         let tokens = self.writes.tokens(is_out);
@@ -543,11 +549,12 @@ impl Requests {
         self.writes.tokens(is_due)
     }
 
-    /// Returns the writes that are not in flight or appear to be lost. A write appears lost after
-    /// `patience`, which doubles with each attempt. If `patience` is `None`, no write appears lost.
+    /// Returns the writes that are not in flight or appear to be lost. A write appears lost if it
+    /// has had no result for the time `patience`, which doubles with each attempt. If `patience` is
+    /// `None`, no write appears lost.
     ///
-    /// If a large write took time `t` to reach the leader, it is given at least `t * (1 + copies)`.
-    /// The leader must send it on to `copies` nodes, and each of those transfers may also take `t`.
+    /// A large write that took the time `t` to reach the leader may wait for `t * (1 + copies)`.
+    /// The leader must forward it to `copies` nodes, and each of those transfers may also take `t`.
     pub(super) fn lost_writes(
         &mut self,
         patience: Option<Duration>,
@@ -574,8 +581,8 @@ impl Requests {
         self.read_groups.iter().filter(|(_, g)| is_due(g)).map(|(token, _)| *token).collect()
     }
 
-    /// Records that a leader is known, so that all writes are subject to normal retries again. Also
-    /// restarts the latency measurements, because time without a leader is not a sign of load.
+    /// Records that a leader was elected. Writes that waited for the election may now be retried.
+    /// Also restarts the latency measurements, so that the wait is not mistaken for overload.
     pub(crate) fn elected(&mut self, now: Duration) {
         self.window.forget_latency();
         for (_, waiting) in self.writes.rows_mut() {

@@ -15,9 +15,9 @@ use std::time::Duration;
 /// Sets the metrics that describe the node's present state.
 pub(crate) struct Gauges {
     metrics: Arc<Metrics>,
-    /// The name and metrics of each other member, in the same order as in the status. This is
-    /// `None` until the members are known. In the meantime, the exported metrics list the peers
-    /// from the settings.
+    /// The name and metrics of each other member, in the order of `NodeStatus::members`. This is
+    /// `None` until the node has learned the membership. Until then, the per-peer metrics are
+    /// exported for the peers listed in the node's settings.
     peers: Option<Vec<(String, OnePeer)>>,
 }
 
@@ -89,7 +89,8 @@ impl Gauges {
         if status.members.is_empty() {
             return;
         }
-        // Nodes without a role have no links to one another.
+        // Two members that both have no role (proposer, acceptor or learner) do not connect to each
+        // other, so export no metrics for such a peer.
         let is_linked = |member: &&MemberStatus| {
             member.id != status.id && !(status.roles.is_empty() && member.roles.is_empty())
         };

@@ -7,8 +7,8 @@
 #[cfg(target_os = "linux")]
 const GENTLE_NICE: i32 = 10;
 
-/// Runs `work` on a new low-priority thread. A thread from a pool cannot be used, because it could
-/// not restore its normal priority afterwards.
+/// Runs `work` on a new low-priority thread. A pooled thread is unsuitable, because an unprivileged
+/// thread cannot raise its priority again after lowering it.
 pub(crate) fn spawn_gently(name: &str, work: impl FnOnce() + Send + 'static) {
     let gently = move || {
         // On Linux, `nice` affects only the calling thread.
@@ -16,6 +16,7 @@ pub(crate) fn spawn_gently(name: &str, work: impl FnOnce() + Send + 'static) {
         let _refused = rustix::process::nice(GENTLE_NICE);
         work();
     };
-    // If the thread cannot be spawned, `work` is dropped together with its client's reply callback.
+    // If the thread cannot be spawned, `work` is dropped without running, and so is the reply
+    // callback that it owns. The client's request then fails or times out.
     let _thread = std::thread::Builder::new().name(name.into()).spawn(gently);
 }

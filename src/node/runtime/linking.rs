@@ -1,10 +1,11 @@
-//! Keeps the transport's list of peers in sync with the nodes that the driver wants to be connected
-//! to.
+//! Keeps the transport's list of peers up to date. The *driver* (the node's event loop) decides
+//! which members to connect to, and this module passes each change on to the transport.
 //!
-//! While a node is down, all members that it knows may be replaced. Normally the node learns of the
-//! new members when they dial it. A node that accepts no incoming connections cannot be dialled, so
-//! it also connects to the nodes in a list provided by the controller (`paxos-ctl`). Being on that
-//! list gives a node no role and no vote.
+//! There is a second source of peers, for a node that was down while all other members were
+//! replaced. Normally the new members dial such a node, and it learns about them that way. This
+//! does not work if the node accepts no incoming connections. It therefore also connects to the
+//! nodes in a list that the controller (`paxos-ctl`) provides. The list only causes connections; it
+//! does not give the listed nodes a role or a vote.
 
 use crate::node::members::contacts::Contacts;
 use crate::transport::peers::{PeerAddress, Peers};
@@ -26,7 +27,8 @@ pub(crate) fn keep_links(
     let first = contacts.borrow_and_update().links.clone();
     let mut known = if first.is_empty() { hints } else { first };
     links.set_members(known.clone());
-    // Remember former members, because an outdated controller list may still contain removed nodes.
+    // The IDs of all current and former members. These are ignored in the controller's list, so
+    // that an outdated list cannot make this node reconnect to a removed member.
     let mut ever_known: BTreeSet<_> = known.iter().map(|peer| peer.id).collect();
     let mut named: Vec<PeerAddress> = Vec::new();
     async move {
@@ -40,8 +42,9 @@ pub(crate) fn keep_links(
                     let Ok(()) = changed else { return };
                     known.clone_from(&contacts.borrow_and_update().links);
                     ever_known.extend(known.iter().map(|peer| peer.id));
-                    // These peers from the controller's list are now known to the driver. Report
-                    // their connections again, because the driver did not track them before.
+                    // A peer from the controller's list may just have become a known member. The
+                    // driver ignored that peer's connection until now, so report the connection's
+                    // state to the driver again.
                     for peer in named.extract_if(.., |peer| ever_known.contains(&peer.id)) {
                         links.report_link(peer.id);
                     }

@@ -1,9 +1,13 @@
 //! Initializes a new log from the *genesis* file, which holds the cluster's id and first
 //! configuration. The genesis is durably appended to the log, and then the file is deleted.
 //!
-//! A node whose log has no genesis does not take part in any cluster. Once a log has a genesis, no
-//! file can replace it. A file for the same cluster is a leftover from a crash before the deletion,
-//! and is removed. A file for a different cluster is reported as an error.
+//! A node whose log has no genesis does not take part in any cluster. The genesis in a log is never
+//! replaced. If the node finds a genesis file although its log already has a genesis, there are two
+//! cases:
+//!
+//! * The file is for the same cluster. The node crashed before it could delete the file, and
+//!   deletes it now.
+//! * The file is for a different cluster. This is reported as an error.
 
 use super::restored::first_snapshot;
 use crate::advice::Advise;
@@ -83,15 +87,15 @@ pub enum FoundingError {
         /// What is wrong with the file.
         source: RecoveryFileError,
     },
-    /// The unsafe recovery does not fit this log.
+    /// The recovery file, which forces a recovery from quorum loss, cannot be applied to this log.
     #[error("{path} was not applied, and the log is unchanged: {source}; {}", self.hint())]
     UnsafeRecovery {
         /// The recovery file.
         path: PathBuf,
-        /// Why the recovery does not fit.
+        /// Why the recovery cannot be applied.
         source: UnsafeRecoveryError,
     },
-    /// The backup that the cluster is formed from cannot be restored.
+    /// The new cluster should start with the data of a backup, but the backup cannot be restored.
     #[error("the node cannot begin with the backup that its genesis names: {0}")]
     Backup(SnapshotError),
     /// The disk did not sync the initial or recovery records in time.
@@ -128,8 +132,9 @@ impl Advise for FoundingError {
 }
 
 impl FoundingError {
-    /// Returns the code with which the process exits. [`Code::BadSettings`] and `Code::Corrupt`
-    /// need an operator. After any other code the process is restarted.
+    /// Returns the code with which the process exits. After [`Code::BadSettings`] or
+    /// `Code::Corrupt`, the node stays down until an operator fixes the problem. After any other
+    /// code, the node is restarted automatically.
     pub(crate) fn failure_code(&self) -> Code {
         match self {
             FoundingError::Io { source, .. }
@@ -170,8 +175,9 @@ pub fn found(
             found: genesis.cluster.to_string(),
         });
     }
-    // A crash may have left the `Genesis` record without the `Installed` record, so check each
-    // separately.
+    // A restore appends two records: `Genesis`, and `Installed` for the backup's snapshot. An
+    // earlier attempt may have crashed between the two, so check separately whether each is still
+    // needed.
     let snapshot = first_snapshot(data_dir, me, &file, revision, recovered.chosen, disk)?;
     let genesis = recovered
         .genesis

@@ -1,10 +1,12 @@
 //! The queue of chosen slots that have not been applied to the store yet.
 //!
-//! The driver does a limited amount of work in each *turn* (iteration of the event loop), so that
-//! it stays responsive to its peers. A single large slot is applied on another thread, to a
-//! copy-on-write fork of the store. The driver keeps using the old store, and switches to the fork
-//! when the slot is done. Readers therefore never see a partly applied slot, and a large slot never
-//! delays heartbeats or votes.
+//! The node's event loop does only a limited amount of work in each iteration, called a *turn*, so
+//! that it stays responsive to its peers.
+//!
+//! A slot is *large* if applying it takes several milliseconds or more. Another thread applies such
+//! a slot to a copy-on-write fork of the store. The event loop keeps using the old store, and
+//! switches to the fork when the slot is done. Readers therefore never see a partly applied slot,
+//! and a large slot never delays heartbeats or votes.
 
 use super::world::{AppliedSlot, SlotTask};
 use crate::disk::engine::MemoryEngine;
@@ -25,8 +27,9 @@ pub const TURN_WORK_MAX: u64 = 16 * 1024;
 /// When the backlog reaches this many bytes, the node stops accepting values from its peers.
 const BYTES_MAX: usize = 32 << 20;
 
-/// The upper bound on the backlog's size. It can grow past `BYTES_MAX`, because entries that the
-/// node has already voted for, or received in the current turn, may still be chosen.
+/// The size that the backlog is never expected to exceed. It is larger than `BYTES_MAX` because the
+/// backlog can keep growing after the node stops accepting values. Entries that the node has
+/// already voted for, or has received in the current turn, may still be chosen.
 const BYTES_BOUND: usize = 32 * BYTES_MAX;
 
 /// Work for another thread.
@@ -37,7 +40,7 @@ pub(crate) type Task = Box<dyn FnOnce() + Send>;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pacing {
     pub(crate) turn_work_max: u64,
-    /// Each slot whose number is a multiple of this counts as large.
+    /// If this is `Some(n)`, every `n`th slot is treated as large, regardless of its cost.
     pub(crate) large_every: Option<u64>,
 }
 
@@ -119,7 +122,8 @@ impl Backlog {
     }
 }
 
-/// The next slot, decoded. A large slot has also been applied already, to a fork of the store.
+/// The decoded contents of the next slot to apply. For a large slot, `applied` also holds the fork
+/// of the store to which the slot has already been applied, and the outcome.
 pub(crate) struct Prepared {
     /// Boxed because it is moved several times.
     pub(super) contents: Box<Contents>,

@@ -12,16 +12,17 @@ use std::time::Duration;
 /// The election timeout spans at least this many round trips.
 const ROUND_TRIPS_PER_ELECTION: u32 = 10;
 
-/// The election timeout spans at least this many round trips to a quorum, measured without load.
-/// The request timeout is half the election timeout, so it spans at least two such round trips.
+/// The election timeout is at least this many times the *distance* to a quorum, which is the
+/// round-trip time on an idle network. The request timeout is half the election timeout, so it is
+/// at least twice the distance.
 const DISTANCES_PER_ELECTION: u32 = 4;
 
 /// A disk counts as hung when it has made no progress for an election timeout plus this many
 /// typical syncs.
 const SYNCS_UNTIL_HUNG: u32 = 2;
 
-/// The minimum election timeout in ticks, so that the timeouts derived from it are still whole
-/// ticks.
+/// The minimum election timeout in ticks. Other timeouts are fractions of the election timeout, and
+/// must not be rounded down to zero ticks.
 const ELECTION_TICKS_MIN: u32 = 10;
 
 /// A sample is capped at this many times the mean.
@@ -43,8 +44,10 @@ pub struct Smoothed {
 }
 
 impl Smoothed {
-    /// Adds a sample, capped at a few times the mean. The cap is needed because a paused peer
-    /// acknowledges old heartbeats seconds later, even on a fast network. If the network really has
+    /// Adds a sample, capped at a few times the mean.
+    ///
+    /// The cap filters out outliers. For example, a peer whose process was paused acknowledges old
+    /// heartbeats seconds later, which says nothing about the network. If the network really has
     /// become slower, the mean still adapts within about a second.
     pub fn add(&mut self, sample: Duration) {
         let sample = sample.min((self.mean * OUTLIER_MEANS).max(OUTLIER_FLOOR));
@@ -66,8 +69,9 @@ impl Smoothed {
     /// Raises this round-trip estimate, if necessary, so that the election timeout is at least
     /// `DISTANCES_PER_ELECTION * distance`. `distance` is the round-trip time to a quorum.
     ///
-    /// A follower sends no heartbeats, so its own estimate may be too low. Its campaigns would then
-    /// time out before the responses could arrive.
+    /// Round trips are mainly measured with heartbeats, which only the leader sends. A follower's
+    /// estimate may therefore be too low. If that follower started an election, it would time out
+    /// before the responses could arrive.
     pub(super) fn at_distance(self, distance: Duration) -> Smoothed {
         let least = distance * DISTANCES_PER_ELECTION / ROUND_TRIPS_PER_ELECTION;
         if self.bound() < least { Smoothed::steady(least) } else { self }
@@ -78,8 +82,8 @@ impl Smoothed {
         (self.samples > 0).then_some(self.mean)
     }
 
-    /// Returns an upper bound for most samples: RFC 6298's retransmission timeout, without its
-    /// minimum.
+    /// Returns a delay that most samples stay below: the mean plus four deviations. This is the
+    /// retransmission timeout of RFC 6298, without the RFC's minimum of one second.
     pub fn bound(&self) -> Duration {
         self.mean + self.deviation * 4
     }
@@ -97,13 +101,16 @@ pub struct Measured {
     pub sync: Smoothed,
 }
 
-/// Computes the protocol timeouts from the measurements. Sync times are ignored, because a slow
-/// disk triggers none of these timeouts. Heartbeats never wait for a disk, and a candidate keeps
-/// waiting for a promise as long as the acceptor responds.
+/// Computes the protocol timeouts from the measurements.
 ///
-/// The heartbeat interval comes from the settings, not from measurements. Each follower derives its
-/// election timeout from the intervals that it has seen. If the leader slowed its heartbeats to
-/// suit a slow link, the followers on fast links would time out.
+/// Sync times are ignored, because a slow disk cannot make any of these timeouts expire. Heartbeats
+/// never wait for a disk. A promise does, but a candidate keeps waiting for it as long as the
+/// acceptor still responds to messages.
+///
+/// The heartbeat interval is taken from the settings, and does not adapt. Each follower derives its
+/// election timeout from the heartbeat intervals that it has seen. If the leader lengthened the
+/// interval because of one slow link, the other followers would still expect the short interval,
+/// and would time out.
 pub fn timing(timeouts: &Timeouts, measured: &Measured) -> Timing {
     let Timeouts { election, heartbeat, request } = timeouts;
     let election = ticks(silence(measured).clamp(election.min, election.max));

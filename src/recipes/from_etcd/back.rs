@@ -1,8 +1,9 @@
 //! `export --to-etcd`: copies the cluster's keys into an empty etcd.
 //!
-//! etcd cannot store a key with a given revision, so every key gets a new one. If a new revision
-//! equalled one that a client remembers, a stale compare-and-swap could succeed. etcd must
-//! therefore have reached the cluster's revision before the first key is written.
+//! The keys cannot keep their revisions, because etcd assigns a new revision to every write. A
+//! client may still remember an outdated revision of a key from this cluster. If etcd happened to
+//! give the key that same revision, the client's compare-and-swap would wrongly succeed. The export
+//! therefore starts only if etcd's revision is at least as high as the cluster's.
 
 use super::source::{Source, unread};
 use crate::etcd::messages::{Done, PutRequest, RequestOp, TxnRequest};
@@ -21,8 +22,9 @@ use bytes::Bytes;
 /// written in a transaction of its own.
 const BATCH_BYTES: usize = 512 << 10;
 
-/// If etcd's revision is too low, the error suggests raising it to the cluster's revision plus this
-/// margin. The margin covers writes that the cluster accepts before the user retries.
+/// If etcd's revision is too low, the error message tells the user to raise it to the cluster's
+/// revision plus this margin. The margin is needed because the cluster's revision may keep growing
+/// until the user repeats the export.
 const REVISION_MARGIN: u64 = 1_000_000_000;
 
 /// Returns the command that deletes the exported range in etcd.
@@ -90,13 +92,15 @@ fn batches(items: impl Iterator<Item = Item>) -> Vec<TxnRequest> {
     batches
 }
 
-/// Copies the keys as of `revision` to etcd. Skips keys that have a lease, and returns their names.
+/// Copies the keys and values as of `revision` to etcd. Keys that have a lease are not copied.
+/// Returns the skipped keys.
 async fn copy(cluster: &impl Ask, etcd: &Source<'_>, revision: u64) -> Result<Vec<Bytes>, Failure> {
     let keys = KeyRange::Prefix(etcd.plan.prefix.clone());
     let (mut pages, mut leased) =
         (Pages::new(keys, (revision > 0).then_some(revision)), Vec::new());
     while let Some(items) = pages.next(cluster).await? {
-        // Copy the names, so that they do not keep the whole page in memory.
+        // Each key shares the buffer of its page. Copy the skipped keys, so that keeping them does
+        // not keep the whole page in memory.
         let left_out = items.iter().filter(|item| item.lease.is_some());
         leased.extend(left_out.map(|item| Bytes::copy_from_slice(&item.key)));
         for batch in batches(items.into_iter().filter(|item| item.lease.is_none())) {
@@ -110,8 +114,8 @@ async fn copy(cluster: &impl Ask, etcd: &Source<'_>, revision: u64) -> Result<Ve
     Ok(leased)
 }
 
-/// Compares the current keys of both stores, which reveals a writer on either side. Returns the
-/// number of keys and etcd's revision.
+/// Checks that the cluster and etcd now hold the same keys and values. A difference means that a
+/// client wrote to one of them during the export. Returns the number of keys and etcd's revision.
 async fn compare(
     cluster: &impl Ask,
     etcd: &Source<'_>,
@@ -168,7 +172,8 @@ async fn check_unchanged(
 
 pub(crate) async fn export(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answer, Failure> {
     let etcd = Source::open(cluster, plan).await?;
-    // Report a missing permission now, while nothing has been written.
+    // The count is not used. The request checks that the user may read the keys, before anything is
+    // written to etcd.
     super::count_keys(cluster, KeyRange::Prefix(plan.prefix.clone())).await?;
     let revision = txn(cluster, Txn::default()).await?.revision;
     check_target(&etcd, revision).await?;

@@ -20,7 +20,8 @@ pub enum Revocation {
     Serial(CaRole, u64),
     /// Certificates with this key id.
     KeyId(String),
-    /// A key, by its SHA-256 fingerprint (`SHA256:…`), alone or in any certificate.
+    /// The key with this SHA-256 fingerprint (`SHA256:…`). This revokes the plain key and every
+    /// certificate that contains the key.
     Fingerprint(String),
 }
 
@@ -77,9 +78,10 @@ impl Bundle {
         Bundle { epoch, cluster, cluster_id, ca_keys, revocations }
     }
 
-    /// Converts the `bundle` that was parsed from `signed`. Like version 0.4, rejects a bundle that
-    /// contains a name revocation. Silently dropping that revocation would make the caller accept
-    /// revoked certificates.
+    /// Converts `bundle` to the version 0.4 type. `signed` is the text from which it was parsed.
+    ///
+    /// Fails if the bundle contains a name revocation, as the parser of version 0.4 did. Silently
+    /// dropping that revocation would make the caller accept revoked certificates.
     fn from_parsed(bundle: current::Bundle, signed: &str) -> Result<Bundle, BundleError> {
         match signed.lines().position(|line| line.starts_with("revoked name ")) {
             Some(index) => {
@@ -161,8 +163,7 @@ impl Trust {
         Trust::from_bundle(bundle.into_current(), people)
     }
 
-    /// Returns the trust bundle. Name revocations are omitted from the result, but remain in
-    /// effect.
+    /// Returns the trust bundle without its name revocations. This `Trust` still enforces them.
     pub fn bundle(&self) -> &Bundle {
         let convert = || Box::new(Bundle::without_names(self.trust_bundle().clone()));
         self.released_bundle.get_or_init(convert)

@@ -3,9 +3,14 @@
 //! Early releases of etcd's Go client 3.5 send `#initially=[…]` as the authority, and other gRPC
 //! libraries send the path of a Unix socket. etcd ignores the header, but the h2 crate resets the
 //! stream. This filter therefore replaces every character of the authority with `x` before h2 sees
-//! it. Only a literal authority needs this, that is, one that is sent as a string and not as an
-//! HPACK table index. The length must not change, because both peers use it to compute the size of
-//! their HPACK dynamic table (RFC 7541 §4.1).
+//! it.
+//!
+//! HTTP/2 compresses headers with HPACK. A header is sent either as a *literal* string, or as an
+//! index into a table of earlier headers. Only literals have to be rewritten, because an index
+//! refers to a literal that was already rewritten.
+//!
+//! The replacement must be as long as the original. Client and server each compute the table's size
+//! from the lengths of its entries, and must get the same result (RFC 7541 §4.1).
 
 use bytes::{Buf, BufMut, BytesMut};
 use std::io;
@@ -27,17 +32,19 @@ const FRAME_BYTES_MAX: usize = 16 << 10;
 /// The index of `:authority` in the HPACK static table.
 const AUTHORITY: usize = 1;
 
-/// How many Huffman codes have 1, 2, 3… bits (RFC 7541 Appendix B). HPACK's Huffman code is
-/// canonical, so these counts are enough to find where each symbol ends.
+/// Element `i` is the number of HPACK Huffman codes that are `i + 1` bits long (RFC 7541 Appendix
+/// B). The code is *canonical*: codes of the same length are consecutive numbers. These counts are
+/// therefore enough to find where each code ends in a string.
 const CODES_BY_LENGTH: [u64; 30] = [
     0, 0, 0, 0, 10, 26, 32, 6, 0, 5, 3, 2, 6, 2, 3, 0, 0, 0, 3, 8, 13, 26, 29, 12, 4, 15, 19, 29,
     0, 4,
 ];
 
 fn huffman_length(coded: &[u8]) -> usize {
-    // Count the symbols without decoding them. Codes of the same length are consecutive numbers.
-    // `beyond` is the value of the current symbol's bits so far, minus the first code of that
-    // length. The symbol is complete if `beyond` is less than the number of such codes.
+    // Count the symbols without decoding them. Suppose that `n` bits of the current symbol have
+    // been read. `beyond` is then the value of those bits minus the smallest `n`-bit code. If
+    // `beyond` is less than the number of `n`-bit codes, the bits form a complete code. Otherwise
+    // they are the start of a longer code.
     let (mut symbols, mut bits, mut beyond) = (0, 0, 0);
     for bit in coded.iter().flat_map(|byte| (0..8).rev().map(move |at| byte >> at & 1)) {
         beyond = 2 * beyond + u64::from(bit);

@@ -25,8 +25,8 @@ use tokio::sync::mpsc;
 const GRPC_BYTES_MAX: usize = 2 << 20;
 const JSON_BYTES_MAX: usize = 3 << 20;
 
-/// The lower size limit for two kinds of request: those that need no login, and those on a stream.
-/// A request on a stream contains at most two keys, so it is always small.
+/// A stricter maximum size, which applies to requests that need no login and to requests on a
+/// stream. It is enough for the latter because a request on a stream contains at most two keys.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
 /// How long a client may take to send the body of a unary request.
@@ -35,8 +35,9 @@ const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The chunk size for large responses. Chunks allow memory to be freed as the client reads.
 const PIECE_BYTES_MAX: usize = 1 << 20;
 
-/// The capacity of a stream's response queue. The queue should never fill up, because the stream's
-/// memory limit stops the producer before the queue is half full.
+/// The maximum number of messages in a stream's response queue. The queue should never fill up.
+/// Each queued message counts towards the stream's memory limit, and that limit blocks the sender
+/// before the queue is half full.
 const QUEUED_MAX: usize = 2 * STREAM_BYTES / PIECE_BYTES;
 
 /// The memory guaranteed to a lease keep-alive stream, regardless of what other streams use. It is
@@ -73,7 +74,9 @@ impl Input {
         self.charge.account()
     }
 
-    /// Takes over the request's memory charge, for work that outlives the call.
+    /// Returns the `Charge` that accounts for the request's memory. The memory then stays charged
+    /// until the caller drops the result, which is needed for work that continues after the call
+    /// has ended.
     pub(super) fn take_charge(&mut self) -> Charge {
         let nothing = self.account().charge(0);
         std::mem::replace(&mut self.charge, nothing)
@@ -151,8 +154,9 @@ pub(super) struct Sink {
 }
 
 impl Sink {
-    /// Creates a sink and the receiver of its queue. With `is_urgent`, the stream gets a memory
-    /// reserve, so that unread responses on other streams cannot block it.
+    /// Creates a sink and the receiver of its queue. The stream shares the memory account `within`
+    /// with other streams. If `is_urgent` is set, it can always use `URGENT_BYTES`, even if unread
+    /// responses on the other streams have exhausted that account.
     pub(super) fn new(
         format: Format,
         within: &Arc<Account>,
@@ -241,8 +245,8 @@ impl Answer {
         Answer::page(status.http(), body.to_string())
     }
 
-    /// Builds a streaming response. For JSON it waits for the first message, which determines the
-    /// HTTP status.
+    /// Builds a streaming response. For JSON, this first waits for the stream's first message or
+    /// error, because an immediate error must be reported in the HTTP status.
     pub(super) async fn stream(
         format: Format,
         mut queued: mpsc::Receiver<Queued>,

@@ -51,10 +51,12 @@ impl Etcd {
         self.run(Arc::new(txn), Consistency::Linearizable).await.map_err(refusal)
     }
 
-    /// Joins the queue of a lock or election, and waits to become first.
+    /// Adds the client to the queue of a lock or election, and waits until the client is first in
+    /// the queue.
     ///
-    /// If the client cancels, the call's memory `charge` is held until its queue entry has been
-    /// removed. The memory limit therefore also bounds the number of entries that await removal.
+    /// If the client cancels the call, a background task removes the client's queue entry. That
+    /// task keeps `charge`, so the call counts towards the memory limit until the entry is gone. A
+    /// client that cancels many calls therefore cannot create an unlimited number of such tasks.
     async fn contend(
         &self,
         Contend { name, mut lease, value }: Contend,
@@ -107,7 +109,8 @@ impl Etcd {
     ) -> Result<CampaignResponse, Status> {
         let value = request.value.clone();
         let leader = self.contend(request, charge).await?;
-        // If the candidate was already in the queue, its key may still hold an older value.
+        // If the candidate was already in the queue from an earlier call, its key still holds the
+        // value from that call. Update the value if it differs.
         let differs =
             Compare { relation: Relation::NotEqual, ..Compare::value(&leader.key, &value) };
         let put = Op::put_with(&leader.key, value, Attach::Keep);

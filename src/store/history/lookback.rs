@@ -89,22 +89,24 @@ pub struct Changes {
     pub first: u64,
     /// The age of the oldest retained change.
     pub first_age_millis: u64,
-    /// The number of bytes by which the history can grow before the start of this page is
-    /// compacted.
+    /// How many more bytes of history can be written before the history's memory limit forces a
+    /// compaction that removes the first change of this page.
     pub room: u64,
-    /// The number of bytes by which history and data together can grow before the start of this
-    /// page is compacted. Both share the store's memory, so new data can also force a compaction.
+    /// Like `room`, but for the memory limit of the whole store. Both new history and new data
+    /// count towards that limit, so new data can also force a compaction.
     pub store_room: u64,
 }
 
-/// Values that the responding node supplies, because they are not part of the store.
+/// The inputs to a history query that are not part of the replicated store. The node that serves
+/// the query supplies them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Present {
-    /// The current replicated time, extrapolated with the node's clock.
+    /// The current cluster time: the latest timestamp in the log, plus the time that has passed
+    /// since then on this node's clock.
     pub(crate) time: ClusterTime,
     /// The memory limit of the history.
     pub(crate) bytes_max: u64,
-    /// The part of the store's memory limit that data does not use.
+    /// The store's memory limit, minus the memory that the current data uses.
     pub(crate) free_bytes: u64,
     /// The storage engine's memory overhead per row.
     pub(crate) row_overhead: u64,

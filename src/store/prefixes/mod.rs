@@ -1,7 +1,8 @@
 //! Tracks the total size of the keys and values under each prefix that has a quota.
 //!
-//! Each node takes the prefixes from its own settings. The totals may therefore differ between
-//! nodes, and must never affect the outcome of a log entry.
+//! Each node takes the prefixes from its own settings, so different nodes may track different
+//! totals. Applying a log entry must give the same result on every node, and therefore must never
+//! depend on these totals.
 
 use super::engine::{ReadEngine, Row, Space};
 use super::rows::split_key_value;
@@ -10,16 +11,18 @@ use std::iter::successors;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The number of rows scanned in one step, which takes about a millisecond.
+/// The total for a new prefix is computed by an *initial scan* of its keys, which runs in steps.
+/// This is the number of rows per step, which take about a millisecond.
 const STEP_ROWS: usize = 16 * 1024;
 
-/// Returns the size that a row counts against a quota: its key plus its value.
+/// Returns how many bytes a row counts towards a quota: the length of its key plus the length of
+/// its value.
 pub(super) fn size(key: &[u8], row: &[u8]) -> u64 {
     (key.len() + split_key_value(row).1.len()) as u64
 }
 
-/// A sorted list of prefixes. Each is stored with the index of its closest enclosing prefix, if
-/// there is one. For example, `app/logs/` points to `app/`.
+/// A sorted list of prefixes. Each entry also holds the index of the longest other prefix that it
+/// starts with, if there is one. For example, the entry for `app/logs/` holds the index of `app/`.
 #[derive(Debug, Default)]
 pub(crate) struct Prefixes(Vec<(Vec<u8>, Option<usize>)>);
 
@@ -58,7 +61,7 @@ struct Total {
 pub(crate) struct PrefixTotals {
     prefixes: Arc<Prefixes>,
     totals: Vec<Total>,
-    /// The totals before this index are complete.
+    /// The initial scan has finished for all elements of `totals` before this index.
     complete: usize,
 }
 

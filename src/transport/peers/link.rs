@@ -5,14 +5,17 @@
 //! dialled on demand, and its chunks stay queued during the dial.
 //!
 //! **Detecting a dead peer.** When a process dies, the kernel closes its connections and refuses
-//! new ones. A broken link is therefore redialled immediately, and a refused connection is
-//! reported, so that the cluster can elect a new leader without waiting for a timeout. The kernel
-//! may close the listening socket slightly later than the connections, so a dial that fails in
-//! another way is retried on the schedule in [`PROBES`].
+//! new connections to its port. A broken link is therefore redialled immediately. If the connection
+//! is refused, this task tells the node's event loop that the peer is dead. The cluster can then
+//! elect a new leader without waiting for a timeout.
 //!
-//! A peer that cannot be dialled can *offer* to open the TCP connection itself, which is a
-//! *call-back*. If the broken link was a call-back, a refused connection proves nothing, because
-//! the peer was never reached at its own address.
+//! The kernel may close the listening socket slightly later than the connections. A dial in between
+//! fails without being refused, which is inconclusive. Such a dial is repeated on the schedule in
+//! [`PROBES`].
+//!
+//! A peer that cannot be dialled can *offer* to open the TCP connection itself. Such a connection
+//! is a *call-back*. If the broken link was a call-back, a refused dial does not show that the peer
+//! has died, because the peer's address may never have been reachable from this node.
 
 use super::PeerAddress;
 use super::call_back::{Caller, Ways};
@@ -52,13 +55,16 @@ const STEADY: Duration = Duration::from_secs(5);
 /// Backoff applies once this many consecutive links have broken before becoming stable.
 const UNSTEADY_MAX: u32 = 3;
 
-/// The watchdog limit for one step of a link's task. It is longer than the timeouts of a dial and
-/// the hello exchange combined. It is shorter than the write timeout, so that a peer that stops
-/// reading is reported before its link is closed.
+/// The watchdog reports a link's task as stalled if one operation takes longer than this.
+///
+/// The limit exceeds the timeouts of a dial and the hello exchange combined, so a slow dial is not
+/// reported. It is shorter than the write timeout, so the watchdog reports a peer that stops
+/// reading before that timeout closes the link.
 const LINK_TURN_MAX: Duration = Duration::from_secs(15);
 
-/// The minimum interval between call-back offers on a link. It coalesces the updates when many
-/// links come up at once.
+/// The minimum interval between call-back offers on a link. An offer lists the peers that this node
+/// has dialled, so it changes whenever such a link comes up. The pause combines many changes into
+/// one message.
 const OFFER_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns the watchdog settings for a link's task.
@@ -81,11 +87,13 @@ pub(crate) struct LinkTask {
     pub(crate) peer: NodeId,
     pub(crate) lane: Lane,
     pub(crate) address: watch::Receiver<PeerAddress>,
-    /// Two addresses from when the last link was opened: the peer's configured address, and the
-    /// address that was actually dialled.
+    /// The peer's configured address at the time when the last link was opened, and the address
+    /// that this link actually used. They differ if the peer was found at another address.
     pub(crate) last: Option<(String, String)>,
-    /// An open link that the next dial returns instead of connecting. It is set when the current
-    /// link turns out to lead to a cloned machine, and the real peer has been reached.
+    /// A link that is already open, and that `open` returns next instead of dialling.
+    ///
+    /// This is set if the current link turns out to lead to a copy of the peer, such as a cloned
+    /// virtual machine. The replacement is a link to the real peer.
     pub(super) replacement: Option<OpenLink>,
     pub(super) outbox: Arc<Outbox>,
     /// Triggers an immediate redial when another connection shows that the peer is alive.
@@ -157,7 +165,8 @@ impl LinkTask {
                     failure.text
                 }
             };
-            // The next transfer may be hours away, so do not keep a connection open for it.
+            // Close the replacement link, if one was opened. The next snapshot transfer may be
+            // hours away, so the link would only sit idle.
             self.replacement.take().inspect(|link| link.connection.cut());
             info!(peer = %self.name(), lane = ?self.lane, error, "link down");
         }
@@ -186,8 +195,8 @@ impl LinkTask {
                         let error = &failure.text;
                         warn!(peer = %name, ?lane, error, "no link to the peer");
                         last_text = failure.text.clone();
-                        // No link was up before this dial, so the failure does not show that the
-                        // peer has died.
+                        // Report `refused: false` whatever the error was. A refusal indicates that
+                        // the peer has died only if it directly follows a working link.
                         let down = LinkDown { refused: false, error: failure.text };
                         self.context.events.link_down(peer, lane, down);
                     }
@@ -394,8 +403,9 @@ impl LinkTask {
         outcome
     }
 
-    /// Returns the addresses to try first: the configured address if it has changed since the last
-    /// link, and then the address that the last link used.
+    /// Returns the addresses to try first. This is normally just the address that the last link
+    /// used. If the peer's configured address has changed since then, the new address comes before
+    /// it.
     fn likely_addresses(&mut self) -> Vec<String> {
         let own = self.address.borrow_and_update().address.clone();
         match self.last.clone() {
@@ -423,9 +433,11 @@ impl LinkTask {
     }
 }
 
-/// Waits until the `dials_out` setting, which enables call-backs, is on. Then sends this node's
-/// call-back offer to the peer, and sends it again whenever it changes. Returns when the setting is
-/// turned off. The caller then closes the link, which withdraws the offer.
+/// Offers call-backs to the peer while the setting `dials_out` is on.
+///
+/// This function waits until the setting is on, sends the offer, and sends it again whenever its
+/// contents change. It returns when the setting is turned off. The caller then closes the link,
+/// which withdraws the offer.
 async fn keep_offering(context: &LinkContext, outbox: &Outbox, calls_back: bool) -> String {
     let mut dials_out = context.call_backs.dials_out.subscribe();
     let _context_lives = dials_out.wait_for(|is_on| *is_on).await.is_ok();

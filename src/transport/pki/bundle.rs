@@ -10,7 +10,7 @@ pub use super::trust_bundle::{
 #[doc(hidden)]
 pub use crate::released::v0_4::bundle::{Bundle, Revocation};
 
-/// Caches a bundle after converting it to the `Bundle` type of release 0.4. Some public methods
-/// from that release return a reference to this type, so the converted value has to be stored. The
+/// A cached copy of a trust bundle, converted to the `Bundle` type of release 0.4. Some public
+/// methods from that release return `&Bundle`, so the converted value must outlive the call. The
 /// cache is filled when such a method is first called.
 pub(crate) type ReleasedCopy = OnceLock<Box<Bundle>>;

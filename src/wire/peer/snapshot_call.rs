@@ -1,7 +1,7 @@
 //! The encoding of peer messages that announce and transfer snapshots.
 //!
-//! These messages are not part of Paxos, and may be lost or duplicated. The receiver drops a chunk
-//! that does not start exactly where the data received so far ends.
+//! These messages are not part of Paxos, and may be lost or duplicated. The receiver of a snapshot
+//! therefore accepts a chunk only if its offset equals the number of bytes received so far.
 
 use crate::paxos::ballot::Slot;
 use crate::wire::{DecodeError, decode, encode, share, split};
@@ -13,7 +13,8 @@ const SNAPSHOT: &str = "message about a snapshot";
 /// The format version. There is only one so far.
 const VERSION: u8 = 1;
 
-// Kind bytes must be unique among all peer messages.
+// The *kind* byte identifies the type of a message. These values must differ from the kinds of all
+// other peer messages, including those that other modules define.
 const ASK: u8 = 56;
 const PIECE: u8 = 57;
 const HELD: u8 = 58;
@@ -46,8 +47,10 @@ pub enum SnapshotMessage {
         /// more. In that case, `slot` identifies the sender's newest snapshot.
         bytes: Bytes,
     },
-    /// Announces that the sender has a durable snapshot. The `store_claim` module reuses this
-    /// message for other reports about the store, by setting flags in the high bits of `slot`.
+    /// Announces that the sender has a durable snapshot.
+    ///
+    /// If flags are set in the high bits of `slot`, the message is instead a different report about
+    /// the sender's store. The `store_claim` module defines these flags.
     Held {
         /// The last slot that the snapshot includes.
         slot: Slot,

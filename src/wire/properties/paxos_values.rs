@@ -93,8 +93,8 @@ impl Generate for Configuration {
     }
 }
 
-/// Generates a valid point: its configurations are sorted by their first slot, and one of them
-/// applies to the slot after the snapshot.
+/// Generates a valid `SnapshotPoint`. Its configurations are sorted by the slot at which they take
+/// effect, and one of them is in effect for the first slot after the snapshot.
 impl Generate for SnapshotPoint {
     fn generate(source: &mut Source) -> SnapshotPoint {
         let slot = source.such_that(|slot: &Slot| slot.0 < u64::MAX);

@@ -19,13 +19,14 @@ pub(crate) struct CoordinationReport {
     pub(crate) history_seconds: u64,
     pub(crate) history_bytes: u64,
     pub(crate) history_bytes_max: u64,
-    /// Whether the size limit restricts the history to less than five minutes.
+    /// Whether the history's memory limit (`history_bytes_max`) is too small to hold five minutes
+    /// of changes.
     pub(crate) history_short: bool,
-    /// Whether the size limit restricts the history to less than half of the retention time, which
-    /// is set by `history_keep`.
+    /// Whether the history's memory limit is too small to hold even half of the configured
+    /// retention period (`history_keep`).
     pub(crate) history_crowded: bool,
-    /// The user who wrote most of the history. Set only if the size limit is cutting the history
-    /// short, and the client is an admin.
+    /// The user who wrote most of the history. Set only if the memory limit forces changes to be
+    /// discarded early, and the status was requested by an admin.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) history_most_by: Option<String>,
     pub(crate) watchers: u64,

@@ -2,9 +2,13 @@
 //! pass, which separates the arguments into verb, flags and operands. `wire/words/help.rs`
 //! generates the help from this table, and `wire/words/request.rs` builds typed requests.
 //!
-//! The parser does not use clap, because it also runs inside a node on untrusted input. It must
-//! never exit the process or print anything, and it gives specific hints, such as how ssh handles
-//! quotes. It needs about as much code as clap definitions would.
+//! The parser does not use clap, for two reasons:
+//!
+//! * It also runs inside a node, on untrusted input, where it must never exit the process or print
+//!   anything.
+//! * Its errors include specific hints, for example that ssh has removed the user's quotes.
+//!
+//! Using clap would not save code, because its definitions would be about as long as this parser.
 
 use super::{data, other_tools};
 use crate::store::request::Kind;
@@ -100,7 +104,8 @@ pub const VERBS: &[VerbSpec] = &{
     verbs
 };
 
-/// The verbs that are listed before the data verbs, which `data.rs` defines.
+/// The verbs at the start of `VERBS`. They are followed by the *data verbs*, such as `get` and
+/// `put`, which `data.rs` defines.
 const FIRST_VERBS: &[VerbSpec] = &[
     VerbSpec {
         name: "status",
@@ -382,7 +387,8 @@ pub fn sort(words: &[Vec<u8>]) -> Result<Sorted, Failure> {
     if let Some(spec) = sorted.verb
         && !sorted.has("--help")
     {
-        // Over ssh, `--prefix ''` loses its empty operand, so put that operand back.
+        // ssh joins its arguments with spaces, so `--prefix ''` reaches the node as just
+        // `--prefix`. Treat the missing operand as the empty string.
         let is_switch =
             |(flag, _): &(&FlagSpec, _)| flag.long == "--prefix" && flag.value.is_none();
         let is_empty_prefix = sorted.operands.is_empty() && sorted.flags.iter().any(is_switch);
@@ -498,8 +504,9 @@ pub(super) fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<()
     Err(Failure::usage(message, hint))
 }
 
-/// Returns the hint about lost quotes. ssh joins its arguments with spaces, and the node splits
-/// them again, so one level of quoting is not enough.
+/// Returns a hint for a user whose quoted argument was split into several words. The local shell
+/// removes the quotes, ssh joins the arguments with spaces, and the node splits the line at the
+/// spaces. An argument that contains spaces must therefore be quoted twice.
 fn quotes_hint(spec: &VerbSpec) -> String {
     let plain = "Quotes do not survive ssh: \
                  your own shell takes them off and the far end cuts the line at blanks again. \
@@ -533,7 +540,8 @@ fn unknown_verb(word: &[u8]) -> Failure {
 pub fn nearest<'c>(word: &str, candidates: impl Iterator<Item = &'c str>) -> Option<&'c str> {
     // 0.75 tolerates one typo in a four-letter word, but does not match unrelated verbs.
     const LIKENESS_MIN: f64 = 0.75;
-    // A longer word is not a typo of any candidate, and would be expensive to compare.
+    // A word with more characters than this cannot be a typo of any candidate, and would be
+    // expensive to compare.
     const WORD_CHARS_MAX: usize = 32;
     if word.chars().count() > WORD_CHARS_MAX {
         return None;

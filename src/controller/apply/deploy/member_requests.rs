@@ -1,8 +1,11 @@
-//! Sends membership change requests to the cluster, and waits for their preconditions.
+//! Sends membership change requests to the cluster. Also waits until a change is safe, for example
+//! until a new member has caught up.
 //!
-//! Any node accepts such a request and forwards it to the leader. Requests are idempotent: a change
-//! that is already in effect succeeds. A learner is a node that applies the log to a key-value
-//! store.
+//! Any node accepts such a request and forwards it to the leader. Requests are idempotent:
+//! requesting a change that is already in effect succeeds.
+//!
+//! In this module, a *learner* is a node that applies the log to its *store*, a copy of the
+//! key-value data.
 
 use crate::controller::apply::nodes::NodeManager;
 use crate::controller::apply::nodes::guard::Disruption;
@@ -27,16 +30,21 @@ pub(super) const LEARNER: RoleSet = RoleSet { learner: true, acceptor: false, pr
 /// Timeout for a membership change, including any elections and leadership transfers.
 const CHANGE_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long a rejected change is retried. A rejection may be temporary, because the leader needs
-/// heartbeats to learn that a node is up and has caught up.
+/// How long to keep retrying a change that the leader rejects. The leader may reject a change only
+/// because its information is outdated: it takes a few heartbeats to notice that a node is up and
+/// has caught up.
 const REFUSAL_LIMIT: Duration = Duration::from_secs(15);
 
-/// How long a node that is catching up may show no progress. It may be processing a snapshot of
+/// How long to wait for a node that is catching up, if its status shows no progress. The limit is
+/// generous because the status does not change while the node loads a snapshot, which can be
 /// several gigabytes.
 const STANDSTILL_LIMIT: Duration = Duration::from_secs(120);
 
-/// How long the remaining learners may show no progress before we refuse to delete a removed node's
-/// data. Loading a large snapshot can take longer than this, but a needless refusal does no harm.
+/// A removed node's data is deleted only after the remaining learners have caught up. If they show
+/// no progress for this long, the command fails and keeps the data.
+///
+/// A learner that is loading a large snapshot can exceed this limit. That does no harm, because the
+/// operator can resume the command later.
 const STORED_LIMIT: Duration = Duration::from_secs(30);
 
 const ASK_EVERY: Duration = Duration::from_millis(100);
@@ -81,17 +89,22 @@ struct Lack {
     dropped: u64,
     holding: usize,
     needed: usize,
-    /// Changes whenever a learner makes progress. The first number counts the learners that have
-    /// reached `dropped`. The other two are sums over the learners that are behind: their applied
-    /// slots, and the snapshot bytes that they have received.
+    /// A value that changes whenever a learner makes progress, which is used to detect a stall. The
+    /// fields are:
+    ///
+    /// 1. The number of learners that have applied the slot `dropped`.
+    /// 2. The sum of the other learners' applied slot numbers.
+    /// 3. The total snapshot bytes that those other learners have received.
     progress: (usize, u64, u64),
 }
 
-/// Returns the shortage of learners that removing `leaving` would cause, if any.
+/// Checks whether enough learners would still hold the data without the node `leaving`. Returns
+/// `None` if so, and otherwise describes the shortage.
 ///
-/// A learner counts if it has durably applied all truncated entries. The required number is the
-/// size of a write (phase-2) quorum, or all remaining learners if they are fewer. If no log has
-/// been truncated, one learner with a store is enough.
+/// A learner holds the data if it has durably applied all entries that were truncated from the
+/// logs. The required number of such learners is the size of a write (phase-2) quorum. If fewer
+/// learners remain, all of them must hold the data. If no log has been truncated, one learner with
+/// a store is enough.
 fn lacking_copies(
     members: &Membership,
     answers: &BTreeMap<String, NodeAnswer>,
@@ -201,7 +214,7 @@ impl NodeManager<'_> {
         self.let_stores_catch_up(node)?;
         self.must_spare(node, Disruption::Demote(RoleSet::default()))?;
         match self.change(MemberChange::Remove { name: node.to_owned() }) {
-            // An earlier run did this already.
+            // An earlier run of `paxos-ctl` has already removed the node.
             Err(failure) if failure.code == Code::NotFound => Ok(()),
             removed => removed.map(|_restart| ()),
         }
@@ -228,7 +241,8 @@ impl NodeManager<'_> {
             self.change(MemberChange::Demote { name: name(), to: wanted })
         };
         if self.roles_of(&node.name).is_ok_and(|has| has != wanted && has.with(wanted) == has) {
-            // Removing roles works even if the node is down.
+            // This change only removes roles, so there is no need to wait for the node. It may even
+            // be down.
             return demote().map(|_restart| ());
         }
         self.wait_for_answers(&[node])?;
@@ -255,8 +269,8 @@ impl NodeManager<'_> {
         if restart.as_ref() != Some(&node.name) {
             return Ok(());
         }
-        // A node opens its store at startup, and only if its own log lists it as a learner. The
-        // promotion must therefore reach the node's log before the restart.
+        // The node must be restarted to open a store. At startup, it does so only if its own log
+        // lists it as a learner. So wait until the promotion has reached the node's log.
         self.follow(node, "learn its roles", |status| {
             status.roles.iter().any(|role| role == "learner")
         })?;
@@ -327,8 +341,9 @@ impl NodeManager<'_> {
         }
     }
 
-    /// Waits for the remaining learners to catch up, as long as they make progress. A stall is not
-    /// an error, because the leader decides afterwards whether `leaving` may leave.
+    /// Waits for the learners other than `leaving` to catch up. If they stop making progress, this
+    /// returns without an error. That is safe because the leader makes its own check, and rejects
+    /// the membership change if it could lose data.
     fn let_stores_catch_up(&self, leaving: &str) -> Result<(), Failure> {
         if self.roles_of(leaving).is_ok_and(|roles| roles.learner) {
             let lack = || self.lacking_copies(leaving).map(|lack| lack.progress);
@@ -359,8 +374,9 @@ impl NodeManager<'_> {
     }
 
     /// Waits until a quorum of the current acceptors has durably stored every entry chosen so far.
-    /// The quorum that originally stored an entry may have included a node that has since been
-    /// removed.
+    ///
+    /// Each entry was stored by a quorum when it was chosen. But a member of that quorum may have
+    /// been removed since, which can leave too few copies among the current acceptors.
     pub(super) fn wait_until_held(&self) -> Result<(), Failure> {
         let answers = self.ask_all();
         let members = newest(&answers).into_iter().flat_map(|status| &status.members);

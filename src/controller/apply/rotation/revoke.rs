@@ -22,8 +22,9 @@ pub(crate) fn other_copies_warning() -> String {
     )
 }
 
-/// Converts `error`. If there is no record of a certificate to revoke, the hint also says how to
-/// revoke one from another copy of the keys directory.
+/// Converts `error` to a `Failure`. If this keys directory has no record of the certificate to
+/// revoke, another copy of the directory may have issued it. The hint then also explains how to
+/// revoke such a certificate.
 fn refusal(error: KeysError, target: &Target, is_person: bool) -> Failure {
     let advice = match (&error, target) {
         (KeysError::NotIssued(_) | KeysError::RanOut(_), _) if is_person => other_copies_warning(),
@@ -40,8 +41,10 @@ fn refusal(error: KeysError, target: &Target, is_person: bool) -> Failure {
 impl KeyManager<'_> {
     /// Revokes a certificate or key, and delivers the new trust bundle to every node. Nodes
     /// immediately close connections that use the revoked credential. If a node is unreachable,
-    /// [`KeyManager::resume`] can deliver the bundle later. `take_over` steals the host locks from
-    /// a hung `paxos-ctl`.
+    /// [`KeyManager::resume`] can deliver the bundle later.
+    ///
+    /// The command locks the hosts against other runs of `paxos-ctl`. If `take_over` is set, it
+    /// takes these locks even if another run holds them, for example a run that hangs.
     pub(crate) fn revoke<'a>(
         &self,
         target: &Target,
@@ -63,20 +66,23 @@ impl KeyManager<'_> {
         say: Say<'_>,
     ) -> Result<(Revoked, Vec<Delivered>), Failure> {
         let now = self.time_of_nodes();
-        // Expired certificates need no revocation. Use the earlier of the nodes' clock and ours, so
-        // that a fast clock cannot make a valid certificate look expired.
+        // Certificates that have expired are not revoked. A clock that is ahead could make a valid
+        // certificate look expired, which would leave it unrevoked. So check expiry against the
+        // earlier of two times: the nodes' time and this machine's time.
         let earliest = now.min(SystemTime::now());
-        // Validate the target before locking, so that a command with a mistyped name does not steal
-        // the locks from another `paxos-ctl`.
+        // Validate the target before locking the hosts. Otherwise, with `take_over`, a mistyped
+        // name would take the locks from another `paxos-ctl` and then fail anyway.
         let is_person = issuer.keys().person_in(target)?.is_some();
         let cause = cause.into();
         let earlier = issuer.keys().signed_for(target, cause)?;
         match issuer.keys().may_revoke(target, earliest) {
-            // An earlier run has signed this revocation. Delivering it needs no root key.
+            // An earlier run has already signed a bundle with this revocation. The bundle only has
+            // to be delivered, so the root key is not needed.
             _ if earlier.as_ref().is_some_and(|it| !it.misses_other_copies) => {}
             Ok(true) if earlier.is_none() => issuer.prepare(Signing::Bundle)?,
-            // Whether a new bundle is needed depends on the cluster version, which is not known
-            // yet. Load the root key if it is available, but do not fail without it.
+            // Newer cluster versions can revoke the person's name itself, which requires signing a
+            // new bundle. The cluster version is not known yet. So load the root key in case it is
+            // needed, but do not fail if it is unavailable.
             _ if is_person => or_later(issuer.prepare(Signing::Bundle))?,
             Ok(_) => {}
             Err(error) => return Err(refusal(error, target, is_person)),
@@ -88,8 +94,8 @@ impl KeyManager<'_> {
         let revoked = issuer.revoke_covering(target, coverage, cause, earliest);
         let revoked = revoked.map_err(|error| refusal(error, target, is_person))?;
         let delivered = self.deliver(issuer.keys(), say);
-        // The operator's own certificate may have been revoked. Reissue it only now, so that it
-        // does not delay the delivery.
+        // The revocation may include the certificate that this operator uses, which must then be
+        // reissued. Do that after the delivery, so that the revocation is not delayed.
         let renewed = issuer.ensure_operator_for(now, Duration::ZERO).map_err(Failure::from);
         let is_renewed = matches!(renewed, Ok(true));
         let certified = Certified { unsigned: renewed.err(), ..Certified::default() };

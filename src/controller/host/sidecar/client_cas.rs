@@ -1,7 +1,8 @@
-//! Checks the CA file with which a sidecar verifies the TLS certificates of etcd clients.
+//! Checks the CA file that a sidecar uses to verify the TLS certificates of etcd clients.
 //!
-//! A CA certificate can have a restriction, such as a path length limit, that makes the sidecar
-//! refuse clients of that CA. This module produces a warning for each such certificate.
+//! A CA certificate can contain a restriction, such as a path length limit. The sidecar rejects a
+//! client whose certificate chain violates the restriction. This module produces a warning for each
+//! CA certificate that could cause such a rejection.
 
 use super::call::{CaWarning, SidecarState};
 use super::copies::CLIENT_CA;
@@ -9,7 +10,8 @@ use crate::etcd::tls::{Pem, restrictions};
 use crate::etcd::x509::Restriction;
 use std::path::Path;
 
-/// Returns the path of the original client CA file, if the sidecar has a usable one.
+/// Returns the path of the file on the host from which the sidecar's client CA file is copied.
+/// Returns `None` if no such file is configured, or if it is unusable.
 pub(crate) fn source(found: &SidecarState) -> Option<&Path> {
     let copy = found.copies.iter().find(|it| it.name == CLIENT_CA && it.fault.is_none())?;
     Some(&copy.source)

@@ -56,8 +56,9 @@ pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
     }
     let sidecar = Sidecar { paths, group: group_name(setup), account };
     let directory = Confined::open_own(&paths.settings_directory())?;
-    // Check for free disk space before stopping the sidecar, by writing a test file. If a crash
-    // leaves the file behind, it is deleted when the sidecar is removed.
+    // Write a test file to check for free disk space. On a full disk, the sidecar would be stopped
+    // and could not be started again. If a crash leaves the test file behind, uninstalling the
+    // sidecar deletes it.
     let trial = format!(".{SETTINGS}.room");
     if paths.identity().find().is_some() {
         directory.write(&trial, &vec![0; ROOM_BYTES], 0o600)?;
@@ -65,9 +66,12 @@ pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
     }
     let changes_group = read_settings(paths)?.changes_group(setup);
     service::stop(&sidecar)?;
-    // Replace the access token if the Unix group changes, because members of the old group may have
-    // copied it. The new group gets read access only after `write_settings` has recorded that
-    // group. So even after an interruption, the next deployment knows who may have read the token.
+    // The sidecar's Unix group can read the access token. If the group changes, replace the token,
+    // because members of the old group may have copied it.
+    //
+    // The order below matters. `write_settings` records the new group first, and only then does the
+    // group get read access. Even if this function is interrupted, the record therefore shows the
+    // next deployment which group may know the token.
     let makes_token = if directory.has(TOKEN)? { changes_group } else { setup.needs_token };
     if makes_token {
         let token = hex(&rand::rng().random::<[u8; 32]>());
@@ -84,7 +88,8 @@ pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
     service::start(&sidecar).map(drop)
 }
 
-/// Returns a state that contains only the installed settings and the record of the group.
+/// Reads the sidecar's settings file, and the file that records its Unix group. All other fields of
+/// the result have their default values.
 pub(super) fn read_settings(paths: &SidecarPaths) -> io::Result<SidecarState> {
     let read = |name| unless_missing(fs::read_to_string(paths.file(name)));
     let group_record = read(GROUP_RECORD)?.and_then(|text| serde_json::from_str(&text).ok());

@@ -1,4 +1,4 @@
-//! The sidecars in `paxos-ctl status`.
+//! Collects and formats the status of the sidecars for `paxos-ctl status`.
 
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::found::Facts;
@@ -13,7 +13,7 @@ use crate::wire::show::report::table;
 use serde::Serialize;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// The end of the year 9999, beyond which no time can be printed.
+/// The end of the year 9999, in Unix seconds. Later times cannot be formatted.
 const SECONDS_MAX: u64 = 253_402_300_799;
 
 #[derive(Debug, Serialize)]
@@ -28,11 +28,13 @@ pub(crate) struct SidecarStatus {
     certificate_expires: Option<String>,
     /// When the TLS certificate or the client CA expires, whichever is first.
     tls_expires: Option<String>,
-    /// Warnings about TLS and password files whose source has changed or is unusable.
+    /// Warnings about the TLS and password files. The sidecar uses copies of these files, and there
+    /// is a warning for each original that differs from its copy or is unusable.
     warnings: Vec<String>,
-    /// Describes the ports that serve trusted networks without TLS, and who can use them.
+    /// A message that lists the sidecar's ports without TLS, and the networks that may connect to
+    /// them.
     unencrypted: Option<String>,
-    /// False if the next deployment will remove the sidecar.
+    /// Whether the inventory still lists the sidecar. If not, the next deployment removes it.
     in_inventory: bool,
 }
 

@@ -1,10 +1,11 @@
-//! The `verify` checks that examine the protocol events in each node's recorder (its buffer of
-//! recent events). They cover elections, both Paxos phases, acceptors and learners. Like the checks
-//! in [`super::verdict`], they are pure functions.
+//! The checks of `paxos-ctl verify` that examine protocol events. Each node keeps its recent events
+//! in a buffer called the *recorder*. The checks cover elections, both Paxos phases, acceptors and
+//! learners. Like the checks in [`super::verdict`], they are pure functions.
 //!
-//! The checks count only votes that appear in a recorder. A leader is usually an acceptor too. Its
-//! requests to itself (Prepare and Accept) are direct calls and are not recorded. Its responses to
-//! itself (Promise and Accepted) are recorded once durable, and count like any other vote.
+//! A promise or vote counts towards a quorum only if it appears in a recorder. This also applies to
+//! the leader, which is usually an acceptor too. The leader's requests to its own acceptor (Prepare
+//! and Accept) are function calls and are not recorded. That acceptor's responses (Promise and
+//! Accepted) are recorded once they are durable, and are counted like those of any other acceptor.
 
 use super::recorded::{Mark, Recording, after, uncovered};
 use super::verdict::{Check, Findings, NodeCommand, Verdict, ms};
@@ -33,7 +34,9 @@ fn covers(event: &ProtocolEvent, slot: u64) -> bool {
 #[derive(Debug, Clone, Default)]
 pub struct Campaigns {
     pub before: Option<String>,
-    /// Each proposer's events since the resignation, or all its events if it is the only proposer.
+    /// Each proposer's events since `verify` made the leader resign in order to trigger an
+    /// election. If the cluster has only one proposer, this holds all of that proposer's recorded
+    /// events.
     pub recordings: BTreeMap<String, Recording>,
     /// Each node's status after the election.
     pub statuses: BTreeMap<String, NodeAnswer>,
@@ -174,10 +177,11 @@ pub struct Probe {
     pub value: String,
     /// A range of slots that includes the write, or `None` if no new slot was observed.
     pub slots: Option<(u64, u64)>,
-    /// Each node's retained phase-1 and leadership events.
+    /// For each node, all events about phase 1 and leadership changes that are still in its
+    /// recorder.
     pub history: BTreeMap<String, Recording>,
-    /// The recent events of each node. A recording reaches back to the last event that the node
-    /// recorded before the test write.
+    /// The recent events of each node. Each list goes back far enough to include the event that
+    /// `marks` identifies for that node.
     pub recordings: BTreeMap<String, Recording>,
     /// For each node, the position of the last event that it recorded before the test write. The
     /// value is `None` if the node's events could not be read at that time.
@@ -186,7 +190,8 @@ pub struct Probe {
     pub statuses: BTreeMap<String, NodeAnswer>,
     /// The result of reading the key locally on each learner.
     pub reads: BTreeMap<String, NodeCommand>,
-    /// Whether an election was just held, in which case its events must still be in the recorders.
+    /// Whether `verify` has just triggered an election. If so, the election's events cannot have
+    /// been overwritten yet, so a missing event is a failure.
     pub elected: bool,
 }
 
@@ -290,7 +295,8 @@ pub fn proposer_acceptor(roster: &Membership, probe: &Probe) -> Verdict {
             } else if probe.elected {
                 missing.iter().for_each(|text| findings.wrong(text));
             } else {
-                // This is not a failure, because the node may have started after that election.
+                // `verify` did not trigger the last election, which may have been long ago. This
+                // acceptor may have started since then, so the missing events are not a failure.
                 findings.saw(format!(
                     "{name}: phase 1: not seen in the last election, ballot {ballot}"
                 ));
@@ -310,8 +316,9 @@ pub fn proposer_acceptor(roster: &Membership, probe: &Probe) -> Verdict {
     findings.verdict(Check::ProposerAcceptor)
 }
 
-/// Describes the missing records of a request and its response. For the leader's own acceptor, only
-/// the response is expected.
+/// Checks that the leader and an acceptor both recorded the request and the response of one Paxos
+/// phase. Returns a message for each event that is missing. If the acceptor is the leader itself,
+/// only the response is expected.
 fn phase(
     leader: (&str, &[ProtocolEvent]),
     acceptor: (&str, &[ProtocolEvent]),

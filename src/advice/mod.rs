@@ -5,12 +5,13 @@
 //! flags. The CLI therefore records them in a global [`Invocation`], and a [`Command`] adds them
 //! when it is formatted. There are two ways to put a command in a hint:
 //!
-//! * Code in the user's own process calls `ctl_hint!` or `paxos_hint!`. The resulting text is never
-//!   parsed again, so it may contain user data such as keys and paths.
+//! * Code that runs in the user's own process calls `ctl_hint!` or `paxos_hint!`, which add the
+//!   flags at once. The resulting text is never searched for commands, so it may safely contain
+//!   user data such as keys and paths.
 //! * Nodes and agents (the remote helpers of `paxos-ctl`) do not know the user's flags. They put
 //!   each command in double quotes or backticks. On the user's side, [`decode`] finds the quoted
-//!   commands and adds the flags. Such a hint must never contain a key from the store, because
-//!   `decode` could mistake the key for a command.
+//!   commands and adds the flags. Such a hint must never contain a key from the store: `decode`
+//!   would treat a quoted key such as "paxos status" as a command, and alter it.
 //!
 //! `tests/tidy.rs` checks that every command in a hint is written in one of these two ways.
 
@@ -46,9 +47,9 @@ pub(crate) trait Advise: fmt::Display {
     fn hint(&self) -> String;
 }
 
-/// The parts of this process's command line that hints repeat, quoted for a shell. Each flag string
-/// begins with a space. All fields are empty in a node, an agent, a sidecar or an application that
-/// uses the library.
+/// The parts of this process's command line that are copied into the commands in hints. They are
+/// quoted for a shell, and each flag string begins with a space. Only the CLI sets them: they stay
+/// empty in a node, an agent, a sidecar or an application that uses the library.
 pub(crate) struct Invocation {
     /// The path of `paxos-ctl`, or `None` if it was found through `PATH`.
     pub(crate) ctl_path: Option<String>,
@@ -115,8 +116,8 @@ impl Invocation {
     }
 }
 
-/// Adds this process's flags to each quoted command in `hint`. The hint comes from a node or an
-/// agent, or is a constant in the same format.
+/// Adds this process's flags to each quoted command in `hint`. Use it for hints received from a
+/// node or an agent, and for string constants that quote their commands in the same way.
 pub(crate) fn decode(hint: &str) -> String {
     with_invocation(|invocation| invocation.decode(hint))
 }

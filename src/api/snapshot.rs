@@ -29,8 +29,8 @@ pub(super) fn with_terminal() -> Failure {
     Failure::usage(message, "leave out -t, or give ssh the flag -T")
 }
 
-/// Returns the error for `snapshot save FILE` sent to a node, which cannot write the client's
-/// files.
+/// Returns the error for `ssh NODE paxos snapshot save FILE`. That command runs on the node, which
+/// cannot write a file on the client's machine.
 fn not_local() -> Failure {
     let message = "snapshot save FILE writes a file of the machine on which it is typed";
     Failure::usage(message, "type it without ssh, or redirect: ssh NODE paxos snapshot save > FILE")
@@ -63,7 +63,7 @@ pub(super) fn answer(status: &NodeStatus, verb: &SnapshotCommand) -> Result<Answ
     })
 }
 
-/// Streams a backup at the client's pace.
+/// Streams a backup, only as fast as the client reads it.
 pub(super) async fn save<B: Backend>(
     executor: &Executor<B>,
     access: &Access,
@@ -77,8 +77,9 @@ pub(super) async fn save<B: Backend>(
     };
     let lost = turn.lost.clone();
     let (parts, mut made) = mpsc::channel(PARTS_WAITING);
-    // Use a blocking thread, because encoding a chunk takes a millisecond. The backup also keeps
-    // overwritten data in memory, and freeing that data at the end takes much longer.
+    // Use a blocking thread, for two reasons. Encoding a chunk takes a millisecond. Also, the
+    // snapshot retains the old values of keys that are overwritten during the backup, and freeing
+    // those values at the end takes much longer still.
     let making = tokio::task::spawn_blocking(move || {
         while let Some(part) = stream.with(Iterator::next) {
             if part.is_none_or(|part| parts.blocking_send(part).is_err()) {
@@ -127,9 +128,10 @@ async fn begin<B: Backend>(
         Failure::new(Code::NotFound, message, "ask a learner: \"paxos members\" lists them")
     })?;
     tracing::info!(principal = access.name(), "copies the store");
-    // `OldView` lets the node abort the backup if it keeps too much old data in memory. For that,
-    // it needs the point in the store's history at which the snapshot was taken. The snapshot is
-    // only a moment old, so the current point is close enough.
+    // Wrapping the snapshot in an `OldView` lets the node abort the backup if it retains too much
+    // overwritten data. To estimate that amount, the node needs `origin`, the point in the store's
+    // history at which the snapshot was taken. The snapshot was taken only a moment ago, so the
+    // store's current point is a good approximation.
     let origin = executor.view(Consistency::Local, deadline).await?.origin();
     Ok((OldView::new(stream.taken_at(SystemTime::now()), origin), turn))
 }

@@ -1,11 +1,16 @@
 //! The client side of one `paxos-rpc` channel. It runs many calls concurrently, and matches
 //! responses to calls by id.
 //!
-//! A call needs no task, channel or timer of its own. If it is the only call in flight, it writes
-//! directly to the SSH library's send queue. Concurrent calls go through a writer task, which
-//! combines them into packets. Responses are dispatched in the connection's loop, and a single
-//! timer enforces all timeouts. If the channel breaks, every call in flight fails with
-//! [`RpcError::Lost`], which means that the node may have received it.
+//! To keep calls cheap, no task, queue or timer is created per call:
+//!
+//! * A call that is the only one in flight writes its request directly to the SSH library's send
+//!   queue. Concurrent calls pass their requests to a shared writer task, which combines them into
+//!   packets.
+//! * The task that runs the SSH connection delivers each response to its caller.
+//! * A single timer enforces the timeouts of all calls.
+//!
+//! If the channel breaks, every call in flight fails with [`RpcError::Lost`]. That error means that
+//! the node may have received the request.
 
 use super::endpoint::{StreamInput, StreamOutput};
 use super::rpc_error::RpcError;
@@ -45,10 +50,10 @@ const WRITE_BYTES: usize = 64 << 10;
 /// The approximate size of a request, excluding its key and values.
 const REQUEST_BYTES: usize = 192;
 
-/// The time added to a call's timeout to allow for the network round trip. The node enforces the
-/// timeout and always responds by then. If no response arrives within this extra time, the node is
-/// considered unreachable. Giving up too early is safe, because the outcome is then reported as
-/// unknown.
+/// How much longer than a call's timeout the client waits, to allow for the network round trip. A
+/// working node always sends a response, possibly an error, before the timeout expires. If none
+/// arrives within this extra time, the node is considered unreachable. It is safe to be wrong about
+/// that, because the call's outcome is reported as unknown.
 const GRACE: Duration = Duration::from_millis(500);
 
 /// The sending side of a transport for RPC frames.
@@ -118,15 +123,18 @@ impl Waiting {
 struct RpcState {
     next_id: u64,
     waiting: BTreeMap<u64, Waiting>,
-    /// Requests that found the writer's queue full. Their callers do not await the queue, because
-    /// tokio would reserve the next free entry for a waiting caller. If that caller's future were
-    /// not being polled, the entry would stay unusable for other calls.
+    /// Requests that did not fit into the writer's queue. `refill` queues them later.
+    ///
+    /// The callers cannot simply await free space, because tokio reserves each freed queue entry
+    /// for the next waiting caller. If the application were not polling that caller's future, the
+    /// entry would remain reserved, and no other call could use it.
     overflow: BTreeMap<u64, Framed>,
     /// The next time at which to check for timed-out calls.
     alarm: Option<Instant>,
     /// The reason why the channel is broken, or `None` while it works.
     broken: Option<String>,
-    /// The cluster ID in the server's latest greeting.
+    /// The cluster ID in the server's latest *greeting*, the `Hello` frame with which the server
+    /// describes itself.
     cluster_id: Option<ClusterId>,
 }
 
@@ -244,15 +252,18 @@ impl RpcClient {
         RpcClient::open_for(connection, None).await
     }
 
-    /// Returns the subsystem name that identifies the user on whose behalf this client acts, if
-    /// any.
+    /// Returns the `delegation` that was passed to `open_for`, which identifies the user on whose
+    /// behalf this client acts.
     pub(super) fn delegation(&self) -> Option<Arc<str>> {
         self.delegation.clone()
     }
 
-    /// Like [`RpcClient::open`], but optionally on behalf of a user. `delegation` is a subsystem
-    /// name that restricts the channel to that user's permissions. If the node rejects it, this
-    /// fails, because falling back to the ordinary subsystem would lift the restriction.
+    /// Like [`RpcClient::open`], but optionally on behalf of a user. `delegation` is an SSH
+    /// subsystem name that encodes the user's name and permissions. The node restricts the channel
+    /// to those permissions.
+    ///
+    /// Fails if the node rejects that subsystem. There is no fallback to the ordinary subsystem,
+    /// because the user would then get all permissions of this connection.
     pub(super) async fn open_for(
         connection: &Connection,
         delegation: Option<Arc<str>>,
@@ -266,8 +277,9 @@ impl RpcClient {
         };
         let mut channel = opened?;
         let (client, requests) = RpcClient::unconnected(Some(channel.shortcut()));
-        // Use a weak reference to avoid a cycle: the connection's task owns this closure, and exits
-        // only after all its channels are dropped.
+        // Use a weak reference to avoid a cycle. The connection's task owns the closure below, and
+        // runs until all its channels are dropped. `shared` holds a handle to this channel, so a
+        // strong reference would keep the task running forever.
         let (mut decoder, shared) = (FrameDecoder::new(), Arc::downgrade(&client.shared));
         let receiver = channel.receive(move |bytes| {
             if let Some(shared) = shared.upgrade()
@@ -422,8 +434,9 @@ async fn write(
 ) {
     let writing = async {
         while let Some(first) = next_queued(&mut requests, shared.shortcut.as_ref()).await {
-            // Yield so that other callers can add their requests to this packet. tokio runs a newly
-            // woken task first, so without the yield each request would be sent alone.
+            // Yield so that other callers can add their requests to this packet. tokio runs this
+            // task immediately after the first caller wakes it. Without the yield, each packet
+            // would therefore hold only one request.
             tokio::task::yield_now().await;
             let (mut out, mut next) = (Vec::new(), Some(first));
             while let Some(Framed { id, timeout, asked }) = next.take() {
@@ -453,8 +466,8 @@ async fn write(
         () = shared.over.cancelled() => {}
         () = writing => {}
     }
-    // Only close the queue. The reader task detects the failure too, and reports its cause to the
-    // callers.
+    // Close the queue, but do not fail the pending calls here. The reader task detects the broken
+    // channel too, and can report the cause to the callers.
     requests.close();
 }
 
@@ -517,7 +530,7 @@ fn answer(decoder: &mut FrameDecoder, bytes: &Bytes, shared: &Shared) -> Result<
             other => return Err(format!("the node sent a frame of kind {other:?}")),
         }
         let (id, result) = rpc::decode_response(&frame.body).map_err(|error| error.to_string())?;
-        // The entry is gone if the caller gave up.
+        // The call is missing from `waiting` if it has timed out or was cancelled.
         if let Some(waiting) = shared.lock().waiting.get_mut(&id) {
             waiting.answer(result.map_err(|failure| RpcError::Failed(failure.received())));
         }

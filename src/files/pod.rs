@@ -1,6 +1,7 @@
 //! Detects whether this process runs in a Kubernetes pod.
 
-/// The kubelet sets this variable in every container, regardless of `enableServiceLinks`.
+/// The kubelet sets this environment variable in every container, even if the pod's spec disables
+/// other service variables with `enableServiceLinks: false`.
 const VARIABLE: &str = "KUBERNETES_SERVICE_HOST";
 
 /// Returns whether this process runs in a pod.

@@ -1,26 +1,29 @@
 //! Selects this node's gossip partners, and contacts them in round-robin order.
 //!
-//! Partners are chosen at random and kept for minutes, so that one connection serves many
-//! exchanges. Each node chooses a few partners and is, on average, chosen equally often. No node,
-//! not even the leader, gets more requests than the others.
+//! Each node chooses a few partners at random. It keeps them for minutes, so that one connection
+//! serves many exchanges. Every node, including the leader, is equally likely to be chosen, so on
+//! average all nodes receive the same number of requests.
 
 use crate::paxos::ballot::NodeId;
 use crate::paxos::timing::Jitter;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The maximum number of partners at a time. With three, an update reaches every node in a few
-/// rounds. With only one, an update could stay within a pair of nodes for minutes.
+/// rounds. With only one, two nodes could choose each other, and their updates might not reach any
+/// other node for minutes.
 pub(super) const PARTNERS_MAX: usize = 3;
 
-/// How long a partner is kept, in seconds: the base time and the maximum jitter. The time is long
-/// because an SSH login costs as much as a hundred exchanges.
+/// How long a partner is kept, in seconds: a base time, and the maximum of a random addition.
+/// Partners change rarely, because the SSH login to a new partner costs as much as a hundred gossip
+/// exchanges.
 const STAYS: (u64, u32) = (300, 100);
 
 /// The response timeout in seconds. It allows for opening a new connection over a slow link.
 pub(super) const ANSWER_MAX: u64 = 6;
 
-/// After this many consecutive timeouts, a firewall may be blocking new connections. The next
-/// partner is then chosen among the nodes to which this node is already connected for Paxos.
+/// After this many consecutive timeouts, this node suspects that a firewall blocks its new
+/// connections. It then chooses the next partner among the nodes to which it already has a
+/// connection for Paxos messages.
 const FAILURES_MAX: u32 = 8;
 
 #[derive(Debug, Clone)]
@@ -53,7 +56,8 @@ impl Partners {
         self.able.entry(id).or_insert(false);
     }
 
-    /// Records a link to a node, and whether that node supports gossip.
+    /// Records that this node has a consensus connection to node `id`. `is_able` is whether that
+    /// node supports gossip.
     pub(super) fn linked(&mut self, id: NodeId, is_able: bool) {
         if is_able {
             self.able.insert(id, true);

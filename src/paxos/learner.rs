@@ -1,4 +1,5 @@
-//! The Paxos learner, which finds out which values are chosen and delivers them in slot order.
+//! The Paxos learner, which finds out which values are chosen and delivers them in slot order. The
+//! slots that it has delivered form the *chosen prefix*.
 //!
 //! Votes and `Chosen` messages carry no values, so the learner takes a slot's value from a proposal
 //! that it has received. It learns the chosen value in one of three ways:
@@ -7,8 +8,10 @@
 //!    ballot *b* or higher. Once a value is chosen, every higher-numbered proposal for the slot has
 //!    that value (P2c in "Paxos Made Simple" §2.2).
 //! 2. The leader of ballot *b* reports that the slot is chosen, and the learner has the proposal of
-//!    exactly ballot *b*. A higher ballot is not enough here. For example, the leader of ballot 1
-//!    may have learned of a value chosen under ballot 3, while ballot 2 proposed a different value.
+//!    exactly ballot *b*. A proposal of a higher ballot cannot be used, because the report does not
+//!    state under which ballot the value was chosen. For example, the leader of ballot 1 may report
+//!    a slot that was chosen under ballot 3. The learner's proposal from ballot 2 may then hold the
+//!    wrong value.
 //! 3. A peer sends the chosen value.
 //!
 //! The learner must never skip a slot, deliver a slot twice, or change a chosen value. It caches
@@ -31,12 +34,13 @@ const TAIL_BYTES_MAX: usize = 16 << 20;
 /// The maximum size of the entries in one frame of a fetch response.
 pub(super) const FETCH_BYTES_MAX: usize = 1 << 20;
 
-/// How far above the chosen prefix proposals and votes are kept, in multiples of the leader's
-/// proposal window (α). Slots beyond that are fetched later.
+/// The learner keeps proposals and votes only for slots within this many windows of the chosen
+/// prefix. A *window* (α in the Paxos paper) is the number of slots that the leader may have in
+/// flight. Entries for higher slots are fetched from a peer later.
 const AHEAD_WINDOWS_MAX: u64 = 4;
 
-/// The maximum total size of the proposals kept above the chosen prefix. A proposal that did not
-/// fit is fetched once it is chosen.
+/// The maximum total size of the proposals kept for slots above the chosen prefix. A proposal that
+/// does not fit is discarded, and the entry is fetched from a peer once its slot is chosen.
 const PROPOSAL_BYTES_MAX: usize = 256 << 20;
 
 /// Votes of one ballot for one slot.
@@ -216,8 +220,8 @@ impl<V: Value> Learner<V> {
                 if tally.is_quorum(governing) {
                     match is_governed {
                         true => self.decide(slot, ballot, from),
-                        // These may be the wrong acceptors for the slot, so fetch it from the
-                        // voter.
+                        // The slot's configuration is not known yet, so these votes may not be a
+                        // real quorum. Fetch the chosen entry from the voter instead.
                         false => self.hear(from, slot),
                     }
                 }
@@ -264,9 +268,9 @@ impl<V: Value> Learner<V> {
         self.rumour = None;
     }
 
-    /// Stores chosen entries fetched from a peer. If they continue the chosen prefix, all are kept,
-    /// because they are delivered within the current step. Entries after a gap are subject to
-    /// `AHEAD_WINDOWS_MAX`.
+    /// Stores chosen entries fetched from a peer. If there is a gap between the chosen prefix and
+    /// `first`, only the entries within `AHEAD_WINDOWS_MAX` are kept. Without a gap, all entries
+    /// are kept, because they are delivered immediately and so do not accumulate.
     pub(super) fn on_fetched(&mut self, first: Slot, entries: &[Arc<Entry<V>>], window: u64) {
         let goes_on = first <= self.chosen.next();
         let mut slot = first;

@@ -15,16 +15,18 @@ use crate::wire::words::recipe::WatchPlan;
 use bytes::Bytes;
 use std::time::{Duration, Instant};
 
-/// How long a poll waits for an event. The client fails over from a hung node after about this
-/// time.
+/// How long a node holds a poll open if there are no events. A hung node looks the same until then,
+/// so this is also about how long the client takes to fail over from it.
 const POLL_WAIT: Duration = Duration::from_secs(10);
 
-/// A poll's timeout, as a multiple of its wait time. The client tries another node after a third of
-/// a request's timeout, so that third must cover the whole wait.
+/// A poll's timeout, as a multiple of its wait time. If a node has not responded after a third of a
+/// request's timeout, the client tries another node. This factor keeps that from happening while a
+/// poll is still waiting normally.
 const POLL_TIMEOUT_IN_WAITS: u32 = 3;
 
-/// How often an idle watch checks whether the cluster was replaced, for example by a restore. The
-/// check is needed only with older nodes, whose responses do not include the cluster ID.
+/// How often an idle watch checks whether it now talks to a different cluster, such as one restored
+/// from a backup. The check is needed only with older nodes, whose responses do not include the
+/// cluster ID.
 const VERIFY_EVERY: Duration = Duration::from_secs(8);
 
 /// The number of keys per page. A node can read this many without offloading the work to another
@@ -48,7 +50,8 @@ impl Follower {
         Follower { poll, origin: Origin::default(), verified: Instant::now() }
     }
 
-    /// Switches to another key range. The watcher ID stays the same, so the node reuses its cursor.
+    /// Switches to another key range. The watcher ID stays the same, so the node reuses the state
+    /// that it keeps for this watch.
     pub(crate) fn turn_to(&mut self, keys: KeyRange) {
         self.poll.keys = keys;
     }
@@ -87,9 +90,10 @@ impl Follower {
         Ok(page.events)
     }
 
-    /// Checks whether the cluster was replaced, when no cluster ID is available. A cluster's
-    /// revision never decreases, so a revision below the cursor's position must come from a
-    /// different cluster. If the read fails, the next periodic check tries again.
+    /// Checks whether the cluster was replaced, if the nodes report no cluster ID. Reads the
+    /// cluster's current revision, which never decreases within one cluster. If it is below the
+    /// cursor's position, the cluster must be a different one. A failed read is ignored, because
+    /// the check is repeated periodically.
     async fn verify_position(&mut self, cluster: &impl Ask) -> Result<(), Failure> {
         self.verified = Instant::now();
         let result = txn(cluster, Txn::default()).await;
@@ -187,7 +191,8 @@ impl Watching {
         Ok(Watching { initial, follower, wait: Duration::ZERO })
     }
 
-    /// Returns the next events. A batch without events only reports progress. Cancel safe.
+    /// Returns the next events. The batch may be empty, and then only reports `reached`. Cancel
+    /// safe.
     pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<Batch, Failure> {
         while let Some(pages) = &mut self.initial {
             let items = match pages.next(cluster).await {

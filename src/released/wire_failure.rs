@@ -1,12 +1,12 @@
-//! The backward-compatible version of `wire::failure`, which defines the errors returned to
-//! clients.
+//! Preserves the public API that `wire::failure` had in earlier releases. It defines the errors
+//! returned to clients. The current types are in `wire::error`.
 //!
-//! Newer error codes are converted to a more general code that this version has. For example,
-//! `Lost` becomes `Busy`. The message then gets a fixed prefix, such as "the lease or lock is
-//! lost". Older clients (those for cluster version 4) match on that prefix to identify the error.
+//! An error code that was added later is converted to a more general code of the old API. For
+//! example, `Lost` becomes `Busy`. The message then gets a fixed prefix, such as "the lease or lock
+//! is lost". Clients written for cluster version 4 identify the exact error by that prefix.
 //!
-//! There is deliberately no `From` conversion from these types to the current types. If current
-//! code calls a compatibility function by mistake, applying `?` to the result fails to compile.
+//! There is deliberately no `From` conversion from these types to the current types. This catches
+//! accidental use of the old API within the crate: applying `?` to its result fails to compile.
 
 use crate::wire::error::{self, general};
 pub use crate::wire::error::{health_exit, status_exit};

@@ -23,9 +23,10 @@ use tokio::sync::Mutex;
 
 /// The total memory limit for request bodies and responses.
 ///
-/// `k8s/examples/application.yaml` gives the sidecar 128 MiB. This limit is much lower, because the
-/// sidecar also needs memory for the process itself and for the copies that parsers make. In
-/// addition, one response may take the total over the limit.
+/// The example manifest `k8s/examples/application.yaml` limits the sidecar's container to 128 MiB.
+/// This constant is much lower, because the sidecar also needs memory for the process itself and
+/// for the copies that parsers make. In addition, a response is admitted whenever usage is below
+/// the limit, so the limit can be exceeded by one response.
 const MEMORY_BYTES_MAX: usize = 40 << 20;
 
 /// The limits of the individual accounts within the total. Request bodies have the lowest limit,
@@ -39,9 +40,10 @@ const RELAYED_BYTES_MAX: usize = 32 << 20;
 /// starve another.
 const RESERVE_BYTES: usize = 2 << 20;
 
-/// How long to wait for memory for a stream's output, or for the response to a write that was
-/// already applied. The sidecar frees memory by disconnecting clients that have stopped reading,
-/// and this is long enough to disconnect several of them.
+/// How long to wait for memory in two cases: for the next output of a stream, and for the response
+/// to a write that was already applied. During the wait, the sidecar frees memory by disconnecting
+/// clients that have stopped reading. The time is long enough to disconnect several such clients in
+/// succession.
 const LONG_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The largest factor by which data grows when rendered as text: JSON writes a zero byte as
@@ -103,9 +105,11 @@ impl Budget {
         Accounts { requests: Arc::clone(&self.requests), answers: Arc::clone(&self.answers) }
     }
 
-    /// Runs a request like [`keys::ask`], within the memory limits. A large response is returned
-    /// with a `Charge` that reserves the memory to render it. The caller must keep that reservation
-    /// until it has rendered the response and charged the output to the client's account.
+    /// Runs a request like [`keys::ask`], within the memory limits.
+    ///
+    /// A large response is returned with a `Charge`, which reserves the memory for rendering the
+    /// response. The caller must keep the `Charge` until the rendered output has been charged to
+    /// the client's own account, so that the memory is counted at all times.
     pub(super) async fn ask(
         &self,
         cluster: &Cluster,
@@ -135,8 +139,8 @@ impl Budget {
         if asked.writes() {
             let charge = self.answers.reserve(bytes * growth, LONG_WAIT_MAX).await.ok();
             if let (Response::Txn(result), None) = (&mut response, &charge) {
-                // The write was applied and the client must learn that, so omit the results instead
-                // of failing.
+                // No memory became available. An error would hide that the write was applied, so
+                // report success, but omit the results of the transaction's operations.
                 result.results = None;
             }
             return Ok((response, charge));
@@ -180,8 +184,9 @@ impl Ask for Budgeted<'_> {
     }
 }
 
-/// A client that reserves no memory, for a caller that already holds a reservation. If several
-/// callers each held one reservation while waiting for a second, they could deadlock.
+/// A client whose requests bypass the budget. It is for callers that already hold a memory
+/// reservation. Such callers must not wait for a second reservation, because each could end up
+/// waiting for memory that the others hold.
 pub(super) struct Prepaid<'a>(pub(super) &'a Cluster, pub(super) Duration);
 
 impl Ask for Prepaid<'_> {

@@ -1,9 +1,11 @@
 //! Serves reads from a view (an immutable state of the store), and computes the results of applied
 //! transactions.
 //!
-//! Applying a transaction records only a short outcome, without the results of its operations. To
-//! compute those, the responding node goes back to the revision before the transaction, evaluates
-//! the comparisons there, and steps through the transaction's changes in the history.
+//! When the store applies a transaction, it records only a short *outcome*: the revision, whether
+//! the comparisons succeeded, and whether anything was written. The *results* of the individual
+//! operations, such as the values read, are computed afterwards by the node that responds to the
+//! client. That node uses the history of changes to reconstruct the state before the transaction.
+//! It evaluates the comparisons on that state, and then replays the transaction's changes.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -28,16 +30,16 @@ use super::txn::{Op, OpResult, Txn, TxnResult};
 use super::versions::{BUDGET_VERSION, HISTORY_VERSION};
 use super::view::{KeyValue, View};
 
-/// The size of keys and values at which a response is full. The last value may overshoot this
-/// limit, and a frame is large enough to allow for that.
+/// A response is full once its keys and values reach this size. The last value is included whole,
+/// so a response can exceed the limit by one value. It still fits into a network frame.
 pub(crate) const ANSWER_BYTES_MAX: usize = 4 << 20;
 
 /// The maximum number of leases in a response. This many take about a quarter of
 /// `ANSWER_BYTES_MAX`.
 const LEASES_LISTED_MAX: usize = 100_000;
 
-/// The maximum size of the holder details in a list of leases. Further leases are listed without
-/// their holders.
+/// The maximum total size of the information about lease holders in a list of leases. Once it is
+/// reached, the remaining leases are listed without that information.
 const HOLDERS_BYTES_MAX: usize = ANSWER_BYTES_MAX / 4;
 
 /// A query for a node that stores data.
@@ -47,8 +49,8 @@ pub struct Question {
     pub(crate) purpose: Purpose,
     pub(crate) requester: Requester,
     pub(crate) insight: Insight,
-    /// The responding node's time and memory figures, which it fills in for history and import
-    /// queries.
+    /// Values that are not part of the store, such as the current time and the free memory. The
+    /// responding node fills them in for history and import queries.
     pub(crate) present: Present,
 }
 
@@ -131,12 +133,12 @@ impl<S: ReadEngine> View<S> {
         (!meter.has_stopped()).then_some(answer)
     }
 
-    /// Checks a write's lease permissions and cost limits before it is proposed. At cluster version
-    /// 5 and later, the store checks these when it applies the write instead.
+    /// Checks a write's lease permissions and cost limits before it is proposed. Does nothing at
+    /// cluster version 5 and later, where the store makes these checks when it applies the write.
     ///
-    /// A retry of an applied write normally only returns the stored outcome, so it is exempt from
-    /// the cost limits. Its permissions are still checked: if its request ID expires in the
-    /// meantime, the retry is executed as a new write.
+    /// A retry of an applied write is exempt from the cost limits, because it normally only returns
+    /// the stored outcome. Its permissions must still be checked. The request ID could expire
+    /// before the retry is applied, and the store would then execute the retry as a new write.
     fn check(&self, question: &Question, request_id: Option<&str>) -> Result<(), Refusal> {
         if self.cluster_version() >= BUDGET_VERSION {
             return Ok(());
@@ -354,8 +356,8 @@ struct Replay<'a, S> {
     before: Past<'a, S>,
     now: Past<'a, S>,
     room: usize,
-    /// Whether the transaction created a revision. If not, the next revision belongs to another
-    /// write.
+    /// Whether the transaction created a revision. If not, the changes that follow `before` in the
+    /// history belong to another write, and must not be replayed.
     wrote: bool,
 }
 

@@ -5,7 +5,8 @@
 //! compared. The storage engine can count the rows in a range without reading them, so the cost of
 //! a transaction is known in advance.
 //!
-//! A *kept value* is the existing value of a key that a put rewrites without supplying a new value.
+//! A put may omit the value, for example to change only the key's lease. The store then copies the
+//! key's existing value, which is called a *kept value*.
 
 use super::engine::{ReadEngine, Space};
 use super::import::ImportStep;
@@ -16,13 +17,14 @@ use super::request::Request;
 use super::txn::{Op, Target, Txn};
 use std::cell::Cell;
 
-/// The maximum number of keys that a transaction's comparisons may cover, counting a key once per
-/// comparison. A single comparison can cover a million keys, which takes a tenth of a second.
+/// The maximum total number of keys in the ranges of a transaction's comparisons. A key that is in
+/// two ranges counts twice. The limit allows one comparison over a million keys, which takes a
+/// tenth of a second.
 pub const COMPARED_ROWS_MAX: u64 = 1 << 20;
 
-/// The maximum number of bytes that a transaction may compare. Each comparison counts the length of
-/// its value once per key. Comparing this many bytes takes about as long as comparing
-/// `COMPARED_ROWS_MAX` keys.
+/// The maximum number of bytes that a transaction may compare. A comparison of values costs the
+/// length of the given value times the number of keys in its range. Comparing this many bytes takes
+/// about as long as comparing `COMPARED_ROWS_MAX` keys.
 pub const COMPARED_BYTES_MAX: u64 = 256 << 20;
 
 /// The maximum total size of a transaction's kept values. Each kept value is copied, while the
@@ -33,8 +35,9 @@ pub const KEPT_BYTES_MAX: u64 = 64 << 20;
 /// Copying this many bytes takes about as long as changing one row.
 pub(crate) const BYTES_PER_UNIT: u64 = 1024;
 
-/// An entry or a write that needs more work than this is *large*, and takes several milliseconds.
-/// Estimates may stop counting at this value.
+/// A log entry or a write that needs more work than this is *large*: applying it takes several
+/// milliseconds. An estimate may stop counting once it exceeds this value, so larger estimates are
+/// not exact.
 pub const LARGE_WORK: u64 = 4096;
 
 /// A [`Meter`] checks for cancellation after this many units of work: a few times per millisecond.
@@ -101,7 +104,8 @@ pub(super) fn check_budgets(txn: &Txn, rows: &impl ReadEngine) -> Result<(), Ref
 }
 
 impl Txn {
-    /// Returns whether some contents of the store could make the transaction exceed a cost limit.
+    /// Returns whether the transaction could exceed a cost limit, depending on what the store
+    /// contains. That is the case if it compares a range or has a kept value.
     pub(crate) fn may_exceed_budgets(&self) -> bool {
         let has_range = self.compares.iter().any(|it| !matches!(it.keys, KeyRange::Key(_)));
         has_range
@@ -139,10 +143,13 @@ impl Txn {
     }
 }
 
-/// The work that a node without data assumes for a range, a kept value or a lease revocation.
+/// The work that is assumed for a range, a kept value or a lease revocation if this node stores no
+/// data, and so cannot count the actual work.
 const UNKNOWN_WORK: u64 = LARGE_WORK / 4;
 
-/// The work assumed for a transaction that has ranges or kept values, but is too long to estimate.
+/// The work that is assumed for a transaction with more than `LARGE_WORK` comparisons and
+/// operations, if any of them has a range or a kept value. Counting its actual work would take too
+/// long.
 const UNCOUNTED_WORK: u64 = COMPARED_ROWS_MAX;
 
 fn range_work<R: ReadEngine>(rows: Option<&R>, keys: &KeyRange) -> u64 {

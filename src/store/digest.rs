@@ -1,8 +1,9 @@
 //! Rolling digests of the store's applied changes, of its rows, and of single operations.
 //!
-//! Nodes compare the digest of applied changes at the same slot, to detect memory corruption and
-//! releases that behave differently. It covers the changes sent to the storage engine rather than
-//! the commands, so it diverges as soon as two nodes interpret a command differently.
+//! Nodes compare their digests of applied changes at the same slot. A mismatch reveals memory
+//! corruption, or two software versions that behave differently. This digest covers the changes
+//! sent to the storage engine, not the commands. Two nodes that interpret the same command
+//! differently therefore get different digests.
 //!
 //! The hash is not cryptographic, and does not protect against forgery. It costs one multiplication
 //! per eight bytes.
@@ -23,8 +24,9 @@ pub(super) struct Digest(pub u64);
 
 impl Digest {
     pub(super) fn word(&mut self, word: u64) {
-        // Multiplication mixes the high bits best. Rotate them to the low end, so that the next
-        // multiplication spreads them over the whole word.
+        // In a product, each input bit affects only the bits at or above its position. Rotate the
+        // well-mixed high bits to the low end, so that the next multiplication spreads them over
+        // the whole word.
         self.0 = (self.0 ^ word).wrapping_mul(MULTIPLIER).rotate_left(29);
     }
 
@@ -74,9 +76,10 @@ impl Digest {
         self.bytes(&keys.end().unwrap_or_default());
     }
 
-    /// Hashes everything that determines a transaction's writes. The digest serves to recognize a
-    /// retry. A retry's reads are evaluated again and may safely differ, so their parameters are
-    /// omitted.
+    /// Hashes everything that determines a transaction's writes. The store uses the digest to check
+    /// that a request with a known ID is a retry of the same transaction. The parameters of read
+    /// operations are not hashed. Reads are evaluated again for each retry, so it is harmless if
+    /// they differ.
     pub(super) fn txn(&mut self, txn: &Txn) {
         self.words([txn.compares.len(), txn.then.len(), txn.otherwise.len()].map(|n| n as u64 + 1));
         for compare in &txn.compares {
@@ -131,8 +134,8 @@ pub struct RowsDigest(Digest);
 
 impl Default for RowsDigest {
     fn default() -> RowsDigest {
-        // Start at 1, because a state of 0 ignores leading zero words, and the first word hashed is
-        // 0 (the number of `Space::Meta`).
+        // Start at 1, because hashing the word 0 would leave a state of 0 unchanged. The first word
+        // hashed is in fact 0, the number of `Space::Meta`.
         RowsDigest(Digest(1))
     }
 }
@@ -159,8 +162,9 @@ impl RowsDigest {
 /// Returns an operation's digest, which detects a request ID that is reused for a different
 /// operation. The digest is stored, so this function must never change.
 ///
-/// The first word hashed is a tag for the kind of operation. Hashing a leading 0 has no effect, so
-/// only `RefuseId`, which has no fields, may use that tag.
+/// The first word hashed is a tag for the kind of operation. The tag 0 leaves the initial state
+/// unchanged, so a field that followed it could be mistaken for another operation's tag. Only
+/// `RefuseId`, which has no fields, may therefore use the tag 0.
 pub(super) fn operation_digest(operation: &Operation) -> u64 {
     let mut digest = Digest(0);
     match operation {

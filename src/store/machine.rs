@@ -35,7 +35,7 @@ use bytes::Bytes;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The spaces for sessions, request IDs and trust bundles, which a new cluster does not inherit.
+/// The tables (spaces) of sessions, request IDs and trust bundles. `begin_anew` clears them.
 const OF_ONE_CLUSTER: [Space; 7] = [
     Space::Sessions,
     Space::Outcomes,
@@ -49,7 +49,7 @@ const OF_ONE_CLUSTER: [Space; 7] = [
 /// The capacity of `changed_keys` that is retained between slots: enough for one transaction.
 const CHANGED_KEYS_KEPT: usize = 128;
 
-/// The minimum size of an outcome row: session ID, sequence number, kind and number.
+/// The minimum size of a row that stores an outcome: session ID, sequence number and `OutcomeCode`.
 const OUTCOME_ROW_BYTES_MIN: u64 = 25;
 
 /// The decoded contents of a log entry.
@@ -73,7 +73,7 @@ pub struct Store<E> {
     /// A buffer for the keys that the current slot changes. It is empty between slots.
     changed_keys: Vec<ChangedKey>,
     history_limit: Option<HistoryLimit>,
-    /// The total work of the slots that this instance has applied. Not replicated.
+    /// The total cost (see `cost`) of the slots applied since the store was loaded. Not replicated.
     work: u64,
     /// The bytes used under each prefix that has a quota. Not replicated.
     totals: PrefixTotals,
@@ -249,7 +249,8 @@ impl<E: Engine> Store<E> {
         })
     }
 
-    /// Sets the prefixes whose sizes are tracked, and continues the initial scan of new prefixes.
+    /// Sets the prefixes whose sizes are tracked. The existing keys under a new prefix are counted
+    /// in steps, one step per call.
     pub(crate) fn count_prefixes(&mut self, prefixes: &Arc<Prefixes>) {
         self.totals.follow(prefixes, &self.engine);
     }
@@ -258,8 +259,8 @@ impl<E: Engine> Store<E> {
         &self.totals
     }
 
-    /// Returns whether this request ID needs no new row. That is the case if the ID is already
-    /// stored, or if a client's own session tracks it by sequence number.
+    /// Returns whether a write with this request ID can be deduplicated without storing a new ID:
+    /// either the ID is already stored, or it is a sequence number within a client's session.
     pub(crate) fn has_request_id(&self, id: &str) -> bool {
         let in_session = ClientSequence::of(id, self.meta.cluster_version);
         in_session.is_some_and(|numbers| numbers.sequence > 0)
@@ -273,8 +274,8 @@ impl<E: Engine> Store<E> {
             && oldest.is_some_and(|(age, _)| is_old_id(&self.engine, &age, now))
     }
 
-    /// Returns whether any session is open, and so has yet to expire. Once all sessions have
-    /// expired, all request IDs are past their much shorter retention period too.
+    /// Returns whether any session is open, in which case time must keep advancing to expire it.
+    /// Request IDs need no such check, because their retention period is much shorter.
     pub(crate) fn has_sessions(&self) -> bool {
         self.meta.sessions > 0
     }
@@ -462,7 +463,8 @@ impl<E: Engine> Store<E> {
     }
 
     /// Applies the next slot, and returns the outcome of its command. A slot without a command
-    /// still advances time. A stale leader's command is skipped and has no outcome; see `order`.
+    /// still advances time. An entry is *stale* if it follows an entry from a newer leader. Its
+    /// command is then skipped and has no outcome; see `order`.
     ///
     /// # Panics
     /// Panics if `slot` is not the next slot.
@@ -474,7 +476,7 @@ impl<E: Engine> Store<E> {
     ) -> Option<Outcome> {
         let (mark, command, upkeep) = (contents.mark, contents.command.as_ref(), contents.upkeep);
         assert_eq!(slot, self.meta.applied.next(), "slots are applied in order and without gaps");
-        // Compact before a slot, not after it, so that watches can first read the slot's changes.
+        // Compacting after a slot could discard its changes before watches read them, so do it now.
         let limit = self.history_limit.filter(|_| !planted!(HistoryUnbounded));
         if let Some(first) = limit.and_then(|limit| self.history.first_within(limit.bytes)) {
             self.history.compact(first, self.meta.revision);
@@ -502,11 +504,11 @@ impl<E: Engine> Store<E> {
         if planted!(ElectionResetsLeases) && self.order.latest() != before {
             writer.restart_leases();
         }
-        // Time passes before the command runs: a command for a session that has just expired fails.
+        // Expire sessions before running the command, so that it fails if its session just expired.
         writer.expire_sessions();
         writer.expire_request_ids();
-        // Apply maintenance even if the entry looks stale. An entry written by a recovery has no
-        // leader's term and so always looks stale. Other maintenance is safe to apply late.
+        // Apply maintenance even from a stale entry. A forced recovery writes its entry without a
+        // leader's term, so that entry always looks stale. Other maintenance is safe to apply late.
         if let Some(upkeep) = upkeep {
             writer.keep_up(upkeep);
         }

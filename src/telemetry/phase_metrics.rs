@@ -54,12 +54,12 @@ pub struct PhaseMetrics {
     pub phase1_seconds: Histogram,
     /// The time from sending `Accept` until a quorum has voted, for each batch of slots.
     pub phase2_seconds: Histogram,
-    /// Ballots that this node's acceptor promised.
+    /// The number of ballots that this node's acceptor has promised.
     pub promises: Counter,
-    /// Slots for which this node's acceptor voted.
+    /// The number of slots for which this node's acceptor has voted.
     pub votes: Counter,
-    /// Requests from other nodes that the acceptor rejected because it had promised a higher
-    /// ballot, by phase.
+    /// The number of requests from other nodes that this node's acceptor rejected because it had
+    /// promised a higher ballot. There is one counter for each phase.
     refusals: Labelled,
     campaigns: Labelled,
 }

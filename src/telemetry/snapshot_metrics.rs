@@ -30,12 +30,13 @@ pub struct SnapshotMetrics {
     pub log_first_slot: Gauge,
     /// The number of peers whose store differed from this node's store at the same slot.
     pub stores_differing: Gauge,
-    /// How often this node discarded its store because it differed from the majority's.
+    /// How many times this node has discarded its store because the contents differed from the
+    /// majority of stores.
     pub stores_discarded: Counter,
-    /// 1 on the leader if too few learners (nodes that store data) have a copy of the data. There
-    /// are two cases:
+    /// 1 if too few learners (nodes that store data) have a copy of the data. Only the leader sets
+    /// this gauge. It does so in two cases:
     ///
-    /// * Fewer than two learners respond, in a cluster where some nodes store no data.
+    /// * Some nodes of the cluster store no data, and fewer than two learners respond.
     /// * The log reached its size limit, and had to drop entries before enough learners had them.
     pub single_store: Gauge,
 }

@@ -43,8 +43,8 @@ const REFRESH_EVERY: Duration = Duration::from_secs(1);
 /// The minimum interval between frames, however fast key presses arrive.
 const FRAME_PAUSE: Duration = Duration::from_millis(20);
 
-/// Switches to the alternate screen. The cursor stays visible on purpose: if a node hid the cursor
-/// and was then killed, the user's terminal would be left without a cursor.
+/// Switches to the alternate screen. It deliberately does not hide the cursor. If the node that
+/// runs `top` were killed, nothing would show the cursor in the user's terminal again.
 const ENTER: &[u8] = b"\x1b[?1049h";
 
 /// Resets the colours and returns to the normal screen.
@@ -112,8 +112,8 @@ async fn follow<S: Screen>(
     let (mut painter, mut asked) = (Painter::default(), view.query.clone());
     let mut next = ask(asked.clone(), REFRESH_EVERY);
     loop {
-        // Keep fetching the next report while the frame is written. Other `top` sessions on this
-        // node may be waiting for the same fetch, and a slow client must not hold them up.
+        // Keep polling `next` while the frame is written. The `top` sessions on a node can share
+        // one fetch, so pausing it for this client's slow terminal could block the other sessions.
         let painted = match select(Box::pin(send_frame(screen, painter, view)), &mut next).await {
             Either::Left((painted, _)) => painted,
             Either::Right(((), painting)) => painting.await,

@@ -1,8 +1,10 @@
 //! All serialisation in this crate: peer messages, log records, client requests and command output.
 //!
-//! A binary message begins with a version byte and a kind byte, both valid MessagePack positive
-//! fixints. A MessagePack array follows, with the fields in a fixed order. Serde is derived on
-//! private copies of the in-memory types, so the originals can change without changing any format.
+//! A binary message begins with a version byte and a *kind* byte, which identifies the message's
+//! type. Both are below 128, so each is also a valid MessagePack integer. A MessagePack array
+//! follows, with the fields in a fixed order. The in-memory types are not serialised directly. They
+//! are converted to private types that derive Serde's traits, so changing an in-memory type does
+//! not change any format.
 //!
 //! Within a format version, fields are never added, removed or reordered. A changed format gets a
 //! new version. Nodes write the new version only after an operator has raised the *cluster
@@ -44,8 +46,8 @@ use std::io;
 /// The largest integer that MessagePack encodes as one byte. Versions and kinds must not exceed it.
 const FIXINT_MAX: u8 = 0x7f;
 
-/// The maximum nesting depth of the input, which protects the stack of the recursive decoder. Each
-/// level of a nested transaction needs three levels of MessagePack.
+/// The maximum nesting depth of the input. The decoder is recursive, so unlimited nesting could
+/// overflow the stack. Each level of a nested transaction adds three levels of MessagePack nesting.
 const NESTING_MAX: usize = 16 + 3 * crate::store::txn::TXN_DEPTH_MAX;
 
 /// An error in decoding a message or a record.
@@ -117,7 +119,7 @@ fn encode(version: u8, kind: u8, fields: &impl Serialize, out: &mut Vec<u8>) {
         .expect("writing to memory cannot fail, and no mirror type refuses to be serialised");
 }
 
-/// Splits version and kind from the fields, refusing versions other than `known`.
+/// Returns the kind byte and the encoded fields of a message. Fails if its version is not `known`.
 fn split<'a>(
     what: &'static str,
     known: u8,

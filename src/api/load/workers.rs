@@ -7,9 +7,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// The maximum number of concurrent workers per tenant (a user of the cluster). The pool has one
-/// extra permit that only another tenant can take, so a node runs at most two workers. The limit is
-/// low because parsing a request can use many times the request's size in memory.
+/// The maximum number of concurrent workers per tenant (a user of the cluster). The pool holds one
+/// more permit than this, so that one tenant cannot block all others. A node therefore runs at most
+/// two workers in total. The limit is low because parsing a request can use many times the
+/// request's size in memory.
 const WORKERS_MAX: usize = 1;
 
 #[derive(Debug)]
@@ -39,7 +40,8 @@ impl Workers {
                 turn = pool.wait(&tenant) => turn,
             };
             spawn_gently("large-request", move || {
-                // If the caller has gone, the result is freed on this worker thread.
+                // If the caller has dropped its future, `send` fails and returns the result, which
+                // is then freed on this worker thread.
                 drop(done.send(catch_unwind(AssertUnwindSafe(work))));
                 drop(turn);
             });

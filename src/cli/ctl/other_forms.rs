@@ -19,8 +19,9 @@ pub(crate) fn refusal(file: &Path, text: &str) -> Option<Failure> {
     Some(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// Suggests an output path for the conversion command in the hint. The path must differ from
-/// `file`: with `> file`, the shell would empty the inventory before the command could read it.
+/// Returns the output path for the suggested command `ansible-inventory … > PATH`. The path must
+/// differ from `file`. Otherwise the shell's redirection would truncate the inventory before the
+/// command could read it.
 fn beside(file: &Path) -> PathBuf {
     let converted = file.with_extension("yaml");
     if converted != file {

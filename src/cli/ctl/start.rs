@@ -1,5 +1,5 @@
-//! `paxos-ctl start`: starts stopped nodes with their installed binary and settings. Unlike
-//! `deploy`, it applies no other changes.
+//! `paxos-ctl start`: starts stopped nodes with the binary and settings that are already installed.
+//! Unlike `deploy`, it does not apply changes that were made to the inventory.
 
 use super::audit::journaled;
 use super::progress::speaker;

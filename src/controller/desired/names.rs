@@ -3,7 +3,7 @@
 /// The keys that a group definition may contain.
 pub const SECTIONS: [&str; 3] = ["hosts", "children", "vars"];
 
-/// The prefix of our variables and groups.
+/// The prefix of the inventory variables and groups that `paxos-ctl` defines.
 pub const OURS: &str = "paxos_";
 
 /// The prefix of Ansible's own variables.
@@ -36,8 +36,8 @@ pub fn misspelt<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
 pub fn nearest(name: &str, known: &[&str]) -> Option<String> {
     let distance = |known: &&&str| strsim::damerau_levenshtein(name, known);
     let best = known.iter().min_by_key(distance)?;
-    // Allow up to half of the characters after the prefix to differ. Beyond that, the name is
-    // unlikely to be a typo.
+    // Accept an edit distance of up to half the name's length, not counting the prefix `paxos_`. A
+    // name that differs more is unlikely to be a typo.
     (distance(&best) * 2 <= name.len().saturating_sub(OURS.len()).max(2))
         .then(|| (*best).to_string())
 }

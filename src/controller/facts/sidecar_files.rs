@@ -57,9 +57,9 @@ pub(crate) fn certificate_in(files: &Files) -> Option<Certificate> {
     Certificate::from_openssh(files.get(CERTIFICATE)?.trim()).ok()
 }
 
-/// Returns whether nodes accept a certificate. This does not consult the local list of issued
-/// certificates, because the certificate may have been issued from another copy of the keys
-/// directory.
+/// Returns whether nodes accept a certificate, judging by its signature, dates and revocation
+/// status. The certificate need not be in the local list of issued certificates, because another
+/// operator may have issued it from a separate copy of the keys directory.
 pub(crate) fn is_accepted(keys: &ClusterKeys, certificate: &Certificate) -> bool {
     let trusted = keys.trust_bundle().ca_keys(CaRole::Operator);
     check_signature(certificate, trusted, CaRole::Operator.name(), &keys.trust_bundle().cluster)
@@ -201,8 +201,11 @@ pub(crate) fn setup(paths: &SidecarPaths, spec: &SidecarSpec) -> Setup {
     Setup { settings, group: spec.unix_group.clone(), needs_token, copies, users }
 }
 
-/// Returns the TLS and password files to copy on the host (as a map from file name to source path),
-/// and the contents of the etcd users file.
+/// Returns two values:
+///
+/// * The TLS and password files to copy into the sidecar's directory. The map gives the source path
+///   on the sidecar's host for each file name.
+/// * The contents of the file that lists the etcd users.
 fn sources(port: &EtcdPort) -> (BTreeMap<String, PathBuf>, Option<String>) {
     let mut copies: BTreeMap<_, _> =
         port.tls.iter().map(|(setting, path)| (format!("{setting}.pem"), path.clone())).collect();
@@ -240,8 +243,8 @@ pub(crate) struct SidecarFacts {
     /// The key IDs of the sidecar's valid certificates that grant more permissions than the
     /// inventory does.
     pub wider_certificates: BTreeSet<String>,
-    /// Whether `wider_certificates` has entries that can be revoked without prompting for the root
-    /// key's passphrase.
+    /// Whether `wider_certificates` is not empty and can be revoked without a prompt. A revocation
+    /// is signed with the cluster's root key, which may need a passphrase.
     pub can_revoke_wider: bool,
 }
 
@@ -255,9 +258,10 @@ fn wider_certificates(
 ) -> Result<BTreeSet<String>, Failure> {
     let (wanted, now) = (sidecar.grant(rights.clone()), SystemTime::now());
     let recorded = keys.wider_certificates(&wanted, now)?.into_iter().map(|issued| issued.key_id);
-    // Also check the certificate on the host, which is not recorded here if it was issued from
-    // another copy of the keys directory. Its key ID must contain this sidecar's name. Otherwise a
-    // malicious host could present another user's certificate to get it revoked.
+    // Also check the certificate on the host. It is missing from the local records if it was issued
+    // from another copy of the keys directory. Consider it only if its key ID contains this
+    // sidecar's name. The returned certificates get revoked, so without this condition a malicious
+    // host could have another user's certificate revoked by presenting it.
     let on_host = certificate_in(installed);
     let cluster = &keys.trust_bundle().cluster;
     let in_use = on_host.into_iter().chain(sidecar.certificate(keys)?).filter(|one| {
@@ -296,8 +300,8 @@ fn fetch_ca_warnings(sidecar: &Sidecar, found: &SidecarState) -> Option<Vec<CaWa
 
 /// Inspects the hosts of all sidecars, or only of the sidecars listed in `only`.
 ///
-/// An `Err` entry means that a record or a certificate in the local keys directory is unusable. It
-/// does not stop the rest of the command.
+/// The result contains an `Err` if a sidecar's installation record or certificate in the local keys
+/// directory is unusable. Such an error does not abort the `paxos-ctl` command.
 pub(crate) fn inspect(
     cluster: &Cluster,
     specs: &[SidecarSpec],

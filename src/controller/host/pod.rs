@@ -54,8 +54,9 @@ impl Pod {
         options.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)))
     }
 
-    /// Returns the start of a `kubectl` command to show to the user. It uses `--option value`,
-    /// because `shell_words` would put quotes around `--option=value`.
+    /// Returns the start of a `kubectl` command to show to the user. Options are written as
+    /// `--option value` for readability, because shell quoting would turn the other form into
+    /// `'--option=value'`.
     fn shown(&self) -> Vec<String> {
         let place = self.place().flat_map(|(name, value)| [format!("--{name}"), value.clone()]);
         [KUBECTL.to_owned()].into_iter().chain(place).collect()
@@ -89,8 +90,8 @@ impl Pod {
         self.on_container("logs", &[&format!("--tail={lines}")])
     }
 
-    /// Returns an SSH `ProxyCommand` that connects to port `%p` of the pod. See
-    /// [`tunnel`](super::reach::tunnel).
+    /// Returns an SSH `ProxyCommand` that connects to a port of the pod. The port is written as
+    /// `%p`, which `ssh` replaces with the port number. See [`tunnel`](super::reach::tunnel).
     pub fn proxy_command(&self) -> Vec<String> {
         let words = self.exec(&[PROGRAM, TUNNEL]);
         let words = words.iter().map(|word| escape_tokens(word));
@@ -117,8 +118,9 @@ impl Pod {
 
     /// Returns the DNS name at which other pods in the namespace reach this pod.
     ///
-    /// For a pod of a StatefulSet this is `POD.SERVICE`, where the headless Service has the same
-    /// name as the StatefulSet. Otherwise it is the pod's name.
+    /// For a pod of a StatefulSet this is `POD.SERVICE`, such as `paxos-0.paxos`. The headless
+    /// Service is assumed to have the same name as the StatefulSet. For any other pod, it is the
+    /// pod's name.
     pub fn address(&self) -> String {
         match self.stateful_set() {
             Some(service) => format!("{}.{service}", self.name),

@@ -1,7 +1,9 @@
 //! Types for the host measurements of `paxos-ctl check`.
 //!
-//! The agent (the controller's helper process on the host) fills them in, and the controller
-//! evaluates them. The field names are part of the protocol between the two.
+//! The measurement of one host is called a *probe*. It is performed by the *agent*, a helper
+//! process that `paxos-ctl` (the controller) starts on the host. The agent sends the results to the
+//! controller, which evaluates them. The field names are serialized, so renaming one changes the
+//! protocol.
 
 use super::mount::Mount;
 use super::{HostState, names};
@@ -135,7 +137,8 @@ pub enum Outcome {
     Recognised,
     /// An SSH server responded, but no CA key was available to verify it.
     Answered,
-    /// Nothing listens on the port, or a firewall rejected the connection.
+    /// The connection was refused, because no process listens on the port or a firewall rejected
+    /// it.
     Refused,
     /// There was no response within [`DIAL_LIMIT`].
     Silent,

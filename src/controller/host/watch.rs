@@ -1,8 +1,10 @@
 //! Reports the progress of operations on individual hosts, for display to the operator.
 //!
 //! One deployment step may involve several hosts at once, or an upload that takes minutes. These
-//! reports show what is happening within such a step. The callbacks run on the threads that do the
-//! work, so a callback must never wait for a later report.
+//! reports show what is happening within such a step.
+//!
+//! A callback runs on the thread that performs the operation, which cannot continue until the
+//! callback returns. A callback that waited for a later report could therefore deadlock.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! The directory `nodes/NAME/`: a node's public key and its certificates.
+//! Manages `nodes/NAME/` in the cluster's keys directory, which holds a node's public key and its
+//! two certificates. The node presents its *host* certificate when it accepts a connection, and its
+//! *peer* certificate when it logs in to another node.
 
 use super::files::{
     list, make_directory, parse_public, read_certificate, read_optional, write_text,
@@ -20,17 +22,17 @@ pub(crate) const NODE_KEY: &str = "node_key.pub";
 const CERTIFICATES: [(CaRole, &str); 2] =
     [(CaRole::Host, identity::HOST_CERTIFICATE), (CaRole::Peer, identity::PEER_CERTIFICATE)];
 
-/// Lifetime of node certificates. Each is shortened by a random amount of up to 10%, so that the
-/// nodes do not all expire together.
+/// The lifetime of node certificates. Each lifetime is shortened by a random amount of up to 10%,
+/// so that the certificates of different nodes do not all expire together.
 const LIFETIME: Duration = DAY.saturating_mul(90);
 
-/// A node certificate is renewed when less than this remains. Expiry warnings start at the same
-/// time.
+/// A node certificate is due for renewal when its remaining lifetime is less than this. Expiry
+/// warnings use the same threshold.
 const RENEW_LEFT: Duration = DAY.saturating_mul(30);
 
 impl ClusterKeys {
-    /// Returns whether the node has valid certificates for `public_line` that are not due for
-    /// renewal.
+    /// Returns whether both of the node's certificates are valid, are not due for renewal, and
+    /// certify `public_line`, a public key in OpenSSH format.
     pub fn node_is_current(
         &self,
         name: &str,
@@ -111,9 +113,12 @@ impl ClusterKeys {
         Ok(false)
     }
 
-    /// Returns the trust bundle and certificates to install on a node. The bundle comes first,
-    /// because a CA must be trusted before its certificates are used. Call [`Issuer::ensure_node`]
-    /// for every node beforehand, because the result includes all members' peer certificates.
+    /// Returns the files to install on a node, in the order in which to write them. The trust
+    /// bundle (the list of trusted CAs and revocations) comes before the certificates, because a CA
+    /// must be trusted before its certificates are used.
+    ///
+    /// One of the files lists the peer certificates of all members. Call [`Issuer::ensure_node`]
+    /// for every node first, so that this list is complete.
     pub(crate) fn credentials(&self, name: &str) -> Result<Vec<KeyFile>, KeysError> {
         let file = |name, text| KeyFile { name, mode: 0o644, text };
         let members = file(identity::MEMBERS, self.members_text()?);
@@ -167,8 +172,8 @@ impl Issuer {
 
     /// Signs new host and peer certificates. Fails if the key is revoked.
     ///
-    /// If `only` is set, just that CA's certificate is replaced. `only` is ignored for a key that
-    /// does not have both certificates yet.
+    /// If `only` is set, just the certificate from that CA is replaced. However, if the key does
+    /// not already have both certificates, both are signed.
     pub(crate) fn certify_node(
         &self,
         only: Option<CaRole>,

@@ -70,12 +70,13 @@ impl ClusterKeys {
         Ok(revoked)
     }
 
-    /// Returns the content of known_hosts: the cluster's host CAs and revoked host keys. With it,
-    /// OpenSSH needs no trust on first use, and rejects a revoked key regardless of its
-    /// certificate.
+    /// Returns the content of known_hosts: the cluster's host CAs and revoked host keys. With this
+    /// file, OpenSSH can verify a node even on the first connection. It rejects a revoked key even
+    /// if the key has a valid certificate.
     ///
-    /// Fails if a node's public key is unreadable. When the file is first created, also fails if
-    /// its path cannot be written in an ssh_config, because no client could then connect.
+    /// Fails if a node's public key is unreadable. If known_hosts does not exist yet, also fails if
+    /// its path cannot be expressed in ssh_config syntax. No ssh_config could refer to the file, so
+    /// no client could connect.
     pub fn known_hosts(&self) -> Result<String, KeysError> {
         let path = self.directory.join(KNOWN_HOSTS);
         if !path.exists() {
@@ -94,8 +95,8 @@ impl ClusterKeys {
         Ok(lines.chain(revoked).collect())
     }
 
-    /// Returns an ssh_config with one `Host` entry per node and the alias `any`. It does not affect
-    /// other hosts.
+    /// Returns an ssh_config with one `Host` entry per node. It also defines the host alias `any`,
+    /// which connects to the first node that responds. None of its options apply to other hosts.
     pub fn ssh_config(
         &self,
         targets: &[SshTarget],
@@ -161,8 +162,8 @@ const ADDRESS: Subject = Subject { what: "the address", next: "change paxos_addr
 const ARGUMENT: Subject =
     Subject { what: "the argument of ssh", next: "change ansible_ssh_common_args" };
 
-/// `ConnectTimeout` for direct connections. It is ample for a busy node, and catches a suspended
-/// node that accepts connections but sends nothing.
+/// `ConnectTimeout` for direct connections. It is long enough for a busy node. Without it, ssh
+/// would hang on a suspended node, whose kernel still accepts TCP connections.
 const CONNECT_LIMIT_S: u32 = 10;
 
 /// `ConnectTimeout` through a bastion. It leaves time to enter a passphrase or find a hardware
@@ -176,8 +177,9 @@ const ALIVE_INTERVAL_S: u32 = 5;
 const PROBE_LIMIT_S: u32 = 2;
 
 impl SshTarget {
-    /// Checks that the keys `directory` and the node addresses can be written in an ssh_config.
-    /// Runs before a cluster is created. The error shows the offending value and what to change.
+    /// Checks that the path of the keys directory and the nodes' addresses can be expressed in
+    /// ssh_config syntax. Runs before a cluster is created. The error shows the offending value and
+    /// what to change.
     pub fn check_all(directory: &Path, targets: &[SshTarget]) -> Result<(), KeysError> {
         config_path(directory)?;
         targets.iter().try_for_each(|target| target.place("").map(drop))
@@ -216,12 +218,14 @@ impl SshTarget {
         Some(escape_tokens(&format!("sh -c '{command}'")))
     }
 
-    /// Returns a faster probe for direct connections, which takes two round trips. The probe fails
-    /// if bash is missing or the host is slow to accept the connection.
+    /// Like `probe`, but the returned command takes only two round trips. It is available only for
+    /// direct connections. It can fail even for a working node, if bash is missing or the host is
+    /// slow to accept the connection.
     ///
-    /// The probe starts an SSH handshake and waits for the server's algorithm list, which it
-    /// recognizes by the `@` in names such as `...@openssh.com`. A node that is suspended or
-    /// rejecting connections never sends that list.
+    /// The command starts an SSH handshake and waits for the server's list of algorithms. A node
+    /// that is suspended or rejecting connections never sends that list. To detect the list, the
+    /// command reads up to the first `@`, which occurs in algorithm names such as
+    /// `...@openssh.com`.
     fn quick_probe(&self) -> Option<String> {
         let SshTarget { host, port, proxy_command, .. } = self;
         let command = format!(
@@ -240,14 +244,16 @@ fn is_plain(text: &str) -> bool {
 
 /// Returns the ssh_config section that resolves [`ANY_NODE`] to the first node that responds.
 ///
-/// OpenSSH cannot list several addresses for one name, and verifies each certificate against the
-/// node's own name. The node must therefore be chosen before connecting, which `Match … exec` does.
-/// Once a `HostName` is set, `Match host any` stops matching and probing ends. If all quick probes
-/// fail, slower probes follow that need only OpenSSH's tools and `grep`. If those fail too, ssh
-/// tries the first node and reports its error.
+/// An ssh_config cannot list several addresses for one host, and ssh needs the node's own name to
+/// verify its certificate. The node must therefore be chosen before connecting. Each node gets a
+/// block `Match host any exec PROBE`, which sets `HostName` if the probe succeeds. The host is then
+/// not `any` any more, so ssh skips the remaining blocks and their probes.
 ///
-/// `Match` is quoted because the ssh_config parser in our older releases rejects the plain keyword
-/// but skips the quoted form.
+/// The quick probes of all nodes come first. They are followed by slower probes that need only
+/// OpenSSH's tools and `grep`. If all probes fail, ssh tries the first node and reports its error.
+///
+/// The keyword is written as `"Match"`, in quotes. OpenSSH accepts that form. The ssh_config parser
+/// in our older releases skips it, but would reject an unquoted `Match`.
 fn any_node(targets: &[SshTarget], places: &[String], common: &str, config: &str) -> String {
     let Some(first) = places.first() else { return String::new() };
     let mut text = format!("\n# Any node: ssh {ANY_NODE} goes to the first one that answers.\n");

@@ -3,40 +3,45 @@
 //! Every node with a store keeps all data in memory and applies every chosen slot. A store that
 //! refused a chosen write because of a local limit would diverge from the others. Limits are
 //! therefore enforced before a write is proposed, by the node that receives it from the client.
-//! Only writes that add data are refused. Deletions free space, and the tables of sessions and
-//! trust bundles are small and have their own limits.
+//! Only writes that add data are refused. Deletions are admitted because they free space. Sessions
+//! and trust bundles are admitted because they are small and have their own limits.
 //!
 //! * **Memory.** Each node limits its store to `store_bytes_max`. All stores hold the same data, so
 //!   the smallest limit applies to the whole cluster. Overwriting a value does not count as adding
-//!   data unless the new value is larger. Request ids have a separate budget (see `id_budget`).
-//!   Locks may use a reserve above the limit, and no tenant gets more than half of that reserve.
-//! * **Disk.** New values are refused when the acceptors that have disk space for their next log
-//!   file no longer form a quorum. The rest of the current log files is kept for deletions, which
-//!   make the next snapshot smaller.
+//!   data unless the new value is larger. The request ids that deduplicate retries have a separate
+//!   budget (see `id_budget`). Locks can be acquired even in a full store, using a reserve above
+//!   the limit. No *tenant* (client identity) gets more than half of that reserve.
+//! * **Disk.** New values are refused unless a quorum of acceptors has disk space for another log
+//!   file. The space left in the current log files is then used for deletions, which make the next
+//!   snapshot smaller.
 //!
 //! A node that is low on space reports this to all other nodes. A node that is down sends no
 //! reports, so its limits do not block writes.
 //!
 //! **Tenants.** `ledger` tracks how much of the shared space each tenant uses. `quotas` and `rates`
-//! enforce the limits that an operator sets, and `gate` queues the writes that must wait for them.
+//! enforce the limits that an operator sets, and `gate` queues the writes that these limits delay.
 //! `leases` refuses new leases to the tenants whose leases would otherwise fill the store.
 //!
 //! **Upgrades.** A cluster that already exceeds the default limit keeps working after an upgrade.
-//! If no limit is configured and the store was larger than the default when it was loaded, the
-//! store may grow by another eighth. The node keeps warning, so that an operator has time to set a
-//! limit.
+//! If no limit is configured and the store exceeds the default when it is loaded, the limit becomes
+//! the loaded size plus one eighth. That gives the operator time to configure a limit, and the node
+//! shows a warning in the meantime.
 //!
-//! **How far a limit can be exceeded.** A node counts its store and the pending writes of its own
-//! clients. It cannot see the writes that other nodes admitted in the last few milliseconds:
-//! usually a few, and at most 64 MiB per node. Nodes that run older versions admit everything. As a
-//! backstop, a node drops forwarded writes that add data once the limit is exceeded by an eighth.
-//! The default limit allows for this margin. The client of a dropped write gets an unknown outcome,
-//! because a copy of the write may have taken another route.
+//! **How far a limit can be exceeded.** A node compares the limit with its store's size plus the
+//! pending writes of its own clients. It cannot see the writes that other nodes admitted in the
+//! last few milliseconds. These are usually few, and total at most 64 MiB per node. Also, nodes
+//! that run older versions admit every write.
 //!
-//! A node without a store cannot check the budget for request ids. From cluster version 4 on, if a
-//! forwarded write has a new id that does not fit, the receiving node replaces the write with a
-//! command that refuses it. The refusal goes through the log and also applies to later copies of
-//! the write, so the client can safely get `busy`.
+//! As a safeguard, a node also checks the writes that other nodes forward to it. Once the store
+//! exceeds the limit by one eighth, the node drops those that add data. The default limit is low
+//! enough to leave memory for that excess. The client of a dropped write is told that the outcome
+//! is unknown, because a resent copy of the write may have reached the log by another route.
+//!
+//! **Request ids of forwarded writes.** A node without a store cannot check the budget for request
+//! ids, so the node to which it forwards a write does the check. From cluster version 4 on, if a
+//! new id does not fit, that node proposes a `RefuseId` command in place of the write. Once this
+//! command is in the log, later copies of the write are refused too. The write is thus certain not
+//! to be applied, and the client can be sent `busy`.
 
 pub(crate) mod gate;
 mod id_budget;
@@ -77,11 +82,13 @@ use quotas::Quotas;
 use std::time::Duration;
 use tracing::{info, warn};
 
-/// At this percentage of its limit, a node warns and notifies the other nodes. If data grows by ten
-/// percent a month, that is two months before the store is full.
+/// When its store reaches this percentage of the limit, a node logs a warning and notifies the
+/// other nodes. If data grows by ten percent a month, the warning comes two months before the store
+/// is full.
 const LOW_PERCENT: u64 = 80;
 
-/// A store is not nearly full while more than `limit / AMPLE_PART` is free.
+/// `LOW_PERCENT` in terms of free space: the store is nearly full when at most `limit / AMPLE_PART`
+/// is free.
 const AMPLE_PART: u64 = 100 / (100 - LOW_PERCENT);
 
 /// How often a node that is low on space repeats its report. Peers may have missed the last report,
@@ -96,7 +103,8 @@ const STEPS: u64 = 64;
 /// at the same time.
 const EXCESS_PART: u64 = 8;
 
-/// An error message suggests pruning empty leases once leases use `1 / LEASES_PART` of the store.
+/// If leases use more than `1 / LEASES_PART` of the store's memory, the error for a full store
+/// suggests revoking the leases that have no keys.
 const LEASES_PART: u64 = 16;
 
 /// This node's space limits, and the last report about them that it sent to its peers.
@@ -107,12 +115,13 @@ pub(crate) struct Admission {
     loaded_bytes: u64,
     /// Whether the disk has space for the next log file.
     has_disk: bool,
-    /// The last report sent to peers, and its time. `None` unless this node is low on space.
+    /// The last report sent to peers, and when it was sent. `None` unless this node is low on
+    /// space.
     told: Option<(MemberSpace, Duration)>,
     ledger: Ledger,
-    /// The smallest store limit in the cluster. It is set only while memory is short, which means
-    /// that the store is nearly full or holds many unacknowledged write outcomes. Updated on each
-    /// tick.
+    /// The smallest store limit in the cluster, or `None` unless memory is short. Memory is short
+    /// if the store is nearly full, or if it holds many results of writes that clients have not
+    /// acknowledged yet. Updated on each tick.
     pressed_limit: Option<u64>,
     pub(crate) quotas: Quotas,
 }
@@ -203,7 +212,7 @@ fn growth(request: &Request, client: &Requester, store: Option<&Store<MemoryEngi
     bytes
 }
 
-/// Counts a refusal against the client, and returns its error.
+/// Counts a refusal in the client's statistics, and returns `error` unchanged.
 fn record(caller: &Caller, (cause, error): (Resource, RequestError)) -> RequestError {
     caller.activity().refused(cause);
     error
@@ -268,8 +277,8 @@ impl Admission {
         own.is_some_and(|(store, limit)| IdBudget::new(store, limit).is_half_used())
     }
 
-    /// Checks the free space, and reports a shortage to the peers. `may_tell` is true if the
-    /// cluster version supports membership messages, which carry the report.
+    /// Checks the free space, and reports a shortage to the peers. The report is a `MemberMessage`,
+    /// so it is sent only if `may_tell` indicates that the cluster version supports such messages.
     pub(crate) fn tick(
         &mut self,
         has_disk: bool,
@@ -412,9 +421,9 @@ impl Admission {
 
     /// Filters the commands that another node has forwarded.
     ///
-    /// If the store is far over its limit, commands that add data are dropped. A command whose
-    /// request id does not fit is replaced with a refusal, or dropped if the cluster version is too
-    /// old for that.
+    /// If the store is far over its limit, commands that add data are dropped. If there is no
+    /// memory for a command's request id, the command is replaced with `RefuseId`. Below cluster
+    /// version 4, it is dropped instead.
     pub(crate) fn hold_back(
         &self,
         commands: &mut Vec<Bytes>,
@@ -475,7 +484,8 @@ impl Admission {
             let low = Shortage::Memory(tightest);
             ailments.push((low.what(node), format!("{}, before it is full", low.next())));
         }
-        // A completely full disk is reported elsewhere.
+        // Do not warn about the disk twice. The status reports a completely full disk separately,
+        // and `Shortage::Disks` was added above.
         let disk = node.replica().map(|replica| replica.status().disk);
         let is_told =
             disk == Some(DiskHealth::Full) || matches!(shortage, Some(Shortage::Disks(_)));
@@ -501,8 +511,8 @@ impl Admission {
         let own = own.map(|(bytes, bytes_max)| Tightest { id: node.id(), bytes, bytes_max });
         let others = outlook.spaces(node.now()).filter(|(_, space)| space.store_bytes_max > 0);
         let others = others.map(|(id, MemberSpace { store_bytes, store_bytes_max, .. })| {
-            // All stores hold the same data, and the local size is more recent than a peer's
-            // report.
+            // Use the peer's limit, but the local store's size if there is one. All stores hold the
+            // same data, and the local size is more recent than the peer's report.
             let own = node.applied.store();
             let bytes =
                 own.map_or(store_bytes, |own| IdBudget::new(own, store_bytes_max).counted());

@@ -1,15 +1,16 @@
 //! Renews leases through the log, batching many renewals into one entry. Renewals bypass
 //! backpressure and admission control.
 //!
-//! A client counts its lease's new lifetime from the moment that it sent the request. If the
-//! renewal were acknowledged by an entry from before that moment, the lease would expire sooner
-//! than the client expects. A renewal therefore never joins a batch that was already sent, and is
-//! acknowledged only by the entry of its own batch. Each entry identifies its batch by the id of
-//! this process and a batch number.
+//! A client assumes that its lease lasts for a full TTL from the moment that it sent the renewal.
+//! The store counts the TTL from the timestamp of the log entry. The entry must therefore not be
+//! older than the request, or the lease would expire sooner than the client expects. For this
+//! reason, a renewal is never added to a batch that was already proposed, and it succeeds only when
+//! the entry of its own batch is applied. An entry identifies its batch by the id of the proposing
+//! process and a batch number.
 //!
-//! If the local store denies permission for a renewal, the store may just be lagging. Such a
-//! renewal is left out of the next entry, but waits until that entry has been applied. The store is
-//! then up to date, and the permission is checked again.
+//! If the local store shows that a client may not renew a lease, the store may just be lagging. The
+//! renewal then waits with the next batch, but its lease is omitted from that batch's entry. Once
+//! the entry has been applied, the store is up to date, and the permission is checked again.
 
 use super::job::Job;
 use super::pools::RENEWALS_MAX;
@@ -31,8 +32,8 @@ use crate::wire::log::marks::encode_renewal;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// The maximum number of queued renewals. It is only a backstop: each client reaches its own limit
-/// much earlier, whether on this node or on a node that forwards renewals.
+/// The maximum number of queued renewals. It is only a safeguard. A client first reaches the much
+/// lower limit `RENEWALS_MAX`, which is enforced by the node that the client is connected to.
 const WAITING_MAX: usize = 8 * with_reserve(RENEWALS_MAX);
 
 /// The maximum number of leases in one entry: about two milliseconds of work for each store.
@@ -41,11 +42,13 @@ const BATCH_LEASES_MAX: usize = 1024;
 /// The normal limit on batches in flight. At this limit, new renewals accumulate in the next batch.
 const BATCHES_MAX: usize = 4;
 
-/// After this long, the next batch is sent even if `BATCHES_MAX` batches are in flight.
+/// If the last batch was created this long ago, another is sent even if `BATCHES_MAX` batches are
+/// in flight.
 ///
 /// This matters while the store applies an expensive slot, because no batch completes in that time.
-/// If renewals waited here until that slot was done, another expensive write could get into the log
-/// ahead of them and delay them again.
+/// Without this rule, new renewals could not be proposed until that slot was done. A second
+/// expensive write could enter the log in the meantime, and the renewals would have to wait for
+/// that write too.
 const BATCH_GROWS_FOR: Duration = Duration::from_millis(100);
 
 /// The hard limit on batches in flight, including those sent because of `BATCH_GROWS_FOR`.

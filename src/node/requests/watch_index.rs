@@ -17,7 +17,8 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// Copies the keys, so that the span does not keep a large request buffer alive.
+    /// Creates a span with its own copy of the range's bounds. Sharing the bytes of `keys` would
+    /// keep the whole request buffer alive, which may be large.
     pub(super) fn new(id: u64, keys: &KeyRange) -> Span {
         let start = Bytes::copy_from_slice(keys.start());
         let end = keys.end().map(|end| Bytes::from(end.into_boxed_slice()));
@@ -148,9 +149,10 @@ impl Index {
     pub(super) fn take(&mut self, key: &[u8]) -> Option<u64> {
         let mut node = self.0.as_ref()?;
         while !node.span.keys.contains(key) {
-            // Go left if a span there ends after the key, and otherwise go right. If that left span
-            // does not contain the key, it must start after the key. All spans on the right start
-            // even later and cannot match either, so no backtracking is needed.
+            // Go left if the left subtree has a span that ends after the key, and otherwise go
+            // right. Going left never misses the only match. If that span does not contain the key,
+            // it must start after the key. All spans in the right subtree start no earlier than
+            // that span, so none of them contains the key either.
             node = node.children.iter().flatten().find(|child| child.furthest.ends_after(key))?;
         }
         let span = Arc::clone(&node.span);

@@ -15,8 +15,8 @@ pub use crate::released::v0_4::status::Runner;
 /// already have started an election.
 const TURN_MAX: Duration = Duration::from_secs(2);
 
-/// Returns the watchdog settings for the event loop. The loop runs on every tick, so it is never
-/// idle.
+/// Returns the watchdog settings for the event loop. The loop wakes up on every timer tick, even
+/// without requests, so the time limit applies at all times.
 pub fn watched() -> Watched {
     Watched {
         name: NODE_LOOP.to_owned(),
@@ -26,8 +26,8 @@ pub fn watched() -> Watched {
     }
 }
 
-/// Logs a protocol event. Operators' log filters match on this module's path, so this function must
-/// stay here.
+/// Logs a protocol event. Do not move this function to another module: each log line contains the
+/// module path, and operators' log filters match on it.
 pub(super) fn log_note(note: &Note, name: &dyn Fn(NodeId) -> String) {
     match note {
         Note::PreVoting => info!("asks whether a leader is missed"),

@@ -1,4 +1,4 @@
-//! The inputs from which a node's driver is built at startup.
+//! The inputs from which a node's driver (its event loop) is built at startup.
 
 use crate::config::TimeoutBounds;
 use crate::disk::snapshots::{Loaded, Snapshots};
@@ -23,7 +23,8 @@ pub struct Parts<L, P, W> {
     pub peers: P,
     /// Clock and randomness.
     pub world: W,
-    /// The bounds of the election timeout, until the settings are reloaded.
+    /// The initial lower and upper bounds of the election timeout. Reloading the settings can
+    /// change them.
     pub bounds: TimeoutBounds,
     /// The driver's metrics.
     pub metrics: ConsensusMetrics,
@@ -31,10 +32,11 @@ pub struct Parts<L, P, W> {
     pub judge: Judge,
     /// Writes and receives snapshots.
     pub snapshots: Box<dyn Snapshots>,
-    /// The newest snapshot that the log continues from, if there is one.
+    /// The snapshot loaded at startup, if any. It is the newest snapshot for which the log holds
+    /// all later entries.
     pub loaded: Option<Loaded>,
-    /// The minimum bytes of entries between two snapshots, normally
-    /// [`SNAPSHOT_AFTER`](crate::node::snapshots::schedule::SNAPSHOT_AFTER). It must be the same on
-    /// all nodes of a cluster.
+    /// The minimum total size, in bytes, of the log entries between two snapshots. It is normally
+    /// [`SNAPSHOT_AFTER`](crate::node::snapshots::schedule::SNAPSHOT_AFTER), and must be the same
+    /// on all nodes of a cluster.
     pub snapshot_after: u64,
 }

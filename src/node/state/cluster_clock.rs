@@ -1,14 +1,16 @@
-//! This node's estimate of replicated time: the highest timestamp in the log, plus the local time
-//! that has elapsed since.
+//! This node's estimate of *replicated time*, the cluster-wide clock by which leases and sessions
+//! expire. The leader puts its estimate into log entries as a timestamp. A node's estimate is the
+//! highest timestamp in the log, plus the local time that has elapsed since.
 //!
 //! Replicated time must never run faster than real time. So whenever the node applies a timestamp
 //! from another leader, it resets its estimate to that timestamp, even if the estimate moves
-//! backwards. This matters because a restarted leader resumes from the last timestamp in its log,
-//! and so falls behind its followers' estimates. Without the reset, replicated time would jump
-//! forward when one of those followers became leader.
+//! backwards. For example, suppose that the last timestamp is 7 s, and the leader restarts 30 s
+//! later. It resumes at 7 s, while its followers estimate 37 s. Without the reset, replicated time
+//! would jump forward by 30 s when one of those followers became leader.
 //!
-//! A leader does not reset the estimate for its own timestamps. Each reset would lose the time that
-//! the entry took to commit, so under constant load replicated time would stand still.
+//! A leader does not reset its estimate when it applies its own timestamps. A timestamp is already
+//! old when its entry is applied, so each reset would set the clock back by the commit latency.
+//! Under constant load, replicated time would then stand still.
 //!
 //! All local times are readings of [`World::steady`](super::world::World::steady).
 

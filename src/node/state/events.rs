@@ -1,5 +1,5 @@
-//! The events that a node's driver handles. They all go through one queue, and are handled one at a
-//! time.
+//! The events that a node's *driver* (its event loop) handles. They all go through one queue, and
+//! are handled one at a time.
 
 use super::applied::StoreView;
 use super::caller::Caller;
@@ -59,8 +59,8 @@ pub enum RequestError {
 }
 
 impl RequestError {
-    /// The suffix of every `NoSpace` message. Other nodes search for it to find where the hint
-    /// begins.
+    /// The suffix of every `NoSpace` message. Between nodes, the message and the hint are sent as
+    /// one string, and the receiver splits the string after this suffix.
     const NOT_WRITTEN: &str = "; nothing was written";
 
     pub(crate) fn no_space(what: &str, hint: &str) -> RequestError {
@@ -85,8 +85,9 @@ impl RequestError {
         RequestError::Busy(why.to_owned())
     }
 
-    /// Builds the error for a write that was already sent. The write may still be applied later, so
-    /// a read cannot prove that it failed.
+    /// Builds the error for a write that was sent to the leader, but whose result is not known. The
+    /// message warns that reading the key cannot settle this, because the write may still be
+    /// applied after the read.
     pub(crate) fn unknown_outcome(why: &str) -> RequestError {
         RequestError::UnknownOutcome(format!(
             "{why}; it may have been applied, or may still be, and a read cannot tell: repeat it \
@@ -153,7 +154,8 @@ impl Write {
     }
 }
 
-/// The response to a request or, if the store refused it, the outcome that gives the reason.
+/// The result of a request. If the store refused the request, `Err` holds the `Outcome` that gives
+/// the reason.
 pub type Answered = Result<Response, Outcome>;
 
 /// A request of any kind from a client of this node.
@@ -181,8 +183,8 @@ pub struct Read {
 
 /// A lookup that a node without a store forwards to a node with a store.
 pub struct Lookup {
-    /// Identifies the lookup within this process. Successive lookups with the same token read the
-    /// same view of the store.
+    /// Identifies the lookup within this process. The lookups for successive pages use the same
+    /// token, and thereby read the same *view* (immutable state) of the store.
     pub token: u64,
     /// Whether the view must include every write that was acknowledged before the lookup.
     pub linearizable: bool,
@@ -224,8 +226,8 @@ pub struct TakeSnapshot {
 
 /// A client's request for the recent protocol events that this node has recorded.
 pub struct Recall {
-    /// The number of the first event to return. If it is gone, the oldest retained event comes
-    /// first.
+    /// The sequence number of the first event to return. If that event has been evicted, the result
+    /// starts with the oldest event that is still available.
     pub since: u64,
     /// Receives a limited number of events.
     pub reply: Reply<Recalled>,
@@ -245,7 +247,8 @@ pub struct Trace {
 pub enum Event {
     /// A Paxos message from a peer, which was authenticated by its certificate.
     Peer(NodeId, Message<Bytes>),
-    /// A peer reports the highest promise or vote that it has seen from this node's acceptor.
+    /// A peer reports the highest promise or vote that it has seen from this node's acceptor. This
+    /// lets the node detect that its disk was rolled back.
     RollbackCheck(NodeId, HighestPledge),
     /// The log is durable up to this position. Also holds the duration of the sync.
     Persisted(LogPosition, Duration),
@@ -267,10 +270,10 @@ pub enum Event {
     },
     /// A client's write.
     Write(Write),
-    /// A client's request that has no event of its own.
+    /// A client's request of a kind that none of the more specific variants covers.
     Ask(Asked),
-    /// Another thread needs a view of the store, and found none published. The reply is `None` if
-    /// this node has no store.
+    /// Another thread requests a read-only view of the store, because the driver has not published
+    /// one. The reply is `None` if this node has no store.
     View(Reply<Option<Arc<StoreView>>>),
     /// A client's linearizable read.
     Read(Read),
@@ -292,7 +295,8 @@ pub enum Event {
     Condition(NodeId, Condition),
     /// A peer's request or response in a bandwidth test.
     LinkTest(NodeId, TestTransfer),
-    /// A peer's message about latencies between nodes, or about leader placement.
+    /// A peer's message about latencies between nodes, or about which node is best located to be
+    /// the leader.
     Sites(NodeId, SiteMessage),
     /// A client's request for a snapshot of the store.
     TakeSnapshot(TakeSnapshot),
@@ -318,13 +322,14 @@ pub enum Event {
     HistoryKeep(Duration),
     /// New quotas and rate limits.
     TenantLimits(TenantLimits),
-    /// New settings for the autopilot.
+    /// New settings for the autopilot, which replaces dead acceptors.
     Autopilot(AutopilotSettings),
-    /// New settings for leader placement.
+    /// New settings that determine which node is preferred as leader.
     Leader(LeaderSettings),
     /// A new latency threshold above which a health probe counts as slow.
     ProbeSlowAfter(Duration),
-    /// A client has requested this node's status or readiness.
+    /// A client has requested this node's status or readiness. A node that neither votes nor may
+    /// lead runs its health probes only for a while after such a request.
     HealthRequested,
     /// Another thread has finished work for the driver.
     Resume,
@@ -333,8 +338,8 @@ pub enum Event {
 }
 
 impl Event {
-    /// Converts a peer's message to an event. Returns `None` for padding, which only tests the
-    /// link.
+    /// Converts a peer's message to an event. Returns `None` for `Padding`, which is only filler
+    /// for a bandwidth test.
     pub fn from_peer(from: NodeId, message: PeerMessage) -> Option<Event> {
         Some(match message {
             PeerMessage::Paxos(message) => Event::Peer(from, message),

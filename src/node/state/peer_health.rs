@@ -1,7 +1,12 @@
 //! Tracks the health and round-trip time of each peer, for status reports and timeouts. The safety
 //! of Paxos never depends on this information.
 //!
-//! The *distance* to a peer is the minimum round-trip time over the last few seconds.
+//! Round trips are measured from the responses to heartbeats and pre-votes. A follower sends
+//! neither, so its smoothed estimates are not updated. The *distance* to a peer is the minimum
+//! round-trip time over the last few seconds.
+//!
+//! The table also tracks which peers need a *membership announcement*. In that message, a node
+//! lists the members that it knows, and reports whether it has a store.
 
 use super::distance::Distance;
 use super::timeouts::Smoothed;
@@ -18,11 +23,12 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// How many heartbeat send times are kept. This is more than fit in an election timeout.
+/// For how many recent heartbeats the send time is remembered, in order to compute round-trip
+/// times. A leader sends fewer heartbeats than this within one election timeout.
 const HEARTBEATS_REMEMBERED: usize = 64;
 
-/// How many pre-vote send times are kept. A node without a leader sends a few pre-votes per second,
-/// and the longest timeouts are several seconds.
+/// For how many recent pre-votes the send time is remembered. This covers even the longest timeouts
+/// of several seconds, because a node without a leader sends only a few pre-votes per second.
 const PRE_VOTES_REMEMBERED: usize = 64;
 
 /// Acknowledgements that arrive within this interval form one burst, and only the shortest round
@@ -37,7 +43,8 @@ const LOAD_FACTOR_MAX: u32 = 8;
 /// new sample. This is twice the default upper bound of the election timeout.
 const HIGH_ESTIMATE_COUNTS: Duration = Duration::from_secs(10);
 
-/// Estimates up to this value never expire, because they do not lengthen the default timeouts.
+/// Round-trip estimates up to this value never expire. They are too small to raise any timeout
+/// above its default.
 const HIGH_ESTIMATE_MIN: Duration = Duration::from_millis(25);
 
 /// Round trips longer than this are attributed to a fault, and not to distance. Even a link by
@@ -45,10 +52,10 @@ const HIGH_ESTIMATE_MIN: Duration = Duration::from_millis(25);
 const DISTANCE_MAX: Duration = Duration::from_millis(800);
 
 /// How long a peer's report that it is low on space stays valid. The peer repeats the report every
-/// five seconds, so one report may be lost.
+/// five seconds, so this period tolerates the loss of one report.
 ///
-/// When the peer has space again, it says so only once. If that message is lost, this node may keep
-/// refusing writes until the last low-space report expires.
+/// When the peer has space again, it reports that only once. If that message is lost, this node may
+/// keep refusing writes until the last low-space report expires.
 const SPACE_COUNTS: Duration = Duration::from_secs(11);
 
 /// How long a peer's fault report stays valid. Reports repeat every second.
@@ -77,14 +84,15 @@ pub(crate) struct Peer {
     distance: Distance,
     /// The shortest round trip since this node became leader.
     quickest: Option<Duration>,
-    /// The shortest round trip ever measured, unless that exceeds [`DISTANCE_MAX`]. It stands in
-    /// for the distance, which is not measured below cluster version 6.
+    /// The shortest round trip ever measured, or `None` if all exceeded [`DISTANCE_MAX`]. It is the
+    /// fallback for `distance`, which is not measured below cluster version 6.
     shortest: Option<Duration>,
     /// When the latest burst of acknowledgements began, and its shortest round trip.
     burst: Option<(Duration, Duration)>,
     pub(crate) chosen: Option<Slot>,
-    /// The voter generation that the peer last reported. `Some(None)` means that its acceptor has
-    /// lost its log or is fenced.
+    /// The voter generation (the ID of the acceptor's log) that the peer last reported.
+    /// `Some(None)` means that the peer cannot vote, because its log is lost or was found to be
+    /// outdated.
     pub(crate) votes_as: Option<Option<VoterGeneration>>,
     /// The disk health in the peer's last heartbeat acknowledgement.
     pub(crate) disk: DiskHealth,
@@ -92,15 +100,15 @@ pub(crate) struct Peer {
     pub(crate) keeps_store: Option<bool>,
     /// The peer's newest configuration when it reported `keeps_store`.
     said_in: Option<ConfigurationNumber>,
-    /// The last configuration in which the peer was not a learner. A non-learner drops its store,
-    /// so `keeps_store` is reliable only if it was reported in a later configuration. If this node
-    /// skipped some configurations, it assumes that the peer was not a learner in them.
+    /// The last configuration in which the peer was not a learner. A node drops its store when it
+    /// stops being a learner, so `keeps_store` is reliable only if `said_in` is later than this.
+    /// Configurations that this node never saw count as ones in which the peer was not a learner.
     no_learner_in: Option<ConfigurationNumber>,
     /// Whether this node has announced the membership over the current connection.
     is_told: bool,
-    /// Whether to send the membership announcement even while `linked` is `None`. The peer may be
-    /// connected all the same: if it connected before it became a member, `PeerTable::keep` may
-    /// have deleted the record of that connection.
+    /// Whether to send the membership announcement even if `linked` is `None`. A peer can be
+    /// connected although `linked` is `None`. This happens if the peer connected before it became a
+    /// member, and `PeerTable::keep` then deleted its entry.
     is_owed: bool,
     /// See [`PeerTable::link`].
     linked: Option<bool>,
@@ -128,24 +136,25 @@ impl Peer {
 }
 
 impl Peer {
-    /// Estimates the round-trip time without load, as `max(minimum, mean / LOAD_FACTOR_MAX)`. The
-    /// minimum alone would never rise when a route becomes slower.
+    /// Estimates what the round-trip time would be without load, as
+    /// `max(minimum, mean / LOAD_FACTOR_MAX)`. The second term lets the estimate rise if the
+    /// network route becomes permanently slower, which the minimum would never show.
     fn link(&self) -> Option<Duration> {
         Some(self.quickest?.max(self.round_trip.mean().unwrap_or_default() / LOAD_FACTOR_MAX))
     }
 
-    /// Returns how much longer than usual the peer took to acknowledge this leader's latest
-    /// heartbeat. This measures the queueing delay in both directions. A brief pause of the peer
-    /// has no lasting effect, because its newest acknowledgement is then on time again.
+    /// Returns by how much the latest heartbeat's round trip exceeded the shortest round trip. This
+    /// measures the queueing delay in both directions. Only the latest heartbeat is used, so the
+    /// result returns to normal as soon as a briefly paused peer has caught up.
     pub(crate) fn extra_delay(&self) -> Duration {
         self.latest.saturating_sub(self.quickest.unwrap_or_default())
     }
 
     /// Records the response to a heartbeat or pre-vote that was sent at time `asked`.
     ///
-    /// The round trip is measured even if the pre-vote has timed out. On a slow network, every
-    /// pre-vote times out at first. Without these samples the timeout would never grow, and no
-    /// leader could be elected.
+    /// The round trip is measured even if the pre-vote has timed out. The timeout is derived from
+    /// measured round trips, and on a slow network every pre-vote times out at first. If late
+    /// responses were ignored, the timeout would never grow, and no leader could be elected.
     fn answered(&mut self, asked: Duration, now: Duration) {
         let took = now.saturating_sub(asked);
         self.latest = took;
@@ -313,7 +322,8 @@ impl PeerTable {
         peer.broken = Some((since, error));
     }
 
-    /// Records a peer's membership announcement. If it is outdated, this node will announce again.
+    /// Records a peer's membership announcement. If the peer's configuration is older than
+    /// `newest`, schedules this node's own announcement to that peer again.
     pub(crate) fn told_of_members(
         &mut self,
         from: NodeId,
@@ -410,8 +420,9 @@ impl PeerTable {
         self.spaces.retain(|id, _| contacts.contains(id));
     }
 
-    /// Resets each round-trip estimate to its minimum when another node becomes leader. A follower
-    /// takes no new samples, so estimates inflated by load would keep its election timeout too
+    /// Resets each peer's round-trip estimate to the shortest round trip measured. Called when
+    /// another node becomes leader. The estimates may have been inflated by load while this node
+    /// was the leader. A follower does not update them, so its election timeout would stay too
     /// long.
     pub(crate) fn follow(&mut self) {
         for peer in self.peers.values_mut() {
@@ -433,9 +444,9 @@ impl PeerTable {
 
     /// Resets round-trip estimates that are left over from a period of slow links.
     ///
-    /// A follower takes no samples, so it would otherwise keep long timeouts for ever. It would
-    /// then be slow to replace a dead leader. It could also fetch missing entries too slowly to
-    /// ever catch up.
+    /// A follower does not update its estimates, so the timeouts derived from them would otherwise
+    /// stay long forever. With such timeouts, the node would be slow to replace a dead leader, and
+    /// might fetch missing entries too slowly to ever catch up.
     pub(super) fn expire_round_trips(
         &mut self,
         peers: impl Iterator<Item = NodeId>,
@@ -475,8 +486,8 @@ impl PeerTable {
         all.into_iter().take(configuration.quorums().campaign() - 1).next_back()
     }
 
-    /// Returns the minimum round-trip time to the farthest acceptor, which excludes queueing
-    /// delays.
+    /// Takes the shortest measured round trip to each acceptor, and returns the largest of them.
+    /// Using the shortest round trips excludes queueing delays.
     pub(super) fn idle_round_trip(&self, configuration: &Configuration) -> Smoothed {
         let measured = configuration.acceptors().filter_map(|id| self.peers.get(&id));
         let linked = measured.filter(|peer| peer.linked != Some(false));
@@ -560,7 +571,7 @@ mod tests {
         table.link_up(PEER, second(0));
         let after = Silence::AfterQuestion;
         assert_eq!(state(&table, second(9), after), PeerState::Up, "nobody asked it anything");
-        // A repeated request does not restart the timer.
+        // Silence is measured from the first unanswered request, not from the latest.
         request_pre_votes(&mut table, second(9));
         request_pre_votes(&mut table, second(10));
         assert_eq!(state(&table, second(10), after), PeerState::Up);

@@ -1,4 +1,5 @@
-//! A node's access to clocks, randomness and threads. The simulator has its own implementation.
+//! A node's access to clocks, randomness and threads. These are behind a trait so that the
+//! simulator, which tests whole clusters deterministically, can replace them.
 
 use std::time::Duration;
 
@@ -9,8 +10,8 @@ pub use crate::released::v0_4::peers::Peers;
 /// second, an idle node uses well under 1% of a CPU core.
 pub const TICK: Duration = Duration::from_millis(10);
 
-/// A slot that was expensive enough to be applied on another thread, and whose result has not been
-/// delivered to the driver yet.
+/// The result of applying an expensive slot on another thread, before it is delivered to the driver
+/// (the node's event loop).
 #[non_exhaustive]
 pub struct AppliedSlot {
     /// The units of work that applying the slot took. See [`crate::store::cost`].
@@ -47,8 +48,8 @@ pub trait World {
         work();
     }
 
-    /// Applies an expensive slot on another thread. The simulator delays the result in proportion
-    /// to the work.
+    /// Applies an expensive slot on another thread. The simulator overrides this method, and models
+    /// the run time by delaying the result in proportion to `AppliedSlot::work`.
     fn offload_slot(&self, apply: SlotTask) {
         self.offload(Box::new(move || (apply().deliver)()));
     }

@@ -9,20 +9,22 @@ use crate::paxos::lanes::BULK_BYTES;
 use crate::paxos::message::{Statement, Value};
 use crate::paxos::replica::Replica;
 
-/// The maximum number of commands that may be buffered for the leader between two flushes.
+/// The maximum number of commands that may be buffered for the leader. The buffer is emptied by
+/// `Replica::flush`, which the event loop calls after each batch of events.
 pub(in crate::paxos) const FORWARD_ENTRIES_MAX: usize = 1024;
 
 /// The maximum size of the commands in one message. A larger command is sent alone. The limit is
 /// far below the largest frame that a peer accepts.
 const FORWARD_BYTES_MAX: usize = 1 << 20;
 
-/// If commands total at least this many bytes, their message may be large enough for the bulk lane.
-/// The value is half of the lane's real threshold, to allow for framing overhead.
+/// If commands total at least this many bytes, their message may be sent on the bulk lane. That
+/// lane carries encoded messages larger than `BULK_BYTES`. Encoding adds overhead to the commands,
+/// so this threshold is only half as high.
 const SMALL_BYTES_MAX: usize = BULK_BYTES / 2;
 
 impl<V: Value> Replica<V> {
-    /// Sends the buffered commands, split into messages of limited size. An oversized message would
-    /// be rejected on every retry.
+    /// Sends the buffered commands, split into messages of limited size. Without the split, the
+    /// receiver could reject a message as too large, and would reject every retry of it too.
     pub(in crate::paxos) fn send_forwards(&mut self, effects: &mut Effects<V>) {
         let mut forwards = std::mem::take(&mut self.forwards);
         let Some(to) = self.passes_on_to().filter(|to| *to != self.id) else { return };

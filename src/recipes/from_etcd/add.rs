@@ -1,8 +1,9 @@
 //! `import --from-etcd --add`: imports an additional prefix from etcd into a store that is already
 //! in use.
 //!
-//! Clients use revisions as fencing tokens, which must never decrease. The import therefore first
-//! raises the store's revision above etcd's. It then writes the keys with ordinary transactions.
+//! Clients use revisions as fencing tokens, so a client that moves from etcd to this store must not
+//! see a lower revision than before. The import therefore first raises the store's revision above
+//! etcd's. It then writes the keys with ordinary transactions.
 //!
 //! The import never overwrites or deletes another client's keys or leases, even when it cleans up
 //! after a failure.
@@ -25,7 +26,7 @@ use std::collections::BTreeSet;
 const AT_ONCE: usize = 32;
 
 /// The maximum number of keys deleted per transaction. Each key uses two operations: a nested
-/// transaction and the delete.
+/// transaction that checks that the key is unmodified, and the delete inside it.
 const DELETES_MAX: usize = TXN_OPERATIONS_MAX / 2;
 
 /// Sends `request` for each lease in `ids`, and returns the leases that exist.
@@ -74,7 +75,8 @@ struct Addition<'a, A> {
     keys: KeyRange,
     /// The etcd revision that is being imported.
     revision: u64,
-    /// The leases and revisions created by this import, which are tracked for cleanup.
+    /// The leases that this import created. The next field holds the revisions of its writes.
+    /// `clean_up` uses both to recognize what it may delete.
     leases: BTreeSet<LeaseId>,
     revisions: BTreeSet<u64>,
 }
@@ -145,8 +147,9 @@ impl<A: Ask> Addition<'_, A> {
             }
             self.write(part).await?;
         }
-        // A lock's queue is ordered by create revision. Write each lock key in its own transaction
-        // to preserve that order.
+        // Each client that holds or awaits a lock has a key, and the keys' create revisions
+        // determine the clients' order. All keys in one transaction would get the same revision, so
+        // write these keys one by one, in their original order.
         contenders.sort_by_key(|part| part.items[0].create_revision);
         for part in contenders {
             self.write(part).await?;
@@ -166,8 +169,9 @@ impl<A: Ask> Addition<'_, A> {
             let compares = vec![Compare::revision(&item.key, item.revision)];
             Op::Txn(Txn { compares, ..Txn::of(vec![Op::delete(&item.key)]) })
         };
-        // Read all pages before deleting anything. The pages are read at a fixed revision, and the
-        // deletions could push that revision out of the size-limited history.
+        // Read all pages before deleting anything. All pages are read at the same revision, which
+        // must remain in the store's history. Deletions add to the history, and could make the
+        // store compact that revision before the last page was read.
         let mut deletes = Vec::new();
         while let Some(items) = pages.next(self.cluster).await? {
             let own = items.iter().filter(|item| self.revisions.contains(&item.revision));

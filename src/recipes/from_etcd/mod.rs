@@ -1,15 +1,16 @@
 //! `import --from-etcd`: copies the keys of an etcd cluster, with their revisions and leases.
 //!
 //! The import makes three paginated passes over etcd. The first validates the keys before anything
-//! is written, the second copies them, and the third verifies the copy. Only keys with a lease may
-//! differ in the last pass, because leases can expire during the import.
+//! is written, the second copies them, and the third compares the copy with etcd. The comparison
+//! tolerates differences only for keys with a lease, because leases can expire during the import.
 //!
 //! * [`source`] reads from etcd, and [`parts`] splits the keys into batches and verifies the copy.
 //! * [`first`] writes the keys to an empty store, and [`add`] writes them to a store that is in
 //!   use.
-//! * [`users`] converts etcd's users to sidecar users.
-//! * A dry run also inspects the [`installation`], reports [`obstacles`] to the migration, and
-//!   prints an [`inventory`].
+//! * [`users`] converts etcd's users to users of a *sidecar*, the proxy that serves etcd's API.
+//! * In a dry run, [`installation`] detects how etcd is configured, [`obstacles`] reports what
+//!   would hinder the migration, and [`inventory`] generates the deployment configuration for the
+//!   sidecars.
 //! * [`back`] implements the opposite direction, `export --to-etcd`.
 
 mod add;
@@ -59,7 +60,8 @@ struct Survey {
 async fn survey(source: &Source<'_>) -> Result<Survey, Failure> {
     let (mut reader, mut survey) = (source.reader(0), Survey::default());
     if source.plan.prefix.is_empty() {
-        // Listing leases needs a separate permission, so try it before writing anything.
+        // etcd requires a separate permission for listing leases. Try it now, so that a missing
+        // permission fails the import before anything is written.
         source.other_leases().await?;
     }
     while let Some(item) = source.next(&mut reader).await? {
@@ -153,7 +155,8 @@ fn incomplete(failure: Failure, advice: String) -> Failure {
     incomplete_copy("import", failure, advice)
 }
 
-/// Adapts an error that occurred after `command` had written some keys.
+/// Builds the error for a `command` ("import" or "export") that failed after it had written some
+/// keys.
 fn incomplete_copy(command: &str, failure: Failure, advice: String) -> Failure {
     let Failure { code, message, hint, .. } = failure;
     // `NoQuorum` and `Busy` tell the caller that nothing was changed. Some keys have already been

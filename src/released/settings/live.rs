@@ -1,4 +1,5 @@
-//! Backward-compatible wrappers for the reloadable settings of a running node.
+//! Preserves the public API that earlier releases had for the reloadable settings of a running
+//! node. The types here wrap those in `config::live`.
 
 use super::definitions::{Definition, named};
 use super::{Environment, Loaded, Settings, SettingsError};
@@ -81,7 +82,8 @@ impl LiveSettings {
         self.0.compare().map(released)
     }
 
-    /// Starts a thread that polls the file for changes until the settings are dropped.
+    /// Starts a thread that polls the file for changes. The thread exits when the `LiveSettings`
+    /// are dropped.
     pub fn watch(self: &Arc<LiveSettings>) -> io::Result<()> {
         self.0.watch()
     }
@@ -93,8 +95,8 @@ impl LiveSettings {
 
 #[doc(hidden)]
 impl NodeHandle {
-    /// Attaches the settings to all handles of this node, so that status reports and clients can
-    /// read them.
+    /// Makes `settings` available through this `NodeHandle` and all its clones, so that status
+    /// reports and clients can read them.
     pub fn set_settings(&self, settings: Arc<LiveSettings>) {
         self.attach_settings(settings.today());
     }

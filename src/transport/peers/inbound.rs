@@ -6,9 +6,11 @@
 //!
 //! Two kinds of messages are handled here instead of being passed on:
 //!
-//! * A *presence* message identifies the sender's process, which reveals cloned machines.
-//! * An *offer* announces that a peer that cannot be dialled will connect to this node on request
-//!   (a *call-back*).
+//! * A *presence* message identifies the sender's process. It reveals two processes that run as the
+//!   same node, for example after a machine was cloned.
+//! * An *offer* comes from a peer that cannot be dialled, for example because it is behind NAT. The
+//!   peer offers to open a connection whenever this node requests one. Such a connection is a
+//!   *call-back*.
 
 use super::gossip::{GOSSIP_SUBSYSTEM, GossipIntake, objection, start_replies};
 use crate::paxos::ballot::NodeId;
@@ -43,9 +45,13 @@ pub(crate) fn shown(text: &str) -> String {
 pub(crate) struct Link {
     pub(crate) from: NodeId,
     source: IpAddr,
-    /// Whether the sender's messages are dropped. This happens when two processes claim the same
-    /// node ID, the sender is fenced (barred from voting), and this node's outgoing link leads to
-    /// the other process. The sender's messages would be mistaken for those of the other process.
+    /// Whether the sender's messages are dropped. They are dropped if all of these are true:
+    ///
+    /// * Another process claims the same node ID as the sender.
+    /// * The sender is fenced (barred from voting).
+    /// * This node's outgoing link leads to the other process.
+    ///
+    /// This node would otherwise mistake the sender's messages for those of the other process.
     is_ignored: bool,
     /// The link's traffic class, or `None` for a gossip connection.
     lane: Option<Lane>,
@@ -54,8 +60,8 @@ pub(crate) struct Link {
     /// The channel's write half, which is kept here until this node sends its hello frame.
     write: Option<ChannelWriteHalf<Msg>>,
     gossip: Option<GossipIntake>,
-    /// Records the peer's call-back offers. The guard stops the task that sends messages back to
-    /// the peer. This is only set on the link that carries consensus traffic.
+    /// The receiver of the peer's call-back offers, and a guard whose drop stops the task that
+    /// sends messages back to the peer. Set only on the link that carries consensus traffic.
     offers: Option<(OfferIntake, DropGuard)>,
     last_offer: Option<Offer>,
 }
@@ -129,7 +135,8 @@ impl Link {
                 kind => return Err(format!("a {kind:?} frame has no place here")),
             }
         }
-        // Reject an oversized gossip frame early, because its buffer grows as the bytes arrive.
+        // Reject an oversized gossip frame as soon as its length is known. The decoder would
+        // otherwise buffer the whole frame first.
         let is_too_long = if self.lane.is_none() { objection(&self.decoder) } else { None };
         is_too_long.map_or(Ok(()), Err)
     }

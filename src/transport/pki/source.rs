@@ -29,8 +29,9 @@ impl AddressList {
 
 impl Block {
     fn contains(self, address: IpAddr) -> bool {
-        // For a /0 block the shift overflows. The result is then taken as 0, so every address
-        // matches.
+        // Shift out the host bits, and check that the remaining bits are equal. For a /0 block, the
+        // shift equals the integer's width and `checked_shr` returns `None`. Treating that as 0
+        // makes every address match.
         match (self.network, address) {
             (IpAddr::V4(network), IpAddr::V4(address)) => {
                 let differ = network.to_bits() ^ address.to_bits();

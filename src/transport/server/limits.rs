@@ -1,15 +1,16 @@
 //! Admission control for incoming connections.
 //!
-//! Each unauthenticated connection costs memory and a key exchange. Such connections are therefore
-//! limited in total, per source address, and in duration. At a limit, the oldest of them is
-//! evicted, because a legitimate client authenticates within milliseconds while an attacker's
-//! connections linger. A flood from one address reaches the per-address limit first, so it only
-//! evicts its own connections, and peers can still connect.
+//! Each unauthenticated connection costs memory and a key exchange. The node therefore limits how
+//! many there are, both in total and per source address, and how long each may last. When there are
+//! too many, the oldest is evicted, because a legitimate client authenticates within milliseconds
+//! while an attacker's connections linger. A flood from one address reaches the per-address limit
+//! first. Only connections from that address are then evicted, and peers can still connect.
 //!
-//! A single user may hold all connections as long as no other user needs one. The node only learns
-//! the user of a new connection through authentication. If the node is full and some user has
-//! several connections, it therefore lets a few extra clients authenticate. If such a client turns
-//! out to be a different user, the node evicts one connection of the user who has the most.
+//! A single user may hold all connections as long as no other user needs one. However, the node
+//! does not know the user of a new connection until it has authenticated. A full node therefore
+//! lets a few extra clients authenticate, provided that some user holds several connections. If
+//! such a client turns out to be a different user, the node evicts one connection of the user who
+//! has the most.
 
 use crate::tenants::activity::Activity;
 use crate::tenants::loans::{Loan, Loans};
@@ -23,20 +24,21 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
-/// Selects the /64 prefix of an IPv6 address. One customer typically controls all addresses within
-/// that prefix.
+/// Selects the /64 prefix of an IPv6 address. A single client typically controls all addresses
+/// within that prefix, so they count as one source.
 const IPV6_SOURCE_MASK: u128 = !0 << 64;
 
 /// The file descriptors reserved for the log, the store, connections to peers, the local socket,
 /// and sending errors to rejected clients.
 const FILES_KEPT: u64 = 128;
 
-/// The number of connections that may authenticate beyond the limit, so that the node can find out
-/// whether they belong to another user.
+/// How many extra connections a full node lets authenticate. This is the only way to find out
+/// whether a new client is entitled to evict another user's connection.
 const SPARE_LOGINS_MAX: usize = 16;
 
-/// Returns how many connections the open-file limit allows. Without this cap, excess clients would
-/// wait in the kernel's accept queue and get no error.
+/// Returns how many connections the open-file limit allows. If the node ran out of file
+/// descriptors, it could not even accept further clients in order to reject them. They would wait
+/// in the kernel's accept queue and get no error.
 pub(super) fn connections_possible() -> usize {
     let connections = |files: u64| files.saturating_sub(FILES_KEPT).max(files / 2);
     let files = getrlimit(rustix::process::Resource::Nofile).current;
@@ -86,8 +88,8 @@ pub(crate) struct ConnectionPermit {
 pub(crate) enum Entry {
     /// The connection is rejected, because the node is at its connection limit.
     Full,
-    /// The connection is admitted. The number is how many unauthenticated connections were evicted
-    /// to make space for it.
+    /// The connection is admitted. `cut` is the number of unauthenticated connections that were
+    /// evicted to make space for it.
     ConnectionPermit { place: ConnectionPermit, cut: usize },
 }
 

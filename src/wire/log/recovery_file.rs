@@ -53,7 +53,8 @@ struct RecoveryText {
 /// Encodes a recovery file as YAML.
 ///
 /// # Errors
-/// Passes on serializer errors, which do not occur for any value that [`decode_recovery`] accepts.
+/// Fails if the value cannot be serialized. This never happens for a value that [`decode_recovery`]
+/// could have returned.
 pub fn encode_recovery(recovery: &UnsafeRecovery<Bytes>) -> Result<String, RecoveryFileError> {
     let (phase1, phase2) = members::sizes(&recovery.configuration).map_err(RecoveryFileError)?;
     let text = RecoveryText {

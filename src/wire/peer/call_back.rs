@@ -1,15 +1,16 @@
 //! The messages for call-backs. Suppose that node A cannot accept connections, for example because
 //! it is behind NAT. When node B needs a connection to A, it asks A to *call back*:
 //!
-//! 1. A sends an [`Offer`] on the link that it has opened to B for Paxos messages. It resends the
-//!    offer whenever the contents change.
-//! 2. When B needs a connection, it sends a [`Ticket`] back on that link, as a frame that holds one
-//!    line of text.
+//! 1. A sends an [`Offer`] on the link (SSH connection) that it has opened to B for Paxos messages.
+//!    It resends the offer whenever the contents change.
+//! 2. When B needs a connection, it sends a [`Ticket`] back on that link. The frame holds the
+//!    ticket as one line of text, the *ticket line*.
 //! 3. A opens a TCP connection to B, sends the ticket line, and then acts as the SSH server on that
 //!    connection.
 //!
-//! B parses the ticket line before authentication, so the line has a fixed length and a strict
-//! format. Call-backs require version 6 of the peer protocol.
+//! B receives the ticket line before the new connection is authenticated, so the line is untrusted
+//! input. It therefore has a fixed length and a strict format. Call-backs require version 6 of the
+//! peer protocol.
 
 use crate::paxos::ballot::NodeId;
 use crate::wire::{DecodeError, decode, encode, split};
@@ -23,20 +24,23 @@ const VERSION: u8 = 1;
 /// The kind byte, which must be unique among all peer messages.
 const OFFER: u8 = 100;
 
-/// The maximum number of peers in an offer. It far exceeds the number of members with a Paxos role.
+/// The maximum number of entries in `Offer::dialled`. No cluster has nearly this many members with
+/// a Paxos role.
 pub(crate) const DIALLED_MAX: usize = 256;
 
 /// The maximum size of an offer. It fits `DIALLED_MAX` peers with the longest possible host names.
 const OFFER_BYTES_MAX: usize = 128 << 10;
 
-/// The prefix of a ticket line. Its first byte distinguishes it from an SSH version line.
+/// The prefix of a ticket line. An ordinary connection starts with `SSH-`, so the listener can
+/// recognize a call-back by its first byte.
 pub(crate) const LINE_START: &str = "paxos-call-back/1 ";
 
 /// The length of a ticket line: the prefix, 32 hexadecimal digits, CR and LF.
 pub const LINE_BYTES: usize = LINE_START.len() + 32 + 2;
 
-/// Matches an incoming call-back to the connection attempt that requested it. A ticket is not a
-/// credential, and contains no address.
+/// An id with which a node matches an incoming call-back to its request for that call-back. A
+/// ticket grants no access, because SSH authenticates the connection as usual. It does not specify
+/// the address to connect to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Ticket(pub u128);
 
@@ -60,10 +64,11 @@ impl Ticket {
 /// Announces that some peers cannot connect to the sender directly.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Offer {
-    /// Whether the sender accepts tickets on this link. False if the link is itself a call-back.
+    /// Whether the receiver may request call-backs by sending tickets on this link. False if this
+    /// link was itself established through a call-back.
     pub calls_back: bool,
-    /// The nodes that the sender has connected to directly even though they also offer call-backs,
-    /// for example because they are behind the same NAT. Each entry has the address that worked.
+    /// Other nodes that offer call-backs, but that the sender could dial directly, each with the
+    /// address that worked. For example, such a node may be behind the same NAT as the sender.
     pub dialled: Vec<(NodeId, String)>,
 }
 

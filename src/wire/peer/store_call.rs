@@ -24,9 +24,11 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// The maximum number of sequence numbers in `AskOutcomes`; a longer list is rejected. A node can
-/// have four times as many writes pending. The learner also sends the outcomes of the writes that
-/// did not fit in the list, as it applies them.
+/// The maximum number of sequence numbers in `AskOutcomes`; a longer list is rejected.
+///
+/// A node can have four times as many writes pending, so the list may be incomplete. The node still
+/// gets the other outcomes, because the learner sends each outcome of the session when it applies
+/// the write.
 pub const SEQUENCES_MAX: usize = 1024;
 
 /// The maximum number of keys in one response, whatever limit was requested. It is the page size of
@@ -38,7 +40,8 @@ const STORE_CALL: &str = "call to a store";
 /// The format version. There is only one so far.
 const VERSION: u8 = 1;
 
-// Kind bytes must be unique among all peer messages. Paxos messages use the lower numbers.
+// The *kind* byte identifies a message's type. Its values must be unique among all peer messages.
+// Paxos messages use lower values than these.
 const ASK_OUTCOMES: u8 = 32;
 const READ: u8 = 33;
 const LEAVE: u8 = 34;
@@ -57,11 +60,14 @@ pub(super) const LAST_KIND: u8 = KEEP;
 /// A request to a learner from a node that stores no data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreCall {
-    /// Requests the outcomes of the listed writes, which are numbered within the caller's session.
-    /// It also subscribes the caller to that session's future outcomes. The subscription expires
-    /// quickly, so the caller repeats this call while writes are pending.
+    /// Requests the outcomes of the listed writes. The calling node proposes its writes within a
+    /// *session*, in which each write has a sequence number.
+    ///
+    /// The call also subscribes the caller to the session's future outcomes. The subscription
+    /// expires quickly, so the caller repeats this call while writes are pending.
     AskOutcomes {
-        /// The nonce under which the session was opened.
+        /// The random number that the caller chose when it opened the session. It identifies the
+        /// session even before the session id is known.
         nonce: u128,
         /// The session id, or [`SessionId::NONE`] if the caller does not know it yet.
         session: SessionId,
@@ -70,8 +76,9 @@ pub enum StoreCall {
     },
     /// Reads one key, or one page of keys.
     Read {
-        /// Identifies the view to read. Together with `page`, it matches the response to this
-        /// request. A caller never reuses a token for another view, even after a restart.
+        /// Identifies the view to read. The response repeats `token` and `page`, so that the caller
+        /// can match it to this request. A caller never reuses a token for another view, even after
+        /// a restart.
         token: u64,
         /// The page number, counted from 0. All pages are read from the view that page 0 opened.
         page: u64,
@@ -85,7 +92,7 @@ pub enum StoreCall {
     /// Forwards any other type of request. As with `Read`, the caller retries it and fails over to
     /// other learners.
     Ask {
-        /// An id that matches the response to this request.
+        /// A request id, which the learner copies into its response.
         token: u64,
         /// The caller's timeout.
         patience: Duration,
@@ -130,7 +137,7 @@ pub enum Query {
 pub enum StoreAnswer {
     /// Outcomes of the caller's session.
     Outcomes {
-        /// The nonce under which the session was opened.
+        /// The `nonce` from `AskOutcomes`.
         nonce: u128,
         /// The session that was opened with `nonce`, or [`SessionId::NONE`] if it is not open yet.
         session: SessionId,
@@ -288,8 +295,8 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
                 WireRead(token, page, linearizable, micros, key, prefix, after, limit, keys_only);
             encode(VERSION, READ, &fields, out);
         }
-        // An older peer would fail to decode this `Ask`, and never respond. Embed the request in a
-        // `Read` instead (see `store_question`), to which every peer responds.
+        // An older peer would fail to decode this `Ask`, and never respond. Every peer responds to
+        // a `Read`, so send a `Read` whose fields encode the request (see `store_question`).
         StoreCall::Ask { token, patience, question }
             if protocol < QUESTIONS_PROTOCOL
                 || (protocol < TENANTS_PROTOCOL

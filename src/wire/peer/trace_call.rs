@@ -1,5 +1,6 @@
-//! The encoding of the messages with which `paxos trace` collects the events of a slot from each
-//! node's *recorder*, an in-memory ring buffer of protocol events. They are not part of Paxos.
+//! The encoding of the peer messages for `paxos trace`, which shows how a slot was chosen. Each
+//! node keeps recent protocol events in its *recorder*, an in-memory ring buffer. These messages
+//! collect a slot's events from the nodes. They are not part of Paxos.
 //!
 //! Each event is sent as the same JSON object that the CLI prints. That format is already stable
 //! and extensible, and its size does not matter because a slot has only a few events.
@@ -13,7 +14,7 @@ const TRACE: &str = "trace of a slot";
 /// The format version. There is only one so far.
 const VERSION: u8 = 1;
 
-// Kind bytes must be unique among all peer messages.
+// The *kind* byte identifies a message's type. Its values must be unique among all peer messages.
 const ASK: u8 = 40;
 const TOLD: u8 = 41;
 
@@ -33,7 +34,7 @@ const EVENT_BYTES_MAX: usize = 64 << 10;
 pub enum TraceMessage {
     /// Asks for the events about a slot.
     Ask {
-        /// An id that matches the response to this request.
+        /// A request id, which the receiver copies into its response.
         token: u64,
         /// The slot to trace.
         slot: u64,

@@ -13,8 +13,8 @@ pub(crate) struct LastBackupReport {
 }
 
 impl LastBackupReport {
-    /// Returns the report with the most recent backup. Reports can differ, because a node may have
-    /// been down during a backup.
+    /// Returns the report with the most recent backup. The nodes' reports can differ, because a
+    /// node that was down during a backup is not notified of it.
     pub(crate) fn newest(reports: impl Iterator<Item = Self>) -> Option<Self> {
         reports.min_by_key(|report| report.age_seconds.unwrap_or(u64::MAX))
     }

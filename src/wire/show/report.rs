@@ -33,7 +33,7 @@ impl<'de> Deserialize<'de> for JsonId {
 pub struct BallotReport {
     /// The ballot number, which is `counter` × 100 + `proposer`.
     pub number: JsonId,
-    /// The election counter.
+    /// The part of the ballot number that a proposer increases to start a new election.
     pub counter: u64,
     /// The id of the proposer that owns the ballot.
     pub proposer: u8,
@@ -68,7 +68,8 @@ pub struct QuorumReport {
 /// The latest status that a non-voting member has published through gossip.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GossipReport {
-    /// The member's own health, ignoring missing peers: `healthy`, `degraded` or `no_quorum`.
+    /// The member's own health: `healthy`, `degraded` or `no_quorum`. An unreachable peer does not
+    /// make it `degraded`.
     pub health: String,
     /// The address that the member listens on, as `host:port`.
     pub address: String,
@@ -95,7 +96,8 @@ pub struct MemberReport {
     pub state: String,
     /// The smoothed round-trip time to the member.
     pub rtt_seconds: Option<f64>,
-    /// The slot up to which the member last reported the log as chosen.
+    /// The member's latest report of its progress: it knows that all slots up to this one are
+    /// chosen.
     pub chosen_slot: Option<u64>,
     /// The last applied slot. It is null for every member except this node.
     pub applied_slot: Option<u64>,
@@ -164,7 +166,8 @@ pub struct HttpReport {
 pub struct SnapshotReport {
     /// The last slot that the snapshot includes.
     pub slot: u64,
-    /// The time since the snapshot's last slot was applied. After a restart it is a lower bound.
+    /// The time since the snapshot's last slot was applied. If the node has restarted since then,
+    /// the real age may be higher.
     pub age_seconds: f64,
     /// The size of the snapshot file, or null if it was written before the node last started.
     pub bytes: Option<u64>,
@@ -203,7 +206,8 @@ pub struct SnapshotTransferReport {
 pub struct AutopilotReport {
     /// The autopilot's mode: `on` or `dry_run`.
     pub mode: String,
-    /// What the autopilot is doing, or would do in a dry run, and why. It acts only on the leader.
+    /// What the autopilot is doing, or would do in a dry run, and why. Only the leader's autopilot
+    /// takes action.
     pub decision: String,
     /// The last replacement made while this node was the leader, or null if there was none.
     pub last_change: Option<String>,
@@ -293,14 +297,16 @@ pub struct StatusReport {
     /// The state of the node's autopilot, or null if it is off.
     #[serde(default)]
     pub autopilot: Option<AutopilotReport>,
-    /// The age of this status. It is close to zero unless the node's main loop is stalled.
+    /// The time since the node's main loop produced this status. It is close to zero unless that
+    /// loop is stalled.
     #[serde(default)]
     pub age_seconds: f64,
     /// The time since the node's process started.
     pub uptime_seconds: f64,
     /// The node's software version.
     pub version: String,
-    /// The cluster version, which gates new features, or null if this node stores no data.
+    /// The cluster version, which determines the features that nodes may use. It is null if this
+    /// node stores no data.
     #[serde(default)]
     pub cluster_version: Option<u16>,
     /// The oldest and the newest cluster version that the node's software supports.

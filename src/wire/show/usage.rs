@@ -5,7 +5,8 @@ use super::fields::Fields;
 use super::table::{mebibytes, table};
 use crate::store::usage::{QuotaUsage, Usage, UsagePart};
 
-/// Returns one row that sums up all unlisted prefixes, or `None` if every prefix is listed.
+/// Returns the row "(all others)", which totals the keys that none of the prefixes in `parts`
+/// covers. Returns `None` if there are no such keys.
 fn rest(Usage { total, parts, .. }: &Usage) -> Option<UsagePart> {
     let left =
         |of: fn(&UsagePart) -> u64| parts.iter().map(of).fold(of(total), u64::saturating_sub);

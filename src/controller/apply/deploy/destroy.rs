@@ -22,7 +22,8 @@ use crate::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// Returns the default parent directory of the cluster's local nodes, if `node` is stored there.
+/// Returns the parent of `node`'s data directory, if `node` is a local node whose directory has the
+/// default form `…/paxos/CLUSTER/NODE`.
 fn default_folder<'a>(node: &'a NodeSpec, cluster: &str) -> Option<&'a Path> {
     let folder = node.data_dir.parent()?;
     let is_default = node.connection == Connection::Local
@@ -35,7 +36,8 @@ fn default_folder<'a>(node: &'a NodeSpec, cluster: &str) -> Option<&'a Path> {
 pub(crate) struct Left {
     /// Files that neither a node nor `paxos-ctl` created.
     pub(crate) files: Vec<PathBuf>,
-    /// A description of each node that cannot be located through the inventory.
+    /// A description of each node that was left in place because the inventory does not give its
+    /// location, such as a former member.
     pub(crate) nodes: Vec<String>,
     /// Why sidecars were not removed.
     pub(crate) sidecars: Vec<Failure>,
@@ -63,19 +65,20 @@ pub(crate) fn destroy_and_report(
     let strays = must_be_meant(cluster, mark)?;
     let _lock = match cluster.open_keys() {
         Ok(Some(_)) => Some(cluster.open_or_make_keys()?),
-        // Keys that cannot be opened are deleted without a lock.
+        // Opening the keys also locks their directory. If they cannot be opened, delete them
+        // without that lock.
         _ => None,
     };
     let _exclusive = Exclusive::of_all(cluster, "destroy")?;
     say("stop the nodes")?;
     if halt(cluster, &nodes, Halt::Gently).is_err() {
-        // The graceful stop failed, so kill the nodes. If a host is unreachable, this fails too,
-        // and nothing is deleted. A supervisor may restart a killed node, but the removal of its
-        // data below stops it permanently.
+        // The graceful stop failed, so kill the nodes. If a host is unreachable, killing fails too,
+        // and the command exits before it deletes anything. A supervisor may restart a killed node.
+        // That is harmless, because `host.remove` below stops the node permanently.
         halt(cluster, &nodes, Halt::AtOnce)?;
     }
-    // Sidecars are removed after the nodes have stopped, so that they stay untouched if a node is
-    // unreachable.
+    // Remove the sidecars only after all nodes have stopped. If a node is unreachable, the command
+    // then fails before it has changed any sidecar.
     let mut left = Vec::new();
     let sidecars = remove_sidecars(cluster, &mut left, say)?;
     for node in &nodes {
@@ -94,8 +97,9 @@ pub(crate) fn destroy_and_report(
     };
     left.extend(remove_known(Confined::open_own(&cluster.keys_dir), &names).map_err(unable)?);
     keys::ignored::forget(&cluster.keys_dir, &mut left).map_err(unable)?;
-    // The local records of sidecars that could not be removed are kept for the next run, so do not
-    // report their folder as an unknown file.
+    // The keys directory has a folder with one record per installed sidecar. If a sidecar could not
+    // be removed, its record is kept so that the next `destroy` can retry. Do not report the folder
+    // as an unknown file in that case.
     left.retain(|path| sidecars.is_empty() || *path != folder(cluster));
     let nodes = strays.iter().map(ToString::to_string).collect();
     Ok(Left { files: left, nodes, sidecars })
@@ -138,15 +142,15 @@ fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// Removes all sidecars and returns the errors of failed removals. Returns `Err` only on
-/// interruption.
+/// Removes all sidecars. Failed removals do not stop the others, and their errors are returned in
+/// `Ok`. Returns `Err` only if the command is interrupted.
 fn remove_sidecars(
     cluster: &Cluster,
     left: &mut Vec<PathBuf>,
     say: Say<'_>,
 ) -> Result<Vec<Failure>, Failure> {
-    // Continue even if the keys cannot be opened. The local record of a sidecar may be enough to
-    // prove that the sidecar belongs to this cluster.
+    // Continue even if the cluster's keys cannot be opened. A sidecar is removed only if it belongs
+    // to this cluster, but its record in the keys directory may be enough to prove that.
     let (keys, mut failures) = (cluster.open_keys().ok().flatten(), Vec::new());
     for sidecar in Sidecar::all(cluster).map_err(|why| failures.push(why)).unwrap_or_default() {
         say(&format!("sidecar {}: stop it and delete its files", sidecar.name()))?;

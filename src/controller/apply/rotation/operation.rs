@@ -1,9 +1,10 @@
-//! The key operations that `paxos-ctl resume` can continue, and their encoding in the journal of a
-//! run.
+//! The `paxos-ctl keys` operations that `paxos-ctl resume` can continue. A *run* (one invocation of
+//! `paxos-ctl`) records its operation and arguments in a *journal* file. This module encodes and
+//! decodes those arguments.
 //!
-//! Some operations record the trust bundle's epoch (version number) when they start. If the epoch
-//! has since increased, the run has already made changes, and must be continued instead of
-//! restarted.
+//! The *trust bundle* is the signed list of CAs and revocations, and its *epoch* increases with
+//! every change. Some operations record the epoch when they start. If the epoch is higher when the
+//! run is resumed, the run has already made changes, so it must be continued instead of restarted.
 
 use super::rotate::Goal;
 use crate::controller::facts::cluster::Cluster;
@@ -22,10 +23,10 @@ const ROLL_BACK: &str = "keys rollback";
 const RESUME: &str = "keys resume";
 const REVOKE: &str = "keys revoke";
 
-/// The first journal argument of a node key rotation.
+/// In the journal, `keys rotate` has this first argument if it rotates a node's key.
 const NODE_WORD: &str = "--node";
 
-/// The first journal argument of a renewal of all certificates from one CA.
+/// In the journal, `keys rotate` has this first argument if it renews all certificates from one CA.
 const ALL_WORD: &str = "--all";
 
 /// A change to the keys of a running cluster.
@@ -82,14 +83,15 @@ impl KeyOperation {
     /// bundle's epoch.
     pub(crate) fn completing(run: &Run, epoch: u64) -> Result<Self, Failure> {
         let word = |at: usize| run.words.get(at).map(String::as_str).unwrap_or_default();
-        // A higher epoch shows progress only if this run executed a step. Otherwise another command
-        // must have raised the epoch.
+        // The run has begun to make changes if it executed a step and the epoch has increased. If
+        // it executed no step, any increase was caused by another command.
         let began =
             |at: usize| run.steps > 0 && word(at).parse().is_ok_and(|before: u64| epoch > before);
         let resume = Self::Resume(Goal::Done);
         Ok(match (run.verb.as_str(), word(0)) {
             (ROTATE, ALL_WORD) => CaRole::from_name(word(2)).map_or(resume, Self::RenewAll),
-            // Once the rotation has begun, the keys directory records which node is being rotated.
+            // A rotation that has begun can be resumed without the node's name, because the keys
+            // directory records which node is being rotated.
             (ROTATE, NODE_WORD) if began(1) => resume,
             (ROTATE, NODE_WORD) => Self::RotateNode(word(2).to_owned()),
             (ROTATE, role) => {
@@ -102,7 +104,8 @@ impl KeyOperation {
                 if began(1) { Self::Resume(goal) } else { Self::RotateCa(role, goal) }
             }
             (ROLL_BACK, _) if !began(0) => Self::RollBack,
-            // Repeating a revocation is safe: if it is already signed, it is only delivered again.
+            // Repeating a revocation is safe. If the trust bundle already contains the revocation,
+            // the command only delivers the bundle to the nodes again.
             (REVOKE, target) => Self::Revoke {
                 target: target.into(),
                 reason: word(1).into(),

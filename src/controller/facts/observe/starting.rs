@@ -26,8 +26,8 @@ pub(crate) fn is_progress(line: &str) -> bool {
 /// or does not appear in `lines`.
 pub(crate) fn progress(lines: &[String]) -> Option<String> {
     let begun = lines.iter().rposition(|line| has_message(line, STARTS));
-    // During a long startup, the first message may be older than `lines`. In that case, begin at
-    // the first progress line.
+    // After a long startup, the `STARTS` message may be too far back in the file to be in `lines`.
+    // In that case, begin at the first progress line.
     let since = &lines[begun.or_else(|| lines.iter().position(|line| is_progress(line)))?..];
     if since.iter().any(|line| has_message(line, READY)) {
         return None;

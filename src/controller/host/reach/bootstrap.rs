@@ -44,13 +44,18 @@ const GREETING: &str = "paxos-landing 1";
 /// The bootstrap script. `$1` selects whether to use `sudo`, `$2` is the umask, and the remaining
 /// arguments are candidate paths of the agent's executable.
 ///
-/// The script is passed through an arbitrary login shell as one single-quoted argument. It
-/// therefore must not contain single quotes, or exclamation marks (which some shells expand). It
-/// also must not contain newlines (which end an argument in csh), so [`script`] joins the lines.
+/// The user's login shell, which may be any shell, passes the script to `/bin/sh` as one
+/// single-quoted argument. That argument must not contain:
 ///
-/// The script prints a newline before its greeting, in case the login shell's own output does not
-/// end with one. After a failed upload the script exits, so that it never reads the remaining bytes
-/// as commands.
+/// * single quotes;
+/// * exclamation marks, which some shells expand;
+/// * newlines, which end an argument in csh. [`script`] therefore joins the lines.
+///
+/// The script prints a newline before `GREETING`, because the login shell may have printed an
+/// unterminated line.
+///
+/// Commands and uploads both arrive on standard input. The script exits after a failed upload,
+/// because it would otherwise read the rest of the upload as commands.
 const SCRIPT: &str = r#"
 become=$1; umask "$2"; shift 2;
 say() { printf "%s\n" "$*"; };
@@ -178,7 +183,7 @@ impl Bootstrap {
         let mut before = String::new();
         let mut greet = || -> io::Result<(Machine, String, String)> {
             let mut line = || ssh.output.read_line(deadline);
-            // A login shell may print a greeting of its own before the script runs.
+            // Skip anything that the login shell printed before the script started.
             loop {
                 match line()? {
                     line if line == GREETING => break,

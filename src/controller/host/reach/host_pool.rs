@@ -1,15 +1,16 @@
-//! Routes each of the controller's calls to the right host, and keeps one connection for each host.
+//! Routes each call from the controller (`paxos-ctl`) to the right host, and keeps one connection
+//! for each host.
 //!
 //! SSH connections use the system's `ssh` binary, so the operator's `~/.ssh/config`, ssh-agent,
 //! hardware keys, bastions and `known_hosts` work as usual. On the host, a hidden subcommand of the
-//! `paxos` binary runs the *agent*. The agent executes calls with [`LocalHost`] and exchanges
-//! frames over standard input and output. If `paxos` is not installed yet, a shell script inspects
-//! the host instead.
+//! `paxos` binary runs a helper process, the *agent*. The agent reads calls from standard input,
+//! executes them with [`LocalHost`], and writes the results to standard output. If `paxos` is not
+//! installed yet, a shell script inspects the host instead.
 //!
 //! Invariants:
 //!
-//! * A host key is never trusted on first use.
-//! * `ssh` never prompts in the middle of a command.
+//! * An unknown host key is never accepted automatically.
+//! * `ssh` never prompts the operator in the middle of a `paxos-ctl` command.
 //! * Inspecting a host never changes it.
 //! * Every wait has a timeout.
 //!
@@ -42,8 +43,8 @@ pub struct HostPool {
 
 impl Drop for HostPool {
     fn drop(&mut self) {
-        // Drop the hosts first, so that their `ssh` processes exit before the control sockets are
-        // removed.
+        // Drop the hosts first, so that their `ssh` processes exit before `forget_shared` removes
+        // their `ControlMaster` sockets.
         if let Ok(hosts) = self.hosts.get_mut() {
             hosts.clear();
         }
@@ -57,8 +58,8 @@ impl HostPool {
         HostPool { hosts: Mutex::default(), watched }
     }
 
-    /// Returns the node's host. This does not connect, so a slow host cannot block calls to other
-    /// hosts.
+    /// Returns the node's host, without connecting to it. Connecting here would hold the lock on
+    /// `hosts`, so one slow host would block calls to all others.
     fn host(&self, paths: &NodePaths) -> Arc<dyn Host> {
         let new = || -> Arc<dyn Host> {
             let watched = self.watched.clone();

@@ -31,12 +31,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// How long a connection failure is cached. One command inspects a host several times, and the
-/// operator should not have to wait for a timeout each time.
+/// For this long after a failed connection attempt, calls return the same error without trying
+/// again. One command inspects a host several times, and the operator should not have to wait for a
+/// timeout each time.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// The timeout for releasing a host lock. The release has to wait if the connection is busy with a
-/// call for another node.
+/// How long `release` waits for the connection to become free. Nodes on the same host share the
+/// connection, so it may be busy with a call for another node.
 const RELEASE_LIMIT: Duration = Duration::from_secs(2);
 
 /// The polling interval while waiting for the connection to become free.
@@ -50,8 +51,9 @@ pub struct RemoteHost {
     /// A separate session for sidecar calls, and the path of the binary that it runs. A sidecar's
     /// binary may differ from a node's.
     sidecar: Mutex<Option<(PathBuf, Session)>>,
-    /// The host locks (which exclude other controllers) that this process holds, by node data
-    /// directory. A new connection reacquires them before any other call.
+    /// The locks that this process holds on the host, keyed by node data directory. They prevent
+    /// two `paxos-ctl` processes from changing a node at once. After a reconnect, they are
+    /// reacquired before any other call is sent.
     holders: Mutex<BTreeMap<PathBuf, (NodePaths, LockOwner)>>,
     /// The time and error of the last connection attempt, if it failed.
     failed: Mutex<Option<(Instant, ConnectError)>>,
@@ -121,8 +123,8 @@ impl Host for RemoteHost {
 
     fn examine(&self, paths: &NodePaths, source: &Path) -> Result<Examined, Unexamined> {
         self.ensure_agent(paths, source)?;
-        // Start timing only after connecting, because the login time would distort the measurement
-        // of clock skew.
+        // `Examined::by` times its call in order to estimate clock skew. The login has already
+        // happened above, so its duration does not distort the estimate.
         Examined::by(|call| self.call(call), paths)
     }
 }
@@ -211,9 +213,9 @@ impl RemoteHost {
                 }
                 _ => Err(ConnectError::new("its program is not installed", "deploy again")),
             };
-            // Later sessions to this host may be multiplexed over this session's SSH connection,
-            // and would break when it closes. So close it now, unless another sidecar task follows
-            // immediately.
+            // Close this session now, unless another sidecar task follows immediately. If it stayed
+            // open, OpenSSH could multiplex later sessions to this host over its connection, and
+            // closing it then would break those sessions.
             if !matches!(about.action, Task::Prepare { .. } | Task::Install { reload: false, .. }) {
                 *session = None;
             }
@@ -253,7 +255,7 @@ impl RemoteHost {
     }
 
     /// Records a lock so that it is reacquired after reconnecting. `was_held` is false if the lock
-    /// file has not been written, because the host has no agent yet.
+    /// was only requested: a host without an agent cannot write the lock file.
     fn note_held(&self, paths: &NodePaths, holder: &LockOwner, was_held: bool) {
         // Clear `force`, so that reconnecting never takes the lock from another controller.
         let comes_again = holder.comes_again || was_held;
@@ -283,8 +285,8 @@ impl RemoteHost {
 
     fn release(&self, paths: &NodePaths, call: &Call) -> Result<Answer, HostError> {
         self.holders().remove(&paths.directory);
-        // Wait only briefly, because another call may be hanging. Closing the connection also
-        // releases the lock.
+        // Wait only briefly for the connection, because another call may be hanging. It is safe to
+        // give up, because the lock is released anyway when the connection closes.
         let free = || Ok::<_, Infallible>(self.session.try_lock().ok());
         if let Ok(Some(mut session)) = poll_until(RELEASE_LIMIT, RELEASE_LOOK_EVERY, free) {
             Session::ask(&mut session, call)?;
@@ -342,8 +344,9 @@ impl RemoteHost {
         if matches!(*session, Some(Session::Agent(_))) {
             return Ok(());
         }
-        // A system-wide installation keeps versions side by side. So ignore its current version,
-        // and upload `source` next to it.
+        // In a system-wide installation, each version of the binary has its own path, so an upload
+        // cannot overwrite the binary in use. Pass no candidate paths, so that `source` is uploaded
+        // and run as the agent.
         let agents = match paths.layout {
             Layout::Own | Layout::Image => vec![paths.executable()],
             Layout::System { .. } => Vec::new(),

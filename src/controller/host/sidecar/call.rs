@@ -12,17 +12,19 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-/// An alias for the hidden subcommand that runs the agent. Version 0.3.0 handles sidecar calls only
-/// under this name.
+/// An alias for the hidden subcommand that runs the agent. An agent of version 0.3.0 handles
+/// sidecar calls only if it was started with this alias.
 pub(crate) const AGENT: &str = "become-sidecar-agent";
 
 /// The hidden subcommand that runs a sidecar under the built-in supervisor.
 pub(crate) const SUPERVISED_SIDECAR: &str = "become-sidecar";
 
-/// The prefix of a comment in the settings file that gives the Unix group of the sockets.
+/// The start of a comment line in the sidecar's settings file. The rest of the line is the Unix
+/// group that owns the sockets.
 ///
-/// Versions up to 0.4.0 need the comment for two reasons. It is their only record of the group. And
-/// without it, they would consider the settings file outdated and restart the sidecar.
+/// The comment must still be written, because versions up to 0.4.0 depend on it. They record the
+/// group nowhere else. They would also consider a settings file without the comment outdated, and
+/// restart the sidecar.
 pub(crate) const GROUP_NOTE: &str = "# The sockets belong to the group ";
 
 /// Maps file names to file contents.
@@ -35,8 +37,9 @@ pub(crate) struct SidecarCall {
     pub(crate) connection: Connection,
     #[serde(rename = "place")]
     pub(crate) paths: SidecarPaths,
-    /// The accepted contents of the sidecar's `owner` file, which identifies its cluster and host.
-    /// The call is refused if the sidecar has a different owner.
+    /// The accepted contents of the sidecar's `owner` file, which identifies the cluster and host
+    /// that the sidecar was installed for. The agent refuses the call if the file exists and
+    /// matches none of these values.
     pub(crate) owners: Vec<String>,
     pub(crate) action: Task,
 }
@@ -52,8 +55,8 @@ pub(crate) enum Task {
     Install {
         files: Files,
         reload: bool,
-        /// Whether to also refresh the sidecar's copies of TLS and password files, from the source
-        /// paths recorded at its last start.
+        /// Whether to also copy the TLS and password files into the sidecar's directory again.
+        /// Their source paths are those recorded when the sidecar was last started.
         #[serde(default)]
         refresh: bool,
     },
@@ -90,8 +93,9 @@ pub(crate) struct Setup {
 pub(crate) struct GroupRecord {
     /// The `group` from the [`Setup`].
     pub(crate) group: Option<String>,
-    /// The contents of the settings file at that time. If the file now differs, an older agent has
-    /// replaced it without updating this record, and the record is stale.
+    /// The contents of the settings file when the sidecar was started. They serve to detect a stale
+    /// record: an older agent replaces the settings file without updating this record, so the file
+    /// then differs from this copy.
     pub(crate) settings: String,
 }
 
@@ -127,8 +131,8 @@ pub(crate) struct SidecarState {
     pub(crate) report: Option<Report>,
     /// The output of `uname -m`, for an SSH host.
     pub(crate) architecture: Option<String>,
-    /// Whether the sidecar's directory exists but its binary is missing, so that no agent could
-    /// inspect it.
+    /// Whether the sidecar's directory exists but its binary is missing. The agent runs from that
+    /// binary, so the sidecar could not be inspected.
     pub(crate) lacks_program: bool,
     /// The files that `Task::Remove` kept because `paxos-ctl` did not create them.
     pub(crate) left: Vec<String>,

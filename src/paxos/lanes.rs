@@ -35,6 +35,11 @@ pub(crate) const BULK_BYTES: usize = 64 << 10;
 /// not reach the limit: even at 100 KB/s, six SSH packets are delivered in that time.
 const STALLED_ELECTIONS: u32 = 8;
 
+/// The status reports a lane as stalled after at most this many ticks (eight seconds), even if the
+/// election timeout is long. An idle lane is probed every five seconds, so the status shows a
+/// broken lane within 15 seconds.
+const REPORT_STALL_TICKS_MAX: u32 = 800;
+
 /// A peer is considered to be still sending for this many election timeouts after its last bytes
 /// arrived. This covers the gap between two SSH packets on a 100 KB/s link.
 const PACKET_ELECTIONS: u32 = 2;
@@ -100,6 +105,13 @@ pub struct BulkLane {
     /// latency would explain.
     #[doc(hidden)]
     pub is_consensus_overdue: bool,
+}
+
+/// Which of the lanes to a peer is stalled.
+#[derive(Clone, Copy)]
+pub(crate) enum StalledLane {
+    Bulk,
+    Consensus,
 }
 
 /// The progress of one outgoing lane.
@@ -397,10 +409,14 @@ impl<V: Value> Replica<V> {
         (self.has_given_way() || is_cut_off) && !planted!(StuckNodeLeadsAgain)
     }
 
-    /// Like [`Replica::stalled_for`], but considers only the bulk lane.
-    pub(crate) fn bulk_stalled_for(&self, peer: NodeId) -> Option<u32> {
-        let waited = self.lanes.peers.get(&peer)?.bulk.waited;
-        (waited >= self.stalled_after()).then_some(waited)
+    /// Returns a lane to `peer` that the status should report as stalled, together with the
+    /// number of ticks for which it has made no progress.
+    pub(crate) fn stall_to_report(&self, peer: NodeId) -> Option<(StalledLane, u32)> {
+        let Progress { bulk, consensus, .. } = self.lanes.peers.get(&peer)?;
+        let threshold = self.stalled_after().min(REPORT_STALL_TICKS_MAX);
+        [(StalledLane::Bulk, bulk.waited), (StalledLane::Consensus, consensus.waited)]
+            .into_iter()
+            .find(|(_, waited)| *waited >= threshold)
     }
 
     /// Returns the ticks for which a lane to `peer` has made no progress, if that lane is stalled.

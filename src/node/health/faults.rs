@@ -14,6 +14,7 @@ use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::{TICK, World};
 use crate::paxos::ballot::NodeId;
+use crate::paxos::lanes::StalledLane;
 use crate::paxos::message::DiskHealth;
 use crate::wire::peer::condition::Condition;
 use crate::wire::show::margin::MemberFault;
@@ -215,10 +216,10 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     }
 
     fn stalled_lane_to(&self, peer: NodeId) -> Option<(String, String)> {
-        let stalled = stalled_for(peer, self.node, self.network)?;
-        let (lane, stalled, evidence) = match self.node.replica()?.bulk_stalled_for(peer) {
-            Some(ticks) => ("bulk", TICK * ticks, "while small messages pass"),
-            None => ("consensus", stalled, "although it is connected"),
+        let (lane, stalled) = stalled_for(peer, self.node, self.network)?;
+        let (lane, evidence) = match lane {
+            StalledLane::Bulk => ("bulk", "while small messages pass"),
+            StalledLane::Consensus => ("consensus", "although it is connected"),
         };
         let seconds = stalled.as_secs();
         let (from, to) = (self.node.name(self.node.id()), self.node.name(peer));
@@ -267,13 +268,14 @@ fn stalled_for(
     id: NodeId,
     node: &Node<impl World>,
     network: &Network<impl Peers>,
-) -> Option<Duration> {
-    let stalled = TICK * node.replica()?.stalled_for(id)?;
+) -> Option<(StalledLane, Duration)> {
+    let (lane, ticks) = node.replica()?.stall_to_report(id)?;
+    let stalled = TICK * ticks;
     // Require a working outgoing link. Receiving the peer's messages does not prove that the peer
     // receives this node's small messages.
     let is_linked = !network.findings(id).is_unlinked;
     let peer = network.outlook.peer(id).filter(|peer| is_linked && peer.broken.is_none())?;
     let silence_max = network.election_timeout() * SILENT_ELECTIONS;
     let is_heard = peer.last_heard.is_some_and(|heard| node.now() <= heard + silence_max);
-    (is_heard || stalled >= KEEPALIVES_NOTICE).then_some(stalled)
+    (is_heard || stalled >= KEEPALIVES_NOTICE).then_some((lane, stalled))
 }

@@ -21,7 +21,7 @@ use crate::wire::rpc::Dialect;
 use crate::wire::show::answer::Answer;
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::help;
-use crate::wire::words::line::{self, Line};
+use crate::wire::words::line::{self, ParsedCommand};
 use crate::wire::words::recipe::Ending;
 use crate::wire::words::request::{Format, SnapshotCommand, Verb};
 use bytes::Bytes;
@@ -182,12 +182,12 @@ async fn serve_command<B: Backend>(
 async fn serve_one<B: Backend>(
     executor: &Arc<Executor<B>>,
     access: &Access,
-    request: Line,
+    request: ParsedCommand,
     format: Format,
     stdin: Stdin,
     output: &Output,
 ) -> Result<u8, Gone> {
-    let Line { verb, timeout, .. } = request;
+    let ParsedCommand { verb, timeout, .. } = request;
     let verb = match verb {
         Verb::Data(words) if words.reads_stdin() => {
             let running = run_with_input(executor, access, words, timeout, stdin, output.holder());

@@ -174,7 +174,7 @@ impl State {
     }
 
     /// Returns whether a new frame must queue behind earlier frames.
-    fn has_line(&self) -> bool {
+    fn has_queue(&self) -> bool {
         self.waiting_bytes > 0 || self.is_decoding
     }
 
@@ -229,7 +229,7 @@ impl<B: Backend> Calls<B> {
         while !input.is_empty() {
             let may_start = {
                 let mut state = self.lock();
-                state.is_held = state.has_line() || !state.has_room(&self.output);
+                state.is_held = state.has_queue() || !state.has_room(&self.output);
                 let most = || if self.output.holder().is_tight() { 1 } else { WAITING_BYTES_MAX };
                 if (state.is_held && state.waiting_bytes >= most()) || state.corrupt.is_some() {
                     break;
@@ -436,7 +436,7 @@ impl<B: Backend> Calls<B> {
         let is_alone = state.in_flight() == 0 && !state.has_more && !state.is_held;
         if is_alone && !is_list && self.send_at_once(&call, &result, ANSWER_BYTES + size.shared) {
             state.bytes -= call.bytes;
-            if state.has_line() {
+            if state.has_queue() {
                 self.attention.notify_one();
             }
             return;
@@ -569,7 +569,7 @@ pub(super) async fn serve<B: Backend>(
             let may_begin = LISTS_MAX.saturating_sub(lists.len()).min(state.lists.len());
             let begun = state.lists.drain(..may_begin).chain(state.others.drain(..));
             lists.extend(begun.map(|deferred| calls.finish(deferred)));
-            let is_idle = state.in_flight() + state.polls == 0 && !state.has_line();
+            let is_idle = state.in_flight() + state.polls == 0 && !state.has_queue();
             (state.corrupt.clone(), is_idle && encoding.is_none(), state.alarm)
         };
         if let Some(failure) = failure {

@@ -1,6 +1,6 @@
 //! `paxos sidecar`: its flags, and the signals that stop it or make it reload.
 
-use super::daemon::stop::LOG_LINES_MAX;
+use super::daemon::stop::LOG_FLUSH_TIMEOUT;
 use super::output;
 use crate::sidecar::settings::{AWAIT_IMPORT, SETTINGS, SidecarSettings, TRUST_NETWORK, Values};
 use crate::telemetry::logging::{self, LogFormat};
@@ -46,7 +46,7 @@ pub(super) fn run(words: Vec<OsString>) -> u8 {
         None => Ok(()),
     });
     // Flush pending log messages, because the logging thread dies with the process.
-    log_lines::flush(LOG_LINES_MAX);
+    log_lines::flush(LOG_FLUSH_TIMEOUT);
     match ended {
         Ok(()) => 0,
         Err(failure) => output::print_failure(&failure, Format::Table),

@@ -10,7 +10,7 @@ use crate::wire::client_request::ClientRequest;
 use crate::wire::error::Failure;
 use crate::wire::log::{command, marks};
 use crate::wire::rpc::{self, Dialect, Framed};
-use crate::wire::words::line::{Line, of_batch, of_command, of_words};
+use crate::wire::words::line::{ParsedCommand, of_batch, of_command, of_words};
 use crate::wire::words::request::TIMEOUT_DEFAULT;
 use crate::wire::words::verb::{Format, Verb};
 use crate::wire::{DecodeError, rpc_size};
@@ -62,7 +62,7 @@ pub fn encode_response(id: u64, response: Result<&Response, &Failure>, out: &mut
 
 /// A valid `paxos` command.
 #[derive(Debug)]
-pub struct CommandLine(Line);
+pub struct CommandLine(ParsedCommand);
 
 impl CommandLine {
     /// Parses a whole command line. An error includes the output format in which to print it.
@@ -96,7 +96,7 @@ impl CommandLine {
     /// description.
     #[inline]
     pub fn meaning(&self) -> String {
-        let Line { verb, timeout, format } = &self.0;
+        let ParsedCommand { verb, timeout, format } = &self.0;
         let verb = match verb {
             Verb::Data(it) => format!("{:?}", (&it.asked, it.raw, it.reads_stdin())),
             Verb::Top(options, _) => format!("{options:?}"),

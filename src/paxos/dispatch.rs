@@ -325,7 +325,7 @@ impl<V: Value> Replica<V> {
             if planted!(FollowerVoteBeforeDurable)
                 && accepted
                 && from != self.id
-                && self.are_lines_long
+                && self.high_latency
             {
                 let (voter, slots) = ((self.id, acceptor.generation()), (first, Slot(last)));
                 self.learner.on_votes(voter, ballot, slots, &self.configurations);

@@ -38,7 +38,7 @@ impl<V: Value> Replica<V> {
         self.stalled_max = ticks;
     }
 
-    pub(crate) fn expect_on_idle_lines(&mut self, waits: IdleWaits) {
+    pub(crate) fn set_idle_timeouts(&mut self, waits: IdleWaits) {
         self.lanes.idle_waits = Some(waits);
     }
 

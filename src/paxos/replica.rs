@@ -91,7 +91,7 @@ pub struct Replica<V> {
     /// See `direct_read`.
     pub(super) has_direct_reads: bool,
     /// Whether the links have high latency. See `two_votes`.
-    pub(super) are_lines_long: bool,
+    pub(super) high_latency: bool,
     pub(super) loopback: Loopback<V>,
     pub(super) catch_up: CatchUp,
     pub(super) disk: DiskHealth,
@@ -147,7 +147,7 @@ impl<V: Value> Replica<V> {
             election: Election::new(start.timing, start.seed),
             reads: Reads::default(),
             has_direct_reads: false,
-            are_lines_long: false,
+            high_latency: false,
             loopback: Loopback::default(),
             catch_up: CatchUp::default(),
             disk: DiskHealth::Healthy,
@@ -257,7 +257,7 @@ impl<V: Value> Replica<V> {
         if let Some(proposer) = &mut self.proposer {
             let clock = (self.stamps, self.election.timing());
             proposer.land(chosen, flight_ticks);
-            proposer.flush(chosen, clock, self.are_lines_long, &self.configurations, &mut out);
+            proposer.flush(chosen, clock, self.high_latency, &self.configurations, &mut out);
             proposer.push_transfer(chosen, is_held_up, &self.configurations, &mut out);
         }
         self.start_read_round(effects);

@@ -26,7 +26,7 @@ pub mod cluster {
     /// response is short.
     pub async fn ask(client: &Client, verb: Verb, timeout: Duration) -> Result<Told, Failure> {
         let line = Request { verb, timeout, format: Some(Format::Json) }.to_line();
-        Ok(current::cluster::ask_line(client, &line, timeout).await?)
+        Ok(current::cluster::query_json(client, &line, timeout).await?)
     }
 
     /// Converts an `AskError`, which means that no node accepted a command, into a `Failure`.

@@ -9,7 +9,7 @@ pub use super::wire_verb::{
 use crate::released::wire_failure::{Code, Failure};
 use crate::store::command::{Condition, VALUE_BYTES_MAX};
 use crate::wire::client_request::ClientRequest;
-use crate::wire::words::line::{Line, of_batch, of_command, of_words};
+use crate::wire::words::line::{ParsedCommand, of_batch, of_command, of_words};
 pub use crate::wire::words::request::{
     BATCH_WINDOW_MAX, ID_BYTES_MAX, LINE_BYTES_MAX, LIST_ANSWER_BYTES_MAX, LIST_LIMIT_MAX,
     TIMEOUT_DEFAULT, TIMEOUT_MAX,
@@ -161,7 +161,7 @@ pub(super) fn verb_of(asked: ClientRequest, raw: bool) -> Result<Verb, Failure> 
     })
 }
 
-fn released(Line { verb, timeout, format }: Line) -> Result<Request, Failure> {
+fn released(ParsedCommand { verb, timeout, format }: ParsedCommand) -> Result<Request, Failure> {
     let reads_stdin = verb.reads_stdin();
     let mut verb = match verb {
         verb::Verb::Data(words) => verb_of(words.asked, words.raw)?,

@@ -29,7 +29,7 @@ use crate::wire::client_request::{ClientRequest, Request, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
 use crate::wire::show::probe::{Check, Probe, ProbeReport};
-use crate::wire::words::line::Line;
+use crate::wire::words::line::ParsedCommand;
 use crate::wire::words::request::{Format, Verb};
 use arc_swap::ArcSwap;
 use bytes::{Bytes, BytesMut};
@@ -213,7 +213,7 @@ impl Login {
     /// node that accepts the key, and would miss rejections by the others.
     async fn try_each(&self) -> Vec<Result<(), AskError>> {
         let verb = Verb::Health;
-        let line = Line { verb, timeout: LOOK_MAX, format: Some(Format::Json) }.to_line();
+        let line = ParsedCommand { verb, timeout: LOOK_MAX, format: Some(Format::Json) }.to_line();
         let line = line.as_slice();
         let clients = self.nodes.iter().map(|node| Client::of(vec![node.clone()]));
         let trying =
@@ -525,12 +525,17 @@ pub struct Told {
 /// # Errors
 /// The node's error, or `no_quorum` or `denied` if no node responds.
 async fn ask_node(client: &Client, verb: Verb, timeout: Duration) -> Result<Told, Failure> {
-    ask_line(client, &Line { verb, timeout, format: Some(Format::Json) }.to_line(), timeout).await
+    query_json(
+        client,
+        &ParsedCommand { verb, timeout, format: Some(Format::Json) }.to_line(),
+        timeout,
+    )
+    .await
 }
 
 /// Runs a command line on a node and parses the response. The command line must request JSON
 /// output.
-pub(crate) async fn ask_line(
+pub(crate) async fn query_json(
     client: &Client,
     line: &[u8],
     timeout: Duration,

@@ -10,7 +10,7 @@ use crate::tenants::activity::Activity;
 use crate::wire::client_request::{ClientRequest, Consistency, Request, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
-use crate::wire::words::line::Line;
+use crate::wire::words::line::ParsedCommand;
 use crate::wire::words::verb::Verb;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 ///   As an RPC call, it would be retried until its deadline. The cluster detects a retry by its
 ///   request ID, but may forget that ID after `TIMEOUT_MAX`. A later retry could therefore apply a
 ///   write twice.
-pub(super) fn is_call(line: &Line) -> bool {
+pub(super) fn is_call(line: &ParsedCommand) -> bool {
     let Verb::Data(words) = &line.verb else { return false };
     words.listing().is_none() && line.timeout <= TIMEOUT_MAX
 }

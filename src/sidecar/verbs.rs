@@ -36,7 +36,7 @@ use crate::wire::client_request::Request;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::words::data_words::DataWords;
-use crate::wire::words::line::{self, Line};
+use crate::wire::words::line::{self, ParsedCommand};
 use crate::wire::words::request::{Format, Verb};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -137,12 +137,12 @@ impl Verbs {
             (Err(failure), _) => Err(failure),
             // Serve health probes even if no permit is available. Otherwise a busy sidecar would
             // fail its probes, and a supervisor might restart it.
-            (Ok(Line { verb: Verb::Probe(probe), .. }), _) => {
+            (Ok(ParsedCommand { verb: Verb::Probe(probe), .. }), _) => {
                 let report = self.cluster.state().report(probe);
                 let answer = Answer::Probed(report);
                 Ok(send(&output, answer.render(format)).await.ok().map(|()| answer.exit()))
             }
-            (Ok(Line { verb: Verb::Config(_), .. }), _) => Err(settings_of_a_node()),
+            (Ok(ParsedCommand { verb: Verb::Config(_), .. }), _) => Err(settings_of_a_node()),
             (_, Err(busy)) => Err(busy.clone()),
             (Ok(request), Ok(_)) if keys::is_call(&request) => {
                 self.call(request, stdin, &output, unread).await
@@ -180,12 +180,12 @@ impl Verbs {
     /// disconnected.
     async fn call(
         &self,
-        request: Line,
+        request: ParsedCommand,
         stdin: Stdin,
         output: &Output,
         unread: &Arc<Account>,
     ) -> Result<Option<u8>, Failure> {
-        let Line { mut verb, timeout, format } = request;
+        let ParsedCommand { mut verb, timeout, format } = request;
         let answering = async {
             let budget = &self.room.budget;
             let _value = read_value(&mut verb, stdin, Some(&budget.requests)).await?;
@@ -214,7 +214,11 @@ impl Verbs {
 
     /// Returns a paginated listing if the command is a `list` that can be paginated. Pagination
     /// requires cluster version 4.
-    fn listing<'a>(&'a self, line: &Line, unread: &'a Arc<Account>) -> Option<Listing<'a>> {
+    fn listing<'a>(
+        &'a self,
+        line: &ParsedCommand,
+        unread: &'a Arc<Account>,
+    ) -> Option<Listing<'a>> {
         let Verb::Data(words) = &line.verb else { return None };
         let (scan, format) = (words.listing()?.clone(), line.format.unwrap_or_default());
         let has_history = self.cluster.floor().is_understood.load(Ordering::Relaxed);
@@ -227,7 +231,7 @@ impl Verbs {
     /// has disconnected.
     async fn pass_on(
         &self,
-        request: Line,
+        request: ParsedCommand,
         stdin: Stdin,
         output: &Output,
     ) -> Result<Option<u8>, Failure> {
@@ -260,7 +264,7 @@ impl Verbs {
     /// Starts the command on a node. If no node is reachable, a command that reads or writes data
     /// is retried until its timeout. Other commands, such as `status`, fail immediately, because a
     /// user who checks the cluster's state should learn of the outage without delay.
-    async fn start_at_node(&self, mut request: Line) -> Result<Command, AskError> {
+    async fn start_at_node(&self, mut request: ParsedCommand) -> Result<Command, AskError> {
         let deadline = Instant::now() + request.timeout;
         let is_patient = request.verb.wants_keys();
         // The time spent connecting is subtracted from the command's timeout below. Batches are an

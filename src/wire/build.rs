@@ -264,19 +264,19 @@ mod tests {
     /// Builds a capability marker at run time. A string literal would put a second marker into the
     /// test binary. That could break `this_executable_describes_itself`, which searches that binary
     /// for the real marker.
-    fn second_line(rest: &str) -> String {
+    fn capability_marker(rest: &str) -> String {
         format!("{}{rest}", &black_box(CAPABILITIES)[..CAPABILITIES_PREFIX_BYTES])
     }
 
     #[test]
-    fn the_second_line_overrides_the_old_texts_and_may_have_unknown_words() {
+    fn the_capability_marker_overrides_old_strings_and_may_have_unknown_names() {
         let of = |rest: &str| {
-            let file = format!("{OLD_LIVE_SETTINGS}{OLD_AUTOPILOT}\0{}", second_line(rest));
+            let file = format!("{OLD_LIVE_SETTINGS}{OLD_AUTOPILOT}\0{}", capability_marker(rest));
             Capabilities::of(file.as_bytes()).0
         };
         assert_eq!(of(";"), []);
         assert_eq!(of("leases-2 store-limit autopilots;"), [Capability::StoreLimit]);
-        assert_eq!(of(&format!("\0{}", second_line("autopilot;"))), [Capability::Autopilot]);
+        assert_eq!(of(&format!("\0{}", capability_marker("autopilot;"))), [Capability::Autopilot]);
         let too_long = format!("{};", "a".repeat(CAPABILITIES_BYTES_MAX + 1));
         for malformed in ["autopilot", "auto\0pilot;", &too_long] {
             let old = [Capability::LiveSettings, Capability::StoreLimit, Capability::Autopilot];
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_without_the_second_line_is_searched_for_the_old_texts() {
+    fn a_binary_without_a_capability_marker_is_searched_for_old_strings() {
         let knows = |file: &str| {
             (knows_new_settings(file.as_bytes()), knows_newest_settings(file.as_bytes()))
         };
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_malformed_or_ambiguous_first_line_is_refused() {
+    fn a_missing_malformed_or_ambiguous_build_marker_is_refused() {
         let mark = |version: &str, versions: &str| {
             // Built at run time, so that the test binary has no extra marker in it.
             format!("{BEGINNING}{version} cluster-versions={versions};")

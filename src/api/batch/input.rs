@@ -10,7 +10,7 @@ use crate::api::load::size::INLINE_REQUEST_BYTES_MAX;
 use crate::api::node::Backend;
 use crate::tenants::holdings::Reservation;
 use crate::transport::server::session::Stdin;
-use crate::wire::words::line::Line;
+use crate::wire::words::line::ParsedCommand;
 use crate::wire::words::request::{LINE_BYTES_MAX, Verb};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -150,7 +150,7 @@ async fn parse_large<B: Backend>(batch: &Batch<B>, line: InputLine) -> Option<Jo
     let _held = batch.output.holder().hold(line.bytes.len());
     let parse = move || {
         let mut job = Job::new(line, options)?;
-        if let Ok(Line { verb: Verb::Data(words), .. }) = &job.request {
+        if let Ok(ParsedCommand { verb: Verb::Data(words), .. }) = &job.request {
             match executor.admit_counted(&access, &words.asked) {
                 Ok(()) => job.is_admitted = true,
                 Err(failure) => job.request = Err(failure),

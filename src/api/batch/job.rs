@@ -5,7 +5,7 @@ use crate::api::load::size;
 use crate::files::encoding;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::LineId;
-use crate::wire::words::line::{self, Line};
+use crate::wire::words::line::{self, ParsedCommand};
 use crate::wire::words::request::{self, LINE_BYTES_MAX, Verb};
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(in crate::api) struct BatchOptions {
 /// A parsed line that needs a response.
 pub(super) struct Job {
     pub(super) id: LineId,
-    pub(super) request: Result<Line, Failure>,
+    pub(super) request: Result<ParsedCommand, Failure>,
     /// Whether the request has already passed the checks against the request limits and against the
     /// client's permissions.
     pub(super) is_admitted: bool,
@@ -63,7 +63,7 @@ impl Job {
         Some(Job::of(id.map_or(number, LineId::Given), request, line.bytes))
     }
 
-    fn of(id: LineId, request: Result<Line, Failure>, line: Vec<u8>) -> Job {
+    fn of(id: LineId, request: Result<ParsedCommand, Failure>, line: Vec<u8>) -> Job {
         let (parts, is_read) = match request.as_ref().map(|request| &request.verb) {
             Ok(Verb::Data(words)) => (size::of_parts(&words.asked.request), !words.asked.writes()),
             Ok(Verb::Status | Verb::Metrics(_) | Verb::Logs(_)) => (0, true),

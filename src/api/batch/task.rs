@@ -10,7 +10,7 @@ use crate::transport::server::session::Gone;
 use crate::wire::error::Failure;
 use crate::wire::show::answer::{Answer, write_line};
 use crate::wire::words::data_words::DataWords;
-use crate::wire::words::line::{self, Line};
+use crate::wire::words::line::{self, ParsedCommand};
 use crate::wire::words::request::Verb;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::convert::Infallible;
@@ -76,10 +76,10 @@ impl<B: Backend> Batch<B> {
 
     async fn execute(
         &self,
-        request: Result<Line, Failure>,
+        request: Result<ParsedCommand, Failure>,
         is_admitted: bool,
     ) -> Result<Answer, Failure> {
-        let Line { verb, timeout, .. } = request?;
+        let ParsedCommand { verb, timeout, .. } = request?;
         match verb {
             Verb::Data(words) if words.listing().is_some() => {
                 Box::pin(self.list(words, timeout)).await

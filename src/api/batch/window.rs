@@ -20,7 +20,7 @@ use crate::transport::shortcut::SHORTCUT_BYTES_MAX;
 use crate::wire::error::Failure;
 use crate::wire::show::answer::{Answer, LineId, write_line};
 use crate::wire::words::data_words::DataWords;
-use crate::wire::words::line::Line;
+use crate::wire::words::line::ParsedCommand;
 use crate::wire::words::request::Verb;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -63,7 +63,7 @@ struct Call {
 /// A command that cannot be passed straight to the node's event loop, and so is left to the runner.
 pub(super) struct Deferred {
     pub(super) ticket: u64,
-    pub(super) line: Line,
+    pub(super) line: ParsedCommand,
     pub(super) is_admitted: bool,
 }
 
@@ -178,7 +178,7 @@ impl<B: Backend> Batch<B> {
             self.enter(Entry { id, is_done, result, read, bytes, size, held, call }, has_more)
         };
         match request {
-            Ok(Line { verb: Verb::Data(words), timeout, .. })
+            Ok(ParsedCommand { verb: Verb::Data(words), timeout, .. })
                 if words.listing().is_none() && !data::needs_task(&self.access, &words.asked) =>
             {
                 let (name, writes) = (data::name(&words.asked), words.asked.writes());

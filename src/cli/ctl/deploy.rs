@@ -198,7 +198,7 @@ pub(super) fn carry_out(
 
     let name = &cluster.topology.cluster;
     let awaits_import = status::sidecars::any_awaits_import(cluster, facts);
-    let next = next_lines(cluster, given.file, &ssh_config, awaits_import);
+    let next = suggested_commands(cluster, given.file, &ssh_config, awaits_import);
     let changed = !plan.is_empty();
     let mut text = String::new();
     if changed {
@@ -250,7 +250,7 @@ fn has_ssh() -> bool {
 
 /// Returns the commands to suggest after a deployment. They use absolute paths, so they work in any
 /// directory.
-fn next_lines(
+fn suggested_commands(
     cluster: &Cluster,
     file: &Path,
     ssh_config: &Path,

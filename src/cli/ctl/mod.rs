@@ -82,7 +82,7 @@ pub fn run(args: Vec<OsString>) -> u8 {
     let path = path.map(|path| shell_words::quote(&path).into_owned());
     with_invocation(|invocation| invocation.ctl_path = path);
     match command().try_get_matches_from(&args).and_then(|m| Arguments::from_arg_matches(&m)) {
-        Ok(line) => match dispatch(&line, format) {
+        Ok(parsed) => match dispatch(&parsed, format) {
             Ok(reply) => print(&reply, format),
             Err(failure) => fail(&failure, format),
         },
@@ -94,32 +94,32 @@ pub fn run(args: Vec<OsString>) -> u8 {
     }
 }
 
-fn dispatch(line: &Arguments, format: Format) -> Result<Reply, Failure> {
-    match &line.verb {
+fn dispatch(parsed: &Arguments, format: Format) -> Result<Reply, Failure> {
+    match &parsed.verb {
         Verb::Init { hosts, local, cluster } => local_inventory::init(cluster, hosts, *local),
         Verb::Completions { shell } => Ok(completions(*shell)),
         Verb::OfCluster(verb) => {
             if !verb.listens_itself() {
                 interrupt::listen(format)?;
             }
-            let reply = act(line, verb, format)?;
+            let reply = act(parsed, verb, format)?;
             Ok(if verb.is_redacted() { redacted(reply) } else { reply })
         }
     }
 }
 
-fn act(line: &Arguments, verb: &ClusterVerb, format: Format) -> Result<Reply, Failure> {
+fn act(parsed: &Arguments, verb: &ClusterVerb, format: Format) -> Result<Reply, Failure> {
     let words = words_of(verb);
-    let (file, names) = split(line, words)?;
-    let (mut cluster, ref desired) = open(line, &file)?;
+    let (file, names) = split(parsed, words)?;
+    let (mut cluster, ref desired) = open(parsed, &file)?;
     if let (false, Some(extra)) = (takes_names(verb), names.first()) {
         let message = format!("\"{extra}\" is one word too many");
         let hint = "give one inventory, as a path that ends in .yaml or .yml or holds a \"/\"";
         return Err(Failure::usage(message, hint));
     }
-    let secret = KeysSecret::attach(&mut cluster, line.keys_secret.as_deref())?;
+    let secret = KeysSecret::attach(&mut cluster, parsed.keys_secret.as_deref())?;
 
-    let given = Invocation { desired, file: &file, yes: line.yes, format, revision: None };
+    let given = Invocation { desired, file: &file, yes: parsed.yes, format, revision: None };
     let has_sidecars = names.iter().any(|name| is_sidecar(name));
     cluster.force = verb.is_forced();
     let reply = match verb {

@@ -22,14 +22,17 @@ use std::sync::Arc;
 /// 1. The first argument that looks like a path.
 /// 2. The value of `-i` or `PAXOS_INVENTORY`.
 /// 3. The first argument that is the name of an existing file.
-pub(super) fn split(line: &Arguments, words: &[String]) -> Result<(PathBuf, Vec<String>), Failure> {
+pub(super) fn split(
+    parsed: &Arguments,
+    words: &[String],
+) -> Result<(PathBuf, Vec<String>), Failure> {
     let is_path =
         |word: &String| word.contains('/') || word.ends_with(".yaml") || word.ends_with(".yml");
-    let is_file = |word: &String| line.inventory.is_none() && Path::new(word).is_file();
+    let is_file = |word: &String| parsed.inventory.is_none() && Path::new(word).is_file();
     let mut names = words.to_vec();
     let place = names.iter().position(is_path).or_else(|| names.iter().position(is_file));
     let named = place.map(|place| PathBuf::from(names.remove(place)));
-    match named.or_else(|| line.inventory.clone()) {
+    match named.or_else(|| parsed.inventory.clone()) {
         Some(file) => Ok((file, names)),
         None => {
             let message = match names.first() {
@@ -45,7 +48,7 @@ pub(super) fn split(line: &Arguments, words: &[String]) -> Result<(PathBuf, Vec<
     }
 }
 
-pub(super) fn open(line: &Arguments, file: &Path) -> Result<(Cluster, Desired), Failure> {
+pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired), Failure> {
     let sources =
         files::gather(file).map_err(|problem| InventoryError { problems: vec![*problem] })?;
     let desired = Desired::from_sources(&sources, &state_directory()).map_err(|error| {
@@ -60,7 +63,7 @@ pub(super) fn open(line: &Arguments, file: &Path) -> Result<(Cluster, Desired), 
     let file = std::fs::canonicalize(file).map_err(|error| bad("the inventory", file, error))?;
     let absolute = |path: &Path| plain(path).map_err(|error| bad("the keys", path, error));
     let usual = absolute(&default_directory(&file, &topology.cluster))?;
-    let keys_dir = line.keys_dir.as_deref().map_or_else(|| Ok(usual.clone()), absolute)?;
+    let keys_dir = parsed.keys_dir.as_deref().map_or_else(|| Ok(usual.clone()), absolute)?;
     record_flags(typed, (keys_dir != usual).then_some(keys_dir.as_path()));
     let tool = std::env::current_exe();
     let tool = tool.map_err(|error| bad("the program itself", Path::new("paxos-ctl"), error))?;

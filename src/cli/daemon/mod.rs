@@ -55,7 +55,7 @@ use sd_notify::{LogProgress, Notifier, REPORT_EVERY};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use stop::{LOG_LINES_MAX, Running, StopSignals};
+use stop::{LOG_FLUSH_TIMEOUT, Running, StopSignals};
 use threads::{Threads, spawn_vital};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -78,7 +78,7 @@ pub fn run(config: &Path, waits_for_keys: bool) -> u8 {
 /// Like [`run`], but accesses the log through `disk`, so that tests can inject disk faults.
 pub fn run_on(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
     let exit = run_node(config, waits_for_keys, disk);
-    log_lines::flush(LOG_LINES_MAX);
+    log_lines::flush(LOG_FLUSH_TIMEOUT);
     exit
 }
 
@@ -130,7 +130,7 @@ fn complain(failure: &Failure) -> u8 {
     error!("{}", failure.message);
     // Write out the queued log lines first. `print_failure` bypasses that queue, so its message
     // would otherwise appear before them.
-    log_lines::flush(LOG_LINES_MAX);
+    log_lines::flush(LOG_FLUSH_TIMEOUT);
     output::print_failure(failure, Format::Table)
 }
 

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 /// The timeout for flushing log messages before the process exits.
-pub(crate) const LOG_LINES_MAX: Duration = Duration::from_secs(1);
+pub(crate) const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a leader that is shutting down waits for another node to take over. This is far longer
 /// than a leadership transfer takes, and shorter than the stop timeout of any process supervisor,
@@ -39,7 +39,7 @@ const STOP_MAX: Duration = Duration::from_secs(
 );
 
 // Shutdown must finish within `STOP_LIMIT`, after which `paxos-ctl` considers the node hung.
-const _: () = assert!(STOP_MAX.as_secs() + LOG_LINES_MAX.as_secs() < STOP_LIMIT.as_secs());
+const _: () = assert!(STOP_MAX.as_secs() + LOG_FLUSH_TIMEOUT.as_secs() < STOP_LIMIT.as_secs());
 
 /// The parts of a running node that are needed to stop it.
 pub(crate) struct Running {
@@ -126,7 +126,7 @@ impl StopSignals {
     reason = "the node's thread, which would return from main, is blocked"
 )]
 fn end_process(exit: u8) {
-    log_lines::flush(LOG_LINES_MAX);
+    log_lines::flush(LOG_FLUSH_TIMEOUT);
     std::process::exit(exit.into());
 }
 

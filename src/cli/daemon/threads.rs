@@ -8,7 +8,7 @@
 //! the node's thread is blocked. If there are spare CPUs, the workers also accept SSH connections,
 //! and pass client connections to [`ClientThreads`].
 
-use super::stop::{LOG_LINES_MAX, STOP_GRACE};
+use super::stop::{LOG_FLUSH_TIMEOUT, STOP_GRACE};
 use crate::telemetry::log_lines;
 use crate::transport::client_threads::ClientThreads;
 use std::io;
@@ -90,7 +90,7 @@ pub(super) fn spawn_vital<T: Send + 'static>(
         default(info);
         if VITAL.try_with(|()| ()).is_ok() {
             error!("the node's thread panicked; the process ends");
-            log_lines::flush(LOG_LINES_MAX);
+            log_lines::flush(LOG_FLUSH_TIMEOUT);
             std::process::abort();
         }
     }));

@@ -10,7 +10,7 @@ use crate::cli::output::{self, Written};
 use crate::client::endpoint::{AskError, ChannelEvent, CommandStream, OpenEndpoint, StreamOutput};
 use crate::transport::client::Connection;
 use crate::wire::error::{Code, Failure};
-use crate::wire::words::line::{HAS_QUORUM, IF_QUORUM, Line};
+use crate::wire::words::line::{HAS_QUORUM, IF_QUORUM, ParsedCommand};
 use crate::wire::words::request::{Format, Verb};
 use bytes::Bytes;
 use std::borrow::Cow;
@@ -143,7 +143,7 @@ pub(super) struct Printer {
 }
 
 impl Printer {
-    pub(super) fn new(request: &Line, keeps_refusal: bool) -> Printer {
+    pub(super) fn new(request: &ParsedCommand, keeps_refusal: bool) -> Printer {
         let hint = match (&request.verb, request.format) {
             (Verb::Status, Some(Format::Json)) => HintAt::StatusField,
             (Verb::Status, _) => HintAt::StatusRow,

@@ -36,7 +36,7 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::words::grammar::asks_for_json;
 use crate::wire::words::help;
-use crate::wire::words::line::{self, Line};
+use crate::wire::words::line::{self, ParsedCommand};
 use crate::wire::words::logs::LogQuery;
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::request::{ConfigVerb, Format, SnapshotCommand, Verb};
@@ -83,15 +83,16 @@ pub fn run(args: Vec<OsString>) -> u8 {
     sockets::claim_own_login();
     let ended = prepare(words).and_then(|plan| match plan {
         Plan::Say(answer) => Ok(output::print_answer(&answer, format)),
-        Plan::Ask(nodes, Line { verb: Verb::Recipe(recipe, _), timeout, .. }) => {
+        Plan::Ask(nodes, ParsedCommand { verb: Verb::Recipe(recipe, _), timeout, .. }) => {
             let client = Client::over(nodes.endpoints);
             let client = if nodes.are_chosen { client } else { client.following_members() };
             recipes::run(client, &recipe, timeout, format)
         }
-        Plan::Ask(nodes, Line { verb: Verb::Snapshot(SnapshotCommand::SaveTo(to)), .. }) => {
-            backup::save(&nodes.endpoints, &to, format)
-        }
-        Plan::Ask(nodes, Line { verb: Verb::Top(query, _), timeout, .. }) => {
+        Plan::Ask(
+            nodes,
+            ParsedCommand { verb: Verb::Snapshot(SnapshotCommand::SaveTo(to)), .. },
+        ) => backup::save(&nodes.endpoints, &to, format),
+        Plan::Ask(nodes, ParsedCommand { verb: Verb::Top(query, _), timeout, .. }) => {
             relay::runtime()?.block_on(super::top::run(nodes.endpoints, query, timeout, format))
         }
         Plan::Ask(nodes, request) => Ok(relay::run(&nodes.endpoints, request, format)),
@@ -106,7 +107,7 @@ enum Plan {
     /// Print a result that does not require a node.
     Say(Answer),
     /// Send the request to the first reachable node.
-    Ask(Nodes, Line),
+    Ask(Nodes, ParsedCommand),
     /// Verify a backup file.
     Check(PathBuf),
     /// Export the keys under a prefix from a backup file.

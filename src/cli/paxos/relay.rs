@@ -20,7 +20,7 @@ use crate::client::endpoint::{
 };
 use crate::client::first::{First, first};
 use crate::wire::error::{Code, Failure};
-use crate::wire::words::line::Line;
+use crate::wire::words::line::ParsedCommand;
 use crate::wire::words::request::{Format, SnapshotCommand, Verb};
 use bytes::Bytes;
 use output::Written;
@@ -79,7 +79,7 @@ enum End {
 }
 
 /// Sends the request, prints the response, and returns the exit status.
-pub(crate) fn run(endpoints: &[NodeEndpoint], request: Line, format: Format) -> u8 {
+pub(crate) fn run(endpoints: &[NodeEndpoint], request: ParsedCommand, format: Format) -> u8 {
     let result = runtime().and_then(|runtime| runtime.block_on(ask(endpoints, request)));
     result.unwrap_or_else(|failure| output::print_failure(&failure, format))
 }
@@ -91,7 +91,7 @@ pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     })
 }
 
-async fn ask(endpoints: &[NodeEndpoint], mut request: Line) -> Result<u8, Failure> {
+async fn ask(endpoints: &[NodeEndpoint], mut request: ParsedCommand) -> Result<u8, Failure> {
     let value = take_value(&mut request.verb);
     let is_batch = request.verb.is_batch();
     let mut input = is_batch.then(|| Input::Stream(stdin_pieces()));
@@ -176,7 +176,7 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    fn new(endpoints: &'a [NodeEndpoint], request: &Line) -> Search<'a> {
+    fn new(endpoints: &'a [NodeEndpoint], request: &ParsedCommand) -> Search<'a> {
         let is_picky = request.verb.needs_quorum() || request.verb.is_batch();
         Search {
             endpoints,

@@ -43,7 +43,7 @@ pub const RENEW_EVERY: Duration = Duration::from_secs(10);
 pub const TTL: Duration = Duration::from_secs(30);
 
 /// The maximum number of bytes to read from a lock file. Valid lock files are smaller.
-const LINE_BYTES_MAX: u64 = 4096;
+const FILE_BYTES_MAX: u64 = 4096;
 
 /// Flags for `open` that avoid following a symlink or blocking on a FIFO at the lock file's path.
 const PLAIN_FILE: i32 = (OFlags::NOFOLLOW.bits() | OFlags::NONBLOCK.bits()) as i32;
@@ -289,7 +289,7 @@ fn locked(path: &Path, create: bool) -> io::Result<File> {
 /// Reads the lock file. An empty or truncated file means that the lock is free.
 fn read(file: &mut File) -> Content {
     let mut text = String::new();
-    let read = file.rewind().and_then(|()| file.take(LINE_BYTES_MAX).read_to_string(&mut text));
+    let read = file.rewind().and_then(|()| file.take(FILE_BYTES_MAX).read_to_string(&mut text));
     read.ok().and_then(|_bytes| serde_json::from_str(&text).ok()).unwrap_or_default()
 }
 

@@ -11,7 +11,7 @@ use crate::controller::facts::observe::client::{ASK_LIMIT, Contact, NodeClient};
 use crate::controller::host::node_command::say;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
-use crate::wire::words::line::Line;
+use crate::wire::words::line::ParsedCommand;
 use crate::wire::words::request::{Consistency, SnapshotCommand, Verb};
 use std::fs::File;
 use std::io::{self, Seek, Write};
@@ -146,7 +146,7 @@ async fn copy(
     };
     let here = |error: io::Error| Stopped::Here(unwritten(path, &error));
     let verb = Verb::Snapshot(SnapshotCommand::Save { consistency });
-    let command = Line { verb, timeout: ASK_LIMIT, format: None }.to_line();
+    let command = ParsedCommand { verb, timeout: ASK_LIMIT, format: None }.to_line();
     let stream = endpoint.ask(&command, endpoint.with_start_time(ASK_LIMIT)).await;
     let stream = stream.map_err(|error| match error {
         AskError::Denied(why) => {

@@ -110,9 +110,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.judge_readiness();
         self.condition.is_log_damaged = self.snapshots.is_log_damaged();
         let may_return = self.survey.is_under_way(self.now());
-        let line_rate =
+        let link_rate =
             self.link_test.tick(may_return, &self.service, &self.node, &mut self.network);
-        self.condition.tick(line_rate, &self.lag, &self.service, &self.node, &mut self.network);
+        self.condition.tick(link_rate, &self.lag, &self.service, &self.node, &mut self.network);
         let leader = self.replica().and_then(|it| it.status().leader.or(it.relayed_leader()));
         let mut reported =
             reported(self.node.id(), leader, self.network.outlook.conditions(self.now()));

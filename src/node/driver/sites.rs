@@ -34,9 +34,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub(super) fn tick_sites(&mut self) {
         let Driver { node, network, handout, survey, .. } = self;
         survey.is_wanted = !self.placement.settings.zone.is_empty();
-        survey.has_slow_lines = self.link_test.has_slow_lines;
+        survey.has_slow_links = self.link_test.has_slow_links;
         survey.tick(&mut handout.requests.arrived, node, network);
-        let are_long = survey.are_lines_long(node.now());
+        let are_long = survey.is_high_latency(node.now());
         if let Some((replica, _)) = node.protocol() {
             replica.expect_long_lines(are_long);
         }

@@ -37,7 +37,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let governing = replica.governing();
         let needed = governing.quorums().phase2();
         let is_served = |id: &NodeId| {
-            let is_slow = |it: &Condition| it.is_service_slow() || it.line_rate.is_some();
+            let is_slow = |it: &Condition| it.is_service_slow() || it.link_rate.is_some();
             !network.outlook.condition(*id, now).is_some_and(is_slow)
         };
         if !service.is_slow(now) && governing.acceptors().filter(is_served).count() >= needed {
@@ -75,7 +75,7 @@ pub(crate) fn reported<'a>(
         reported.poor_relays.extend(broken().filter(|_| Some(id) == leader));
         reported.relayed.extend((it.relay == Some(me) && !it.is_log_behind).then_some(id));
         unreached.extend_from_slice(&it.stalled_lanes);
-        let rate = it.line_rate.filter(|_| !is_ailing);
+        let rate = it.link_rate.filter(|_| !is_ailing);
         reported.rates.extend(rate.map(|rate| (id, rate / ticks_in_a_second())));
     }
     // Discard a node's reported bandwidth if a peer has reported that sending to that node stalls.

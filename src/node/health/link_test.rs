@@ -68,7 +68,7 @@ pub(crate) struct LinkTest {
     slow_rate: u64,
     /// Set when this node steps down because of slow links. Cleared when a test measures a
     /// bandwidth far above `slow_rate`.
-    pub(crate) has_slow_lines: bool,
+    pub(crate) has_slow_links: bool,
 }
 
 impl LinkTest {
@@ -82,7 +82,7 @@ impl LinkTest {
         network: &mut Network<impl Peers>,
     ) -> Option<u64> {
         let (replica, now) = (node.replica()?, node.now());
-        self.has_slow_lines |= replica.has_given_way();
+        self.has_slow_links |= replica.has_given_way();
         let leader = replica.status().leader?;
         if leader == node.id() {
             let rate = replica.slow_rate().map(|it| it.saturating_mul(ticks_in_a_second()));
@@ -94,7 +94,7 @@ impl LinkTest {
             (self.round, self.result) = (None, None);
         }
         let is_leader_slow =
-            network.outlook.condition(leader, now).is_some_and(|it| it.line_rate.is_some());
+            network.outlook.condition(leader, now).is_some_and(|it| it.link_rate.is_some());
         // Of these three triggers, an overdue client write is noticed first. `is_slow` relies on a
         // latency probe, which starts only after a write is overdue. The leader's report is delayed
         // by the slow link that it must cross.
@@ -103,7 +103,7 @@ impl LinkTest {
         // even the smallest round was slow, because the test then overloads this node's links.
         let every = if is_leader_slow && !self.was_long { RESULT_COUNTS } else { TEST_EVERY };
         let may_lead = replica.governing().member(node.id())?.roles.proposer.is_some();
-        let retests = may_return && self.has_slow_lines && !replica.has_given_way();
+        let retests = may_return && self.has_slow_links && !replica.has_given_way();
         let is_due = |every| self.last.is_none_or(|(_, when)| now >= when + every);
         if may_lead && ((is_asked && is_due(every)) || (retests && is_due(RETEST_EVERY))) {
             self.round = begin(BULK_BYTES, is_asked.then_some(leader), node, network);
@@ -157,7 +157,7 @@ impl LinkTest {
             let all = node.replica().map_or(0, |it| it.configurations().participants().len());
             let share = peers.len() as f64 / all.saturating_sub(1).max(1) as f64;
             let rate = (bytes as f64 * share / took.as_secs_f64()) as u64;
-            self.has_slow_lines &= rate <= self.slow_rate.saturating_mul(FASTER_TIMES);
+            self.has_slow_links &= rate <= self.slow_rate.saturating_mul(FASTER_TIMES);
             self.result = left_out.map(|_| (rate, node.now()));
             self.round = None;
         }

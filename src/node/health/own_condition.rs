@@ -55,12 +55,12 @@ impl OwnCondition {
         self.vitals.synced(took, now);
     }
 
-    /// Evaluates the condition and reports it to the peers, if either is due. `line_rate` is the
+    /// Evaluates the condition and reports it to the peers, if either is due. `link_rate` is the
     /// measured rate at which this node can send data to a quorum, in bytes per second. It is
     /// copied into the [`Condition`].
     pub(crate) fn tick(
         &mut self,
-        line_rate: Option<u64>,
+        link_rate: Option<u64>,
         lag: &Lag,
         service: &Service,
         node: &Node<impl World>,
@@ -92,7 +92,7 @@ impl OwnCondition {
             has_expired_certificate: network.has_expired_certificate(),
             is_stuck: replica.is_stuck(),
             has_given_way: replica.has_given_way(),
-            line_rate,
+            link_rate,
             slow_read_millis: service.slow_read(now).map(millis),
             slow_write_millis: service.slow_write(now).map(millis),
             relay: replica.relay(),
@@ -131,7 +131,7 @@ fn is_news(now: &Condition, before: &Condition) -> bool {
         held_up_percent: it.held_up_percent.map(|_| 0),
         lag_seconds: it.lag_seconds.map(|_| 0),
         receiving_rate: it.receiving_rate.map(|_| 0),
-        line_rate: it.line_rate.map(|_| 0),
+        link_rate: it.link_rate.map(|_| 0),
         slow_read_millis: it.slow_read_millis.map(|_| 0),
         slow_write_millis: it.slow_write_millis.map(|_| 0),
         ..it.clone()

@@ -90,7 +90,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         } else if let Some(distance) = distance.filter(|it| *it >= step && !is_saturated) {
             let why = format!("a round trip between the nodes takes {} ms", distance.as_millis());
             (why, "check the network; if the sites are this far apart, raise probe_slow_after")
-        } else if let Some(rate) = self.condition(leader)?.line_rate.filter(|rate| *rate > 0) {
+        } else if let Some(rate) = self.condition(leader)?.link_rate.filter(|rate| *rate > 0) {
             let why = format!(
                 "the links of the leader {name} carry at most {} KB/s, too little for the load",
                 rate.div_ceil(1_000)

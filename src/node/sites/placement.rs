@@ -221,7 +221,7 @@ fn is_sound(id: NodeId, survey: &Survey, evidence: &Evidence<'_, impl World, imp
     let is_faultless = |it: &Condition| {
         Condition {
             sync_millis: None,
-            line_rate: None,
+            link_rate: None,
             // Ignore slow requests at the peer, because this leader may be their cause.
             slow_read_millis: None,
             slow_write_millis: None,
@@ -232,7 +232,7 @@ fn is_sound(id: NodeId, survey: &Survey, evidence: &Evidence<'_, impl World, imp
     let mut all = network.outlook.conditions(now).map(|(_, it)| it).chain([evidence.own]);
     network.answers(id, now)
         && evidence.node.replica().is_some_and(|it| it.followed_by().contains(&id))
-        && survey.sites.get(&id).is_some_and(|site| !site.latest.has_slow_lines)
+        && survey.sites.get(&id).is_some_and(|site| !site.latest.has_slow_links)
         && network.outlook.condition(id, now).is_none_or(is_faultless)
         && evidence.slow_sync(id).is_none()
         && all.all(|it| !it.stalled_lanes.contains(&id))

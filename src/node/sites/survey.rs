@@ -32,7 +32,7 @@ use std::time::Duration;
 
 /// A link with at least this round-trip time counts as high-latency. It is longer than a round trip
 /// within a data centre, or a sync of a fast disk.
-const LONG_LINE: Duration = Duration::from_millis(3);
+const HIGH_LATENCY: Duration = Duration::from_millis(3);
 
 pub(super) const SURVEY_EVERY: Duration = Duration::from_secs(1);
 
@@ -75,13 +75,13 @@ pub(crate) struct Survey {
     looked: Duration,
     /// When the latest survey took place, if it found that the leader needs high-latency links to
     /// reach a quorum. Otherwise `None`.
-    long_lines: Option<Duration>,
+    high_latency_at: Option<Duration>,
     /// When this node last took part in a survey.
     counted: Option<Duration>,
     /// Whether to survey even if all links are fast, because a preferred zone is configured.
     pub(crate) is_wanted: bool,
     /// Whether this node's links have low bandwidth. Reported in its [`Distances`].
-    pub(crate) has_slow_lines: bool,
+    pub(crate) has_slow_links: bool,
 }
 
 pub(super) fn proposers(configuration: &Configuration) -> impl Iterator<Item = NodeId> {
@@ -116,8 +116,8 @@ impl Survey {
     }
 
     /// Returns whether the leader needs high-latency links to reach a quorum.
-    pub(crate) fn are_lines_long(&self, now: Duration) -> bool {
-        is_recent(self.long_lines, now)
+    pub(crate) fn is_high_latency(&self, now: Duration) -> bool {
+        is_recent(self.high_latency_at, now)
     }
 
     /// Returns whether this node has recently taken part in a survey.
@@ -171,18 +171,21 @@ impl Survey {
         let distance = |id: NodeId| network.outlook.distance(id, now);
         let is_relayed = |id: NodeId| self.sites.get(&id).is_some_and(|site| site.is_relayed);
         let is_wanted = self.is_wanted || self.sites.values().any(|site| site.is_relayed);
-        if !is_wanted && !asked.iter().any(|id| distance(*id) >= Some(LONG_LINE)) {
-            self.long_lines = None;
+        if !is_wanted && !asked.iter().any(|id| distance(*id) >= Some(HIGH_LATENCY)) {
+            self.high_latency_at = None;
             return;
         }
-        let is_near = |id: &NodeId| *id == me || distance(*id).is_some_and(|it| it < LONG_LINE);
-        let are_lines_long =
+        let is_near = |id: &NodeId| *id == me || distance(*id).is_some_and(|it| it < HIGH_LATENCY);
+        let is_high_latency =
             governing.acceptors().filter(is_near).count() < governing.quorums().phase2();
-        self.long_lines = are_lines_long.then_some(now);
+        self.high_latency_at = is_high_latency.then_some(now);
         let direct: Vec<NodeId> = asked.iter().copied().filter(|id| !is_relayed(*id)).collect();
         let own = self.own_distances(me, &direct, arrived, network, now);
         self.add(me, own, false, now);
-        network.send(&asked, PeerMessage::Sites(SiteMessage::Survey { are_lines_long }));
+        network.send(
+            &asked,
+            PeerMessage::Sites(SiteMessage::Survey { are_lines_long: is_high_latency }),
+        );
     }
 
     pub(crate) fn on_message(
@@ -195,8 +198,10 @@ impl Survey {
         let Some(replica) = node.replica() else { return };
         let now = node.now();
         match message {
-            SiteMessage::Survey { are_lines_long } if replica.status().leader == Some(from) => {
-                self.long_lines = are_lines_long.then_some(now);
+            SiteMessage::Survey { are_lines_long: is_high_latency }
+                if replica.status().leader == Some(from) =>
+            {
+                self.high_latency_at = is_high_latency.then_some(now);
                 if relay_and_leader(node, network).is_none() {
                     let own = self.measure(from, None, arrived, node, network);
                     network.send(&[from], PeerMessage::Sites(SiteMessage::Distances(own)));
@@ -274,7 +279,7 @@ impl Survey {
             round_trips: measured.collect(),
             writes,
             reads,
-            has_slow_lines: self.has_slow_lines,
+            has_slow_links: self.has_slow_links,
             tail_round_trips: tails.collect(),
             comparison: self.experience.comparison(now),
         }

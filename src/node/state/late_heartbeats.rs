@@ -102,20 +102,20 @@ impl LateHeartbeats {
         self.last.remove(&peer);
     }
 
-    /// Returns the messages to redeliver on this tick. `fills_line` is true if this node is the
+    /// Returns the messages to redeliver on this tick. `fills_link` is true if this node is the
     /// leader and is sending large messages.
     pub(super) fn take_due(
         &mut self,
         now: Duration,
         timing: Timing,
-        fills_line: bool,
+        fills_link: bool,
         socket_bytes: impl Fn(NodeId) -> Option<u64>,
     ) -> Vec<(NodeId, Statement<Bytes>)> {
         self.last.retain(|_, last| now < last.came + STANDS_IN_FOR);
         let (late_after, every) = (TICK * timing.election / 2, TICK * timing.heartbeat);
         let late = self.last.iter_mut().filter(|(_, last)| now >= last.came + late_after);
         let due = late.filter_map(|(peer, last)| {
-            let is_held_up = last.is_held_up(socket_bytes(*peer), now) || fills_line;
+            let is_held_up = last.is_held_up(socket_bytes(*peer), now) || fills_link;
             let is_due = is_held_up && now >= last.delivered + every;
             is_due.then(|| {
                 last.delivered = now;

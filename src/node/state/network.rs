@@ -114,9 +114,9 @@ impl<P: Peers> Network<P> {
     pub(crate) fn repeat_late_heartbeats(&mut self, node: &mut Node<impl World>) {
         let (now, links) = (node.now(), &self.links);
         let socket_bytes = |peer| Some(links.bulk_lane(peer)?.socket_bytes);
-        let fills_line = node.replica().is_some_and(Replica::leads_with_busy_lane);
+        let fills_link = node.replica().is_some_and(Replica::leads_with_busy_lane);
         for (from, statement) in
-            self.late_heartbeats.take_due(now, self.timing, fills_line, socket_bytes)
+            self.late_heartbeats.take_due(now, self.timing, fills_link, socket_bytes)
         {
             let Some((replica, effects)) = node.protocol() else { return };
             // Repeat a heartbeat only if its sender is still the leader, and an acknowledgement
@@ -246,7 +246,7 @@ impl<P: Peers> Network<P> {
         replica.expect_syncs(timeouts::hung(&self.timeouts, &measured));
         let round_trip = self.outlook.idle_round_trip(replica.configurations().newest());
         let idle = Measured { round_trip, gap: Smoothed::default(), ..measured };
-        replica.expect_on_idle_lines(IdleWaits {
+        replica.set_idle_timeouts(IdleWaits {
             election: timeouts::timing(&self.timeouts, &idle).election,
             hung: timeouts::hung(&self.timeouts, &idle),
         });

@@ -26,7 +26,7 @@ impl<V: Value> Replica<V> {
     /// the leader's votes to the followers.
     #[doc(hidden)]
     pub fn expect_long_lines(&mut self, are_long: bool) {
-        self.are_lines_long = are_long;
+        self.high_latency = are_long;
     }
 
     /// Returns the nodes to which this node should send its vote for a batch. `leader` proposed the
@@ -35,7 +35,7 @@ impl<V: Value> Replica<V> {
         let governing = self.configurations.governing(last);
         let mut counters: BTreeSet<NodeId> = governing.counting_learners().collect();
         counters.insert(leader);
-        if self.are_lines_long && governing.quorums().phase2() <= SHARED_VOTES {
+        if self.high_latency && governing.quorums().phase2() <= SHARED_VOTES {
             counters.extend(governing.learners().filter(|id| [leader, *id].contains(&self.id)));
         }
         counters

@@ -235,7 +235,7 @@ impl<V: Value> Proposer<V> {
         &mut self,
         chosen: Slot,
         (stamps, timing): (Stamps, Timing),
-        are_lines_long: bool,
+        high_latency: bool,
         configurations: &Configurations,
         out: &mut Outbox<'_, V>,
     ) {
@@ -255,8 +255,7 @@ impl<V: Value> Proposer<V> {
             let is_due = has_own || is_behind_values || self.queue.holds(WORTH_A_BATCH);
             let may_wait = !is_due && last.is_none();
             let waits = self.are_links_short && may_wait && !leading.batches.is_empty();
-            let place =
-                leading.free_place(are_lines_long && !self.are_links_short, self.queue.now());
+            let place = leading.free_place(high_latency && !self.are_links_short, self.queue.now());
             let Some(place) = place.filter(|_| room > 0 && !waits) else { return };
             let room = usize::try_from(room).unwrap_or(usize::MAX).min(BATCH_ENTRIES_MAX);
             let (entries, commands) = match place {

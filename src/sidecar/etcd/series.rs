@@ -3,7 +3,7 @@
 
 use crate::etcd::methods::Method;
 use crate::etcd::status::Status;
-use crate::sidecar::cluster::{Cluster, ask_line};
+use crate::sidecar::cluster::{Cluster, query_json};
 use crate::telemetry::process::resident_bytes;
 use serde_json::Value;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -167,6 +167,6 @@ impl Series {
 
 /// Runs a command on a node and returns its JSON output, or `Null` if the command fails.
 async fn ask(cluster: &Cluster, line: &str) -> Value {
-    let told = ask_line(&cluster.client(), line.as_bytes(), ASK_EVERY).await;
+    let told = query_json(&cluster.client(), line.as_bytes(), ASK_EVERY).await;
     told.map(|told| told.json).unwrap_or_default()
 }

@@ -60,7 +60,7 @@ pub struct Condition {
     ///
     /// The leader reports its rate when low bandwidth delays replication. Each other node then
     /// measures and reports its own rate to a quorum that does not include the current leader.
-    pub(crate) line_rate: Option<u64>,
+    pub(crate) link_rate: Option<u64>,
     /// Whether a file of the node's log is damaged or was deleted, so that the node's votes would
     /// not survive a restart.
     pub(crate) is_log_damaged: bool,
@@ -133,7 +133,7 @@ pub(super) fn encode_condition(it: &Condition, protocol: u16, out: &mut Vec<u8>)
         it.has_expired_certificate,
         it.is_stuck,
         it.has_given_way,
-        it.line_rate,
+        it.link_rate,
     );
     if protocol < HEALTH_PROTOCOL {
         return encode(VERSION, CONDITION, &fields, out);
@@ -191,7 +191,7 @@ impl WireCondition {
             has_expired_certificate: self.7,
             is_stuck: self.8,
             has_given_way: self.9,
-            line_rate: self.10,
+            link_rate: self.10,
             is_log_damaged: extension.is_log_damaged,
             unreachable_peers: extension.unreachable_peers.into_iter().map(NodeId).collect(),
             slow_read_millis: extension.slow_read_millis,
@@ -238,7 +238,7 @@ mod tests {
             has_expired_certificate: false,
             is_stuck: true,
             has_given_way: false,
-            line_rate: Some(5),
+            link_rate: Some(5),
             ..Condition::default()
         };
         let layouts: [(PeerMessage, &[u8]); 2] = [

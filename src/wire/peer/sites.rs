@@ -111,7 +111,7 @@ pub struct Distances {
     pub(crate) reads: u64,
     /// Whether the node stepped down as leader because of slow links, and has not measured an
     /// improvement since.
-    pub(crate) has_slow_lines: bool,
+    pub(crate) has_slow_links: bool,
     /// The 95th percentile of the round-trip times in the last minute.
     pub(crate) tail_round_trips: BTreeMap<NodeId, Duration>,
     pub(crate) comparison: Option<Comparison>,
@@ -143,20 +143,20 @@ fn checked_times(times: WireTimes) -> Result<BTreeMap<NodeId, Duration>, DecodeE
 type WireDistances = ((WireTimes, u64, u64, bool), (WireTimes, Option<(u64, u32, u32)>));
 
 fn wire_distances(it: &Distances) -> WireDistances {
-    let first = (wire_times(&it.round_trips), it.writes, it.reads, it.has_slow_lines);
+    let first = (wire_times(&it.round_trips), it.writes, it.reads, it.has_slow_links);
     let comparison = it.comparison.map(|it| (it.requests, micros(it.before), micros(it.after)));
     (first, (wire_times(&it.tail_round_trips), comparison))
 }
 
 fn checked_distances(fields: WireDistances) -> Result<Distances, DecodeError> {
-    let ((times, writes, reads, has_slow_lines), (tails, comparison)) = fields;
+    let ((times, writes, reads, has_slow_links), (tails, comparison)) = fields;
     let (round_trips, tail_round_trips) = (checked_times(times)?, checked_times(tails)?);
     let comparison = comparison.map(|(requests, before, after)| Comparison {
         requests,
         before: time(before),
         after: time(after),
     });
-    Ok(Distances { round_trips, writes, reads, has_slow_lines, tail_round_trips, comparison })
+    Ok(Distances { round_trips, writes, reads, has_slow_links, tail_round_trips, comparison })
 }
 
 /// Encodes `fields`, which is the pair `(original fields, new fields)`. The new fields are omitted
@@ -272,7 +272,7 @@ mod tests {
             round_trips,
             writes: 3,
             reads: 4,
-            has_slow_lines: true,
+            has_slow_links: true,
             ..Distances::default()
         };
         let reason = Reason::Latency {

@@ -140,7 +140,7 @@ generators! {
 
     struct Condition {
         disk, sync_millis, held_up_percent, lag_seconds, is_log_behind, receiving_rate,
-        stalled_lanes, has_expired_certificate, is_stuck, has_given_way, line_rate,
+        stalled_lanes, has_expired_certificate, is_stuck, has_given_way, link_rate,
         is_log_damaged, unreachable_peers, slow_read_millis, slow_write_millis, relay,
         applies_large_slot, has_moving_batches, has_queued_writes,
     }
@@ -148,7 +148,7 @@ generators! {
         Survey { are_lines_long }, Probe(sent), Echo(sent), Distances(distances), Placed(placed),
         Relayed(origin, distances),
     }
-    struct Distances { round_trips, writes, reads, has_slow_lines, tail_round_trips, comparison }
+    struct Distances { round_trips, writes, reads, has_slow_links, tail_round_trips, comparison }
     struct Comparison { requests, before, after }
     enum Basis { Estimated, Measured, MovedBack }
     struct Placed { ballot, reason, age_seconds }

@@ -1,8 +1,9 @@
 //! Parses one `paxos` command, which may come from `ssh node paxos …`, from the local command line,
 //! or from a line of `paxos batch`.
 //!
-//! A [`Line`] is always valid: its keys are within their limits, its numbers are in range, and its
-//! flags do not conflict. Parsing is pure, and does not read files, standard input or the clock.
+//! A [`ParsedCommand`] is always valid: its keys are within their limits, its numbers are in range,
+//! and its flags do not conflict. Parsing is pure, and does not read files, standard input or the
+//! clock.
 
 use super::coordination::empty_command;
 use super::data_words::{DataWords, STDIN};
@@ -20,14 +21,14 @@ use std::time::Duration;
 
 /// A parsed and validated command.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct ParsedCommand {
     pub(crate) verb: Verb,
     pub(crate) timeout: Duration,
     /// The output format, or `None` if the command does not specify one.
     pub(crate) format: Option<Format>,
 }
 
-impl Line {
+impl ParsedCommand {
     /// Formats the command as a command line to send over SSH.
     pub(crate) fn to_line(&self) -> Vec<u8> {
         let words = spelling::of_verb(&self.verb);
@@ -52,11 +53,11 @@ pub(crate) fn of_kind(kind: Kind, mut sorted: Sorted) -> Result<Verb, Failure> {
 }
 
 /// Parses the arguments after `paxos`.
-pub(crate) fn of_words(words: &[Vec<u8>]) -> Result<Line, Failure> {
+pub(crate) fn of_words(words: &[Vec<u8>]) -> Result<ParsedCommand, Failure> {
     parse_within(words, TIMEOUT_DEFAULT)
 }
 
-fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<Line, Failure> {
+fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<ParsedCommand, Failure> {
     let sorted = grammar::sort(words)?;
     let timeout = match sorted.value("--timeout") {
         Some(text) => parse_timeout(text)?,
@@ -84,7 +85,7 @@ fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<Line, Fa
             paxos_hint!("\"{}\" lists the verbs", "help"),
         ));
     };
-    Ok(Line { verb, timeout, format })
+    Ok(ParsedCommand { verb, timeout, format })
 }
 
 /// `watch` and `register` can run another program. Checks that this program is separated from the
@@ -107,7 +108,7 @@ fn ends_with_dashes(words: &[Vec<u8>]) -> bool {
 /// Parses a whole command line as it arrives over SSH, such as `paxos put k v`.
 ///
 /// On failure, returns a `usage` or `too_large` error, and the format in which to report it.
-pub(crate) fn of_command(line: &[u8]) -> Result<Line, (Failure, Format)> {
+pub(crate) fn of_command(line: &[u8]) -> Result<ParsedCommand, (Failure, Format)> {
     let words = super::cut(line, true, WORDS_MAX).map_err(|error| {
         let hint = "close it, or put a backslash before it";
         (Failure::usage(format!("cannot cut the command into words: {error}"), hint), Format::Table)
@@ -150,7 +151,7 @@ fn names_program(word: &[u8]) -> bool {
 pub(crate) fn of_batch(
     line: &[u8],
     timeout: Duration,
-) -> Option<(Option<String>, Result<Line, Failure>)> {
+) -> Option<(Option<String>, Result<ParsedCommand, Failure>)> {
     // Any line may start with a byte-order mark, because files may have been concatenated.
     let line = line.strip_prefix(MARK).unwrap_or(line).trim_ascii();
     let is_blank = || std::str::from_utf8(line).is_ok_and(|text| text.trim().is_empty());
@@ -179,7 +180,7 @@ fn not_cut(error: WordsError) -> Failure {
     Failure::usage(format!("cannot cut the line into words: {error}"), hint)
 }
 
-fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<Line, Failure> {
+fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<ParsedCommand, Failure> {
     let words = super::cut(line.trim_ascii_end(), false, WORDS_MAX).map_err(not_cut)?;
     check_count(&words)?;
     let request = parse_within(&words, timeout)?;
@@ -216,7 +217,8 @@ mod tests {
     #[test]
     fn a_request_about_keys_that_is_passed_on_means_the_same() {
         let meaning = |line: &[u8]| {
-            let Line { verb: Verb::Data(words), timeout, format } = of_command(line).unwrap()
+            let ParsedCommand { verb: Verb::Data(words), timeout, format } =
+                of_command(line).unwrap()
             else {
                 panic!("not about keys")
             };

@@ -1,7 +1,7 @@
 //! Tests of the `paxos` command parser: valid commands, the error messages for invalid commands,
 //! and the absence of panics on arbitrary input.
 
-use super::line::{Line, of_batch, of_command, of_words};
+use super::line::{ParsedCommand, of_batch, of_command, of_words};
 use super::request::TIMEOUT_DEFAULT;
 use super::verb::{Consistency, Format, MetricsFormat, SnapshotCommand, Verb};
 use crate::paxos::ballot::NodeId;
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use std::time::Duration;
 
-fn parse(line: &str) -> Result<Line, Failure> {
+fn parse(line: &str) -> Result<ParsedCommand, Failure> {
     of_words(&words::split(line.as_bytes()).unwrap())
 }
 
@@ -46,8 +46,8 @@ impl PartialEq for Verb {
     }
 }
 
-impl PartialEq for Line {
-    fn eq(&self, other: &Line) -> bool {
+impl PartialEq for ParsedCommand {
+    fn eq(&self, other: &ParsedCommand) -> bool {
         (&self.verb, self.timeout, self.format) == (&other.verb, other.timeout, other.format)
     }
 }

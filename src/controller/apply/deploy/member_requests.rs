@@ -18,7 +18,7 @@ use crate::controller::host::wait::{STOP_GRACE, poll_unless_stopped, poll_while_
 use crate::paxos::members::change::{MemberChange, RoleSet};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
-use crate::wire::words::line::Line;
+use crate::wire::words::line::ParsedCommand;
 use crate::wire::words::request::{Format, Verb};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -162,7 +162,7 @@ impl NodeManager<'_> {
 
     fn request(&self, change: &MemberChange) -> Result<Option<String>, Failure> {
         let verb = Verb::ChangeMembers(change.clone());
-        let request = Line { verb, timeout: ASK_LIMIT, format: Some(Format::Json) };
+        let request = ParsedCommand { verb, timeout: ASK_LIMIT, format: Some(Format::Json) };
         let line = String::from_utf8_lossy(&request.to_line()).into_owned();
         let answers = self.ask_all();
         let Some(node) = self.best_to_ask(&answers) else {

@@ -80,7 +80,7 @@ impl Connections {
     pub async fn enter(self: &Arc<Connections>) -> HttpPermit {
         loop {
             match self.try_enter().inspect_err(|_| self.crowded.notify_waiters()) {
-                Ok(place) => return place,
+                Ok(permit) => return permit,
                 Err(Some(idle)) => _ = timeout_at(idle, self.changed.notified()).await,
                 Err(None) => self.changed.notified().await,
             }

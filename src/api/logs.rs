@@ -110,7 +110,7 @@ async fn serve_file(
     format: Format,
     output: &Output,
 ) -> Result<Result<(), Failure>, Gone> {
-    let (last, mut place) = match file.last(query).await {
+    let (last, mut position) = match file.last(query).await {
         Ok(last) => last,
         Err(failure) => return Ok(Err(failure)),
     };
@@ -128,7 +128,7 @@ async fn serve_file(
     }
     lines.flush().await?;
     loop {
-        let (new, next) = match file.new_lines(place).await {
+        let (new, next) = match file.new_lines(position).await {
             Ok(new) => new,
             Err(failure) => return Ok(Err(failure)),
         };
@@ -136,10 +136,10 @@ async fn serve_file(
             lines.add(&shown(line)).await?;
         }
         lines.flush().await?;
-        if next == place {
+        if next == position {
             tokio::time::sleep(FOLLOW_EVERY).await;
         }
-        place = next;
+        position = next;
     }
 }
 
@@ -195,10 +195,13 @@ impl LogFile {
         blocking(move || tail(&path, &query)).await
     }
 
-    /// Returns the complete lines after `place`, and the new position.
-    async fn new_lines(&self, place: ReadPosition) -> Result<(Vec<String>, ReadPosition), Failure> {
+    /// Returns the complete lines after `position`, and the new position.
+    async fn new_lines(
+        &self,
+        position: ReadPosition,
+    ) -> Result<(Vec<String>, ReadPosition), Failure> {
         let path = self.path.clone();
-        blocking(move || read_on(&path, place).map_err(|error| unreadable(&path, &error))).await
+        blocking(move || read_on(&path, position).map_err(|error| unreadable(&path, &error))).await
     }
 }
 
@@ -230,17 +233,17 @@ fn unreadable(path: &Path, error: &std::io::Error) -> Failure {
 /// `not_found` if the file does not exist, and `internal` if it cannot be read.
 fn tail(path: &Path, query: &LogQuery) -> Result<(Vec<String>, ReadPosition), Failure> {
     let read = read_end(path).map_err(|error| unreadable(path, &error));
-    let (mut bytes, mut place) = read?;
+    let (mut bytes, mut position) = read?;
     if query.follow {
         let whole = whole_lines(&bytes);
-        place.offset -= (bytes.len() - whole) as u64;
+        position.offset -= (bytes.len() - whole) as u64;
         bytes.truncate(whole);
     }
     let text = String::from_utf8_lossy(&bytes);
     let wanted = text.lines().rev().filter(|line| query.wants(line));
     let mut last: Vec<String> = wanted.take(query.lines).map(str::to_owned).collect();
     last.reverse();
-    Ok((last, place))
+    Ok((last, position))
 }
 
 /// Returns the length of `bytes` up to and including the last newline.
@@ -256,29 +259,29 @@ fn read_end(path: &Path) -> std::io::Result<(Vec<u8>, ReadPosition)> {
     Ok((bytes, ReadPosition { file, offset }))
 }
 
-/// Returns the file and offset at which reading continues after `place`. If the log has been
+/// Returns the file and offset at which reading continues after `position`. If the log has been
 /// rotated in the meantime, the old file is read to its end before the next file is started.
 /// Returns `None` during a rotation, when the new file does not exist yet.
-fn continuation(path: &Path, place: ReadPosition) -> std::io::Result<Option<(File, u64)>> {
+fn continuation(path: &Path, position: ReadPosition) -> std::io::Result<Option<(File, u64)>> {
     let current = match File::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
     let metadata = current.metadata()?;
-    if metadata.ino() == place.file {
-        let was_truncated = metadata.len() < place.offset;
-        return Ok(Some((current, if was_truncated { 0 } else { place.offset })));
+    if metadata.ino() == position.file {
+        let was_truncated = metadata.len() < position.offset;
+        return Ok(Some((current, if was_truncated { 0 } else { position.offset })));
     }
     let mut newer = None;
     for file in newest_first(path).iter().skip(1).filter_map(|path| File::open(path).ok()) {
         let metadata = file.metadata()?;
-        if metadata.ino() == place.file {
-            let is_read = metadata.len() <= place.offset;
+        if metadata.ino() == position.file {
+            let is_read = metadata.len() <= position.offset;
             return Ok(Some(if is_read {
                 (newer.unwrap_or(current), 0)
             } else {
-                (file, place.offset)
+                (file, position.offset)
             }));
         }
         newer = Some(file);
@@ -286,9 +289,9 @@ fn continuation(path: &Path, place: ReadPosition) -> std::io::Result<Option<(Fil
     Ok(Some((current, 0)))
 }
 
-fn read_on(path: &Path, place: ReadPosition) -> std::io::Result<(Vec<String>, ReadPosition)> {
-    let Some((mut file, start)) = continuation(path, place)? else {
-        return Ok((Vec::new(), place));
+fn read_on(path: &Path, position: ReadPosition) -> std::io::Result<(Vec<String>, ReadPosition)> {
+    let Some((mut file, start)) = continuation(path, position)? else {
+        return Ok((Vec::new(), position));
     };
     let metadata = file.metadata()?;
     let is_rotated = path.metadata().is_ok_and(|current| current.ino() != metadata.ino());
@@ -303,8 +306,8 @@ fn read_on(path: &Path, place: ReadPosition) -> std::io::Result<(Vec<String>, Re
         whole => whole,
     };
     let text = String::from_utf8_lossy(&bytes[..whole]);
-    let place = ReadPosition { file: metadata.ino(), offset: start + whole as u64 };
-    Ok((text.lines().map(str::to_owned).collect(), place))
+    let position = ReadPosition { file: metadata.ino(), offset: start + whole as u64 };
+    Ok((text.lines().map(str::to_owned).collect(), position))
 }
 
 impl<B: Backend> Executor<B> {
@@ -369,19 +372,19 @@ mod tests {
         let path = directory.path().join("paxos.log");
         std::fs::write(&path, "one\ntw").unwrap();
         let query = LogQuery { follow: true, ..LogQuery::default() };
-        let (shown, place) = tail(&path, &query).unwrap();
+        let (shown, position) = tail(&path, &query).unwrap();
         assert_eq!(shown, ["one"]);
-        assert_eq!(read_on(&path, place).unwrap(), (vec![], place));
+        assert_eq!(read_on(&path, position).unwrap(), (vec![], position));
         std::fs::write(&path, "one\ntwo\nthree\nfo").unwrap();
-        let (shown, place) = read_on(&path, place).unwrap();
+        let (shown, position) = read_on(&path, position).unwrap();
         assert_eq!(shown, ["two", "three"]);
         std::fs::rename(&path, directory.path().join("old")).unwrap();
-        assert_eq!(read_on(&path, place).unwrap(), (vec![], place));
+        assert_eq!(read_on(&path, position).unwrap(), (vec![], position));
         std::fs::write(&path, "a new file, longer than the one before\n").unwrap();
-        let (shown, place) = read_on(&path, place).unwrap();
+        let (shown, position) = read_on(&path, position).unwrap();
         assert_eq!(shown, ["a new file, longer than the one before"]);
         std::fs::write(&path, "cut\n").unwrap();
-        assert_eq!(read_on(&path, place).unwrap().0, ["cut"]);
+        assert_eq!(read_on(&path, position).unwrap().0, ["cut"]);
     }
 
     #[test]
@@ -390,10 +393,10 @@ mod tests {
         let path = directory.path().join("paxos.log");
         let length = usize::try_from(FOLLOW_BYTES_MAX).unwrap();
         std::fs::write(&path, "x".repeat(length + 1)).unwrap();
-        let place = ReadPosition { file: 0, offset: 0 };
-        let (shown, place) = read_on(&path, place).unwrap();
+        let position = ReadPosition { file: 0, offset: 0 };
+        let (shown, position) = read_on(&path, position).unwrap();
         assert_eq!((shown.len(), shown[0].len()), (1, length));
-        assert_eq!(read_on(&path, place).unwrap(), (vec![], place));
+        assert_eq!(read_on(&path, position).unwrap(), (vec![], position));
     }
 
     #[test]
@@ -402,7 +405,7 @@ mod tests {
         let path = directory.path().join("paxos.log");
         let paths = newest_first(&path);
         std::fs::write(&path, "1\n").unwrap();
-        let (_, mut place) = tail(&path, &LogQuery::default()).unwrap();
+        let (_, mut position) = tail(&path, &LogQuery::default()).unwrap();
         std::fs::write(&path, "1\n2\n3").unwrap();
         std::fs::rename(&path, &paths[2]).unwrap();
         std::fs::write(&paths[1], "4\n").unwrap();
@@ -410,9 +413,9 @@ mod tests {
         assert_eq!(last(&path, 4, None), ["2", "3", "4", "5"]);
         let mut followed = Vec::new();
         for _ in 0..9 {
-            let (lines, next) = read_on(&path, place).unwrap();
+            let (lines, next) = read_on(&path, position).unwrap();
             followed.extend(lines);
-            place = next;
+            position = next;
         }
         assert_eq!(followed, ["2", "3", "4", "5"]);
     }

@@ -12,7 +12,7 @@ use crate::recipes::command::{self, Console, Style};
 use crate::store::request::{Request, Response};
 use crate::tenants::Tenant;
 use crate::tenants::holdings::Reservation;
-use crate::tenants::pool::{Place, Pool};
+use crate::tenants::pool::{Permit, Pool};
 use crate::transport::server::session::{Output, Stdin};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
@@ -99,7 +99,7 @@ struct Session<'a> {
 struct Import<'a> {
     turns: &'a Arc<Pool>,
     user: &'a Tenant,
-    held: Mutex<(Reservation, Option<Place>)>,
+    held: Mutex<(Reservation, Option<Permit>)>,
     /// Notified if the wait for a permit times out.
     refused: Notify,
 }

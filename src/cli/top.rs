@@ -86,11 +86,11 @@ impl Nodes {
     }
 
     async fn open_from(&self, index: usize) -> Result<(usize, OpenEndpoint), Failure> {
-        let at = |place: usize| (index + place) % self.endpoints.len();
-        let in_turn = (0..self.endpoints.len()).map(|place| &self.endpoints[at(place)]);
+        let at = |offset: usize| (index + offset) % self.endpoints.len();
+        let in_turn = (0..self.endpoints.len()).map(|offset| &self.endpoints[at(offset)]);
         let ways: Vec<_> = in_turn.map(|it| it.open(it.with_start_time(DIAL_LIMIT))).collect();
         let First { opened, closed } = Box::pin(first(ways)).await;
-        opened.map(|(place, open)| (at(place), open)).ok_or_else(|| {
+        opened.map(|(offset, open)| (at(offset), open)).ok_or_else(|| {
             let why: Vec<String> = closed.iter().map(|(_, error)| error.to_string()).collect();
             if closed.iter().all(|(_, error)| matches!(error, AskError::Denied(_))) {
                 let hint = ctl_hint!("\"{}\" explains why", "keys diagnose KEYFILE");

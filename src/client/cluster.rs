@@ -235,14 +235,15 @@ impl Link {
         let preferred = count - usize::from(self.current().generation > 1);
         let First { opened, closed } = Box::pin(first_preferring(ways, preferred)).await;
         let mut current = self.current();
-        let Some((place, open)) = opened else {
+        let Some((position, open)) = opened else {
             current.index = (current.index + 1) % count;
-            let why =
-                |(place, why): (usize, String)| format!("{}: {why}", nodes[in_turn[place]].name());
+            let why = |(position, why): (usize, String)| {
+                format!("{}: {why}", nodes[in_turn[position]].name())
+            };
             let why: Vec<String> = closed.into_iter().map(why).collect();
             return Err(NoChannel::Failed(why.join("; ")));
         };
-        current.index = in_turn[place];
+        current.index = in_turn[position];
         let (client, connection) = (open.client.clone(), open.connection.clone());
         current.open = Some(open);
         Ok((client, connection, current.generation))

@@ -66,21 +66,21 @@ where
     let (silence, reached) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
     loop {
         if trying.len() < AT_ONCE
-            && let Some((place, endpoint)) = waiting.next()
+            && let Some((index, endpoint)) = waiting.next()
         {
             let endpoint = SILENCE.scope(Arc::clone(&silence), endpoint);
             let endpoint = NODE_REACHED.scope(Arc::clone(&reached), endpoint);
-            trying.push(async move { (place, endpoint.await) });
+            trying.push(async move { (index, endpoint.await) });
         }
         if trying.is_empty() {
             return First { opened: None, closed };
         }
         let has_next = waiting.peek().is_some() && trying.len() < AT_ONCE;
-        let is_preferred = waiting.peek().is_some_and(|(place, _)| *place < preferred);
+        let is_preferred = waiting.peek().is_some_and(|(index, _)| *index < preferred);
         tokio::select! {
-            Some((place, outcome)) = trying.next() => match outcome {
-                Ok(open) => return First { opened: Some((place, open)), closed },
-                Err(why) => closed.push((place, why)),
+            Some((index, outcome)) = trying.next() => match outcome {
+                Ok(open) => return First { opened: Some((index, open)), closed },
+                Err(why) => closed.push((index, why)),
             },
             () = silence.notified(), if has_next && is_preferred => {}
             () = no_progress(&reached), if has_next => {}
@@ -105,30 +105,30 @@ mod tests {
         if opens { Ok(after) } else { Err("closed") }
     }
 
-    async fn places(endpoints: &[(u64, bool)]) -> (Option<usize>, Vec<usize>) {
+    async fn indexes(endpoints: &[(u64, bool)]) -> (Option<usize>, Vec<usize>) {
         let First { opened, closed } =
             first(endpoints.iter().map(|(t, opens)| endpoint(*t, *opens))).await;
-        (opened.map(|(place, _)| place), closed.into_iter().map(|(place, _)| place).collect())
+        (opened.map(|(index, _)| index), closed.into_iter().map(|(index, _)| index).collect())
     }
 
     #[tokio::test]
     async fn the_first_in_order_is_taken_while_it_is_quick() {
-        assert_eq!(places(&[(1, true), (0, true)]).await, (Some(0), vec![]));
-        assert_eq!(places(&[(1, false), (1, true), (0, true)]).await, (Some(1), vec![0]));
-        assert_eq!(places(&[(0, false), (1, false)]).await, (None, vec![0, 1]));
-        assert_eq!(places(&[]).await, (None, vec![]));
+        assert_eq!(indexes(&[(1, true), (0, true)]).await, (Some(0), vec![]));
+        assert_eq!(indexes(&[(1, false), (1, true), (0, true)]).await, (Some(1), vec![0]));
+        assert_eq!(indexes(&[(0, false), (1, false)]).await, (None, vec![0, 1]));
+        assert_eq!(indexes(&[]).await, (None, vec![]));
     }
 
     #[tokio::test]
     async fn who_is_slow_is_neither_waited_for_nor_given_up() {
         let never = (1_000_000, true);
         let began = Instant::now();
-        assert_eq!(places(&[never, never, (0, true)]).await, (Some(2), vec![]));
+        assert_eq!(indexes(&[never, never, (0, true)]).await, (Some(2), vec![]));
         assert!(began.elapsed() >= NEXT_AFTER * 2, "it was its turn after the two before it");
         // The first endpoint takes longer than `NEXT_AFTER`, but still wins because the second
         // never connects.
         let slow = u64::try_from(NEXT_AFTER.as_millis()).unwrap() + 200;
-        assert_eq!(places(&[(slow, true), never]).await, (Some(0), vec![]));
+        assert_eq!(indexes(&[(slow, true), never]).await, (Some(0), vec![]));
     }
 
     #[tokio::test]
@@ -137,6 +137,6 @@ mod tests {
         let mut endpoints = vec![never; AT_ONCE];
         endpoints.push((0, true));
         let limit = NEXT_AFTER * u32::try_from(AT_ONCE).unwrap() + NEXT_AFTER / 2;
-        assert!(tokio::time::timeout(limit, places(&endpoints)).await.is_err(), "a crowd");
+        assert!(tokio::time::timeout(limit, indexes(&endpoints)).await.is_err(), "a crowd");
     }
 }

@@ -278,8 +278,8 @@ impl Client {
             let acquired =
                 HeldLock::acquire(&client, &plan, ttl_seconds, &note, stopped.cancelled());
             let Some(mut holder) = acquired.await? else { return Ok(()) };
-            let key = holder.place.key().clone();
-            let _may_be_dropped = give.send((Arc::clone(&holder.tenure), key, holder.place.token));
+            let key = holder.entry.key().clone();
+            let _may_be_dropped = give.send((Arc::clone(&holder.tenure), key, holder.entry.token));
             tell.send_replace(stopped.run_until_cancelled(holder.keep(&client)).await);
             // Do not release the lock until the guard is dropped, even if the lock was reported as
             // lost. The cluster may still consider the lock held. Releasing it would let the next

@@ -19,14 +19,14 @@ impl Hop {
     pub(super) fn parse(text: &str) -> Option<Hop> {
         let uri = text.strip_prefix(SCHEME).map(|rest| rest.trim_end_matches('/'));
         let text = uri.unwrap_or(text);
-        let (user, place) = match text.rsplit_once('@') {
-            Some((user, place)) if uri.is_some() => (Some(user_of_uri(user)?), place),
-            Some((user, place)) => (Some(user.to_owned()), place),
+        let (user, address) = match text.rsplit_once('@') {
+            Some((user, address)) if uri.is_some() => (Some(user_of_uri(user)?), address),
+            Some((user, address)) => (Some(user.to_owned()), address),
             None => (None, text),
         };
-        let (host, port) = match place.strip_prefix('[') {
+        let (host, port) = match address.strip_prefix('[') {
             Some(rest) => rest.split_once("]:").or_else(|| Some((rest.strip_suffix(']')?, "")))?,
-            None => place.split_once(':').unwrap_or((place, "")),
+            None => address.split_once(':').unwrap_or((address, "")),
         };
         let is_word = |word: &str| {
             !word.is_empty() && !word.starts_with('-') && !word.contains(char::is_whitespace)

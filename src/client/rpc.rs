@@ -195,9 +195,9 @@ impl Shared {
     fn refill(&self, queue: &mpsc::Sender<Framed>) {
         let overflow = &mut self.lock().overflow;
         while let Some(first) = overflow.first_entry()
-            && let Ok(place) = queue.try_reserve()
+            && let Ok(permit) = queue.try_reserve()
         {
-            place.send(first.remove());
+            permit.send(first.remove());
         }
     }
 

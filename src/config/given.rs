@@ -100,7 +100,7 @@ impl Environment {
 pub(super) struct Given {
     pub(super) node: Node,
     pub(super) source: Source,
-    pub(super) place: Location,
+    pub(super) location: Location,
 }
 
 /// Accumulates the raw values by setting name, and the errors found while collecting them.
@@ -145,9 +145,9 @@ impl Finder {
     pub(super) fn entries(&mut self, section: &str, entries: &[Entry]) {
         for entry in entries {
             let key = format!("{section}{}", entry.key);
-            let place = Location::Line(entry.line);
+            let location = Location::Line(entry.line);
             if let Some(definition) = named(&key) {
-                let given = Given { node: entry.node.clone(), source: Source::File, place };
+                let given = Given { node: entry.node.clone(), source: Source::File, location };
                 self.add(definition, given);
                 continue;
             }
@@ -165,15 +165,15 @@ impl Finder {
                     format!("{key} is a section; write its parts on lines of their own: {parts}")
                 }
             };
-            self.problems.push(Problem::new(place, what));
+            self.problems.push(Problem::new(location, what));
         }
     }
 
     fn add(&mut self, definition: &'static Definition, given: Given) {
         let key = definition.key;
-        if let Some(Given { place: Location::Line(first), .. }) = self.given.get(key) {
+        if let Some(Given { location: Location::Line(first), .. }) = self.given.get(key) {
             let what = format!("{key} stands here a second time, after line {first}; remove one");
-            self.problems.push(Problem::new(given.place, what));
+            self.problems.push(Problem::new(given.location, what));
             return;
         }
         self.given.insert(key, given);
@@ -182,20 +182,20 @@ impl Finder {
     /// Adds the environment variables, which override the file. Empty variables are ignored.
     pub(super) fn environment(&mut self, environment: &Environment) {
         for (name, value) in environment.variables.iter().filter(|(_, value)| !value.is_empty()) {
-            let place = Location::Variable(name.clone());
+            let location = Location::Variable(name.clone());
             let key = name.strip_prefix(VARIABLE_PREFIX).unwrap_or(name);
             let key = key.replace("__", ".").to_lowercase();
             let Some(definition) = named(&key) else {
                 let what = unknown(&key, Definition::variable);
-                self.problems.push(Problem::new(place, what));
+                self.problems.push(Problem::new(location, what));
                 continue;
             };
             match value_of(definition, value) {
                 Ok(node) => {
-                    let given = Given { node, source: Source::Environment, place };
+                    let given = Given { node, source: Source::Environment, location };
                     self.given.insert(definition.key, given);
                 }
-                Err(what) => self.problems.push(Problem::new(place, what)),
+                Err(what) => self.problems.push(Problem::new(location, what)),
             }
         }
     }

@@ -200,8 +200,8 @@ impl Reader {
     /// first of these settings that the user set explicitly.
     fn problem(&mut self, keys: &[&str], what: String) {
         let given = keys.iter().find_map(|key| self.finder.given.get(key));
-        let place = given.map_or(Location::File, |given| given.place.clone());
-        self.finder.problems.push(Problem::new(place, what));
+        let location = given.map_or(Location::File, |given| given.location.clone());
+        self.finder.problems.push(Problem::new(location, what));
     }
 
     /// Parses the value or default of every setting. Returns the required settings that are

@@ -234,7 +234,7 @@ fn advice_by(
 /// Returns whether the file system of `path` has run out of inodes. `path` need not exist. The
 /// result is `false` on file systems that allocate inodes dynamically.
 pub(super) fn lacks_inodes(path: &Path) -> bool {
-    let found = path.ancestors().find_map(|place| rustix::fs::statvfs(place).ok());
+    let found = path.ancestors().find_map(|ancestor| rustix::fs::statvfs(ancestor).ok());
     found.is_some_and(|system| system.f_files > 0 && system.f_favail == 0)
 }
 

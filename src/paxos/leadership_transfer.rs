@@ -269,8 +269,8 @@ impl<V: Value> Replica<V> {
                 let is_reached = self.stalled_for(**id).is_none();
                 let is_sound = !self.lanes.reported.ailing.contains(*id);
                 let fitness = (self.is_outpaced_by(**id), is_reached, is_sound);
-                let place = self.lanes.reported.costs.get(id).map(std::cmp::Reverse);
-                (fitness, place, leading.positions.get(id), std::cmp::Reverse(**id))
+                let placement = self.lanes.reported.costs.get(id).map(std::cmp::Reverse);
+                (fitness, placement, leading.positions.get(id), std::cmp::Reverse(**id))
             })
             .map(|(id, _)| *id)
     }

@@ -172,16 +172,16 @@ pub(crate) async fn take(
     lease: LeaseId,
     stop: impl Future<Output = ()>,
 ) -> Result<Option<Answer>, Failure> {
-    let mut place = QueueEntry::new(plan, lease);
+    let mut entry = QueueEntry::new(plan, lease);
     let taken = tokio::select! {
         biased;
         () = stop => None,
-        taken = place.take(cluster, plan) => Some(taken),
+        taken = entry.take(cluster, plan) => Some(taken),
     };
     match taken {
-        Some(Ok(())) => Ok(Some(place.shown())),
+        Some(Ok(())) => Ok(Some(entry.shown())),
         Some(Err(failure)) => Err(explained(cluster, plan, failure).await),
-        None => place.leave(cluster).await.map(|_has_its_turn| None),
+        None => entry.leave(cluster).await.map(|_has_its_turn| None),
     }
 }
 
@@ -195,7 +195,7 @@ async fn hold(
     let acquired =
         HeldLock::acquire(cluster, &plan.lock, plan.ttl_seconds, &note, console.stopped());
     let Some(mut holder) = acquired.await? else { return Ok(Code::Interrupted.exit()) };
-    let token = holder.place.shown().render(style.format());
+    let token = holder.entry.shown().render(style.format());
     let used = async {
         if console.print(token).await {
             while console.read().await.is_some() {}

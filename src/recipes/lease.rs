@@ -180,8 +180,9 @@ impl Tenure {
 pub(crate) fn own_note(program: &OsStr) -> String {
     let name = Path::new(program).file_name().unwrap_or(program).to_string_lossy();
     let machine = rustix::system::uname();
-    let place = format!(", pid {} on {}", std::process::id(), machine.nodename().to_string_lossy());
-    let mut note = format!("{}{place}", &name[..name.floor_char_boundary(NOTE_BYTES_MAX / 2)]);
+    let location =
+        format!(", pid {} on {}", std::process::id(), machine.nodename().to_string_lossy());
+    let mut note = format!("{}{location}", &name[..name.floor_char_boundary(NOTE_BYTES_MAX / 2)]);
     note.truncate(note.floor_char_boundary(NOTE_BYTES_MAX));
     note
 }

@@ -305,7 +305,7 @@ impl QueueEntry {
 #[derive(Debug)]
 pub(crate) struct HeldLock {
     pub(crate) tenure: std::sync::Arc<Tenure>,
-    pub(crate) place: QueueEntry,
+    pub(crate) entry: QueueEntry,
     since: Moment,
 }
 
@@ -393,9 +393,9 @@ impl HeldLock {
                 }
             };
             deployment = DeploymentWait::default();
-            let mut place = QueueEntry { joined, ..QueueEntry::new(plan, tenure.id) };
+            let mut entry = QueueEntry { joined, ..QueueEntry::new(plan, tenure.id) };
             let waiting = async {
-                let holds = place.wait(cluster, plan, until).await?;
+                let holds = entry.wait(cluster, plan, until).await?;
                 tenure.fresh().await;
                 Ok(holds)
             };
@@ -409,7 +409,7 @@ impl HeldLock {
                 holds = waiting => Some(holds),
             };
             if waited == Some(Ok(true)) {
-                return Ok(Some(HeldLock { tenure: tenure.into(), place, since: Moment::now() }));
+                return Ok(Some(HeldLock { tenure: tenure.into(), entry, since: Moment::now() }));
             }
             let _ends_by_its_ttl = tenure.revoke(cluster).await;
             match waited {
@@ -429,7 +429,7 @@ impl HeldLock {
         tokio::select! {
             biased;
             failure = self.tenure.keep(cluster) => failure,
-            failure = self.place.until_removed(cluster) => failure,
+            failure = self.entry.until_removed(cluster) => failure,
         }
     }
 
@@ -441,7 +441,7 @@ impl HeldLock {
         at_least: Duration,
     ) -> Result<(), Failure> {
         while let Some(rest) = Some(self.since.plus(at_least).left()).filter(|it| !it.is_zero()) {
-            match txn(cluster, self.place.contender.stay(whole_seconds(rest))).await {
+            match txn(cluster, self.entry.contender.stay(whole_seconds(rest))).await {
                 Ok(_) => break,
                 Err(failure) => retry_after(cluster, failure, Some(self.tenure.ends())).await?,
             }
@@ -560,8 +560,8 @@ mod tests {
     async fn a_waiter_at_a_semaphore_reads_the_queue_only_when_a_key_before_it_changes() {
         let queue = Queue::of(&[3, 2, 1]);
         let plan = LockPlan { holders: 2, ..LockPlan::new("job".into(), None) };
-        let mut place = QueueEntry::new(&plan, LeaseId(3));
-        assert!(place.take(&queue, &plan).now_or_never().is_none());
+        let mut entry = QueueEntry::new(&plan, LeaseId(3));
+        assert!(entry.take(&queue, &plan).now_or_never().is_none());
         assert_eq!(queue.reads.into_inner(), 2);
     }
 

@@ -134,12 +134,12 @@ impl Entry {
 
     /// Formats a tab-separated row: "holder" or "waiter", fencing token, lease ID, lease owner and
     /// value.
-    fn row(&self, place: &str, name: &[u8]) -> String {
+    fn row(&self, role: &str, name: &[u8]) -> String {
         let Item { value, create_revision, lease, .. } = &self.item;
         let lease = lease.map_or("-".to_owned(), |id| id.to_string());
         let holder = self.holder.as_ref().map_or("-".to_owned(), holder_text);
         let last = intrusion(name, &self.item).unwrap_or_else(|| visible_value(value));
-        format!("{place}\t{create_revision}\t{lease}\t{holder}\t{last}").trim_end().to_owned()
+        format!("{role}\t{create_revision}\t{lease}\t{holder}\t{last}").trim_end().to_owned()
     }
 }
 

@@ -42,8 +42,8 @@ impl Import {
             // Concatenated files can have a byte-order mark at the start of any line.
             let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line).trim_ascii();
             if !line.is_empty() {
-                let place = |failure| at(&format!("nothing was written: line {number}"), failure);
-                import.add(line, with_leased).map_err(place)?;
+                let locate = |failure| at(&format!("nothing was written: line {number}"), failure);
+                import.add(line, with_leased).map_err(locate)?;
             }
         }
         Ok(import)

@@ -72,7 +72,7 @@ impl Requests<'_> {
 /// counts against the memory account `unread` until the client has read it.
 pub(super) async fn serve(
     (cluster, room, metrics): (&Cluster, &Room, &Metrics),
-    place: Result<Loan, Failure>,
+    permit: Result<Loan, Failure>,
     dialect: Dialect,
     stdin: Stdin,
     output: &Output,
@@ -86,7 +86,7 @@ pub(super) async fn serve(
     // against `unread` while it waits for the mutex. The mutex holds the cluster ID that was last
     // sent to the client. If the ID changes, the client is sent a new greeting with the new ID.
     let (turn, budget) = (&Mutex::new(announced), &room.budget);
-    let refusal = place.as_ref().err();
+    let refusal = permit.as_ref().err();
     let answer = |(Framed { id, timeout, mut asked }, body): (Framed, Option<Charge>)| async move {
         let started = Instant::now();
         let is_poll = matches!(asked.request.facts().effect, Effect::Watch(_));
@@ -100,7 +100,7 @@ pub(super) async fn serve(
             _ => (!is_poll).then(|| room.enter_for(&asked.request)).transpose(),
         };
         let result = match entered {
-            Ok(_place) => budget.ask(cluster, &mut asked, terms).await,
+            Ok(_permit) => budget.ask(cluster, &mut asked, terms).await,
             Err(busy) => Err(busy),
         };
         if !is_poll {
@@ -124,6 +124,6 @@ pub(super) async fn serve(
         let next = requests.next().await?;
         Ok::<_, u8>(Some((next, requests)))
     });
-    let requests = requests.take(if place.is_ok() { usize::MAX } else { 1 });
+    let requests = requests.take(if permit.is_ok() { usize::MAX } else { 1 });
     requests.try_for_each_concurrent(UNDER_WAY_MAX, answer).await.err().unwrap_or(0)
 }

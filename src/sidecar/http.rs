@@ -245,13 +245,13 @@ impl Http {
             Recipe::Take(plan, _) => plan.wait == Some(Duration::ZERO),
             other => matches!(other, Recipe::Import { .. } | Recipe::Show { .. }),
         };
-        let _place = match request.extensions().get::<Arc<Waits>>().filter(|_| !is_short) {
+        let _permit = match request.extensions().get::<Arc<Waits>>().filter(|_| !is_short) {
             Some(waits) => Some(waits.enter(&Tenant::default()).await?),
             None => None,
         };
         let (cluster, room) = (Arc::clone(&self.pages.cluster), Arc::clone(&self.room));
         let context =
-            streams::Context { cluster, room, unread: self.unread(request), timeout, _place };
+            streams::Context { cluster, room, unread: self.unread(request), timeout, _permit };
         let response = streams::answer(context, recipe, style, request.body().clone()).await?;
         Ok(if has_events { with_header(response, header::VARY, "Accept") } else { response })
     }
@@ -262,7 +262,7 @@ impl Http {
         conditions: Headers<'_>,
         request: &Request,
     ) -> Result<Response, Refusal> {
-        let (_place, unread) = (self.room.enter_for(&asked.request)?, self.unread(request));
+        let (_permit, unread) = (self.room.enter_for(&asked.request)?, self.unread(request));
         let is_raw = matches!(asked.request, data::Request::Get { .. })
             && (is_raw || !prefers(request.headers(), JSON, RAW));
         let terms = Terms::of_call(timeout, if is_raw { AS_BYTES } else { AS_TEXT });
@@ -306,7 +306,7 @@ impl Http {
 
     /// Forwards a query about the leader or the members to a node.
     async fn ask_node(&self, verb: Verb, request: &Request) -> Result<Response, Refusal> {
-        let _place = self.room.enter()?;
+        let _permit = self.room.enter()?;
         allow(request, READING)?;
         let timeout = timeout_alone(query_of(request), self.timeout)?;
         let told = self.pages.cluster.ask_in_turn(&Tenant::default(), verb, timeout).await;

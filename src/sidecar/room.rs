@@ -6,7 +6,7 @@
 //! releasing a lock.
 
 use super::budget::Budget;
-use crate::tenants::pool::{Place, Pool};
+use crate::tenants::pool::{Permit, Pool};
 use crate::tenants::{Resource, Tenant};
 use crate::wire::client_request::Request;
 use crate::wire::error::{Code, Failure};
@@ -24,7 +24,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// The concurrency limiter for requests.
 #[derive(Debug)]
 pub struct Room {
-    places: Arc<Pool>,
+    permits: Arc<Pool>,
     releases: Arc<Pool>,
     taken: Gauge,
     /// The memory limits for requests and responses. The etcd API has separate limits.
@@ -35,7 +35,7 @@ pub struct Room {
 #[derive(Debug)]
 pub struct RoomPermit<'a> {
     /// `None` for a lease renewal. Renewals are limited per connection instead.
-    _place: Option<Place>,
+    _permit: Option<Permit>,
     taken: &'a Gauge,
 }
 
@@ -43,9 +43,9 @@ impl Room {
     /// Creates a limiter that allows a single user up to `count` concurrent requests. The gauge
     /// `taken` tracks the permits in use.
     pub fn new(count: usize, taken: Gauge) -> Room {
-        let [places, releases] =
+        let [permits, releases] =
             [count.min(usize::MAX / 2), RELEASES_MAX].map(|it| Pool::new(Resource::Requests, it));
-        Room { places, releases, taken, budget: Budget::default() }
+        Room { permits, releases, taken, budget: Budget::default() }
     }
 
     /// Acquires a permit for a client that has no user identity of its own, and so uses the
@@ -54,7 +54,7 @@ impl Room {
     /// # Errors
     /// Fails with `busy` if no permit is free.
     pub fn enter(&self) -> Result<RoomPermit<'_>, Failure> {
-        self.or_busy(self.places.take(&Tenant::default(), 1))
+        self.or_busy(self.permits.take(&Tenant::default(), 1))
     }
 
     /// Like `enter`, with two exceptions. A lease renewal is always admitted. A request that
@@ -68,8 +68,8 @@ impl Room {
         if matches!(request, Request::RenewLease(_)) {
             return Some(self.permit(None));
         }
-        let place = request.is_release().then(|| self.releases.try_take(tenant, 1))?;
-        place.map(|place| self.permit(Some(place)))
+        let permit = request.is_release().then(|| self.releases.try_take(tenant, 1))?;
+        permit.map(|permit| self.permit(Some(permit)))
     }
 
     /// Waits up to `limit` for a permit.
@@ -81,18 +81,18 @@ impl Room {
     ) -> Result<RoomPermit<'_>, Failure> {
         match self.for_holder(tenant, request) {
             Some(permit) => Ok(permit),
-            None => self.or_busy(self.places.wait_for(tenant, limit).await),
+            None => self.or_busy(self.permits.wait_for(tenant, limit).await),
         }
     }
 
-    fn permit(&self, _place: Option<Place>) -> RoomPermit<'_> {
+    fn permit(&self, _permit: Option<Permit>) -> RoomPermit<'_> {
         self.taken.inc();
-        RoomPermit { _place, taken: &self.taken }
+        RoomPermit { _permit, taken: &self.taken }
     }
 
-    fn or_busy(&self, place: Option<Place>) -> Result<RoomPermit<'_>, Failure> {
-        place.map(|place| self.permit(Some(place))).ok_or_else(|| {
-            let count = self.places.limit();
+    fn or_busy(&self, permit: Option<Permit>) -> Result<RoomPermit<'_>, Failure> {
+        permit.map(|permit| self.permit(Some(permit))).ok_or_else(|| {
+            let count = self.permits.limit();
             Failure::new(
                 Code::Busy,
                 format!("{count} requests are in progress at this sidecar already"),

@@ -162,7 +162,7 @@ pub(crate) struct SidecarSettings {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Given {
     pub(super) text: String,
-    place: String,
+    origin: String,
 }
 
 /// The unparsed values by flag name, each from the source with the highest precedence.
@@ -216,20 +216,20 @@ impl Values {
         Ok(())
     }
 
-    /// Sets a value, overriding any earlier one. `place` describes its origin for error messages.
+    /// Sets a value, overriding any earlier one. `origin` describes its origin for error messages.
     ///
     /// # Errors
     /// `bad_settings` if the key is unknown.
-    pub(crate) fn set(&mut self, key: &str, text: String, place: String) -> Result<(), Failure> {
+    pub(crate) fn set(&mut self, key: &str, text: String, origin: String) -> Result<(), Failure> {
         let Some(setting) = SETTINGS.iter().find(|setting| setting.key() == key) else {
             let keys: Vec<String> = SETTINGS.iter().map(Setting::key).collect();
             let near = grammar::nearest(key, keys.iter().map(String::as_str));
             let list = "\"paxos sidecar --help\" lists the settings";
             let hint = near.map_or(list.to_owned(), |near| format!("did you mean {near}? {list}"));
-            let message = format!("{place} is no setting of a sidecar");
+            let message = format!("{origin} is no setting of a sidecar");
             return Err(Failure::new(Code::BadSettings, message, hint));
         };
-        self.0.insert(setting.flag, Given { text, place });
+        self.0.insert(setting.flag, Given { text, origin });
         Ok(())
     }
 
@@ -298,7 +298,7 @@ impl Values {
         self.0.get(flag).cloned().unwrap_or_else(|| {
             let setting = SETTINGS.iter().find(|setting| setting.flag == flag);
             let setting = setting.expect("every setting asked for is in the table");
-            Given { text: setting.default.to_owned(), place: setting.key() }
+            Given { text: setting.default.to_owned(), origin: setting.key() }
         })
     }
 
@@ -314,7 +314,7 @@ impl Values {
 
 impl Given {
     pub(super) fn wrong(&self, hint: impl Into<String>) -> Failure {
-        let message = format!("{} is {:?}, which cannot be used", self.place, self.text);
+        let message = format!("{} is {:?}, which cannot be used", self.origin, self.text);
         Failure::new(Code::BadSettings, message, hint)
     }
 }
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_place_wins_and_a_slip_is_named() {
+    fn a_later_source_wins_and_a_typo_is_reported() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("sidecar.yaml");
         std::fs::write(&file, "requests_max: 7\ntimeout: 2s\nsocket: off\nhttp: 0.0.0.0:7023\n")
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_cannot_be_used_are_refused_with_their_place() {
+    fn invalid_values_are_rejected_with_their_origin() {
         for (key, text) in [
             ("timeout", "2m"),
             ("timeout", "x"),

@@ -34,7 +34,7 @@ pub(super) struct Context {
     pub(super) timeout: Duration,
     /// The permit for a long-lived request. It is held until the recipe finishes, which can be
     /// after the client has disconnected.
-    pub(super) _place: Option<Loan>,
+    pub(super) _permit: Option<Loan>,
 }
 
 /// Connects a running recipe to the cluster, the HTTP request body and the HTTP response body.

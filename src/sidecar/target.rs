@@ -41,7 +41,7 @@ pub enum Observed {
 }
 
 /// The resources that have a fixed path.
-const PLACES: [(&str, Resource); 8] = [
+const FIXED_PATHS: [(&str, Resource); 8] = [
     ("/v1/cluster/leader", Resource::Leader),
     ("/v1/cluster/members", Resource::Members),
     ("/livez", Resource::Observed(Observed::Probe(Probe::Live))),
@@ -57,8 +57,8 @@ const PLACES: [(&str, Resource); 8] = [
 /// # Errors
 /// `not_found` for an unknown path, and `usage` for a key with invalid percent-encoding.
 pub(crate) fn resource(path: &str) -> Result<Resource, Failure> {
-    if let Some((_, place)) = PLACES.iter().find(|(name, _)| *name == path) {
-        return Ok(place.clone());
+    if let Some((_, found)) = FIXED_PATHS.iter().find(|(name, _)| *name == path) {
+        return Ok(found.clone());
     }
     match path.strip_prefix(KEYS) {
         Some("" | "/") => Ok(Resource::Keys),
@@ -194,7 +194,7 @@ mod tests {
 
         #[test]
         fn no_target_makes_it_panic(path in "/v1/kv.{0,30}", query in ".{0,30}") {
-            let _place = resource(&path);
+            let _resource = resource(&path);
             let _query = Query::read(&query, &["after", "limit"]);
         }
     }

@@ -132,8 +132,8 @@ impl Verbs {
             }
             Err((failure, format)) => (Err(failure), format),
         };
-        let place = request.as_ref().map_err(Failure::clone).and_then(|it| self.enter(&it.verb));
-        let answered = match (request, &place) {
+        let permit = request.as_ref().map_err(Failure::clone).and_then(|it| self.enter(&it.verb));
+        let answered = match (request, &permit) {
             (Err(failure), _) => Err(failure),
             // Serve health probes even if no permit is available. Otherwise a busy sidecar would
             // fail its probes, and a supervisor might restart it.

@@ -28,7 +28,7 @@ const STAND_BY_MAX: Duration = Duration::from_secs(2);
 /// The wait permits of one listener.
 #[derive(Debug)]
 pub(super) struct Waits {
-    places: Arc<Loans>,
+    permits: Arc<Loans>,
     count: usize,
     kept: usize,
     /// Ensures that only one request waits for a permit at a time, because waiting also occupies a
@@ -41,7 +41,7 @@ impl Waits {
         let kept = (connections_max / KEPT_ONE_IN).max(KEPT_MIN);
         let count = connections_max.saturating_sub(kept).max(1);
         Waits {
-            places: Loans::new(Resource::Waits, count),
+            permits: Loans::new(Resource::Waits, count),
             count,
             kept,
             standing_by: Mutex::new(()),
@@ -64,21 +64,21 @@ impl Waits {
     }
 
     /// Takes a free permit, or reclaims one from a tenant that holds more than its fair share.
-    pub(super) fn free_place(&self, tenant: &Tenant) -> Option<Loan> {
-        self.places.try_take(tenant, CancellationToken::new())
+    pub(super) fn take_permit(&self, tenant: &Tenant) -> Option<Loan> {
+        self.permits.try_take(tenant, CancellationToken::new())
     }
 
     /// Takes a permit, or fails immediately with `busy`.
     pub(super) fn try_enter(&self, tenant: &Tenant) -> Result<Loan, Failure> {
-        self.places.take(tenant, CancellationToken::new()).ok_or_else(|| self.busy())
+        self.permits.take(tenant, CancellationToken::new()).ok_or_else(|| self.busy())
     }
 
     /// Takes a permit, waiting briefly if necessary. Fails with `busy` if none becomes free.
     pub(super) async fn enter(&self, tenant: &Tenant) -> Result<Loan, Failure> {
         if let Ok(_alone) = self.standing_by.try_lock()
-            && let Ok(place) = tokio::time::timeout(STAND_BY_MAX, self.places.wait(tenant)).await
+            && let Ok(permit) = tokio::time::timeout(STAND_BY_MAX, self.permits.wait(tenant)).await
         {
-            return Ok(place);
+            return Ok(permit);
         }
         self.try_enter(tenant)
     }
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_one_request_stands_by_for_a_place() {
+    async fn only_one_request_waits_for_a_permit() {
         let (waits, app) = (Waits::within(1), Tenant::default());
         let first = waits.try_enter(&app).unwrap();
         let mut second = Box::pin(waits.enter(&app));

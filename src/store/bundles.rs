@@ -96,8 +96,8 @@ impl<E: Engine> Writer<'_, E> {
     fn drop_a_bundle_if_full(&mut self) {
         let kept: Vec<_> = self.range(Space::Bundles, Bound::Unbounded).collect();
         if kept.len() == BUNDLES_MAX {
-            let place = place_to_drop(kept.iter().map(signed_in));
-            self.delete(Space::Bundles, &kept[place].0);
+            let index = place_to_drop(kept.iter().map(signed_in));
+            self.delete(Space::Bundles, &kept[index].0);
         }
     }
 

@@ -26,7 +26,7 @@ struct State {
     /// The outstanding permits, keyed by tenant, rank and sequence number. A tenant's last entry is
     /// revoked first. That is its newest ordinary permit or, if it has none, its newest protected
     /// permit.
-    places: BTreeMap<(Tenant, Rank, u64), CancellationToken>,
+    permits: BTreeMap<(Tenant, Rank, u64), CancellationToken>,
     last_number: u64,
 }
 
@@ -52,7 +52,7 @@ impl Loans {
     }
 
     pub(crate) fn is_unused(&self) -> bool {
-        lock(&self.state).places.is_empty()
+        lock(&self.state).permits.is_empty()
     }
 
     /// Returns whether some tenant holds more than one permit, so that a permit could be revoked in
@@ -69,8 +69,8 @@ impl Loans {
 
     fn displace(&self, state: &mut State, wanting: &Tenant) -> Option<()> {
         let last = (state.shares.yielding_to(wanting)?, Rank::Ordinary, u64::MAX);
-        let newest = state.places.range(..=last).next_back()?.0.clone();
-        state.places.remove(&newest)?.cancel();
+        let newest = state.permits.range(..=last).next_back()?.0.clone();
+        state.permits.remove(&newest)?.cancel();
         state.shares.remove(&newest.0, 1);
         Activity::of(&newest.0).displaced(self.resource);
         Some(())
@@ -84,13 +84,13 @@ impl Loans {
         lost: CancellationToken,
     ) -> Option<Loan> {
         let state = &mut *lock(&self.state);
-        if state.places.len() >= self.limit {
+        if state.permits.len() >= self.limit {
             self.displace(state, tenant)?;
         }
         state.last_number += 1;
         let number = state.last_number;
         state.shares.add(tenant, 1);
-        state.places.insert((tenant.clone(), Rank::Ordinary, number), lost.clone());
+        state.permits.insert((tenant.clone(), Rank::Ordinary, number), lost.clone());
         Some(Loan { loans: Arc::clone(self), tenant: tenant.clone(), number, lost })
     }
 
@@ -127,17 +127,17 @@ impl Loan {
 
     /// Protects this permit, so that the tenant's unprotected permits are revoked first.
     pub(crate) fn protect(&self) {
-        let places = &mut lock(&self.loans.state).places;
-        if let Some(lost) = places.remove(&self.key(Rank::Ordinary)) {
-            places.insert(self.key(Rank::Protected), lost);
+        let permits = &mut lock(&self.loans.state).permits;
+        if let Some(lost) = permits.remove(&self.key(Rank::Ordinary)) {
+            permits.insert(self.key(Rank::Protected), lost);
         }
     }
 }
 
 impl Drop for Loan {
     fn drop(&mut self) {
-        let State { shares, places, .. } = &mut *lock(&self.loans.state);
-        let mut remove = |rank| places.remove(&self.key(rank)).is_some();
+        let State { shares, permits, .. } = &mut *lock(&self.loans.state);
+        let mut remove = |rank| permits.remove(&self.key(rank)).is_some();
         if remove(Rank::Ordinary) || remove(Rank::Protected) {
             shares.remove(&self.tenant, 1);
             self.loans.returned.notify_waiters();
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn one_tenant_has_all_places_until_others_want_their_share() {
+    fn one_tenant_has_all_permits_until_others_want_their_share() {
         let loans = Loans::new(Resource::Waits, 6);
         let greedy = all_for(&loans, &Tenant::named("greedy"));
         greedy[5].protect();

@@ -38,13 +38,13 @@ pub(crate) struct Pool {
 #[derive(Debug, Default)]
 struct State {
     reserve: Shares,
-    waiters: Turns<(Tenant, oneshot::Sender<Place>)>,
+    waiters: Turns<(Tenant, oneshot::Sender<Permit>)>,
     last_waiter: u64,
 }
 
 /// A guard that holds `amount` permits until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Permit {
     pool: Arc<Pool>,
     amount: usize,
     /// The tenant that holds the permits if they came from the reserve, or `None` if they came from
@@ -66,11 +66,11 @@ impl Pool {
         self.limit
     }
 
-    fn take_common(self: &Arc<Pool>, amount: usize) -> Option<Place> {
+    fn take_common(self: &Arc<Pool>, amount: usize) -> Option<Permit> {
         let open = self.limit - self.limit.div_ceil(4);
         let add = |used: usize| Some(used + amount).filter(|sum| *sum <= open);
         self.common.fetch_update(SeqCst, SeqCst, add).ok()?;
-        Some(Place { pool: Arc::clone(self), amount, tenant: None })
+        Some(Permit { pool: Arc::clone(self), amount, tenant: None })
     }
 
     fn take_reserved(
@@ -78,27 +78,27 @@ impl Pool {
         reserve: &mut Shares,
         tenant: &Tenant,
         amount: usize,
-    ) -> Option<Place> {
+    ) -> Option<Permit> {
         reserve.may_take(tenant, amount, 2 * self.limit.div_ceil(4)).then(|| {
             reserve.add(tenant, amount);
-            Place { pool: Arc::clone(self), amount, tenant: Some(Box::new(tenant.clone())) }
+            Permit { pool: Arc::clone(self), amount, tenant: Some(Box::new(tenant.clone())) }
         })
     }
 
     /// Acquires `amount` permits if they are available now. Unlike `take`, this does not count a
     /// failure in the tenant's statistics.
-    pub(crate) fn try_take(self: &Arc<Pool>, tenant: &Tenant, amount: usize) -> Option<Place> {
+    pub(crate) fn try_take(self: &Arc<Pool>, tenant: &Tenant, amount: usize) -> Option<Permit> {
         self.take_common(amount)
             .or_else(|| self.take_reserved(&mut lock(&self.state).reserve, tenant, amount))
     }
 
     /// Like `try_take`, but if the permits are not available, also counts a rejected request in the
     /// tenant's statistics.
-    pub(crate) fn take(self: &Arc<Pool>, tenant: &Tenant, amount: usize) -> Option<Place> {
+    pub(crate) fn take(self: &Arc<Pool>, tenant: &Tenant, amount: usize) -> Option<Permit> {
         self.try_take(tenant, amount).or_else(|| self.refuse(tenant))
     }
 
-    fn refuse(&self, tenant: &Tenant) -> Option<Place> {
+    fn refuse(&self, tenant: &Tenant) -> Option<Permit> {
         Activity::of(tenant).refused(self.resource);
         None
     }
@@ -108,14 +108,14 @@ impl Pool {
     ///
     /// The first poll puts this future in the queue. From then on, the pool may hand it a permit at
     /// any time. A future that is kept without being polled can therefore tie up a permit.
-    pub(crate) async fn wait(self: &Arc<Pool>, tenant: &Tenant) -> Place {
+    pub(crate) async fn wait(self: &Arc<Pool>, tenant: &Tenant) -> Permit {
         if !self.has_waiters.load(SeqCst)
-            && let Some(place) = self.try_take(tenant, 1)
+            && let Some(permit) = self.try_take(tenant, 1)
         {
-            return place;
+            return permit;
         }
         self.resource.count_full();
-        let (sender, place) = oneshot::channel();
+        let (sender, permit) = oneshot::channel();
         let _waiter = {
             let state = &mut *lock(&self.state);
             state.last_waiter += 1;
@@ -124,7 +124,7 @@ impl Pool {
             Waiter(self, tenant, state.last_waiter)
         };
         self.serve_waiters();
-        place.await.expect("only the waiter itself leaves the queue without a place")
+        permit.await.expect("only the waiter itself leaves the queue without a place")
     }
 
     /// Like `wait`, but gives up after `patience` and records a rejected request.
@@ -132,37 +132,37 @@ impl Pool {
         self: &Arc<Pool>,
         tenant: &Tenant,
         patience: Duration,
-    ) -> Option<Place> {
+    ) -> Option<Permit> {
         tokio::time::timeout(patience, self.wait(tenant)).await.ok().or_else(|| self.refuse(tenant))
     }
 
     fn serve_waiters(self: &Arc<Pool>) {
         while self.has_waiters.load(SeqCst)
-            && let Some((sender, place)) = self.next_waiter()
+            && let Some((sender, permit)) = self.next_waiter()
         {
             // `self.state` must not be locked here, or this could deadlock. If the waiter has just
             // given up, `send` fails and the permit is dropped. Dropping a permit may lock
             // `self.state`.
-            drop(sender.send(place));
+            drop(sender.send(permit));
         }
     }
 
-    fn next_waiter(self: &Arc<Pool>) -> Option<(oneshot::Sender<Place>, Place)> {
+    fn next_waiter(self: &Arc<Pool>) -> Option<(oneshot::Sender<Permit>, Permit)> {
         let State { reserve, waiters, .. } = &mut *lock(&self.state);
         self.has_waiters.store(!waiters.is_empty(), SeqCst);
         if self.common.load(SeqCst) + reserve.total() >= with_reserve(self.limit) {
             return None;
         }
-        let mut place = None;
+        let mut permit = None;
         let (_, sender) = waiters.pop_if(|(tenant, _)| {
-            place = self.take_common(1).or_else(|| self.take_reserved(reserve, tenant, 1));
-            place.is_some()
+            permit = self.take_common(1).or_else(|| self.take_reserved(reserve, tenant, 1));
+            permit.is_some()
         })?;
-        Some((sender, place?))
+        Some((sender, permit?))
     }
 }
 
-impl Place {
+impl Permit {
     pub(crate) fn amount(&self) -> usize {
         self.amount
     }
@@ -174,7 +174,7 @@ impl Drop for Waiter<'_> {
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         match &self.tenant {
             None => _ = self.pool.common.fetch_sub(self.amount, SeqCst),
@@ -189,7 +189,7 @@ mod tests {
     use super::*;
     use futures::FutureExt;
 
-    fn all_for(pool: &Arc<Pool>, tenant: &Tenant) -> Vec<Place> {
+    fn all_for(pool: &Arc<Pool>, tenant: &Tenant) -> Vec<Permit> {
         std::iter::from_fn(|| pool.try_take(tenant, 1)).collect()
     }
 
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn waiters_take_turns_and_one_that_leaves_passes_its_place_on() {
+    fn waiters_are_served_round_robin_and_cancelling_frees_the_permit() {
         let pool = Pool::new(Resource::Imports, 1);
         let [hog, other, third] = ["hog", "other", "third"].map(Tenant::named);
         let [first, _second] = [&hog, &other].map(|it| pool.wait(it).now_or_never().unwrap());

@@ -3,7 +3,7 @@
 use super::frame::grouped;
 use super::report::{Contender, HolderReport, KeyDetail, LeaseRow, PastChange};
 use super::shorten::wrapped;
-use super::tabs::place;
+use super::tabs::position_cell;
 use super::view::{Subject, View};
 use crate::wire::show::coordination::age;
 use crate::wire::show::escape::{one_line, visible};
@@ -111,7 +111,7 @@ impl Page {
     }
 
     fn contender(&mut self, contender: &Contender) {
-        self.lines.extend([Line::default(), place(contender).into()]);
+        self.lines.extend([Line::default(), position_cell(contender).into()]);
         self.field("token", &contender.token.to_string());
         self.field("lease", &format!("{}; {}s left", contender.lease, contender.remaining_seconds));
         self.holder(&contender.holder);

@@ -76,10 +76,10 @@ impl Grid<'_> {
         for (cells, line) in rows.zip(area.rows()) {
             let mut x = line.x;
             for (text, width) in cells.into_iter().zip(&widths) {
-                let place = Rect { x, width: *width as u16, ..line };
+                let cell_area = Rect { x, width: *width as u16, ..line };
                 Span::styled(cut(&text.content, *width), text.style)
-                    .render(place.intersection(line), buffer);
-                x += place.width + GAP;
+                    .render(cell_area.intersection(line), buffer);
+                x += cell_area.width + GAP;
             }
         }
         if let Some(line) =

@@ -96,7 +96,7 @@ pub(super) fn locks(view: &mut View, area: Rect, buffer: &mut Buffer) {
     let contender = |row: &&Contender| {
         let [user, age, note] = holder_cells(&row.holder);
         let (token, left) = (cell(row.token.to_string()), seconds(row.remaining_seconds));
-        vec![cell(&row.lock), place(row), user, age, left, token, cell(&row.value), note]
+        vec![cell(&row.lock), position_cell(row), user, age, left, token, cell(&row.value), note]
     };
     let lease = |row: &&LeaseRow| {
         let [user, age, _] = holder_cells(&row.holder);
@@ -152,10 +152,10 @@ pub(super) fn users(view: &mut View, area: Rect, buffer: &mut Buffer) {
     view.scroll = grid.draw(view.scroll, table, buffer);
 }
 
-pub(super) fn place(contender: &Contender) -> Span<'static> {
+pub(super) fn position_cell(contender: &Contender) -> Span<'static> {
     match contender.place {
         0 => "holder".green().bold(),
-        place => format!("waiter {place}").into(),
+        position => format!("waiter {position}").into(),
     }
 }
 

@@ -164,13 +164,13 @@ impl View {
     /// drawn.
     fn scroll_by(&mut self, is_up: bool, rows: usize) {
         let selected = self.selected();
-        let (place, from) = match (&self.opened, selected) {
+        let (position, from) = match (&self.opened, selected) {
             (Some(_), _) => (&mut self.lower_scroll, None),
             (None, Some(_)) => (&mut self.cursor, selected),
             (None, None) => (&mut self.scroll, None),
         };
-        let from = from.unwrap_or(*place);
-        *place = if is_up == (self.query.tab == Tab::Protocol) {
+        let from = from.unwrap_or(*position);
+        *position = if is_up == (self.query.tab == Tab::Protocol) {
             from.saturating_add(rows)
         } else {
             from.saturating_sub(rows)

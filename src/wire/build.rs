@@ -169,8 +169,8 @@ impl Capabilities {
         // copy of the prefix in the binary, which a search could mistake for the marker.
         let prefix = &black_box(CAPABILITIES).as_bytes()[..CAPABILITIES_PREFIX_BYTES];
         let is_plain = |byte: &&u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b' ');
-        memmem::find_iter(executable, prefix).find_map(|place| {
-            let rest = &executable[place + prefix.len()..];
+        memmem::find_iter(executable, prefix).find_map(|offset| {
+            let rest = &executable[offset + prefix.len()..];
             let end = rest.iter().take(CAPABILITIES_BYTES_MAX).take_while(is_plain).count();
             std::str::from_utf8(&rest[..end]).ok().filter(|_| rest.get(end) == Some(&b';'))
         })
@@ -213,9 +213,9 @@ impl Build {
     pub fn of(executable: &[u8]) -> Option<Build> {
         let mut found = None;
         let mut rest = executable;
-        while let Some(place) = memmem::find(rest, BEGINNING.as_bytes()) {
-            let build = Build::read(&rest[place..]);
-            rest = &rest[place + BEGINNING.len()..];
+        while let Some(offset) = memmem::find(rest, BEGINNING.as_bytes()) {
+            let build = Build::read(&rest[offset..]);
+            rest = &rest[offset + BEGINNING.len()..];
             match (&found, build) {
                 (None, Some(build)) => found = Some(build),
                 (Some(other), Some(build)) if *other != build => return None,

@@ -231,8 +231,8 @@ impl<B: Backend> Batch<B> {
         let (window, holder) = (&mut *self.lock(), self.output.holder());
         let is_alone = window.entries.len() == 1
             && !(window.has_more || window.has_ended || window.is_writing);
-        let place = ticket.checked_sub(window.ticket);
-        let entry = place.and_then(|place| window.entries.get_mut(place as usize));
+        let index = ticket.checked_sub(window.ticket);
+        let entry = index.and_then(|index| window.entries.get_mut(index as usize));
         let Some(entry) = entry.filter(|entry| !entry.is_done) else { return };
         entry.is_done = true;
         if let Some(call) = entry.call.take() {
@@ -251,7 +251,7 @@ impl<B: Backend> Batch<B> {
             entry.held = holder.hold(entry.held.bytes() + size.own);
             (entry.result, entry.size) = (Some(result), size);
         }
-        if place == Some(0) {
+        if index == Some(0) {
             self.to_writer.notify_one();
         }
     }

@@ -35,7 +35,7 @@ pub(super) async fn read(
     head: &Parts,
     mut body: Incoming,
     (bytes_max, memory): (usize, &Arc<Account>),
-    place: &HttpPermit,
+    permit: &HttpPermit,
     grace: Duration,
 ) -> Result<Bytes, (StatusCode, String)> {
     let too_large =
@@ -50,7 +50,7 @@ pub(super) async fn read(
     let mut intake = Intake::new(Some(memory), length.ok_or_else(too_large)?);
     let mut deadline = Instant::now() + BODY_WAIT_MAX;
     while !body.is_end_stream() {
-        place.set_idle_after(grace);
+        permit.set_idle_after(grace);
         let Ok(Some(frame)) = timeout_at(deadline, intake.unless_stalled(body.frame())).await
         else {
             return Err((StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time".into()));
@@ -60,7 +60,7 @@ pub(super) async fn read(
         let Some(piece) = frame.data_ref() else { continue };
         // `push` may have to wait for free memory. The client is not at fault for that delay, so
         // the connection is not idle meanwhile, and the delay is added to the deadline.
-        let (_has_place, since) = (place.set_used(), Instant::now());
+        let (_has_permit, since) = (permit.set_used(), Instant::now());
         let pushed = intake.push(piece).await;
         pushed.map_err(|busy| (StatusCode::SERVICE_UNAVAILABLE, busy.message))?;
         deadline += since.elapsed();
@@ -82,18 +82,18 @@ pub(super) struct Outgoing {
     /// The permit that this connection holds under the server's connection limit, and a grace
     /// period. The grace period starts when the last chunk is sent. After it has passed, the
     /// connection counts as idle.
-    place: Option<(Arc<HttpPermit>, Duration)>,
+    permit: Option<(Arc<HttpPermit>, Duration)>,
 }
 
 impl Outgoing {
     /// Creates a body of known length. The connection does not count as idle while the client keeps
     /// reading chunks.
-    pub(super) fn whole(pieces: Vec<Bytes>, place: &Arc<HttpPermit>, grace: Duration) -> Outgoing {
+    pub(super) fn whole(pieces: Vec<Bytes>, permit: &Arc<HttpPermit>, grace: Duration) -> Outgoing {
         let mut ready = VecDeque::from(pieces);
         ready.retain(|piece| !piece.is_empty());
-        place.set_idle_after(grace);
-        let place = (ready.len() > 1).then(|| (Arc::clone(place), grace));
-        Outgoing { ready, stream: None, place }
+        permit.set_idle_after(grace);
+        let permit = (ready.len() > 1).then(|| (Arc::clone(permit), grace));
+        Outgoing { ready, stream: None, permit }
     }
 
     pub(super) fn stream(messages: mpsc::Receiver<Vec<Bytes>>) -> Outgoing {
@@ -118,8 +118,8 @@ impl Body for Outgoing {
             }
         }
         let piece = self.ready.pop_front();
-        if let Some((place, grace)) = &self.place {
-            place.set_idle_after(if self.ready.is_empty() { *grace } else { STALL_MAX });
+        if let Some((permit, grace)) = &self.permit {
+            permit.set_idle_after(if self.ready.is_empty() { *grace } else { STALL_MAX });
         }
         Poll::Ready(piece.map(|piece| Ok(Frame::data(piece))))
     }

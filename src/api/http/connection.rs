@@ -53,7 +53,7 @@ pub(super) struct Served {
     pub(super) requests: Arc<Account>,
     /// Tracks and limits the memory used by responses that this client has not read yet.
     pub(super) unread: Arc<Account>,
-    pub(super) place: Arc<HttpPermit>,
+    pub(super) permit: Arc<HttpPermit>,
     pub(super) stop: CancellationToken,
     /// A reference count of the work in progress. Each response that is being produced or streamed
     /// holds a clone. While a clone exists, the connection may exceed its maximum age.
@@ -61,21 +61,21 @@ pub(super) struct Served {
 }
 
 pub(super) async fn serve(served: Served) {
-    let Served { peer, place, grace, stop, .. } = &served;
-    place.set_idle_after(grace.before_first);
+    let Served { peer, permit, grace, stop, .. } = &served;
+    permit.set_idle_after(grace.before_first);
     let serving = async {
         tokio::select! {
             biased;
             () = converse(&served) => {}
             () = peer.gone() => return tracing::debug!("an HTTP client left before its answer"),
         }
-        place.set_idle_after(grace.between);
+        permit.set_idle_after(grace.between);
         stop.run_until_cancelled(peer.clone().linger()).await;
     };
     tokio::select! {
         biased;
         () = serving => {}
-        () = place.lost() => tracing::debug!("an idle HTTP connection made room"),
+        () = permit.lost() => tracing::debug!("an idle HTTP connection made room"),
         () = served.unread.blocks_others() => {}
     }
 }
@@ -124,7 +124,7 @@ async fn answer(
     // If another client is waiting because of the connection limit, close this connection to make
     // room. Announce the close in this response. Otherwise the current client might send a further
     // request, which would be lost.
-    if served.place.is_waited_for() {
+    if served.permit.is_waited_for() {
         response = with_header(response, CONNECTION, "close");
     }
     let (mut head, whole) = response.into_parts();
@@ -140,17 +140,17 @@ async fn answer(
         None => vec![whole],
     };
     served.peer.waits(None);
-    let body = Outgoing::whole(pieces, &served.place, served.grace.between);
+    let body = Outgoing::whole(pieces, &served.permit, served.grace.between);
     Ok(hyper::Response::from_parts(head, body))
 }
 
 async fn respond(served: &Served, request: hyper::Request<Incoming>) -> Response {
-    let Served { service, place, .. } = served;
+    let Served { service, permit, .. } = served;
     let (mut head, body) = request.into_parts();
     let room = (served.limits.body_bytes_max, &served.requests);
-    let (status, why) = match body::read(&head, body, room, place, served.grace.before_first).await
+    let (status, why) = match body::read(&head, body, room, permit, served.grace.before_first).await
     {
-        Ok(_) if !place.set_used() => {
+        Ok(_) if !permit.set_used() => {
             (StatusCode::SERVICE_UNAVAILABLE, "there are too many connections".to_owned())
         }
         // `OPTIONS *` only checks that the server responds (RFC 9110, 9.3.7).

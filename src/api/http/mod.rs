@@ -177,9 +177,9 @@ pub(crate) async fn serve_within<L: Listener>(
         };
         match accepted {
             Ok(stream) => {
-                let place = tokio::select! {
+                let permit = tokio::select! {
                     () = stop.cancelled() => break,
-                    place = connections.enter() => place,
+                    permit = connections.enter() => permit,
                 };
                 tokio::spawn(connection::serve(connection::Served {
                     peer: Peer::new(stream, L::HIDES_CLOSE),
@@ -188,7 +188,7 @@ pub(crate) async fn serve_within<L: Listener>(
                     grace,
                     requests: Arc::clone(&accounts.requests),
                     unread: accounts.answers.client(),
-                    place: Arc::new(place),
+                    permit: Arc::new(permit),
                     stop: stop.clone(),
                     busy: Arc::default(),
                 }));

@@ -96,8 +96,9 @@ impl AccountSocket {
 
     /// Accepts connections until the future is dropped.
     pub(crate) async fn serve<B: Backend>(self, api: Api<B>) {
-        let places = |count| Arc::new(Semaphore::new(count));
-        let [of_owners, of_all, refusals] = [CONNECTIONS_MAX, OF_ALL_MAX, REFUSALS_MAX].map(places);
+        let permits = |count| Arc::new(Semaphore::new(count));
+        let [of_owners, of_all, refusals] =
+            [CONNECTIONS_MAX, OF_ALL_MAX, REFUSALS_MAX].map(permits);
         let mut of_accounts: BTreeMap<u32, Weak<Semaphore>> = BTreeMap::new();
         loop {
             let accepted = self.socket.accept().await;
@@ -110,22 +111,22 @@ impl AccountSocket {
                         continue;
                     }
                 };
-            let take = |places: &Arc<Semaphore>| Arc::clone(places).try_acquire_owned().ok();
+            let take = |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_owned().ok();
             let taken = if socket::is_owner(credentials.user) {
-                take(&of_owners).map(|place| (place, None))
+                take(&of_owners).map(|permit| (permit, None))
             } else {
-                of_accounts.retain(|_, places| places.strong_count() > 0);
+                of_accounts.retain(|_, permits| permits.strong_count() > 0);
                 let entry = of_accounts.entry(credentials.user).or_default();
-                let own = entry.upgrade().unwrap_or_else(|| places(OF_ACCOUNT_MAX));
+                let own = entry.upgrade().unwrap_or_else(|| permits(OF_ACCOUNT_MAX));
                 *entry = Arc::downgrade(&own);
-                take(&own).and_then(|place| Some((place, Some(take(&of_all)?))))
+                take(&own).and_then(|permit| Some((permit, Some(take(&of_all)?))))
             };
-            if let Some(places) = taken {
+            if let Some(permits) = taken {
                 let talk = Arc::clone(&self.host).talk(stream, credentials, api.clone());
-                tokio::spawn(async move { (talk.await, places) });
-            } else if let Some(place) = take(&refusals) {
+                tokio::spawn(async move { (talk.await, permits) });
+            } else if let Some(permit) = take(&refusals) {
                 let refusal = tokio::time::timeout(REFUSAL_WAIT_MAX, refuse(stream));
-                tokio::spawn(async move { (refusal.await, place) });
+                tokio::spawn(async move { (refusal.await, permit) });
             }
         }
     }

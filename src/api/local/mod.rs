@@ -118,7 +118,7 @@ impl LocalSocket {
     ) {
         loop {
             beat.busy(Work::Crowded);
-            let place = self.connections.enter().await;
+            let permit = self.connections.enter().await;
             // Tell the watchdog that the loop is idle, because `accept` may wait indefinitely.
             beat.idle();
             match self.socket.accept().await {
@@ -136,7 +136,7 @@ impl LocalSocket {
                         {
                             tracing::debug!(%error, "a local conversation ended early");
                         }
-                        drop(place);
+                        drop(permit);
                     });
                 }
                 Err(error) => {

@@ -231,12 +231,12 @@ fn contenders(
     *read += keys.len();
     keys.sort_by_key(|(_, stored)| stored.create_revision);
     let readable = keys.iter().enumerate().filter(|(_, (key, _))| access.may_read(key));
-    let contenders = readable.filter_map(|(place, (key, stored))| {
+    let contenders = readable.filter_map(|(position, (key, stored))| {
         let (_, id) = lock_of(key).filter(|(of, _)| *of == name)?;
         let id = lease_of.get(key).copied().unwrap_or(id);
         Some(Contender {
             lock: cut(name, visible),
-            place,
+            place: position,
             token: stored.create_revision,
             lease: id.to_string(),
             remaining_seconds: store.lease(id)?.remaining_seconds,

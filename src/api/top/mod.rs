@@ -162,8 +162,8 @@ pub(super) async fn serve<B: Backend>(
         let _gone = send(output, top::json(&node, query).await?.into()).await;
         return Ok(0);
     }
-    let place = views.places.take(access.tenant(), CancellationToken::new());
-    let place = place.ok_or_else(|| {
+    let permit = views.permits.take(access.tenant(), CancellationToken::new());
+    let permit = permit.ok_or_else(|| {
         let message = format!("{VIEWS_MAX} views are open at this node");
         Failure::new(Code::Busy, message, "close one, or connect to another node")
     })?;
@@ -171,7 +171,7 @@ pub(super) async fn serve<B: Backend>(
     if let Some(pty) = pty.clone().filter(|pty| top::can_show(&pty.term)) {
         stdin.set_raw();
         let mut screen =
-            Remote { pty, stdin, output, stopping: &views.stopping, lost: &place.lost };
+            Remote { pty, stdin, output, stopping: &views.stopping, lost: &permit.lost };
         return top::show(&node, query, &mut screen).await;
     }
     let _gone = send(output, top::one_frame(&node, query).await?.into()).await;

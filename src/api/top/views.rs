@@ -17,7 +17,7 @@ const CLOSE_LIMIT: Duration = Duration::from_millis(100);
 /// The open views of a node.
 #[derive(Debug)]
 pub(in crate::api) struct Views {
-    pub(super) places: Arc<Loans>,
+    pub(super) permits: Arc<Loans>,
     /// Held by a view while it scans the store to list the clients' distributed locks, so that only
     /// one such scan runs at a time.
     pub(super) scan: Arc<Mutex<()>>,
@@ -27,7 +27,7 @@ pub(in crate::api) struct Views {
 impl Default for Views {
     fn default() -> Views {
         Views {
-            places: Loans::new(Resource::Views, VIEWS_MAX),
+            permits: Loans::new(Resource::Views, VIEWS_MAX),
             scan: Arc::default(),
             stopping: CancellationToken::new(),
         }
@@ -37,7 +37,7 @@ impl Default for Views {
 impl Views {
     /// Closes all views, and waits briefly for their final output to be sent.
     pub(in crate::api) async fn close(&self) {
-        let are_open = !self.places.is_unused();
+        let are_open = !self.permits.is_unused();
         self.stopping.cancel();
         if are_open {
             tokio::time::sleep(CLOSE_LIMIT).await;

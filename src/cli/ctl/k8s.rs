@@ -105,16 +105,16 @@ pub(super) fn k8s(
             objects
         }
         K8sVerb::Secret { application, name, apply: true, namespace, .. } => {
-            let place = namespace.iter().map(|it| format!("{it}/")).collect::<String>() + name;
-            let secret = format!("{application}={place}").parse::<ApplicationSecret>();
+            let target = namespace.iter().map(|it| format!("{it}/")).collect::<String>() + name;
+            let secret = format!("{application}={target}").parse::<ApplicationSecret>();
             let secret =
                 secret.map_err(|why| Failure::usage(why, "correct --name or --namespace"))?;
             secret.put(&cluster.existing_keys()?, &inventory.nodes)?;
-            let text = format!("wrote Secret {place}\n");
+            let text = format!("wrote Secret {target}\n");
             return Ok(Reply {
                 exit: exit::DONE,
                 text,
-                json: json!({"ok": true, "secret": place}),
+                json: json!({"ok": true, "secret": target}),
             });
         }
         K8sVerb::Secret { application, name, .. } => {

@@ -60,8 +60,8 @@ fn write(cluster: &str, ports: &[u16]) -> String {
          history_keep: 24h\n  hosts:\n",
         ports.len()
     );
-    for (place, port) in ports.iter().enumerate() {
-        let id = place + 1;
+    for (index, port) in ports.iter().enumerate() {
+        let id = index + 1;
         text.push_str(&format!("    node{id}:\n      paxos_id: {id}\n      paxos_port: {port}\n"));
     }
     text

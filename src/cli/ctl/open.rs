@@ -30,8 +30,8 @@ pub(super) fn split(
         |word: &String| word.contains('/') || word.ends_with(".yaml") || word.ends_with(".yml");
     let is_file = |word: &String| parsed.inventory.is_none() && Path::new(word).is_file();
     let mut names = words.to_vec();
-    let place = names.iter().position(is_path).or_else(|| names.iter().position(is_file));
-    let named = place.map(|place| PathBuf::from(names.remove(place)));
+    let index = names.iter().position(is_path).or_else(|| names.iter().position(is_file));
+    let named = index.map(|index| PathBuf::from(names.remove(index)));
     match named.or_else(|| parsed.inventory.clone()) {
         Some(file) => Ok((file, names)),
         None => {

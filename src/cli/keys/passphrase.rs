@@ -299,8 +299,8 @@ fn line_of(
             (_, Key::Nothing) => {}
             (byte, Key::Other) => {
                 // A line that is too long is discarded, but read to its end.
-                if let Some(place) = line.get_mut(length) {
-                    *place = byte;
+                if let Some(cell) = line.get_mut(length) {
+                    *cell = byte;
                 }
                 length = length.saturating_add(1);
             }

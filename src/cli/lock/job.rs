@@ -83,8 +83,8 @@ impl Job {
         let guard = Guard::start().await?;
         let mut gate = spawn::command(GATE)?;
         gate.args(plan.command.iter().map(|word| OsStr::from_bytes(word)));
-        gate.env("PAXOS_LOCK_TOKEN", holder.place.token.to_string());
-        gate.env("PAXOS_LOCK_KEY", OsStr::from_bytes(holder.place.key()));
+        gate.env("PAXOS_LOCK_TOKEN", holder.entry.token.to_string());
+        gate.env("PAXOS_LOCK_KEY", OsStr::from_bytes(holder.entry.key()));
         gate.env("PAXOS_LOCK_LEASE", holder.tenure.id.to_string());
         gate.env(nesting::VARIABLE, &guard.name);
         gate.env(crate::ctrl_c::LOCK_PID, std::process::id().to_string());

@@ -205,13 +205,13 @@ impl<'a> Search<'a> {
                 self.is_interrupted = true;
                 return Ok(None);
             };
-            let mut tried: Vec<usize> = closed.iter().map(|(place, _)| *place).collect();
-            for (place, error) in closed {
-                self.trouble.note(self.waiting[place], error, verb)?;
+            let mut tried: Vec<usize> = closed.iter().map(|(index, _)| *index).collect();
+            for (index, error) in closed {
+                self.trouble.note(self.waiting[index], error, verb)?;
             }
-            if let Some((place, opened)) = opened {
-                let endpoint = self.waiting[place];
-                tried.push(place);
+            if let Some((index, opened)) = opened {
+                let endpoint = self.waiting[index];
+                tried.push(index);
                 self.waiting = others(std::mem::take(&mut self.waiting), &tried);
                 return Ok(Some((endpoint, opened)));
             }
@@ -269,7 +269,7 @@ async fn interrupt() {
 /// The endpoints that were not tried yet.
 fn others<'a>(endpoints: Vec<&'a NodeEndpoint>, tried: &[usize]) -> Vec<&'a NodeEndpoint> {
     let endpoints = endpoints.into_iter().enumerate();
-    endpoints.filter(|(place, _)| !tried.contains(place)).map(|(_, endpoint)| endpoint).collect()
+    endpoints.filter(|(index, _)| !tried.contains(index)).map(|(_, endpoint)| endpoint).collect()
 }
 
 /// Removes a large or non-UTF-8 value from the request's arguments, so that it can be sent on

@@ -69,8 +69,8 @@ fn write(cluster: &str, targets: &[TypedHost]) -> String {
          history_keep: 24h\n  hosts:\n"
     );
     let names = names(targets);
-    for (place, (TypedHost { user, host, port }, name)) in targets.iter().zip(&names).enumerate() {
-        let id = place + 1;
+    for (index, (TypedHost { user, host, port }, name)) in targets.iter().zip(&names).enumerate() {
+        let id = index + 1;
         text.push_str(&format!(
             "    {name}:\n      # Never change it, and never reuse it for another host.\n      \
              paxos_id: {id}\n"
@@ -86,7 +86,7 @@ fn write(cluster: &str, targets: &[TypedHost]) -> String {
         if let Some(port) = port {
             text.push_str(&format!("      ansible_port: {port}\n"));
         }
-        let before = targets[..place].iter().filter(|other| is_at(other, host)).count();
+        let before = targets[..index].iter().filter(|other| is_at(other, host)).count();
         if let Some(port) = u16::try_from(before).ok().filter(|before| *before > 0) {
             text.push_str(&format!(
                 "      # Nodes at one address need ports of their own. If other hosts cannot\n\

@@ -72,8 +72,8 @@ fn glob(pattern: &str, name: &str) -> bool {
     let mut parts: Vec<&str> = rest.split('*').collect();
     let last = parts.pop().unwrap_or_default();
     for part in parts {
-        let Some(place) = left.find(part) else { return false };
-        left = &left[place + part.len()..];
+        let Some(position) = left.find(part) else { return false };
+        left = &left[position + part.len()..];
     }
     left.ends_with(last)
 }

@@ -90,7 +90,7 @@ impl Checker {
         };
         let (mut rights, mut key) = (None, None);
         for Entry { key: part, line, node } in parts {
-            let place = match part.as_str() {
+            let field = match part.as_str() {
                 "rights" => &mut rights,
                 "key" => &mut key,
                 _ => {
@@ -106,10 +106,10 @@ impl Checker {
                 self.problem((file.to_owned(), *line), fault);
                 return None;
             }
-            if place.is_some() {
+            if field.is_some() {
                 self.problem((file.to_owned(), *line), Fault::Twice(part.clone()));
             }
-            *place = scalar(node);
+            *field = scalar(node);
         }
         let (Some(rights), Some(key)) = (rights, key) else {
             let (value, wanted) = ("incomplete".to_owned(), "a mapping with rights and key");

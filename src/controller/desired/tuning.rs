@@ -68,15 +68,15 @@ pub type Tuning = BTreeMap<&'static str, String>;
 /// Inserts the settings into `tree`, turning dotted keys into nested mappings.
 pub fn put(tuning: &Tuning, tree: &mut serde_json::Value) {
     for (key, text) in tuning {
-        let place = key.split('.').fold(&mut *tree, |place, part| &mut place[part]);
+        let entry = key.split('.').fold(&mut *tree, |entry, part| &mut entry[part]);
         if MAPPINGS.iter().any(|(mapping, _)| mapping == key)
             && let Ok(mapping) = serde_json::from_str(text)
         {
-            *place = mapping;
+            *entry = mapping;
             continue;
         }
         // Store integers as numbers, so that they are written without quotes.
-        *place = text.parse::<u64>().map_or_else(|_| json!(text), |number| json!(number));
+        *entry = text.parse::<u64>().map_or_else(|_| json!(text), |number| json!(number));
     }
 }
 

@@ -84,13 +84,13 @@ impl Sidecar {
     /// inventory does not list.
     pub(crate) fn all(cluster: &Cluster) -> Result<Vec<Sidecar>, Failure> {
         let mut records = Vec::from_iter(records(cluster)?.into_iter().map(Some));
-        let mut places = BTreeMap::new();
+        let mut positions = BTreeMap::new();
         for (at, record) in records.iter().flatten().enumerate() {
-            places.entry(record.paths.name.clone()).or_insert(at);
+            positions.entry(record.paths.name.clone()).or_insert(at);
         }
         let mut all = Vec::new();
         for host in cluster.topology.sidecars.clone() {
-            let record = places.get(&host.name).and_then(|at| records[*at].take());
+            let record = positions.get(&host.name).and_then(|at| records[*at].take());
             let wanted = || SidecarPaths {
                 name: host.name.clone(),
                 cluster: cluster.topology.cluster.clone(),

@@ -45,7 +45,7 @@ pub struct Pod {
 
 impl Pod {
     /// Returns the `kubectl` options that select the cluster and the namespace.
-    pub(crate) fn place(&self) -> impl Iterator<Item = (&'static str, &String)> {
+    pub(crate) fn scope(&self) -> impl Iterator<Item = (&'static str, &String)> {
         let options = [
             ("kubeconfig", &self.kubeconfig),
             ("context", &self.context),
@@ -58,14 +58,14 @@ impl Pod {
     /// `--option value` for readability, because shell quoting would turn the other form into
     /// `'--option=value'`.
     fn shown(&self) -> Vec<String> {
-        let place = self.place().flat_map(|(name, value)| [format!("--{name}"), value.clone()]);
-        [KUBECTL.to_owned()].into_iter().chain(place).collect()
+        let scope = self.scope().flat_map(|(name, value)| [format!("--{name}"), value.clone()]);
+        [KUBECTL.to_owned()].into_iter().chain(scope).collect()
     }
 
     /// Returns the arguments for a `kubectl` subcommand that targets the container, such as `exec`.
     fn on_container(&self, verb: &str, options: &[&str]) -> Vec<String> {
         let mut words = vec![verb.to_owned()];
-        words.extend(self.place().map(|(name, value)| format!("--{name}={value}")));
+        words.extend(self.scope().map(|(name, value)| format!("--{name}={value}")));
         words.extend(options.iter().map(|option| (*option).to_owned()));
         words.push(format!("--container={}", self.container));
         words.push(format!("pod/{}", self.name));

@@ -21,8 +21,9 @@ pub(crate) fn others(program: &Path) -> Vec<PathBuf> {
     let Some(folder) = program.parent() else { return Vec::new() };
     let version = |file: &Path| checked(file).ok()?.1;
     let find = |(architecture, _): (&str, u16)| {
-        let places = [folder.to_owned(), folder.join("../lib/paxos")];
-        let mut files = places.into_iter().map(|place| place.join(file_name(architecture)));
+        let directories = [folder.to_owned(), folder.join("../lib/paxos")];
+        let mut files =
+            directories.into_iter().map(|directory| directory.join(file_name(architecture)));
         files.find(|file| file.is_file() && version(file) == version(program))
     };
     MACHINES.into_iter().filter_map(find).collect()

@@ -33,11 +33,11 @@ pub(crate) fn remove_known(
                 && rotated_names(known).iter().any(|n| *n == name)
         };
         match names.iter().position(|known| *known == name || becomes(known) || was(known)) {
-            Some(place) => ours.push((place, entry)),
+            Some(position) => ours.push((position, entry)),
             None => left.push(directory.path().join(entry.file_name())),
         }
     }
-    ours.sort_by_key(|(place, _)| *place);
+    ours.sort_by_key(|(position, _)| *position);
     for (_, entry) in ours {
         if entry.file_type()?.is_dir() {
             fs::remove_dir_all(entry.path())?

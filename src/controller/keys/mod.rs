@@ -335,14 +335,14 @@ pub(super) mod tests {
         let (home, inventory) = (root.path().join("home"), root.path().join("inventory"));
         fs::create_dir_all(&home).unwrap();
         fs::create_dir_all(&inventory).unwrap();
-        let place = |folder: &Path| directory_for(folder, Some(&home), "c");
-        assert_eq!(place(&inventory), inventory.join("../keys/c"));
-        assert_eq!(place(&home), home.join("keys/c"));
+        let location = |folder: &Path| directory_for(folder, Some(&home), "c");
+        assert_eq!(location(&inventory), inventory.join("../keys/c"));
+        assert_eq!(location(&home), home.join("keys/c"));
         if !Path::new("/keys").exists() {
             assert_eq!(directory_for(Path::new("/tmp"), None, "c"), Path::new("/tmp/keys/c"));
         }
         // An existing `../keys/c` is used even if the inventory is in the home directory.
         fs::create_dir_all(root.path().join("keys/c")).unwrap();
-        assert_eq!(place(&home), home.join("../keys/c"));
+        assert_eq!(location(&home), home.join("../keys/c"));
     }
 }

@@ -137,14 +137,15 @@ impl ClusterKeys {
         let mut text = format!(
             "# How to reach the nodes of cluster {cluster}, {as_whom}. Written by paxos-ctl.\n"
         );
-        let places: Result<Vec<String>, _> = targets.iter().map(|t| t.place(cluster)).collect();
-        let places = places?;
+        let all_options: Result<Vec<String>, _> =
+            targets.iter().map(|t| t.options(cluster)).collect();
+        let all_options = all_options?;
         if targets.iter().all(|target| target.name != ANY_NODE) {
             let config = files.config.to_string_lossy();
-            text.push_str(&any_node(targets, &places, &common, &config));
+            text.push_str(&any_node(targets, &all_options, &common, &config));
         }
-        for (SshTarget { name, .. }, place) in targets.iter().zip(&places) {
-            text.push_str(&format!("\nHost {name}\n{place}{common}"));
+        for (SshTarget { name, .. }, options) in targets.iter().zip(&all_options) {
+            text.push_str(&format!("\nHost {name}\n{options}{common}"));
         }
         Ok(text)
     }
@@ -182,21 +183,21 @@ impl SshTarget {
     /// what to change.
     pub fn check_all(directory: &Path, targets: &[SshTarget]) -> Result<(), KeysError> {
         config_path(directory)?;
-        targets.iter().try_for_each(|target| target.place("").map(drop))
+        targets.iter().try_for_each(|target| target.options("").map(drop))
     }
 
     /// Returns the ssh_config options for connecting to this node.
-    fn place(&self, cluster: &str) -> Result<String, KeysError> {
+    fn options(&self, cluster: &str) -> Result<String, KeysError> {
         let SshTarget { name, host, port, proxy_command } = self;
         let (alias, host) = (identity::host_principal(name, cluster), ADDRESS.word(host)?);
         let limit = if proxy_command.is_some() { CONNECT_LIMIT_THROUGH_S } else { CONNECT_LIMIT_S };
-        let mut place = format!(
+        let mut options = format!(
             "  HostName {host}\n  Port {port}\n  HostKeyAlias {alias}\n  ConnectTimeout {limit}\n"
         );
         if let Some(words) = proxy_command {
-            place.push_str(&format!("  ProxyCommand {}\n", ARGUMENT.command(words)?));
+            options.push_str(&format!("  ProxyCommand {}\n", ARGUMENT.command(words)?));
         }
-        Ok(place)
+        Ok(options)
     }
 
     /// Returns a shell command that succeeds if the node responds. Returns `None` if an argument
@@ -254,15 +255,17 @@ fn is_plain(text: &str) -> bool {
 ///
 /// The keyword is written as `"Match"`, in quotes. OpenSSH accepts that form. The ssh_config parser
 /// in our older releases skips it, but would reject an unquoted `Match`.
-fn any_node(targets: &[SshTarget], places: &[String], common: &str, config: &str) -> String {
-    let Some(first) = places.first() else { return String::new() };
+fn any_node(targets: &[SshTarget], all_options: &[String], common: &str, config: &str) -> String {
+    let Some(first) = all_options.first() else { return String::new() };
     let mut text = format!("\n# Any node: ssh {ANY_NODE} goes to the first one that answers.\n");
     let mut second_round = String::new();
-    for (target, place) in targets.iter().zip(places) {
+    for (target, options) in targets.iter().zip(all_options) {
         let direct = if target.proxy_command.is_none() { "  ProxyCommand none\n" } else { "" };
         let probes = target.quick_probe().into_iter().chain(target.probe(config));
         for (probe, round) in probes.zip([&mut text, &mut second_round]) {
-            round.push_str(&format!("\"Match\" host {ANY_NODE} exec \"{probe}\"\n{place}{direct}"));
+            round.push_str(&format!(
+                "\"Match\" host {ANY_NODE} exec \"{probe}\"\n{options}{direct}"
+            ));
         }
     }
     text.push_str(&second_round);

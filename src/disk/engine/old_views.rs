@@ -92,8 +92,9 @@ impl<T: Send + 'static> OldView<T> {
             if register.is_closed {
                 held.end();
             }
-            let place = register.held.partition_point(|(other, _)| other.replaced <= age.replaced);
-            register.held.insert(place, (age, Arc::<SharedView<T>>::downgrade(&held)));
+            let position =
+                register.held.partition_point(|(other, _)| other.replaced <= age.replaced);
+            register.held.insert(position, (age, Arc::<SharedView<T>>::downgrade(&held)));
         }
         OldView(held)
     }

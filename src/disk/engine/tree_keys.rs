@@ -162,30 +162,30 @@ impl TreeKeys {
         KeysView { marks: marks.as_chunks().0, text }
     }
 
-    /// Returns a copy of the keys in the index range `places`.
-    pub(crate) fn part(&self, places: Range<usize>) -> TreeKeys {
+    /// Returns a copy of the keys in the index range `range`.
+    pub(crate) fn part(&self, range: Range<usize>) -> TreeKeys {
         let view = self.view();
-        TreeKeys::new(view.prefix(), places.map(|at| view.suffix(at)))
+        TreeKeys::new(view.prefix(), range.map(|at| view.suffix(at)))
     }
 
-    /// Returns a copy in which the keys in the index range `places` are replaced with `key`, or are
+    /// Returns a copy in which the keys in the index range `range` are replaced with `key`, or are
     /// removed if `key` is `None`. The stored prefix is not extended, even if the remaining keys
     /// now have more bytes in common.
-    pub(super) fn spliced(&self, places: Range<usize>, key: Option<&[u8]>) -> TreeKeys {
+    pub(super) fn spliced(&self, range: Range<usize>, key: Option<&[u8]>) -> TreeKeys {
         let old = self.view();
-        if old.len() == places.len() {
+        if old.len() == range.len() {
             return TreeKeys::new(&[], key.into_iter());
         }
         if key.is_some_and(|key| !key.starts_with(old.prefix())) {
             let mut keys: Vec<_> = self.whole().collect();
-            keys.splice(places, key.map(Cow::Borrowed));
+            keys.splice(range, key.map(Cow::Borrowed));
             return TreeKeys::new(&[], keys.iter().map(|key| &**key));
         }
         let suffix = key.map_or(&[][..], |key| &key[old.prefix().len()..]);
-        let (before, after) = (&old.marks[..=places.start], &old.marks[places.end + 1..]);
-        let (from, to) = (end_of(&old.marks[places.start]), end_of(&old.marks[places.end]));
+        let (before, after) = (&old.marks[..=range.start], &old.marks[range.end + 1..]);
+        let (from, to) = (end_of(&old.marks[range.start]), end_of(&old.marks[range.end]));
         let (end, added) = (from + suffix.len(), usize::from(key.is_some()));
-        let count = old.len() - places.len() + added;
+        let count = old.len() - range.len() + added;
         TreeKeys::filled(count, end + old.text.len() - to, |marks, text| {
             text[..from].copy_from_slice(&old.text[..from]);
             text[from..end].copy_from_slice(suffix);
@@ -223,7 +223,7 @@ mod tests {
         assert_eq!(stored(&wider), "/app/lockp/lock/ap/lock/bt");
         assert_eq!(stored(&wider.part(1..3)), "/app/lock/ab");
         assert_eq!(stored(&keys.spliced(0..2, Some(b"/app/lock/0"))), "/app/lock/0/b");
-        let places = [&b"/"[..], b"/app/lock", b"/app/lock/aa", b"/b"];
-        assert_eq!(places.map(|key| keys.view().search(0, key)), [Err(0), Ok(0), Err(2), Err(3)]);
+        let probes = [&b"/"[..], b"/app/lock", b"/app/lock/aa", b"/b"];
+        assert_eq!(probes.map(|key| keys.view().search(0, key)), [Err(0), Ok(0), Err(2), Err(3)]);
     }
 }

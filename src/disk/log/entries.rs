@@ -93,14 +93,14 @@ impl Entries {
         for item in found {
             let entry = match item {
                 Found::Waiting(entry) => entry,
-                Found::OnDisk(place) => {
-                    match self.read_entry(slot, place, &mut chunk) {
+                Found::OnDisk(location) => {
+                    match self.read_entry(slot, location, &mut chunk) {
                         Ok(entry) => entry,
                         // The log was truncated after the lookup, which deleted the segment. This
                         // is not damage.
                         Err(_) if self.shared.is_dropped(slot) => break,
                         Err(error) => {
-                            self.shared.found_damage(place.in_file().0, Some(slot), &error);
+                            self.shared.found_damage(location.in_file().0, Some(slot), &error);
                             // If any entries were read before the error, return them instead.
                             if entries.is_empty() {
                                 return Err(error);
@@ -126,10 +126,10 @@ impl Entries {
     fn read_entry(
         &self,
         slot: Slot,
-        place: FrameLocation,
+        location: FrameLocation,
         chunk: &mut Chunk,
     ) -> Result<Arc<Entry<Bytes>>, LogError> {
-        let (segment, offset) = place.in_file();
+        let (segment, offset) = location.in_file();
         if chunk.find(segment, offset).is_none() {
             self.read_chunk(chunk, segment, offset, READ_BYTES)?;
             let claimed = claimed_frame_bytes(&chunk.bytes, 0).unwrap_or(FRAME_HEADER_BYTES);

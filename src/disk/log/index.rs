@@ -34,7 +34,7 @@ pub(crate) struct SlotIndex<P> {
 
 #[derive(Debug, Clone)]
 struct Open<P> {
-    place: P,
+    location: P,
     learned: bool,
 }
 
@@ -78,19 +78,19 @@ impl<P: Clone> SlotIndex<P> {
     pub(crate) fn note(
         &mut self,
         record: &Record<Bytes>,
-        place: impl FnOnce(&Arc<Entry<Bytes>>) -> P,
+        location: impl FnOnce(&Arc<Entry<Bytes>>) -> P,
     ) {
         match record {
             Record::Accepted(vote) if vote.slot > self.chosen() => {
                 let learned = self.open.get(vote.slot).is_some_and(|open| open.learned);
                 if !learned {
-                    let place = place(&vote.entry);
-                    self.open.insert(vote.slot, Open { place, learned: false });
+                    let location = location(&vote.entry);
+                    self.open.insert(vote.slot, Open { location, learned: false });
                 }
             }
             Record::Learned { slot, entry } if *slot > self.chosen() => {
-                let place = place(entry);
-                self.open.insert(*slot, Open { place, learned: true });
+                let location = location(entry);
+                self.open.insert(*slot, Open { location, learned: true });
             }
             Record::Chosen(up_to) => {
                 while self.chosen() < *up_to {
@@ -99,7 +99,7 @@ impl<P: Clone> SlotIndex<P> {
                     let open = open.unwrap_or_else(|| {
                         panic!("slot {slot} was recorded as chosen before its value was")
                     });
-                    self.chosen.push_back(open.place);
+                    self.chosen.push_back(open.location);
                 }
             }
             Record::TruncationPoint(first) => self.drop_below(*first),
@@ -127,7 +127,7 @@ impl<P: Clone> SlotIndex<P> {
     /// it.
     pub(crate) fn get_mut(&mut self, slot: Slot) -> Option<&mut P> {
         if slot > self.chosen() {
-            return self.open.get_mut(slot).map(|open| &mut open.place);
+            return self.open.get_mut(slot).map(|open| &mut open.location);
         }
         let offset = self.offset(slot)?;
         self.chosen.get_mut(offset)

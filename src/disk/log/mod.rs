@@ -448,7 +448,7 @@ impl Books {
 
     /// Updates the index after a queued record has been written to disk. The record is at the log
     /// position `position`, and holds a value for `slot`.
-    pub(super) fn settle(&mut self, slot: Slot, position: LogPosition, place: FrameLocation) {
+    pub(super) fn settle(&mut self, slot: Slot, position: LogPosition, location: FrameLocation) {
         if self.waiting.pop_front_if(|(first, _)| *first == position).is_none() {
             return;
         }
@@ -456,7 +456,7 @@ impl Books {
         if let Some(current) = self.index.get_mut(slot)
             && *current == FrameLocation::waiting(position)
         {
-            *current = place;
+            *current = location;
         }
     }
 
@@ -466,14 +466,14 @@ impl Books {
         let mut found = Vec::new();
         let mut slot = first;
         while slot <= last && found.len() < count_max {
-            let Some(place) = self.index.get_chosen(slot) else { break };
-            found.push(match place.position() {
+            let Some(location) = self.index.get_chosen(slot) else { break };
+            found.push(match location.position() {
                 Some(position) => {
                     let at = self.waiting.binary_search_by_key(&position, |(it, _)| *it);
                     let at = at.expect("what is not in a file waits in memory");
                     Found::Waiting(self.waiting[at].1.clone())
                 }
-                None => Found::OnDisk(*place),
+                None => Found::OnDisk(*location),
             });
             slot = slot.next();
         }

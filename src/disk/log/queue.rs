@@ -333,8 +333,9 @@ impl Shared {
         for record in written {
             state.waiting_bytes -= record.bytes;
             if let Some(slot) = record.slot {
-                let place = FrameLocation::on_disk(segment, block_offset + record.frame_at as u64);
-                state.books.settle(slot, record.position, place);
+                let location =
+                    FrameLocation::on_disk(segment, block_offset + record.frame_at as u64);
+                state.books.settle(slot, record.position, location);
             }
         }
         self.count_queue(&state);

@@ -188,7 +188,7 @@ impl Encoder {
                 finish_block(begin, &mut self.part);
                 self.next = Next::Rows(0, None);
             }
-            Next::Rows(place, after) => self.add_rows(place, after),
+            Next::Rows(index, after) => self.add_rows(index, after),
             Next::History(first) => self.add_history(first),
             Next::Nothing => return None,
         }
@@ -203,7 +203,7 @@ impl Encoder {
     /// Encodes the next block of rows. If no rows remain, continues with the history.
     fn add_rows(&mut self, first: usize, mut after: Option<Vec<u8>>) {
         let Encoder { rows, totals, part, block_bytes, .. } = self;
-        for (place, space) in SPACES.into_iter().enumerate().skip(first) {
+        for (index, space) in SPACES.into_iter().enumerate().skip(first) {
             let is_of_sessions = matches!(space, Space::Sessions | Space::Outcomes | Space::Nonces);
             if is_of_sessions && planted!(SnapshotWithoutSessions) {
                 continue;
@@ -232,7 +232,7 @@ impl Encoder {
             if let Some(key) = last.map(|key| key.whole().into_owned()) {
                 tree.release_before(&key);
                 finish_block(begin, part);
-                self.next = Next::Rows(place, Some(key));
+                self.next = Next::Rows(index, Some(key));
                 return;
             }
             part.clear();

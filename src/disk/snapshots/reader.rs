@@ -158,7 +158,7 @@ pub(crate) struct SnapshotReader {
     /// this is `Some`.
     history: Option<HistoryLoader>,
     /// The index in [`SPACES`] of the most recently read space.
-    place: usize,
+    space_index: usize,
     last_key: Option<Vec<u8>>,
     totals: Totals,
     taken: Option<u64>,
@@ -185,7 +185,7 @@ impl SnapshotReader {
             head: None,
             rows: MemoryEngine::new(),
             history: None,
-            place: 0,
+            space_index: 0,
             last_key: None,
             totals: Totals::default(),
             taken: None,
@@ -216,7 +216,7 @@ impl SnapshotReader {
     /// Verifies blocks until it finds one whose rows must be loaded, and returns that block.
     fn next_kept(&mut self, end: u64) -> Result<Option<(Space, Vec<u8>)>, SnapshotError> {
         while !self.is_complete && self.read_block(end)? {
-            let space = SPACES[self.place];
+            let space = SPACES[self.space_index];
             let is_kept =
                 self.purpose == Purpose::Load || matches!(space, Space::Bundles | Space::Meta);
             if is_kept && self.block[0] == space as u8 {
@@ -337,12 +337,13 @@ impl SnapshotReader {
     }
 
     fn check_rows(&mut self, at: u64, kind: u8, rows: &[u8]) -> Result<(), SnapshotError> {
-        let place = SPACES.iter().position(|space| *space as u8 == kind);
-        let Some(place) = place.filter(|at| *at >= self.place && self.history.is_none()) else {
+        let index = SPACES.iter().position(|space| *space as u8 == kind);
+        let Some(index) = index.filter(|at| *at >= self.space_index && self.history.is_none())
+        else {
             return Err(self.damaged(at, "rows of this kind do not belong here"));
         };
-        let is_same_space = place == self.place;
-        let space = SPACES[place];
+        let is_same_space = index == self.space_index;
+        let space = SPACES[index];
         let before = self.last_key.take().filter(|_| is_same_space);
         let mut last = before.as_deref();
         let mut left = rows;
@@ -361,7 +362,7 @@ impl SnapshotReader {
             self.totals.add(space, row);
             (last, left) = (Some(key), rest);
         }
-        (self.place, self.last_key) = (place, last.map(<[u8]>::to_vec));
+        (self.space_index, self.last_key) = (index, last.map(<[u8]>::to_vec));
         Ok(())
     }
 

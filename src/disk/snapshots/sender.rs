@@ -80,12 +80,12 @@ impl SnapshotSender {
     /// Registers a new file for this slot.
     pub(crate) fn add(&mut self, slot: Slot, bytes: u64) {
         self.held.retain(|held| held.slot != slot);
-        let place = self.held.partition_point(|held| held.slot < slot);
+        let position = self.held.partition_point(|held| held.slot < slot);
         let (readers, state) = (BTreeSet::new(), FileState::Sound);
         let (file, asked, is_scrubbed, is_gone) = (None, None, false, false);
         let held =
             ServedSnapshot { slot, bytes, file, asked, readers, state, is_scrubbed, is_gone };
-        self.held.insert(place, held);
+        self.held.insert(position, held);
         self.pace = ScrubPace::default();
     }
 

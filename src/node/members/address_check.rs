@@ -137,9 +137,9 @@ fn unlinked(seen: &[Seen<'_>], needs: &[Need<'_>], when: &str) -> Option<Failure
     let proposers = seen.iter().filter(|it| it.is_present() && it.member.roles.proposer.is_some());
     let lacking: Vec<_> = proposers.map(|it| Some((it, lacks(it)?))).collect::<Option<_>>()?;
     let (proposer, (what, _, has)) = *lacking.first()?;
-    let place = |it: &Seen<'_>| format!("{} at {}", it.member.name, it.member.address);
+    let location = |it: &Seen<'_>| format!("{} at {}", it.member.name, it.member.address);
     let apart = seen.iter().filter(|it| has(it) && !proposer.can_link(it));
-    let (own, apart) = (place(proposer), Vec::from_iter(apart.map(place)).join(", or "));
+    let (own, apart) = (location(proposer), Vec::from_iter(apart.map(location)).join(", or "));
     let message = format!("there would be no {what}{when}: {own} has no link with {apart}");
     let hint = "of two nodes that dial out, one must be able to dial the other: correct the \
                 addresses, or first add a node that both can dial";

@@ -107,7 +107,7 @@ impl PagePosition {
 /// A linearizable lookup, with the result of its read-index request.
 struct Awaited {
     from: NodeId,
-    place: PagePosition,
+    position: PagePosition,
     query: Query,
     allowed: Result<(), RequestError>,
 }
@@ -237,7 +237,7 @@ impl Downstreams {
                 Some(self.outcomes(from, nonce, session, &sequences, store, now))
             }
             StoreCall::Read { token, page, linearizable, patience, query } => {
-                let place = PagePosition { token, page };
+                let position = PagePosition { token, page };
                 if node.applied.store().is_none() {
                     // This node has no store any more. The sender will fail over to another
                     // learner.
@@ -246,11 +246,11 @@ impl Downstreams {
                     // This listing has already pinned a view. Use that view even for a retry of the
                     // first page, so that all pages show the same revision.
                     Some(match kept.view.with(|view| Arc::clone(view)) {
-                        Some(view) => self.answer_lookup(from, place, &query, &view, now),
-                        None => place.unreadable(true, VIEW_ENDED),
+                        Some(view) => self.answer_lookup(from, position, &query, &view, now),
+                        None => position.unreadable(true, VIEW_ENDED),
                     })
                 } else if page > 0 {
-                    Some(place.unreadable(false, "the view is gone"))
+                    Some(position.unreadable(false, "the view is gone"))
                 } else if self.left.contains_key(&(from, token)) {
                     // A delayed retry of a lookup that has already finished.
                     None
@@ -263,7 +263,7 @@ impl Downstreams {
                         let ready = Arc::clone(&self.ready);
                         let deadline = now + patience.min(TIMEOUT_MAX);
                         let reply = Box::new(move |allowed| {
-                            let awaited = Awaited { from, place, query, allowed };
+                            let awaited = Awaited { from, position, query, allowed };
                             ready.lock().unwrap_or_else(PoisonError::into_inner).push(awaited);
                         });
                         push(requests, Read { deadline, reply });
@@ -271,7 +271,7 @@ impl Downstreams {
                     None
                 } else {
                     let view = Arc::new(node.applied.view()?);
-                    Some(self.answer_lookup(from, place, &query, &view, now))
+                    Some(self.answer_lookup(from, position, &query, &view, now))
                 }
             }
             // The driver passes these queries to `Downstreams::question` instead.
@@ -337,12 +337,12 @@ impl Downstreams {
         if !ready.is_empty()
             && let Some(view) = node.applied.view().map(Arc::new)
         {
-            for Awaited { from, place, query, allowed } in ready {
-                self.awaited.remove(&(from, place.token));
+            for Awaited { from, position, query, allowed } in ready {
+                self.awaited.remove(&(from, position.token));
                 let answer = match allowed {
-                    Ok(()) if self.left.contains_key(&(from, place.token)) => continue,
-                    Ok(()) => self.answer_lookup(from, place, &query, &view, node.now()),
-                    Err(error) => place.failed(&error),
+                    Ok(()) if self.left.contains_key(&(from, position.token)) => continue,
+                    Ok(()) => self.answer_lookup(from, position, &query, &view, node.now()),
+                    Err(error) => position.failed(&error),
                 };
                 self.send(from, answer, network);
             }
@@ -365,12 +365,12 @@ impl Downstreams {
     fn answer_lookup(
         &mut self,
         to: NodeId,
-        place: PagePosition,
+        position: PagePosition,
         query: &Query,
         view: &Arc<StoreView>,
         now: Duration,
     ) -> StoreAnswer {
-        let PagePosition { token, page } = place;
+        let PagePosition { token, page } = position;
         let found = look_up(view, query);
         let is_list = matches!(query, Query::List { .. });
         if is_list && !found.ended {
@@ -378,7 +378,7 @@ impl Downstreams {
             let views = self.views.range((to, 0)..=(to, u64::MAX)).count();
             if !kept && views >= VIEWS_MAX {
                 let why = "too many lists are being read through this node; try again shortly";
-                return place.unreadable(true, why);
+                return position.unreadable(true, why);
             }
             let until = now + VIEW_KEPT;
             let view = OldView::new(Arc::new(view.without_history()), Some(view.rows().origin()));

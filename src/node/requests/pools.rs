@@ -6,7 +6,7 @@ use crate::node::state::events::RequestError;
 use crate::store::request::{Effect, Request};
 use crate::tenants::Resource;
 use crate::tenants::activity::{Held, Holding};
-use crate::tenants::pool::{Place, Pool};
+use crate::tenants::pool::{Permit, Pool};
 use crate::wire::show::report::mebibytes;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -70,9 +70,9 @@ impl Drop for OwnRenewal {
 
 /// The permits that a request holds until it completes.
 #[derive(Default)]
-pub(crate) struct Places {
-    _count: Option<Place>,
-    _bytes: Option<Place>,
+pub(crate) struct Permits {
+    _count: Option<Permit>,
+    _bytes: Option<Permit>,
     _own: Option<OwnRenewal>,
     _watch: Option<Holding>,
 }
@@ -106,31 +106,31 @@ impl Default for Pools {
 impl Pools {
     /// Counts the request in the usage statistics of the calling user, and acquires the permits
     /// that the request needs. Returns `busy` if they are not available.
-    pub(crate) fn take(&self, caller: &Caller, request: &Request) -> Result<Places, RequestError> {
+    pub(crate) fn take(&self, caller: &Caller, request: &Request) -> Result<Permits, RequestError> {
         let (effect, bytes) = (request.facts().effect, request.bytes());
         caller.activity().requested(bytes);
         if request.is_release()
-            && let Some(place) = self.releases.try_take(caller.tenant(), 1)
+            && let Some(permit) = self.releases.try_take(caller.tenant(), 1)
         {
-            return Ok(Places { _count: Some(place), ..Places::default() });
+            return Ok(Permits { _count: Some(permit), ..Permits::default() });
         }
         let (pool, what) = match effect {
             Effect::Write { .. } => (&self.writes, "writes"),
             Effect::Read(_) | Effect::Stream(_) | Effect::Query(_) => (&self.reads, "reads"),
             Effect::Watch(_) => (&self.polls, "watches"),
             Effect::Renew(_) => match OwnRenewal::take(caller) {
-                Some(own) => return Ok(Places { _own: Some(own), ..Places::default() }),
+                Some(own) => return Ok(Permits { _own: Some(own), ..Permits::default() }),
                 None => (&self.renewals, "renewals"),
             },
         };
         let memory = bytes + request.part_count() as usize * PART_MEMORY;
         let _watch =
             matches!(effect, Effect::Watch(_)).then(|| caller.activity().hold(Held::Watch));
-        Ok(Places { _watch, ..self.take_of(pool, what, caller, memory)? })
+        Ok(Permits { _watch, ..self.take_of(pool, what, caller, memory)? })
     }
 
     /// Acquires the permits for reading a single key.
-    pub(crate) fn take_read(&self, caller: &Caller, key: &[u8]) -> Result<Places, RequestError> {
+    pub(crate) fn take_read(&self, caller: &Caller, key: &[u8]) -> Result<Permits, RequestError> {
         self.take_of(&self.reads, "reads", caller, key.len())
     }
 
@@ -151,7 +151,7 @@ impl Pools {
         what: &str,
         caller: &Caller,
         memory: usize,
-    ) -> Result<Places, RequestError> {
+    ) -> Result<Permits, RequestError> {
         let busy = |held: String| {
             let why =
                 format!("{held} wait at this node already; nothing was applied, try again shortly");
@@ -164,7 +164,7 @@ impl Pools {
         let too_many_bytes = || busy(format!("{} of requests", mebibytes(BYTES_MAX as u64)));
         let bytes = (memory >= COUNTED_FROM_BYTES)
             .then(|| self.bytes.take(caller.tenant(), memory).ok_or_else(too_many_bytes));
-        Ok(Places { _count: Some(count), _bytes: bytes.transpose()?, ..Places::default() })
+        Ok(Permits { _count: Some(count), _bytes: bytes.transpose()?, ..Permits::default() })
     }
 }
 
@@ -177,7 +177,7 @@ mod tests {
     fn a_pool_that_refuses_is_named() {
         let (pools, caller) = (Pools::default(), Caller::new("app", None));
         let take = || pools.take_read(&caller, b"key").ok();
-        let _held: Vec<Places> = std::iter::repeat_with(take).take(READS_MAX).flatten().collect();
+        let _held: Vec<Permits> = std::iter::repeat_with(take).take(READS_MAX).flatten().collect();
         assert_eq!(pools.problem(), None);
         assert!(take().is_none());
         assert!(pools.problem().is_some_and(|why| why.contains("16384 reads wait")));

@@ -29,7 +29,7 @@ use crate::store::outcome::Refusal;
 use crate::store::request::Request;
 use crate::store::versions::SNAPSHOTS_VERSION;
 use crate::tenants::Resource;
-use crate::tenants::pool::{Place, Pool, with_reserve};
+use crate::tenants::pool::{Permit, Pool, with_reserve};
 use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
 use std::collections::BTreeMap;
@@ -105,7 +105,7 @@ struct Begun {
 /// A request for the upstream, with the callback for its response.
 enum Wanted {
     Page { query: Query, linearizable: bool, reply: Reply<Found> },
-    Answer { question: Question, caller: Caller, reply: Reply<Answer>, place: Option<Place> },
+    Answer { question: Question, caller: Caller, reply: Reply<Answer>, permit: Option<Permit> },
 }
 
 struct Waiting {
@@ -133,11 +133,11 @@ impl Waiting {
 
     /// Returns whether to send or resend the request. Watches with long keys are resent less often.
     fn is_due(&self, now: Duration) -> bool {
-        let places = match &self.wanted {
-            Wanted::Answer { place: Some(place), .. } => place.amount() as u32,
+        let permits = match &self.wanted {
+            Wanted::Answer { permit: Some(permit), .. } => permit.amount() as u32,
             _ => 1,
         };
-        self.tried.is_none_or(|tried| now.saturating_sub(tried) > LOOKUP_RETRY * places.isqrt())
+        self.tried.is_none_or(|tried| now.saturating_sub(tried) > LOOKUP_RETRY * permits.isqrt())
     }
 
     /// Returns whether the request may be slow because it, or a read ahead of it, scans many keys.
@@ -279,7 +279,7 @@ impl Upstream {
                  learner: `paxos members` lists them"
             ))));
         }
-        let wanted = Wanted::Answer { question, caller, reply, place: poll.flatten() };
+        let wanted = Wanted::Answer { question, caller, reply, permit: poll.flatten() };
         self.wait_for(token, wanted, 0, deadline);
     }
 

@@ -20,7 +20,7 @@ use crate::store::Store;
 use crate::store::events::{Events, Poll, Position, Reading, key_work};
 use crate::store::history::History;
 use crate::store::request::Response;
-use crate::tenants::pool::{Place, Pool, with_reserve};
+use crate::tenants::pool::{Permit, Pool, with_reserve};
 use crate::tenants::turns::Turns;
 use crate::tenants::{Resource, Tenant};
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,7 +109,7 @@ enum Progress {
 struct Cursor {
     span: Arc<Span>,
     tenant: Tenant,
-    _places: [Place; 2],
+    _permits: [Permit; 2],
     previous: bool,
     /// The position up to which the client has received events.
     given: Position,
@@ -131,14 +131,14 @@ impl Cursor {
     fn new(
         span: Span,
         tenant: Tenant,
-        places: [Place; 2],
+        permits: [Permit; 2],
         given: Position,
         now: Duration,
     ) -> Cursor {
         Cursor {
             span: Arc::new(span),
             tenant,
-            _places: places,
+            _permits: permits,
             previous: false,
             given,
             progress: Progress::Behind(given),

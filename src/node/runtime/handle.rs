@@ -22,7 +22,7 @@ use crate::node::observe::node_status::{NodeStatus, StatusCell};
 use crate::node::observe::recorder::Recalled;
 use crate::node::observe::status::{HttpStatus, RoleName};
 use crate::node::observe::trace::Traced;
-use crate::node::requests::pools::{Places, Pools};
+use crate::node::requests::pools::{Permits, Pools};
 use crate::node::requests::upstream::list_lost;
 use crate::node::state::applied::StoreView;
 use crate::node::state::caller::Caller;
@@ -443,12 +443,12 @@ impl NodeHandle {
 /// Wraps `reply` so that it holds the request's permits until it is called. If the permits were
 /// refused, calls `reply` with the error and returns `None`.
 fn holding<T, F: FnOnce(Result<T, RequestError>)>(
-    places: Result<Places, RequestError>,
+    permits: Result<Permits, RequestError>,
     reply: F,
 ) -> Option<impl FnOnce(Result<T, RequestError>) + use<T, F>> {
-    match places {
-        Ok(places) => Some(move |answer| {
-            drop(places);
+    match permits {
+        Ok(permits) => Some(move |answer| {
+            drop(permits);
             reply(answer);
         }),
         Err(busy) => {

@@ -29,7 +29,7 @@ const HIGH_LATENCY_BATCHES_MAX: usize = 32;
 const URGENT_BATCHES_MAX: usize = 16;
 
 /// The maximum number of batches in flight, including those reserved for urgent commands.
-pub(super) const PLACES_MAX: usize = HIGH_LATENCY_BATCHES_MAX + URGENT_BATCHES_MAX;
+pub(super) const PIPELINE_DEPTH_MAX: usize = HIGH_LATENCY_BATCHES_MAX + URGENT_BATCHES_MAX;
 
 /// The initial limit on bytes in flight. It applies until the leader has measured the throughput
 /// with a large batch.
@@ -61,14 +61,14 @@ impl<V> Leading<V> {
     }
 
     /// Returns the kind of batch that may be sent next, or `None` if the pipeline is full.
-    pub(super) fn free_place(&self, high_latency: bool, now: u64) -> Option<Capacity> {
-        let taken = self.batches.iter().filter(|batch| batch.place == Capacity::Any).count();
+    pub(super) fn free_capacity(&self, high_latency: bool, now: u64) -> Option<Capacity> {
+        let taken = self.batches.iter().filter(|batch| batch.capacity == Capacity::Any).count();
         let has_room = self.bytes_in_flight() < self.flight_bytes_max || planted!(FlightUnbounded);
         let may_add = high_latency
             && self.bytes_in_flight() < BATCH_BYTES_MAX
             && self.batches.back().is_some_and(|last| last.proposed < now);
-        let places = if may_add { HIGH_LATENCY_BATCHES_MAX } else { BATCHES_IN_FLIGHT_MAX };
-        if taken < places && has_room {
+        let limit = if may_add { HIGH_LATENCY_BATCHES_MAX } else { BATCHES_IN_FLIGHT_MAX };
+        if taken < limit && has_room {
             return Some(Capacity::Any);
         }
         let is_free = self.batches.len() - taken < URGENT_BATCHES_MAX;

@@ -44,7 +44,7 @@ use super::message::{Entry, Payload, Value};
 use super::outbox::Outbox;
 use super::timing::Timing;
 use candidate::Preparing;
-use flight::{Capacity, PLACES_MAX};
+use flight::{Capacity, PIPELINE_DEPTH_MAX};
 use pipeline::{Batch, EarlierChosen, send};
 use queue::CommandQueue;
 use stamps::Stamps;
@@ -255,10 +255,11 @@ impl<V: Value> Proposer<V> {
             let is_due = has_own || is_behind_values || self.queue.holds(WORTH_A_BATCH);
             let may_wait = !is_due && last.is_none();
             let waits = self.are_links_short && may_wait && !leading.batches.is_empty();
-            let place = leading.free_place(high_latency && !self.are_links_short, self.queue.now());
-            let Some(place) = place.filter(|_| room > 0 && !waits) else { return };
+            let capacity =
+                leading.free_capacity(high_latency && !self.are_links_short, self.queue.now());
+            let Some(capacity) = capacity.filter(|_| room > 0 && !waits) else { return };
             let room = usize::try_from(room).unwrap_or(usize::MAX).min(BATCH_ENTRIES_MAX);
-            let (entries, commands) = match place {
+            let (entries, commands) = match capacity {
                 Capacity::Any => self.next_batch(room, stamps, last.is_some(), out),
                 Capacity::Urgent if has_own || last.is_some() => return,
                 Capacity::Urgent => self.urgent_batch(room, stamps, out),
@@ -267,7 +268,7 @@ impl<V: Value> Proposer<V> {
                 return;
             }
             let Phase::Leading(leading) = &self.phase else { return };
-            let mut batch = Batch::new(leading, entries, place, self.queue.now());
+            let mut batch = Batch::new(leading, entries, capacity, self.queue.now());
             let governing = configurations.governing(batch.last());
             let acceptors: BTreeSet<NodeId> = governing.acceptors().collect();
             let window = configurations.window();
@@ -403,8 +404,8 @@ impl<V: Value> Proposer<V> {
             commands,
             bytes,
             Depth::new("votes found in phase 1", found, votes),
-            Depth::new("batches in flight", batches, PLACES_MAX),
-            Depth::new("slots in flight", in_flight, PLACES_MAX * BATCH_ENTRIES_MAX),
+            Depth::new("batches in flight", batches, PIPELINE_DEPTH_MAX),
+            Depth::new("slots in flight", in_flight, PIPELINE_DEPTH_MAX * BATCH_ENTRIES_MAX),
         ]
     }
 
@@ -413,7 +414,7 @@ impl<V: Value> Proposer<V> {
         if let Phase::Leading(leading) = &self.phase {
             assert!(leading.ballot.number.proposer() == self.id, "leads under a foreign ballot");
             assert!(leading.ballot <= self.highest, "leads above the highest ballot seen");
-            assert!(leading.batches.len() <= PLACES_MAX, "the pipeline overflows");
+            assert!(leading.batches.len() <= PIPELINE_DEPTH_MAX, "the pipeline overflows");
             let mut expected = None;
             for batch in &leading.batches {
                 assert!(expected.is_none_or(|slot| slot == batch.first), "a gap between batches");

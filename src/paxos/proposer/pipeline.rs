@@ -67,7 +67,7 @@ pub(crate) struct Batch<V> {
     /// batches that were still in flight when this batch was created.
     pub(crate) bytes: usize,
     pub(crate) bytes_ahead: usize,
-    pub(super) place: Capacity,
+    pub(super) capacity: Capacity,
     /// The acceptors that have not voted for the whole batch yet.
     unanswered: BTreeMap<NodeId, Unanswered>,
 }
@@ -165,12 +165,20 @@ impl<V: Value> Batch<V> {
     pub(super) fn new(
         leading: &Leading<V>,
         entries: Vec<Arc<Entry<V>>>,
-        place: Capacity,
+        capacity: Capacity,
         proposed: u64,
     ) -> Batch<V> {
         let bytes = entries.iter().map(|entry| entry.weight()).sum();
         let (first, bytes_ahead) = (leading.next, leading.bytes_in_flight());
-        Batch { first, entries, proposed, bytes, bytes_ahead, place, unanswered: BTreeMap::new() }
+        Batch {
+            first,
+            entries,
+            proposed,
+            bytes,
+            bytes_ahead,
+            capacity,
+            unanswered: BTreeMap::new(),
+        }
     }
 
     pub(super) fn ends_with_large_value(&self) -> bool {

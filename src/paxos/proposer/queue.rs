@@ -136,9 +136,9 @@ impl<V: Value> CommandQueue<V> {
         let ticks = command.take_ticks_left().map(|left| (self.now, self.now.saturating_add(left)));
         let weight = command.weight();
         let is_urgent = command.is_urgent();
-        let (places, bytes) =
+        let (entries, bytes) =
             if is_urgent { (URGENT_ENTRIES_MAX, URGENT_BYTES_MAX) } else { (0, 0) };
-        if self.len() >= ENTRIES_MAX + places || self.bytes + weight > BYTES_MAX + bytes {
+        if self.len() >= ENTRIES_MAX + entries || self.bytes + weight > BYTES_MAX + bytes {
             if let Some(token) = token {
                 out.reject(token, Rejection::QueueFull);
             }

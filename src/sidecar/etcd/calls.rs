@@ -72,7 +72,7 @@ pub(super) async fn answer(
         }
     };
     let needs_leader = needs_leader(&head.headers);
-    let (share, place) = match admit(&call.0, method, &head.headers, needs_leader).await {
+    let (share, permit) = match admit(&call.0, method, &head.headers, needs_leader).await {
         Ok(admitted) => admitted,
         Err(status) => {
             let status = passing(status, method, format);
@@ -86,11 +86,11 @@ pub(super) async fn answer(
     let mut input = Input::new(Arc::clone(&share.etcd), body, format, is_small, charge);
     if method.is_stream() {
         let (sink, queued) = Sink::new(format, &share.answers, method == Method::KeepAlive);
-        tokio::spawn(stream((call, place), share, method, needs_leader, input, sink));
+        tokio::spawn(stream((call, permit), share, method, needs_leader, input, sink));
         return Answer::stream(format, queued).await;
     }
     let serving = serve_one(&call.0, &share, method, &head.headers, format, &mut input);
-    let serving = while_admitted(serving, &call.0, &share, place.as_deref());
+    let serving = while_admitted(serving, &call.0, &share, permit.as_deref());
     let served = match time_limit(&head.headers) {
         Some(limit) => tokio::time::timeout(limit, serving).await.unwrap_or(Err(LATE)),
         None => serving.await,
@@ -111,15 +111,15 @@ async fn while_admitted(
     serving: impl Future<Output = Result<Vec<u8>, Status>>,
     connection: &Connection,
     share: &Share,
-    place: Option<&Loan>,
+    permit: Option<&Loan>,
 ) -> Result<Vec<u8>, Status> {
-    let Some(place) = place else { return serving.await };
+    let Some(permit) = permit else { return serving.await };
     tokio::select! {
         biased;
         served = serving => served,
         () = share.etcd.revoked.cancelled() => Err(Status::INVALID_TOKEN),
         () = connection.closing.cancelled() => Err(DISPLACED),
-        () = place.lost.cancelled() => Err(DISPLACED),
+        () = permit.lost.cancelled() => Err(DISPLACED),
     }
 }
 
@@ -219,7 +219,7 @@ async fn admit(
     let waiting = account(connection, &share, method).charge(CALL_BYTES);
     until_served(etcd, method, needs_leader).await?;
     drop(waiting);
-    let place = match method {
+    let permit = match method {
         Method::Watch | Method::Observe | Method::Lock | Method::Campaign => {
             Some(share.wait(waits).await?)
         }
@@ -227,9 +227,9 @@ async fn admit(
         _ => None,
     };
     if matches!(method, Method::KeepAlive | Method::Lock | Method::Campaign) {
-        share.protect(place.as_deref());
+        share.protect(permit.as_deref());
     }
-    Ok((share, place))
+    Ok((share, permit))
 }
 
 /// Rejects a call if the sidecar is not ready yet, or if the call requires a leader and there is
@@ -264,17 +264,17 @@ fn passing(status: Status, method: Method, format: Format) -> Status {
     if ends_watches && status == Status::TOO_MANY_REQUESTS { OVERLOADED } else { status }
 }
 
-/// Resolves when the wait permit is reassigned to another user. Never resolves if `place` is
+/// Resolves when the wait permit is reassigned to another user. Never resolves if `permit` is
 /// `None`.
-async fn lost(place: Option<&Loan>) {
-    match place {
-        Some(place) => place.lost.cancelled().await,
+async fn lost(permit: Option<&Loan>) {
+    match permit {
+        Some(permit) => permit.lost.cancelled().await,
         None => std::future::pending().await,
     }
 }
 
 async fn stream(
-    (call, place): (InUse, Option<Arc<Loan>>),
+    (call, permit): (InUse, Option<Arc<Loan>>),
     share: Arc<Share>,
     method: Method,
     needs_leader: bool,
@@ -285,9 +285,9 @@ async fn stream(
     let displaced = connection.closing.child_token();
     // A keep-alive stream can run without a wait permit. In that case its connection counts as idle
     // between renewals, and can be evicted in favour of a new connection.
-    let in_use = place.is_some().then_some(call);
+    let in_use = permit.is_some().then_some(call);
     let losing = async {
-        lost(place.as_deref()).await;
+        lost(permit.as_deref()).await;
         drop(in_use);
         if method == Method::KeepAlive {
             std::future::pending::<()>().await;

@@ -14,7 +14,7 @@ use crate::store::command::{Condition, LARGE_VALUE_BYTES_MAX};
 use crate::store::request::{Consistency, Request, Response, bytes_of_results};
 use crate::store::txn::{Op, OpResult, Txn};
 use crate::tenants::Resource;
-use crate::tenants::pool::Place;
+use crate::tenants::pool::Permit;
 use crate::wire::rpc::mismatch;
 use prost::Message;
 use std::sync::Arc;
@@ -151,7 +151,7 @@ impl Etcd {
 
     /// Waits for a permit to assemble a very large response, which a node sends in several pages.
     /// Then waits until there is free memory for responses.
-    pub(super) async fn turn(&self) -> Result<Place, Status> {
+    pub(super) async fn turn(&self) -> Result<Permit, Status> {
         let turn = self.large_answers.wait_for(&self.tenant, ROOM_WAIT_MAX).await;
         let turn = turn.ok_or(Status::TOO_MANY_REQUESTS)?;
         self.room_in(&self.answers).await.map(|()| turn)

@@ -71,10 +71,10 @@ impl Etcd {
         // Use a separate task, so that the queue entry is removed even if the client disconnects.
         tokio::spawn(async move {
             let _charge = charge;
-            let mut place = QueueEntry::new(&plan, LeaseId(lease));
-            if let Some(result) = Box::pin(place.take_for(&cluster, &plan, done.closed())).await {
+            let mut entry = QueueEntry::new(&plan, LeaseId(lease));
+            if let Some(result) = Box::pin(entry.take_for(&cluster, &plan, done.closed())).await {
                 let _client_is_gone =
-                    done.send(result.map(|()| (place.key().clone(), place.token)));
+                    done.send(result.map(|()| (entry.key().clone(), entry.token)));
             }
         });
         let taken = self.stop.run_until_cancelled(taken).await.and_then(Result::ok);

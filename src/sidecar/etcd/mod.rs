@@ -239,7 +239,7 @@ impl Etcd {
         let needs_quorum = !matches!(effect, Effect::Query(Consistency::Local));
         let mut write = matches!(effect, Effect::Write { .. }).then(|| self.series.begin_write());
         let asking = async {
-            let _place = self.room.wait(&self.tenant, &request, QUEUE_WAIT_MAX).await?;
+            let _permit = self.room.wait(&self.tenant, &request, QUEUE_WAIT_MAX).await?;
             self.begin().await?;
             let left = TIMEOUT.saturating_sub(started.elapsed());
             let answer =

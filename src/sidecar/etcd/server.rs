@@ -91,7 +91,7 @@ pub(super) struct Connection {
     /// Tracks and limits the memory used by calls that have no login, or whose login has not been
     /// verified yet.
     pub(super) of_strangers: Arc<Account>,
-    place: HttpPermit,
+    permit: HttpPermit,
     calls: Mutex<usize>,
     /// Cancel this token to close the connection gracefully. Streaming calls, such as watches, are
     /// aborted, and other calls run to completion.
@@ -148,7 +148,7 @@ impl InUse {
             return Some(InUse(connection, false));
         }
         let mut calls = connection.calls.lock().unwrap_or_else(PoisonError::into_inner);
-        if *calls == 0 && !connection.place.set_used() {
+        if *calls == 0 && !connection.permit.set_used() {
             return None;
         }
         *calls += 1;
@@ -171,7 +171,7 @@ impl Drop for InUse {
         let mut calls = self.0.calls.lock().unwrap_or_else(PoisonError::into_inner);
         *calls -= 1;
         if *calls == 0 {
-            self.0.place.set_idle_after(Grace::FOR_WRITES.between);
+            self.0.permit.set_idle_after(Grace::FOR_WRITES.between);
         }
     }
 }
@@ -191,15 +191,15 @@ pub(super) async fn serve<L: Entrance>(listener: L, door: Door) {
             }
             None => break,
         };
-        let Some(place) = stop.run_until_cancelled(connections.enter()).await else { break };
-        place.set_idle_after(Grace::FOR_WRITES.before_first);
+        let Some(permit) = stop.run_until_cancelled(connections.enter()).await else { break };
+        permit.set_idle_after(Grace::FOR_WRITES.before_first);
         let connection = Connection {
             door: Arc::clone(&door),
             visitor: L::visitor(&stream),
             may_half_close: L::MAY_HALF_CLOSE,
             shares: Mutex::default(),
             of_strangers: etcd.strangers.part(STRANGERS.connection, STRANGER_BYTES),
-            place,
+            permit,
             calls: Mutex::default(),
 
             closing: CancellationToken::new(),
@@ -227,7 +227,7 @@ async fn attend(peer: Peer, connection: Arc<Connection>, distrusted: BoxFuture<'
         biased;
         () = distrusted => {}
         () = serving => {}
-        () = connection.place.lost() => {}
+        () = connection.permit.lost() => {}
         () = connection.cut.cancelled() => {}
     }
 }
@@ -249,7 +249,7 @@ async fn answer(
         let is_stream = response.body().size_hint().exact().is_none();
         peer.waits(is_stream.then(|| Filler::of_stream(version, false)));
         response.headers_mut().extend(is_stream.then_some(UNBUFFERED));
-        if connection.place.is_waited_for() {
+        if connection.permit.is_waited_for() {
             response = with_header(response, CONNECTION, "close");
         }
     }

@@ -52,7 +52,7 @@ impl Share {
         let answers = etcd.answers.part(ANSWERS.connection, reserve);
         let (watched, protected) = (CancellationToken::new(), CancellationToken::new());
         if etcd.user.is_some() {
-            let keeping = keep_place(Arc::clone(door), Arc::clone(&etcd), protected.clone());
+            let keeping = hold_permit(Arc::clone(door), Arc::clone(&etcd), protected.clone());
             let (closing, removed) = (closing.clone(), etcd.removed.clone());
             tokio::spawn(watched.clone().run_until_cancelled_owned(async move {
                 removed.run_until_cancelled(keeping).await;
@@ -79,28 +79,28 @@ impl Share {
 
     /// Returns the existing wait permit, or acquires one if that is possible without waiting.
     pub(super) fn try_wait(&self, waits: &Waits) -> Option<Arc<Loan>> {
-        self.own_place_or(|| waits.free_place(&self.etcd.tenant))
+        self.own_permit_or(|| waits.take_permit(&self.etcd.tenant))
     }
 
     /// Like `try_wait`, but waits briefly for a permit to become free.
     pub(super) async fn wait(&self, waits: &Waits) -> Result<Arc<Loan>, Status> {
-        if let Some(place) = self.try_wait(waits) {
-            return Ok(place);
+        if let Some(permit) = self.try_wait(waits) {
+            return Ok(permit);
         }
         let entered = waits.enter(&self.etcd.tenant).await.ok();
         // Choose the error for the case that no permit became free. A logged-in user may be trying
         // to reopen a stream that the sidecar closed earlier. Such a user gets `DISPLACED`, so that
         // the client keeps retrying.
         let refusal = if self.etcd.user.is_some() { DISPLACED } else { Status::TOO_MANY_REQUESTS };
-        self.own_place_or(|| entered).ok_or(refusal)
+        self.own_permit_or(|| entered).ok_or(refusal)
     }
 
-    fn own_place_or(&self, enter: impl FnOnce() -> Option<Loan>) -> Option<Arc<Loan>> {
+    fn own_permit_or(&self, enter: impl FnOnce() -> Option<Loan>) -> Option<Arc<Loan>> {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        let kept = waiting.upgrade().filter(|place| !place.lost.is_cancelled());
-        let place = kept.or_else(|| enter().map(Arc::new))?;
-        *waiting = Arc::downgrade(&place);
-        Some(place)
+        let kept = waiting.upgrade().filter(|permit| !permit.lost.is_cancelled());
+        let permit = kept.or_else(|| enter().map(Arc::new))?;
+        *waiting = Arc::downgrade(&permit);
+        Some(permit)
     }
 
     /// Marks this connection as used for a lease or a lock, so that the user's other connections
@@ -115,20 +115,20 @@ impl Share {
 ///
 /// If the user already has a fair share of the connections, this connection may get no permit. It
 /// is still served in that case, until a new client has to wait because of the connection limit.
-async fn keep_place(door: Arc<Door>, user: Arc<Etcd>, protected: CancellationToken) {
-    let mut place = door.of_users.try_take(&user.tenant, CancellationToken::new());
+async fn hold_permit(door: Arc<Door>, user: Arc<Etcd>, protected: CancellationToken) {
+    let mut permit = door.of_users.try_take(&user.tenant, CancellationToken::new());
     loop {
-        match &place {
-            Some(place) => {
-                place.lost.run_until_cancelled(protected.cancelled()).await;
-                place.protect();
-                place.lost.cancelled().await;
+        match &permit {
+            Some(permit) => {
+                permit.lost.run_until_cancelled(protected.cancelled()).await;
+                permit.protect();
+                permit.lost.cancelled().await;
             }
             None => Resource::Connections.count_full(),
         }
         door.connections.crowded().await;
-        place = door.of_users.take(&user.tenant, CancellationToken::new());
-        if place.is_none() {
+        permit = door.of_users.take(&user.tenant, CancellationToken::new());
+        if permit.is_none() {
             return;
         }
     }

@@ -64,7 +64,7 @@ async fn accept(
             }
         };
         let Ok(client) = stream.peer_addr() else { continue };
-        let place = handshakes.enter(source_of(client.ip()));
+        let permit = handshakes.enter(source_of(client.ip()));
         let (acceptor, finished) =
             (TlsAcceptor::from(Arc::clone(&trust.borrow().config)), finished.clone());
         let shaking = async move {
@@ -74,8 +74,8 @@ async fn accept(
             }
         };
         tokio::spawn(async move {
-            place.run_until_cancelled(timeout(HANDSHAKE_MAX, Box::pin(shaking))).await;
-            place.cancel();
+            permit.run_until_cancelled(timeout(HANDSHAKE_MAX, Box::pin(shaking))).await;
+            permit.cancel();
         });
         // `enter` may have cancelled an older handshake to make room. Yield, so that the task of
         // that handshake can close its socket.
@@ -155,21 +155,21 @@ struct Handshakes(HashMap<IpAddr, VecDeque<CancellationToken>>);
 
 impl Handshakes {
     fn enter(&mut self, source: IpAddr) -> CancellationToken {
-        self.0.retain(|_, places| {
-            places.retain(|place| !place.is_cancelled());
-            !places.is_empty()
+        self.0.retain(|_, permits| {
+            permits.retain(|permit| !permit.is_cancelled());
+            !permits.is_empty()
         });
         let is_full = self.0.values().map(VecDeque::len).sum::<usize>() >= HANDSHAKES_MAX;
         let crowded = match self.0.get_mut(&source) {
             Some(own) if own.len() >= OF_SOURCE_MAX => Some(own),
-            _ => self.0.values_mut().max_by_key(|places| places.len()).filter(|_| is_full),
+            _ => self.0.values_mut().max_by_key(|permits| permits.len()).filter(|_| is_full),
         };
         if let Some(oldest) = crowded.and_then(VecDeque::pop_front) {
             oldest.cancel();
         }
-        let place = CancellationToken::new();
-        self.0.entry(source).or_default().push_back(place.clone());
-        place
+        let permit = CancellationToken::new();
+        self.0.entry(source).or_default().push_back(permit.clone());
+        permit
     }
 }
 
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn floods_lose_their_own_places() {
+    fn a_flood_evicts_only_its_own_handshakes() {
         let mut handshakes = Handshakes::default();
         let mut enter = |last| handshakes.enter([10, 0, 0, last].into());
         let open = |all: &[CancellationToken]| all.iter().filter(|it| !it.is_cancelled()).count();

@@ -71,7 +71,7 @@ fn parse(Entry { key, node, .. }: &Entry) -> Result<(Delegation, Option<PathBuf>
     };
     let (mut rights, mut file) = (None, None);
     for field in fields {
-        let place = match field.key.as_str() {
+        let target = match field.key.as_str() {
             "rights" if rights.is_none() => &mut rights,
             "password_file" if file.is_none() => &mut file,
             _ => return Err("an entry has only rights and password_file, each once".to_owned()),
@@ -79,7 +79,7 @@ fn parse(Entry { key, node, .. }: &Entry) -> Result<(Delegation, Option<PathBuf>
         let Value::Scalar(scalar) = &field.node.value else {
             return Err(format!("{} must be a text", field.key));
         };
-        *place = Some(scalar.text.as_str());
+        *target = Some(scalar.text.as_str());
     }
     let rights = rights.unwrap_or_default().parse().map_err(|error| format!("{error}"))?;
     Ok((Delegation::new(key, rights)?, file.map(PathBuf::from)))

@@ -196,12 +196,12 @@ impl Stream<'_> {
             id if self.watchers.contains_key(&id) => return Ok(Err(ID_IN_USE.to_owned())),
             id => id,
         };
-        let Some(place) = self.etcd.watches.take(&self.etcd.tenant, self.lost.clone()) else {
+        let Some(permit) = self.etcd.watches.take(&self.etcd.tenant, self.lost.clone()) else {
             return Ok(Err(Status::TOO_MANY_REQUESTS.message.into()));
         };
         let start = positive(plan.start_revision).unwrap_or(revision + 1);
         let origin = Origin::of(&self.etcd.through());
-        self.watchers.insert(id, Watcher::new(keys, start, origin, plan, (place, charge)));
+        self.watchers.insert(id, Watcher::new(keys, start, origin, plan, (permit, charge)));
         self.poll(id, POLL_WAIT);
         if !matches!(self.progress, Progress::NotAsked) {
             self.aim();

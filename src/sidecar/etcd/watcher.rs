@@ -15,7 +15,7 @@ use crate::store::events::{Event, Events, Poll, Position};
 use crate::store::range::KeyRange;
 use crate::store::request::{Request, Response};
 use crate::tenants::loans::Loan;
-use crate::tenants::pool::{Place, Pool};
+use crate::tenants::pool::{Permit, Pool};
 use crate::wire::error::Failure;
 use crate::wire::rpc::mismatch;
 use futures::future::{AbortHandle, Abortable, BoxFuture};
@@ -47,7 +47,7 @@ const DELETE: i32 = 1;
 
 /// The result of a poll. The fields are the watch's ID, the next page of events, and an optional
 /// permit. The permit is present if the poll acquired it in order to buffer a multi-page revision.
-pub(super) type Polled = (i64, Result<Events, Failure>, Option<Place>);
+pub(super) type Polled = (i64, Result<Events, Failure>, Option<Permit>);
 
 pub(super) struct Watcher {
     poll: Poll,
@@ -58,11 +58,11 @@ pub(super) struct Watcher {
     /// The events collected so far for a revision that spans several pages.
     partial: Vec<Event>,
     /// The permit to collect a multi-page revision. Only a few watches may do so at the same time.
-    pub(super) turn: Option<Place>,
+    pub(super) turn: Option<Permit>,
     pub(super) needs_turn: bool,
     polling: Option<AbortHandle>,
     last_message: Instant,
-    _place: (Loan, Charge),
+    _resources: (Loan, Charge),
 }
 
 impl Drop for Watcher {
@@ -77,7 +77,7 @@ impl Watcher {
         start: u64,
         origin: Origin,
         mut plan: WatchCreate,
-        place: (Loan, Charge),
+        resources: (Loan, Charge),
     ) -> Watcher {
         // Remove duplicate and unknown filters. The list stays in memory for the life of the watch,
         // and a client could send a very long one.
@@ -94,7 +94,7 @@ impl Watcher {
             needs_turn: false,
             polling: None,
             last_message: Instant::now(),
-            _place: place,
+            _resources: resources,
         }
     }
 

@@ -26,7 +26,7 @@ const SEARCH_LOOKS: usize = BLOCK_CHANGES.ilog2() as usize + 1;
 const MISSES_MIN: usize = 64;
 
 /// Scanning this many index entries costs one work unit.
-const PLACES_PER_LOOK: usize = 16;
+const ENTRIES_PER_UNIT: usize = 16;
 
 const WORD_BITS: usize = u64::BITS as usize;
 
@@ -73,7 +73,7 @@ impl Block {
         if first < self.covered.start || first >= self.covered.end {
             (self.covered, self.sorted) = (first..first, Vec::new());
         } else if first > self.covered.start {
-            self.sorted.retain(|place| usize::from(*place) >= first);
+            self.sorted.retain(|offset| usize::from(*offset) >= first);
             self.covered.start = first;
         }
     }
@@ -88,10 +88,10 @@ impl Block {
         if self.misses <= BLOCK_CHANGES {
             return 0;
         }
-        for place in (self.covered.end..BLOCK_CHANGES).take(MISSES_MIN / SEARCH_LOOKS) {
-            let key @ Some(_) = key_at(place as u16) else { break };
+        for offset in (self.covered.end..BLOCK_CHANGES).take(MISSES_MIN / SEARCH_LOOKS) {
+            let key @ Some(_) = key_at(offset as u16) else { break };
             let at = self.sorted.partition_point(|other| key_at(*other) <= key);
-            self.sorted.insert(at, place as u16);
+            self.sorted.insert(at, offset as u16);
             self.covered.end += 1;
         }
         MISSES_MIN
@@ -146,22 +146,22 @@ impl<'a> Search<'a> {
     fn search(&mut self, index: usize) -> usize {
         let (history, keys) = (self.history, self.keys);
         let oldest = *self.oldest.get_or_insert_with(|| self.order.follow(history));
-        let place = (oldest + index) % BLOCK_CHANGES;
-        let start = oldest + index - place;
-        let key_at = |place: u16| Some(&*history.get(start + usize::from(place) - oldest)?.key);
+        let offset = (oldest + index) % BLOCK_CHANGES;
+        let start = oldest + index - offset;
+        let key_at = |offset: u16| Some(&*history.get(start + usize::from(offset) - oldest)?.key);
         let block = self.order.blocks.entry(start).or_default();
         block.forget_before(oldest.saturating_sub(start));
-        if !block.covered.contains(&place) {
+        if !block.covered.contains(&offset) {
             return block.grow(key_at);
         }
         let first = block.sorted.partition_point(|it| key_at(*it) < Some(&keys.start()[..]));
         let rest = &block.sorted[first..];
         let count = rest.partition_point(|it| key_at(*it).is_some_and(|key| keys.contains(key)));
-        self.searched = index..index + block.covered.end - place;
+        self.searched = index..index + block.covered.end - offset;
         self.found = vec![0; self.searched.len().div_ceil(WORD_BITS)];
-        for bit in rest[..count].iter().filter_map(|it| usize::from(*it).checked_sub(place)) {
+        for bit in rest[..count].iter().filter_map(|it| usize::from(*it).checked_sub(offset)) {
             self.found[bit / WORD_BITS] |= 1 << (bit % WORD_BITS);
         }
-        2 * SEARCH_LOOKS + (count + self.found.len()) / PLACES_PER_LOOK
+        2 * SEARCH_LOOKS + (count + self.found.len()) / ENTRIES_PER_UNIT
     }
 }

@@ -44,7 +44,7 @@ use tracing::{debug, warn};
 pub(crate) struct Guest {
     context: Arc<GuestContext>,
     source: SocketAddr,
-    place: ConnectionPermit,
+    permit: ConnectionPermit,
     control: SocketControl,
     /// Set once, when the client has authenticated.
     known: Arc<SetOnce<Visitor>>,
@@ -61,14 +61,14 @@ impl Guest {
     pub(crate) fn new(
         context: Arc<GuestContext>,
         source: SocketAddr,
-        place: ConnectionPermit,
+        permit: ConnectionPermit,
         control: SocketControl,
         known: Arc<SetOnce<Visitor>>,
     ) -> Guest {
         Guest {
             context,
             source,
-            place,
+            permit,
             control,
             known,
             principal: None,
@@ -306,7 +306,7 @@ impl Handler for Guest {
             Some(Principal::Person { name, .. }) => Some(person_name(name)),
             _ => None,
         };
-        if let Err(reason) = self.place.authenticated(user, &self.control) {
+        if let Err(reason) = self.permit.authenticated(user, &self.control) {
             self.context.counters.connections_refused.increment();
             return session.disconnect(Disconnect::TooManyConnections, &reason, "");
         }

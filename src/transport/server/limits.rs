@@ -90,7 +90,7 @@ pub(crate) enum Entry {
     Full,
     /// The connection is admitted. `cut` is the number of unauthenticated connections that were
     /// evicted to make space for it.
-    ConnectionPermit { place: ConnectionPermit, cut: usize },
+    ConnectionPermit { permit: ConnectionPermit, cut: usize },
 }
 
 impl Admission {
@@ -133,7 +133,7 @@ impl Admission {
         *state.per_source.entry(source).or_default() += 1;
         drop(state);
         Entry::ConnectionPermit {
-            place: ConnectionPermit {
+            permit: ConnectionPermit {
                 admission: self.clone(),
                 number,
                 cut: token,
@@ -248,7 +248,7 @@ mod tests {
 
     fn enter(admission: &Arc<Admission>, from: IpAddr) -> (ConnectionPermit, usize) {
         match admission.enter(from) {
-            Entry::ConnectionPermit { place, cut } => (place, cut),
+            Entry::ConnectionPermit { permit, cut } => (permit, cut),
             Entry::Full => panic!("full"),
         }
     }
@@ -268,14 +268,14 @@ mod tests {
     fn one_source_cuts_only_its_own() {
         let admission = admission(10, 2, 100);
         let (other, _) = enter(&admission, address(9));
-        let places: Vec<_> = (0..5).map(|_| enter(&admission, address(1)).0).collect();
-        let cut: Vec<_> = places.iter().map(|place| place.cut.is_cancelled()).collect();
+        let permits: Vec<_> = (0..5).map(|_| enter(&admission, address(1)).0).collect();
+        let cut: Vec<_> = permits.iter().map(|permit| permit.cut.is_cancelled()).collect();
         assert_eq!(cut, [true, true, true, false, false]);
         assert!(!other.cut.is_cancelled());
     }
 
     #[test]
-    fn the_authenticated_are_not_cut_and_places_come_back() {
+    fn authenticated_connections_stay_and_permits_are_returned() {
         let admission = admission(1, 1, 2);
         let (mut known, _) = enter(&admission, address(1));
         known.authenticated(Some("alice"), &SocketControl::default()).unwrap();
@@ -293,8 +293,8 @@ mod tests {
     fn one_user_has_all_connections_until_others_want_their_half() {
         let admission = admission(100, 100, 8);
         let log_in = |user| {
-            let (mut place, _) = enter(&admission, address(1));
-            place.authenticated(user, &SocketControl::default()).map(|()| place)
+            let (mut permit, _) = enter(&admission, address(1));
+            permit.authenticated(user, &SocketControl::default()).map(|()| permit)
         };
         let mut greedy: Vec<_> = (0..8).map(|_| log_in(Some("greedy")).unwrap()).collect();
         assert_eq!(log_in(Some("greedy")).unwrap_err(), no_room(8));

@@ -389,7 +389,7 @@ fn admit(
             throttled!(warn, %source, limit, "connection closed: as many as allowed are open");
             shared.farewell.send(stream, VERSION_LINE, &limits::no_room(limit));
         }
-        Entry::ConnectionPermit { place, cut } => {
+        Entry::ConnectionPermit { permit, cut } => {
             if cut > 0 {
                 counters.unauthenticated_cut.add(cut as u64);
                 throttled!(
@@ -399,9 +399,9 @@ fn admit(
             }
             let (shared, stop) = (shared.clone(), stop.clone());
             match shared.threads.get().cloned() {
-                None => connections.spawn(serve_accepted(stream, source, place, shared, stop)),
+                None => connections.spawn(serve_accepted(stream, source, permit, shared, stop)),
                 Some(threads) => connections.spawn(serve_on(threads, stream, move |stream| {
-                    serve_accepted(stream, source, place, shared, stop)
+                    serve_accepted(stream, source, permit, shared, stop)
                 })),
             };
         }
@@ -444,10 +444,10 @@ async fn serve_calls(shared: Arc<Shared>, stop: CancellationToken) {
         let Call { stream, peer, runtime, unfinished } = call;
         match shared.admission.enter(peer.ip()) {
             Entry::Full => shared.context.counters.connections_refused.increment(),
-            Entry::ConnectionPermit { place, cut } => {
+            Entry::ConnectionPermit { permit, cut } => {
                 shared.context.counters.unauthenticated_cut.add(cut as u64);
                 let (shared, stop, call) = (shared.clone(), stop.clone(), Some(unfinished));
-                connections.spawn_on(serve(stream, peer, place, call, shared, stop), &runtime);
+                connections.spawn_on(serve(stream, peer, permit, call, shared, stop), &runtime);
             }
         }
     }
@@ -460,7 +460,7 @@ async fn serve_calls(shared: Arc<Shared>, stop: CancellationToken) {
 async fn serve_accepted(
     mut stream: TcpStream,
     source: SocketAddr,
-    place: ConnectionPermit,
+    permit: ConnectionPermit,
     shared: Arc<Shared>,
     stop: CancellationToken,
 ) {
@@ -469,7 +469,7 @@ async fn serve_accepted(
         let opening = tokio::select! {
             biased;
             opening = tickets::open(stream, call_backs, limit) => opening,
-            () = place.cut().cancelled_owned() => Opening::Refused,
+            () = permit.cut().cancelled_owned() => Opening::Refused,
             () = stop.cancelled() => return,
         };
         match opening {
@@ -482,14 +482,14 @@ async fn serve_accepted(
             }
         }
     }
-    serve(stream, source, place, None, shared, stop).await;
+    serve(stream, source, permit, None, shared, stop).await;
 }
 
 /// Runs the SSH server on a connection. `call` is set if this node opened it as a call-back.
 async fn serve(
     stream: TcpStream,
     source: SocketAddr,
-    place: ConnectionPermit,
+    permit: ConnectionPermit,
     call: Option<OwnedSemaphorePermit>,
     shared: Arc<Shared>,
     stop: CancellationToken,
@@ -504,8 +504,8 @@ async fn serve(
     let socket = Socket::new(stream, WRITE_BEHIND_BYTES, control.clone());
     let changes = context.trust.changes();
     let visitor = Arc::new(SetOnce::new());
-    let crowded_out = place.cut();
-    let guest = Guest::new(context.clone(), source, place, control.clone(), visitor.clone());
+    let crowded_out = permit.cut();
+    let guest = Guest::new(context.clone(), source, permit, control.clone(), visitor.clone());
     let sessions = Arc::clone(&guest.sessions);
 
     let connection = async {

@@ -83,8 +83,8 @@ fn parse_text(input: &[u8]) -> Result<Txn, Failure> {
 }
 
 /// Prefixes the failure's message with a location, such as a line number.
-pub(crate) fn at(place: &str, failure: Failure) -> Failure {
-    Failure { message: format!("{place}: {}", failure.message), ..failure }
+pub(crate) fn at(location: &str, failure: Failure) -> Failure {
+    Failure { message: format!("{location}: {}", failure.message), ..failure }
 }
 
 fn add_line(txn: &mut Txn, line: &[u8]) -> Result<(), Failure> {

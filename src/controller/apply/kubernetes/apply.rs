@@ -40,7 +40,7 @@ pub(crate) fn apply(
 ) -> Result<Value, String> {
     let mut command = deaf(KUBECTL);
     command.args(["apply", "--filename=-", "--server-side", "--force-conflicts"]);
-    command.args(["--field-manager=paxos-ctl", "--output=json"]).args(place(pod, namespace));
+    command.args(["--field-manager=paxos-ctl", "--output=json"]).args(target_args(pod, namespace));
     let fed = feed(&mut command, as_stored(object).to_string().into_bytes(), APPLY_LIMIT);
     parsed(&fed.map_err(|said| reason(&said, object))?)
 }
@@ -48,7 +48,7 @@ pub(crate) fn apply(
 /// Reads the named Secret from the pod's namespace. Returns `None` if it does not exist.
 pub(crate) fn get(name: &str, pod: &Pod) -> Result<Option<Value>, String> {
     let mut command = deaf(KUBECTL);
-    command.args(["get", "--ignore-not-found", "--output=json"]).args(place(Some(pod), None));
+    command.args(["get", "--ignore-not-found", "--output=json"]).args(target_args(Some(pod), None));
     let said = feed(command.arg(format!("secret/{name}")), Vec::new(), APPLY_LIMIT)?;
     if said.trim_ascii().is_empty() { Ok(None) } else { parsed(&said).map(Some) }
 }
@@ -109,10 +109,10 @@ fn without_objects(line: &str) -> String {
     format!("{}{REDACTED}{}", &line[..start], &line[end..])
 }
 
-fn place(pod: Option<&Pod>, namespace: Option<&str>) -> Vec<String> {
-    let place = pod.into_iter().flat_map(Pod::place);
-    let place = place.filter(|(name, _)| *name != "namespace" || namespace.is_none());
-    let words = place.map(|(name, value)| format!("--{name}={value}"));
+fn target_args(pod: Option<&Pod>, namespace: Option<&str>) -> Vec<String> {
+    let target_args = pod.into_iter().flat_map(Pod::scope);
+    let target_args = target_args.filter(|(name, _)| *name != "namespace" || namespace.is_none());
+    let words = target_args.map(|(name, value)| format!("--{name}={value}"));
     words.chain(namespace.map(|name| format!("--namespace={name}"))).collect()
 }
 
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn the_secret_goes_where_the_pods_are_unless_another_namespace_is_named() {
         let pod = Pod { context: Some("prod".to_owned()), ..pod() };
-        let words = |pod, namespace| place(pod, namespace).join(" ");
+        let words = |pod, namespace| target_args(pod, namespace).join(" ");
         assert_eq!(words(Some(&pod), None), "--context=prod --namespace=demo");
         assert_eq!(words(Some(&pod), Some("shop")), "--context=prod --namespace=shop");
         assert_eq!(

@@ -62,13 +62,13 @@ pub fn manifests(topology: &Topology, image: Option<&str>) -> Result<Vec<Value>,
 /// Sets each pod's memory and volume size. The values are Kubernetes quantities such as `1Gi`.
 pub(crate) fn resize(objects: &mut [Value], memory: Option<&str>, storage: Option<&str>) {
     let resources = "/spec/template/spec/containers/0/resources";
-    let places = [
+    let fields = [
         (format!("{resources}/requests/memory"), memory),
         (format!("{resources}/limits/memory"), memory),
         ("/spec/volumeClaimTemplates/0/spec/resources/requests/storage".to_owned(), storage),
     ];
     for object in objects {
-        for (path, quantity) in &places {
+        for (path, quantity) in &fields {
             if let (Some(field), Some(quantity)) = (object.pointer_mut(path), quantity) {
                 *field = json!(quantity);
             }

@@ -109,15 +109,15 @@ impl FromStr for ApplicationSecret {
     type Err = String;
 
     fn from_str(text: &str) -> Result<ApplicationSecret, String> {
-        let (application, place) = text
+        let (application, location) = text
             .split_once('=')
             .ok_or("write APPLICATION=SECRET, or APPLICATION=NAMESPACE/SECRET")?;
-        let (namespace, name) = match place.split_once('/') {
+        let (namespace, name) = match location.split_once('/') {
             Some((namespace, name)) => (Some(namespace.to_owned()), name.to_owned()),
-            None => (None, place.to_owned()),
+            None => (None, location.to_owned()),
         };
         if !is_pod_name(&name) || !namespace.as_deref().is_none_or(is_label) {
-            return Err(format!("no Secret of Kubernetes can be named {place:?}"));
+            return Err(format!("no Secret of Kubernetes can be named {location:?}"));
         }
         Ok(ApplicationSecret { application: application.to_owned(), namespace, name })
     }

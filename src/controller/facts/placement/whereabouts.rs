@@ -76,7 +76,7 @@ pub(crate) struct Stray {
     pub(crate) name: String,
     pub(crate) evidence: Evidence,
     /// A description of the location for messages: a directory and a host, or a network address.
-    place: String,
+    location: String,
 }
 
 /// The evidence for a [`Stray`].
@@ -103,7 +103,7 @@ impl fmt::Display for Stray {
             Evidence::HasData => "has its data",
             Evidence::Unknown => "may still run",
         };
-        write!(f, "{} {what} {}", self.name, self.place)
+        write!(f, "{} {what} {}", self.name, self.location)
     }
 }
 
@@ -151,24 +151,24 @@ pub(crate) fn stray(cluster: &Cluster, name: &str, address: Option<&str>) -> Opt
     let here = named.and_then(|paths| node_at(cluster, &paths).ok().flatten());
     let there = noted.as_ref().map(|paths| node_at(cluster, paths));
     let at_address = address.map(|address| format!("at {address}"));
-    let place = noted.as_ref().map(describe).or(at_address.clone())?;
-    let stray = |evidence, place| Some(Stray { name: name.to_owned(), evidence, place });
+    let location = noted.as_ref().map(describe).or(at_address.clone())?;
+    let stray = |evidence, location| Some(Stray { name: name.to_owned(), evidence, location });
     match (there, here) {
         // The two locations may be the same host under different names, so compare the processes.
         (Some(Ok(Some(there))), Some(here)) if there.running.is_some() => {
             let is_same = (there.running, there.began) == (here.running, here.began);
-            stray(Evidence::Runs, place).filter(|_| !is_same)
+            stray(Evidence::Runs, location).filter(|_| !is_same)
         }
-        (Some(Ok(Some(_))), Some(_)) => stray(Evidence::Unknown, place),
-        (Some(Ok(Some(there))), None) if there.running.is_some() => stray(Evidence::Runs, place),
-        (Some(Ok(Some(_))), None) => stray(Evidence::HasData, place),
+        (Some(Ok(Some(_))), Some(_)) => stray(Evidence::Unknown, location),
+        (Some(Ok(Some(there))), None) if there.running.is_some() => stray(Evidence::Runs, location),
+        (Some(Ok(Some(_))), None) => stray(Evidence::HasData, location),
         (_, Some(_)) => None,
         _ if address.is_some_and(|address| answers(cluster, name, address)) => {
             stray(Evidence::Runs, at_address?)
         }
         (Some(Ok(None)), None) => None,
         (None, None) if node.is_some_and(|node| Some(&*node.address()) == address) => None,
-        (Some(Err(_)) | None, None) => stray(Evidence::Unknown, place),
+        (Some(Err(_)) | None, None) => stray(Evidence::Unknown, location),
     }
 }
 

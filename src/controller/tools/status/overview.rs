@@ -522,8 +522,8 @@ mod tests {
         let holder = PortHolder { address: "127.0.0.1:1".to_owned(), process, node: Some(node) };
         let there = HostState { held: vec![holder], ..HostState::default() };
         seen.found.insert("n1".to_owned(), Ok(there));
-        let place = Location::User("ana".to_owned());
-        let elsewhere = Elsewhere { nodes: vec!["n1".to_owned()], place };
+        let location = Location::User("ana".to_owned());
+        let elsewhere = Elsewhere { nodes: vec!["n1".to_owned()], place: location };
         seen.elsewhere = vec![elsewhere.clone()];
         let told = overview(&three_nodes(), &seen);
         assert_eq!((told.exit(), told.next), (2, elsewhere.hint()));

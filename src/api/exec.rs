@@ -292,8 +292,8 @@ async fn run_with_input<B: Backend>(
     let (mut input, mut held, most) = (Vec::new(), Reservation::default(), words.stdin_bytes_max());
     while input.len() <= most {
         let next = tokio::time::timeout(STDIN_STALL_MAX, stdin.next()).await;
-        let Some(piece) = next.map_err(|_| stalled(STDIN_STALL_MAX))? else { break };
-        input.extend_from_slice(&piece);
+        let Some(chunk) = next.map_err(|_| stalled(STDIN_STALL_MAX))? else { break };
+        input.extend_from_slice(&chunk);
         if input.len() > INLINE_REQUEST_BYTES_MAX && held.bytes() < most {
             held = holder.reserve(most).await;
         } else if input.len() > held.bytes() {
@@ -343,7 +343,7 @@ pub(crate) async fn read_value(
     while !value.is_too_large() {
         let since = Instant::now();
         match tokio::time::timeout(STDIN_STALL_MAX, value.unless_stalled(stdin.next())).await {
-            Ok(Some(Some(piece))) => value.push(&piece).await?,
+            Ok(Some(Some(chunk))) => value.push(&chunk).await?,
             Ok(Some(None)) => break,
             Ok(None) | Err(_) => return Err(stalled(since.elapsed())),
         }

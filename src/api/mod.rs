@@ -89,9 +89,9 @@ pub(crate) async fn send(output: &Output, bytes: Bytes) -> Result<(), Gone> {
 }
 
 /// Writes several chunks with `send`, freeing each chunk once it is written.
-pub(crate) async fn send_all(output: &Output, pieces: Vec<Bytes>) -> Result<(), Gone> {
-    for piece in pieces {
-        send(output, piece).await?;
+pub(crate) async fn send_all(output: &Output, chunks: Vec<Bytes>) -> Result<(), Gone> {
+    for chunk in chunks {
+        send(output, chunk).await?;
     }
     Ok(())
 }

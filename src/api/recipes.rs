@@ -131,16 +131,16 @@ impl Console for Session<'_> {
     }
 
     async fn read(&self) -> Option<Bytes> {
-        let piece = self.stdin.lock().await.next().await;
+        let chunk = self.stdin.lock().await.next().await;
         // If the client has disconnected, the input may be truncated. Returning `None` would make
         // the recipe treat the input as complete, so never return in that case.
-        if piece.is_none() && self.output.is_closed() {
+        if chunk.is_none() && self.output.is_closed() {
             std::future::pending::<()>().await;
         }
-        if let (Some(import), Some(piece)) = (&self.import, &piece) {
-            import.take_in(piece.len()).await;
+        if let (Some(import), Some(chunk)) = (&self.import, &chunk) {
+            import.take_in(chunk.len()).await;
         }
-        piece
+        chunk
     }
 
     async fn hold(&self, bytes: usize) {

@@ -2,7 +2,7 @@
 //! from a report fetched from one node. If that node fails, the view fails over to the next node.
 
 use super::output::{self, Written};
-use super::paxos::relay::stdin_pieces;
+use super::paxos::relay::stdin_chunks;
 use super::paxos::signals::Signals;
 use crate::client::endpoint::{AskError, ChannelEvent, NodeEndpoint, OpenEndpoint};
 use crate::client::first::{First, first};
@@ -173,7 +173,7 @@ impl Terminal {
         let mut raw = before.clone();
         raw.make_raw();
         tcsetattr(io::stdin(), OptionalActions::Now, &raw).map_err(unusable)?;
-        Ok(Terminal { before, keys: stdin_pieces(), signals })
+        Ok(Terminal { before, keys: stdin_chunks(), signals })
     }
 }
 

@@ -29,7 +29,7 @@ use tokio::sync::mpsc;
 pub use crate::transport::client::{ChannelEvent, ChannelGone};
 
 /// How many output chunks are buffered before backpressure is applied to the node.
-const PIECES_WAITING: usize = 8;
+const QUEUED_CHUNKS_MAX: usize = 8;
 
 /// Where a command can be sent.
 #[derive(Clone)]
@@ -268,20 +268,20 @@ async fn ask_socket(
     let broken = |error: io::Error| {
         AskError::Broken(format!("the socket {} broke: {error}", path.display()))
     };
-    write_piece(&mut to, PieceKind::Command, command).await.map_err(broken)?;
-    let (events, output) = mpsc::channel(PIECES_WAITING);
-    tokio::spawn(read_pieces(from, events));
+    write_chunk(&mut to, PieceKind::Command, command).await.map_err(broken)?;
+    let (events, output) = mpsc::channel(QUEUED_CHUNKS_MAX);
+    tokio::spawn(read_chunks(from, events));
     Ok(CommandStream { input: StreamInput::Socket(to), output: StreamOutput::Socket(output) })
 }
 
-async fn write_piece(to: &mut OwnedWriteHalf, kind: PieceKind, bytes: &[u8]) -> io::Result<()> {
+async fn write_chunk(to: &mut OwnedWriteHalf, kind: PieceKind, bytes: &[u8]) -> io::Result<()> {
     to.write_all(&piece_header(kind, bytes.len())).await?;
     to.write_all(bytes).await
 }
 
 /// Forwards events from the socket until the command exits, the socket closes, or the receiver is
 /// dropped.
-async fn read_pieces(mut from: OwnedReadHalf, events: mpsc::Sender<ChannelEvent>) {
+async fn read_chunks(mut from: OwnedReadHalf, events: mpsc::Sender<ChannelEvent>) {
     loop {
         let event = read_event(&mut from)
             .await
@@ -317,8 +317,8 @@ impl StreamInput {
         match self {
             StreamInput::Ssh(sender) => sender.send(bytes).await,
             StreamInput::Socket(to) => {
-                for piece in bytes.chunks(PIECE_BYTES_MAX) {
-                    write_piece(to, PieceKind::Stdin, piece).await.map_err(|_| ChannelGone)?;
+                for chunk in bytes.chunks(PIECE_BYTES_MAX) {
+                    write_chunk(to, PieceKind::Stdin, chunk).await.map_err(|_| ChannelGone)?;
                 }
                 Ok(())
             }
@@ -333,7 +333,7 @@ impl StreamInput {
         match self {
             StreamInput::Ssh(sender) => sender.eof().await,
             StreamInput::Socket(to) => {
-                write_piece(to, PieceKind::StdinEnd, &[]).await.map_err(|_| ChannelGone)
+                write_chunk(to, PieceKind::StdinEnd, &[]).await.map_err(|_| ChannelGone)
             }
         }
     }
@@ -346,7 +346,7 @@ impl StreamInput {
         match self {
             StreamInput::Ssh(sender) => sender.interrupt().await,
             StreamInput::Socket(to) => {
-                write_piece(to, PieceKind::Interrupt, &[]).await.map_err(|_| ChannelGone)
+                write_chunk(to, PieceKind::Interrupt, &[]).await.map_err(|_| ChannelGone)
             }
         }
     }

@@ -19,7 +19,7 @@ use std::time::Duration;
 const LARGE_FILE_BYTES: u64 = 128 << 20;
 
 /// The number of bytes freed per step. With [`PAUSE`] between steps, the rate is at most 50 MiB/s.
-const PIECE_BYTES: u64 = 512 << 10;
+const STEP_BYTES: u64 = 512 << 10;
 
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -68,7 +68,7 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
 #[expect(clippy::disallowed_methods, reason = "a pause in which the disk is left to the log")]
 fn shrink(file: &File) -> io::Result<()> {
     while let left @ 1.. = file.metadata()?.len() {
-        file.set_len(left.saturating_sub(PIECE_BYTES))?;
+        file.set_len(left.saturating_sub(STEP_BYTES))?;
         // Sync after each step. Otherwise the file system would combine many steps in one journal
         // commit, which would cause the stall that the small steps are meant to avoid.
         file.sync_data()?;
@@ -97,7 +97,7 @@ mod tests {
         // Check the allocated blocks instead of the length. The background thread may call
         // `set_len` once more after the file has been emptied. That increases the length again, but
         // allocates no blocks.
-        assert!(file.metadata().unwrap().blocks() * 512 < PIECE_BYTES);
+        assert!(file.metadata().unwrap().blocks() * 512 < STEP_BYTES);
         assert_eq!(remove(&second).unwrap_err().kind(), io::ErrorKind::NotFound);
     }
 }

@@ -74,11 +74,11 @@ impl Decoder {
     }
 
     /// Decodes the next chunk, and appends all complete characters to `out`.
-    pub fn push(&mut self, piece: &[u8], out: &mut Vec<u8>) {
+    pub fn push(&mut self, chunk: &[u8], out: &mut Vec<u8>) {
         if self.form == Form::Utf8 {
-            return out.extend_from_slice(piece);
+            return out.extend_from_slice(chunk);
         }
-        self.held.extend_from_slice(piece);
+        self.held.extend_from_slice(chunk);
         self.pass_on(false, out);
     }
 
@@ -247,7 +247,7 @@ mod tests {
             // The result does not depend on how the input is split.
             for size in 1..5 {
                 let (mut decoder, mut text) = (Decoder::default(), Vec::new());
-                file.chunks(size).for_each(|piece| decoder.push(piece, &mut text));
+                file.chunks(size).for_each(|chunk| decoder.push(chunk, &mut text));
                 decoder.end(&mut text);
                 assert_eq!(text, TEXT.as_bytes(), "{size} of {file:02X?}");
             }

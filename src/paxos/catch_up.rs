@@ -5,8 +5,8 @@
 //! timeout. This is necessary even if the first peer is alive, because a peer can send heartbeats
 //! while it is unable to read old entries from its disk.
 //!
-//! One request yields several chunks (`Piece`), each in its own message. With one request per
-//! chunk, the link would be idle for a round trip after every chunk. The number of chunks is
+//! One request yields several chunks (`FetchedChunk`), each in its own message. With one request
+//! per chunk, the link would be idle for a round trip after every chunk. The number of chunks is
 //! limited because the peer reads them all from disk at once.
 //!
 //! Two rules avoid fetching entries that are already in transit:
@@ -38,7 +38,7 @@ const DOUBLINGS_MAX: u32 = 3;
 /// One chunk would be too few. With a round trip of 80 ms it gives only 12 MiB/s, and the node
 /// would never catch up with a leader that writes faster. Four chunks are still few enough to read
 /// from disk within a heartbeat interval, even with a cold cache.
-const PIECES_MAX: u32 = 4;
+const CHUNKS_MAX: u32 = 4;
 
 /// A fetch response is considered lost once this many large batches of newer proposals have arrived
 /// instead. Large messages arrive in the order in which they were sent, so a batch that was sent
@@ -101,7 +101,7 @@ const PACE_DECAY: u32 = 8;
 const FASTER_TIMES: u32 = 4;
 
 /// A chunk of chosen entries in a peer's response.
-pub(super) struct Piece<V> {
+pub(super) struct FetchedChunk<V> {
     pub(super) first: Slot,
     pub(super) entries: Vec<Arc<Entry<V>>>,
     /// The end of the sender's chosen prefix.
@@ -293,8 +293,8 @@ impl<V: Value> Replica<V> {
         // Members without a role get one chunk at a time. Hundreds of them may fetch after a
         // membership change, and every queued response uses memory on this node.
         let takes_part = self.configurations.participants().contains(&from);
-        let pieces = if takes_part { PIECES_MAX } else { 1 };
-        for left in (0..pieces).rev() {
+        let chunks = if takes_part { CHUNKS_MAX } else { 1 };
+        for left in (0..chunks).rev() {
             let Tail::Entries(entries) = self.learner.tail(first) else {
                 effects.read_log(LogRead { to: from, first, chosen, pieces: left + 1 });
                 break;
@@ -314,10 +314,10 @@ impl<V: Value> Replica<V> {
     pub(super) fn on_fetched(
         &mut self,
         from: NodeId,
-        piece: Piece<V>,
+        chunk: FetchedChunk<V>,
         effects: &mut Effects<V>,
     ) -> Result<(), Offence> {
-        let Piece { first, entries, chosen, more, truncation_point } = piece;
+        let FetchedChunk { first, entries, chosen, more, truncation_point } = chunk;
         let end = first.0.checked_add(entries.len() as u64);
         // A response must not contain entries beyond the sender's chosen prefix. An empty response
         // is exempt, because a peer sends one if it is further behind than this node.
@@ -349,13 +349,13 @@ impl<V: Value> Replica<V> {
         let is_answer = is_awaited && !entries.is_empty();
         let missing = self.learner.first_missing();
         if is_answer && first < since {
-            self.took_an_earlier_piece(missing);
+            self.on_stale_chunk(missing);
             return Ok(());
         }
         let took = self.catch_up.age;
         if is_answer {
             self.catch_up.asked = asked.max(since);
-            self.took_a_piece(took);
+            self.record_chunk(took);
         }
         self.catch_up.ended |= !more && (is_answer || planted!(FetchedTwiceAtOnce));
         if missing > chosen && is_answer {
@@ -418,15 +418,15 @@ impl<V: Value> Replica<V> {
     /// The response to the latest request is queued behind this chunk, so the node keeps waiting
     /// and sends no new request. A new request would only add duplicates to a saturated link. It
     /// would also be based on what this chunk reports about the peer's log, which is outdated.
-    fn took_an_earlier_piece(&mut self, missing: Slot) {
-        self.took_a_piece(self.catch_up.quiet);
+    fn on_stale_chunk(&mut self, missing: Slot) {
+        self.record_chunk(self.catch_up.quiet);
         self.catch_up.asked = self.catch_up.asked.max(missing);
         self.catch_up.sources = 1;
         self.catch_up.left = self.patience();
     }
 
     /// Updates the timers and the speed estimate after a chunk that took `ticks` to arrive.
-    fn took_a_piece(&mut self, ticks: u32) {
+    fn record_chunk(&mut self, ticks: u32) {
         let longest = self.election.timing().request.saturating_mul(PACE_REQUESTS_MAX);
         let CatchUp { age, quiet, pace, .. } = &mut self.catch_up;
         (*age, *quiet) = (0, 0);

@@ -6,7 +6,7 @@
 
 use super::acceptor::{Acceptor, ProposedBatch};
 use super::ballot::{Ballot, NodeId, Slot, VoterGeneration};
-use super::catch_up::Piece;
+use super::catch_up::FetchedChunk;
 use super::effects::{ConfirmedRead, Effects, Note, Offence, StepDown, Token};
 use super::election::Call;
 use super::follower::direct_read::token_in;
@@ -147,7 +147,7 @@ impl<V: Value> Replica<V> {
             }
             Statement::Fetch { first } => self.on_fetch(from, first, effects)?,
             Statement::Fetched { first, entries, chosen, truncation_point, more } => {
-                let piece = Piece { first, entries, chosen, more, truncation_point };
+                let piece = FetchedChunk { first, entries, chosen, more, truncation_point };
                 self.on_fetched(from, piece, effects)?;
             }
         }

@@ -321,8 +321,8 @@ async fn export(
 
 async fn read_all<C: Console>(console: &C) -> Result<Vec<u8>, Failure> {
     let mut input = Vec::new();
-    while let Some(piece) = console.read().await {
-        input.extend_from_slice(&piece);
+    while let Some(chunk) = console.read().await {
+        input.extend_from_slice(&chunk);
         if input.len() > C::IMPORT_BYTES_MAX {
             let most = C::IMPORT_BYTES_MAX >> 20;
             let message = format!("nothing was written: an import here holds at most {most} MiB");

@@ -226,7 +226,7 @@ fn results_bytes_max(txn: &Txn) -> usize {
 /// Renders a response as chunks that are charged to the `client` account.
 pub(super) fn render(answer: &Answer, format: Format, client: &Arc<Account>) -> Vec<Bytes> {
     match format {
-        Format::Table => client.hold_in_pieces(&answer.render(format)),
+        Format::Table => client.hold_in_chunks(&answer.render(format)),
         Format::Json => {
             let mut out = Outflow::new(client);
             write_line(&mut out, None, Ok(answer));

@@ -80,7 +80,7 @@ pub(super) async fn serve(
 ) -> u8 {
     let announced = cluster.id();
     if let Some(greeting) = dialect.greeting(announced) {
-        let _gone = send_all(output, unread.hold_in_pieces(&greeting)).await;
+        let _gone = send_all(output, unread.hold_in_chunks(&greeting)).await;
     }
     // The mutex `turn` ensures that responses are written one at a time. A response already counts
     // against `unread` while it waits for the mutex. The mutex holds the cluster ID that was last
@@ -108,15 +108,15 @@ pub(super) async fn serve(
         }
         let (origin, mut out) = (cluster.id(), Vec::new());
         rpc::put_response(id, result.as_ref().map(|(response, _)| response), dialect, &mut out);
-        let pieces = unread.hold_in_pieces(&out.into());
+        let chunks = unread.hold_in_chunks(&out.into());
         drop((result, asked, body));
         let mut announced = turn.lock().await;
         if std::mem::replace(&mut *announced, origin) != origin
             && let Some(greeting) = dialect.greeting(origin)
         {
-            let _gone = send_all(output, unread.hold_in_pieces(&greeting)).await;
+            let _gone = send_all(output, unread.hold_in_chunks(&greeting)).await;
         }
-        send_all(output, pieces).await.map_err(|_gone| Code::Interrupted.exit())
+        send_all(output, chunks).await.map_err(|_gone| Code::Interrupted.exit())
     };
     let (decoder, memory) = (FrameDecoder::new(), &budget.requests);
     let requests = Requests { stdin, unread: Bytes::new(), decoder, memory };

@@ -285,14 +285,14 @@ impl Http {
             }
             (asked, response) => Answer::of(asked, response, true),
         };
-        let json = || http::in_pieces(JSON, budget::render(&answer, Format::Json, &unread));
+        let json = || http::in_chunks(JSON, budget::render(&answer, Format::Json, &unread));
         Ok(match &answer {
             Answer::Value { record, .. } => {
                 let is_known = conditions::is_known(conditions, key, record.revision);
                 let value = record.value.clone().unwrap_or_default();
                 let response = match is_known.map_err(Refusal::of_precondition)? {
                     true => not_modified(),
-                    false if is_raw => http::in_pieces(RAW, unread.hold_in_pieces(&value)),
+                    false if is_raw => http::in_chunks(RAW, unread.hold_in_chunks(&value)),
                     false => json(),
                 };
                 with_header(tagged(response, record.revision), header::VARY, "Accept")

@@ -46,8 +46,8 @@ impl Listing<'_> {
     ) -> Result<Option<u8>, Failure> {
         let mut page = self.next(Terms::of_call(timeout, AS_TEXT), true).await?;
         loop {
-            let (pieces, is_last) = page;
-            match send_all(output, pieces).await {
+            let (chunks, is_last) = page;
+            match send_all(output, chunks).await {
                 Err(Gone) => return Ok(None),
                 Ok(()) if is_last => return Ok(Some(0)),
                 Ok(()) => {}

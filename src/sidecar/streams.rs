@@ -89,9 +89,9 @@ impl Console for Running {
 
     async fn print(&self, bytes: Bytes) -> bool {
         lock(&self.begun).take().map(|begun| begun.send(Ok(())));
-        let pieces = self.context.unread.hold_in_pieces(&bytes);
+        let chunks = self.context.unread.hold_in_chunks(&bytes);
         drop((bytes, lock(&self.unprinted).take()));
-        pieces.is_empty() || self.output.send_timeout(pieces, STALL_MAX).await.is_ok()
+        chunks.is_empty() || self.output.send_timeout(chunks, STALL_MAX).await.is_ok()
     }
 
     async fn read(&self) -> Option<Bytes> {
@@ -129,7 +129,7 @@ pub(super) async fn answer(
     has_begun.await.unwrap_or(Ok(()))?;
     Ok(match style {
         _ if is_one_answer => {
-            http::in_pieces("application/json", messages.recv().await.unwrap_or_default())
+            http::in_chunks("application/json", messages.recv().await.unwrap_or_default())
         }
         Style::Events => http::stream(EVENT_STREAM, messages),
         Style::Lines(_) => http::stream("application/x-ndjson", messages),

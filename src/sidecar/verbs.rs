@@ -28,7 +28,7 @@ use crate::client::endpoint::{AskError, ChannelEvent};
 use crate::recipes::key_leases;
 use crate::tenants::Tenant;
 use crate::tenants::loans::Loan;
-use crate::tenants::memory::{Account, PIECE_BYTES, SMALL_BYTES};
+use crate::tenants::memory::{Account, CHUNK_OVERHEAD_BYTES, SMALL_BYTES};
 use crate::transport::client::{ChannelGone, ChannelReceiver, ChannelSender};
 use crate::transport::server::Sessions;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
@@ -57,7 +57,7 @@ const LEVEL_MAX: Duration = Duration::from_secs(1);
 
 /// The maximum number of output chunks that are queued on their way from a node to a client. It is
 /// so high that the memory limit on these chunks is normally reached first.
-const RELAYED_PIECES_MAX: usize = (64 << 20) / PIECE_BYTES;
+const RELAYED_CHUNKS_MAX: usize = (64 << 20) / CHUNK_OVERHEAD_BYTES;
 
 /// Handles the clients of the local socket.
 #[derive(Clone)]
@@ -201,15 +201,15 @@ impl Verbs {
             }
             let (response, _reserved) = budget.ask(&self.cluster, &mut asked, terms).await?;
             let answer = Answer::of(asked.request, response, raw);
-            let pieces = budget::render(&answer, format.unwrap_or_default(), unread);
-            Ok::<_, Failure>((pieces, answer.exit()))
+            let chunks = budget::render(&answer, format.unwrap_or_default(), unread);
+            Ok::<_, Failure>((chunks, answer.exit()))
         };
-        let (pieces, exit) = tokio::select! {
+        let (chunks, exit) = tokio::select! {
             biased;
             () = output.gone() => return Ok(Some(Code::Interrupted.exit())),
             answer = answering => answer?,
         };
-        Ok(send_all(output, pieces).await.ok().map(|()| exit))
+        Ok(send_all(output, chunks).await.ok().map(|()| exit))
     }
 
     /// Returns a paginated listing if the command is a `list` that can be paginated. Pagination
@@ -333,7 +333,7 @@ async fn relay(
     memory: &Arc<Account>,
 ) -> Option<u8> {
     let (backlog, (queue, mut queued)) =
-        (memory.part(usize::MAX, SMALL_BYTES), mpsc::channel(RELAYED_PIECES_MAX));
+        (memory.part(usize::MAX, SMALL_BYTES), mpsc::channel(RELAYED_CHUNKS_MAX));
     let receiving = async {
         loop {
             let held = |bytes: Bytes| backlog.has_room().then(|| backlog.hold(bytes.into()));
@@ -376,8 +376,8 @@ async fn relay(
 }
 
 async fn feed(mut stdin: Stdin, sender: &ChannelSender) -> Result<(), ChannelGone> {
-    while let Some(piece) = stdin.next().await {
-        sender.send(piece).await?;
+    while let Some(chunk) = stdin.next().await {
+        sender.send(chunk).await?;
     }
     sender.eof().await
 }

@@ -37,10 +37,10 @@ const STALL_CHECK_EVERY: Duration = Duration::from_millis(250);
 pub(crate) const INTAKE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Responses are written in chunks of this size, so that a client's read progress can be tracked.
-const OUTPUT_PIECE_BYTES: usize = 64 << 10;
+const OUTPUT_CHUNK_BYTES: usize = 64 << 10;
 
 /// The overhead charged for each response chunk, in addition to its contents.
-pub(crate) const PIECE_BYTES: usize = 256;
+pub(crate) const CHUNK_OVERHEAD_BYTES: usize = 256;
 
 /// Tracks the memory used by one kind of work or by one client.
 #[derive(Debug, Default)]
@@ -207,15 +207,18 @@ impl Account {
 
     /// Splits a response into chunks without copying it. The whole response stays charged until the
     /// last chunk is written and dropped.
-    pub(crate) fn hold_in_pieces(self: &Arc<Account>, answer: &Bytes) -> Vec<Bytes> {
-        let whole = Arc::new(self.charge(PIECE_BYTES + answer.len()));
-        let slice = |piece| Slice { bytes: answer.slice_ref(piece), whole: Arc::clone(&whole) };
-        answer.chunks(OUTPUT_PIECE_BYTES).map(slice).map(Bytes::from_owner).collect()
+    pub(crate) fn hold_in_chunks(self: &Arc<Account>, answer: &Bytes) -> Vec<Bytes> {
+        let whole = Arc::new(self.charge(CHUNK_OVERHEAD_BYTES + answer.len()));
+        let slice = |chunk| Slice { bytes: answer.slice_ref(chunk), whole: Arc::clone(&whole) };
+        answer.chunks(OUTPUT_CHUNK_BYTES).map(slice).map(Bytes::from_owner).collect()
     }
 
     /// Wraps `bytes` so that the buffer stays charged until it is written and dropped.
     pub(crate) fn hold(self: &Arc<Account>, bytes: Vec<u8>) -> Bytes {
-        Bytes::from_owner(Charged { _charge: self.charge(PIECE_BYTES + bytes.capacity()), bytes })
+        Bytes::from_owner(Charged {
+            _charge: self.charge(CHUNK_OVERHEAD_BYTES + bytes.capacity()),
+            bytes,
+        })
     }
 }
 
@@ -252,7 +255,7 @@ impl Charge {
         let (mut next, mut wait) = (pin!(next), STALL_MAX);
         loop {
             match timeout(wait, &mut next).await {
-                Ok(piece) => return Some(piece),
+                Ok(chunk) => return Some(chunk),
                 Err(_) if self.account.is_waited_for() => return None,
                 Err(_) => wait = STALL_CHECK_EVERY,
             }
@@ -295,14 +298,14 @@ impl Intake<'_> {
     }
 
     /// Appends a chunk to the body. Fails with `busy` if no memory becomes free in time.
-    pub(crate) async fn push(&mut self, piece: &[u8]) -> Result<(), Failure> {
+    pub(crate) async fn push(&mut self, chunk: &[u8]) -> Result<(), Failure> {
         if let (Some(account), None) = (self.account, &self.reserved)
-            && self.bytes.len() + piece.len() > SMALL_BYTES
+            && self.bytes.len() + chunk.len() > SMALL_BYTES
         {
             self.reserved = Some(account.reserve(self.bytes_max, INTAKE_WAIT_MAX).await?);
             self.bytes.reserve_exact(self.bytes_max.saturating_sub(self.bytes.len()));
         }
-        self.bytes.extend_from_slice(piece);
+        self.bytes.extend_from_slice(chunk);
         Ok(())
     }
 
@@ -329,10 +332,10 @@ impl Outflow<'_> {
     }
 
     pub(crate) fn push(&mut self, mut bytes: &[u8]) {
-        while let Some((first, rest)) = bytes.split_at_checked(OUTPUT_PIECE_BYTES - self.open.len())
+        while let Some((first, rest)) = bytes.split_at_checked(OUTPUT_CHUNK_BYTES - self.open.len())
         {
             self.open.extend_from_slice(first);
-            let full = std::mem::replace(&mut self.open, Vec::with_capacity(OUTPUT_PIECE_BYTES));
+            let full = std::mem::replace(&mut self.open, Vec::with_capacity(OUTPUT_CHUNK_BYTES));
             self.full.push(self.account.hold(full));
             bytes = rest;
         }
@@ -400,28 +403,28 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_freed_piece_by_piece() {
+    fn a_response_is_freed_chunk_by_chunk() {
         let account = Account::new(100);
-        let answer: Vec<u8> = (0..=250).cycle().take(3 * OUTPUT_PIECE_BYTES).collect();
+        let answer: Vec<u8> = (0..=250).cycle().take(3 * OUTPUT_CHUNK_BYTES).collect();
         let mut out = Outflow::new(&account);
         answer.chunks(70_001).for_each(|part| out.push(part));
-        let mut pieces = out.finish();
-        assert_eq!((pieces.len(), pieces.concat()), (3, answer));
+        let mut chunks = out.finish();
+        assert_eq!((chunks.len(), chunks.concat()), (3, answer));
         let before = account.used();
-        pieces.pop();
-        assert!(account.used() + OUTPUT_PIECE_BYTES <= before);
-        drop(pieces);
+        chunks.pop();
+        assert!(account.used() + OUTPUT_CHUNK_BYTES <= before);
+        drop(chunks);
         assert_eq!(account.used(), 0);
     }
 
     #[test]
     fn an_answer_in_one_block_shows_progress_and_counts_to_its_end() {
-        let (account, answer) = (Account::new(100), vec![7; OUTPUT_PIECE_BYTES + 1].into());
-        let mut pieces = account.hold_in_pieces(&answer);
-        assert_eq!(pieces.concat(), answer);
-        pieces.remove(0);
-        assert!(account.used() > answer.len() && account.released() == OUTPUT_PIECE_BYTES);
-        drop(pieces);
+        let (account, answer) = (Account::new(100), vec![7; OUTPUT_CHUNK_BYTES + 1].into());
+        let mut chunks = account.hold_in_chunks(&answer);
+        assert_eq!(chunks.concat(), answer);
+        chunks.remove(0);
+        assert!(account.used() > answer.len() && account.released() == OUTPUT_CHUNK_BYTES);
+        drop(chunks);
         assert_eq!(account.used(), 0);
     }
 }

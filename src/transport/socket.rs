@@ -400,8 +400,8 @@ mod tests {
         let echo = tokio::spawn(async move {
             tokio::io::copy(&mut far_read, &mut far_write).await.unwrap();
         });
-        for piece in sent.chunks(333) {
-            write.write_all(piece).await.unwrap();
+        for chunk in sent.chunks(333) {
+            write.write_all(chunk).await.unwrap();
         }
         let mut got = vec![0; expected.len()];
         read.read_exact(&mut got).await.unwrap();

@@ -426,8 +426,8 @@ mod tests {
         put_frame(&mut out, FrameKind::Message, &body);
         let mut decoder = FrameDecoder::new();
         let mut frames = Vec::new();
-        for piece in out.chunks(32 << 10) {
-            frames.extend(decode_all(&mut decoder, piece).unwrap());
+        for chunk in out.chunks(32 << 10) {
+            frames.extend(decode_all(&mut decoder, chunk).unwrap());
         }
         assert_eq!(frames.len(), 1);
         assert!(frames[0].body == body);
@@ -478,8 +478,8 @@ mod tests {
                 if rest.is_empty() {
                     break;
                 }
-                let (piece, tail) = rest.split_at((*cut).min(rest.len()));
-                frames.extend(decode_all(&mut decoder, piece).unwrap());
+                let (chunk, tail) = rest.split_at((*cut).min(rest.len()));
+                frames.extend(decode_all(&mut decoder, chunk).unwrap());
                 rest = tail;
             }
             let got: Vec<Vec<u8>> = frames.iter().map(|f| f.body.to_vec()).collect();
@@ -487,16 +487,16 @@ mod tests {
         }
 
         #[test]
-        fn no_input_panics(pieces in prop::collection::vec(
+        fn no_input_panics(chunks in prop::collection::vec(
             prop::collection::vec(any::<u8>(), 0..300), 0..10,
         )) {
             let mut decoder = FrameDecoder::new();
-            for piece in &pieces {
-                let mut input = &piece[..];
+            for chunk in &chunks {
+                let mut input = &chunk[..];
                 while let Ok(Some(frame)) = decoder.next(&mut input) {
                     decode_hello(&frame.body).ok();
                 }
-                decode_hello(piece).ok();
+                decode_hello(chunk).ok();
             }
         }
     }

@@ -50,13 +50,13 @@ impl<B: Backend> Input<B> {
 
     /// Consumes a chunk of input completely or not at all, and returns the number of bytes
     /// consumed.
-    fn take(&mut self, piece: &[u8]) -> usize {
+    fn take(&mut self, chunk: &[u8]) -> usize {
         if self.lines.has_line() || self.is_parsing || self.lacks_memory() {
             return 0;
         }
-        self.lines.push(piece);
+        self.lines.push(chunk);
         self.begin_lines();
-        piece.len()
+        chunk.len()
     }
 
     fn begin_lines(&mut self) {
@@ -112,7 +112,7 @@ pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Inf
     };
     let input = Arc::new(Mutex::new(input));
     let taker = Arc::clone(&input);
-    stdin.divert(move |piece| lock(&taker).take(piece));
+    stdin.divert(move |chunk| lock(&taker).take(chunk));
     loop {
         lock(&input).begin_lines();
         // If the client has disconnected, do not treat that as a normal end of input. Doing so

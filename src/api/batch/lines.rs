@@ -51,9 +51,9 @@ impl Lines {
         self.searched < self.buffer.len()
     }
 
-    pub(super) fn push(&mut self, piece: &[u8]) {
+    pub(super) fn push(&mut self, chunk: &[u8]) {
         self.drop_given();
-        self.decoder.push(piece, &mut self.buffer);
+        self.decoder.push(chunk, &mut self.buffer);
         self.search();
     }
 
@@ -108,10 +108,10 @@ mod tests {
         let (most, cut) = (LINE_BYTES_MAX, (HEAD_BYTES, true));
         let lengths = [3, 0, most, most + 1, 5, most + 99_999];
         let input = lengths.map(|length| vec![b'x'; length]).join(&b'\n');
-        for piece_bytes in [1000, most, input.len()] {
+        for chunk_bytes in [1000, most, input.len()] {
             let (mut lines, mut got) = (Lines::new(false), Vec::new());
-            for piece in input.chunks(piece_bytes) {
-                lines.push(piece);
+            for chunk in input.chunks(chunk_bytes) {
+                lines.push(chunk);
                 got.extend(std::iter::from_fn(|| lines.next()));
                 assert!(lines.waiting_bytes() <= most);
             }

@@ -24,7 +24,7 @@ const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 /// the `Response` type holds only a single buffer.
 #[derive(Clone)]
 pub(super) enum Later {
-    Pieces(Vec<Bytes>),
+    Chunks(Vec<Bytes>),
     Stream(Arc<Mutex<Option<mpsc::Receiver<Vec<Bytes>>>>>),
 }
 
@@ -57,11 +57,11 @@ pub(super) async fn read(
         };
         let broke = |error| (StatusCode::BAD_REQUEST, format!("the body broke off: {error}"));
         let Some(frame) = frame.transpose().map_err(broke)? else { break };
-        let Some(piece) = frame.data_ref() else { continue };
+        let Some(chunk) = frame.data_ref() else { continue };
         // `push` may have to wait for free memory. The client is not at fault for that delay, so
         // the connection is not idle meanwhile, and the delay is added to the deadline.
         let (_has_permit, since) = (permit.set_used(), Instant::now());
-        let pushed = intake.push(piece).await;
+        let pushed = intake.push(chunk).await;
         pushed.map_err(|busy| (StatusCode::SERVICE_UNAVAILABLE, busy.message))?;
         deadline += since.elapsed();
         if intake.is_too_large() {
@@ -88,9 +88,9 @@ pub(super) struct Outgoing {
 impl Outgoing {
     /// Creates a body of known length. The connection does not count as idle while the client keeps
     /// reading chunks.
-    pub(super) fn whole(pieces: Vec<Bytes>, permit: &Arc<HttpPermit>, grace: Duration) -> Outgoing {
-        let mut ready = VecDeque::from(pieces);
-        ready.retain(|piece| !piece.is_empty());
+    pub(super) fn whole(chunks: Vec<Bytes>, permit: &Arc<HttpPermit>, grace: Duration) -> Outgoing {
+        let mut ready = VecDeque::from(chunks);
+        ready.retain(|chunk| !chunk.is_empty());
         permit.set_idle_after(grace);
         let permit = (ready.len() > 1).then(|| (Arc::clone(permit), grace));
         Outgoing { ready, stream: None, permit }
@@ -113,15 +113,15 @@ impl Body for Outgoing {
             && let Some(stream) = &mut self.stream
         {
             match ready!(stream.poll_recv(context)) {
-                Some(pieces) => self.ready = pieces.into(),
+                Some(chunks) => self.ready = chunks.into(),
                 None => self.stream = None,
             }
         }
-        let piece = self.ready.pop_front();
+        let chunk = self.ready.pop_front();
         if let Some((permit, grace)) = &self.permit {
             permit.set_idle_after(if self.ready.is_empty() { *grace } else { STALL_MAX });
         }
-        Poll::Ready(piece.map(|piece| Ok(Frame::data(piece))))
+        Poll::Ready(chunk.map(|chunk| Ok(Frame::data(chunk))))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -131,7 +131,7 @@ impl Body for Outgoing {
     fn size_hint(&self) -> SizeHint {
         match self.stream {
             Some(_) => SizeHint::default(),
-            None => SizeHint::with_exact(self.ready.iter().map(|piece| piece.len() as u64).sum()),
+            None => SizeHint::with_exact(self.ready.iter().map(|chunk| chunk.len() as u64).sum()),
         }
     }
 }

@@ -128,7 +128,7 @@ async fn answer(
         response = with_header(response, CONNECTION, "close");
     }
     let (mut head, whole) = response.into_parts();
-    let pieces = match head.extensions.remove::<Later>() {
+    let chunks = match head.extensions.remove::<Later>() {
         Some(Later::Stream(messages)) => {
             let messages = messages.lock().ok().and_then(|mut messages| messages.take());
             let is_events = head.headers.get(CONTENT_TYPE).is_some_and(|it| it == EVENT_STREAM);
@@ -136,11 +136,11 @@ async fn answer(
             let body = messages.map(|messages| forward(served, messages, busy));
             return Ok(hyper::Response::from_parts(head, body.unwrap_or_default()));
         }
-        Some(Later::Pieces(pieces)) => pieces,
+        Some(Later::Chunks(chunks)) => chunks,
         None => vec![whole],
     };
     served.peer.waits(None);
-    let body = Outgoing::whole(pieces, &served.permit, served.grace.between);
+    let body = Outgoing::whole(chunks, &served.permit, served.grace.between);
     Ok(hyper::Response::from_parts(head, body))
 }
 

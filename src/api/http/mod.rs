@@ -220,12 +220,12 @@ pub(crate) fn stream(media_type: &'static str, messages: mpsc::Receiver<Vec<Byte
 }
 
 /// Builds a response of known length that is written one chunk at a time.
-pub(crate) fn in_pieces(media_type: &'static str, mut pieces: Vec<Bytes>) -> Response {
-    if pieces.len() <= 1 {
-        return with_type(StatusCode::OK, media_type, pieces.pop().unwrap_or_default());
+pub(crate) fn in_chunks(media_type: &'static str, mut chunks: Vec<Bytes>) -> Response {
+    if chunks.len() <= 1 {
+        return with_type(StatusCode::OK, media_type, chunks.pop().unwrap_or_default());
     }
     let mut response = with_type(StatusCode::OK, media_type, Bytes::new());
-    response.extensions_mut().insert(Later::Pieces(pieces));
+    response.extensions_mut().insert(Later::Chunks(chunks));
     response
 }
 

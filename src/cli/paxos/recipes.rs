@@ -2,7 +2,7 @@
 //! import. They run in the local process on top of the client library, so they can fail over to
 //! another node.
 
-use super::relay::stdin_pieces;
+use super::relay::stdin_chunks;
 use super::signals::Signals;
 use crate::cli::backups::read::each_page;
 use crate::cli::output::{self, Written};
@@ -91,7 +91,7 @@ impl Console for Terminal {
     }
 
     async fn read(&self) -> Option<Bytes> {
-        self.stdin.lock().await.get_or_insert_with(stdin_pieces).recv().await
+        self.stdin.lock().await.get_or_insert_with(stdin_chunks).recv().await
     }
 
     async fn save(&self, to: &Path, text: Vec<u8>) -> Result<(), Failure> {

@@ -52,7 +52,7 @@ const VALUE_IN_WORDS_BYTES_MAX: usize = 8 << 10;
 const STDIN_BYTES: usize = 32 << 10;
 
 /// The maximum number of chunks queued for sending.
-const STDIN_PIECES: usize = 4;
+const STDIN_CHUNKS: usize = 4;
 
 /// The standard input of the remote command.
 enum Input {
@@ -94,7 +94,7 @@ pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
 async fn ask(endpoints: &[NodeEndpoint], mut request: ParsedCommand) -> Result<u8, Failure> {
     let value = take_value(&mut request.verb);
     let is_batch = request.verb.is_batch();
-    let mut input = is_batch.then(|| Input::Stream(stdin_pieces()));
+    let mut input = is_batch.then(|| Input::Stream(stdin_chunks()));
     let timeout = request.timeout;
     let is_endless = is_batch || request.verb.is_endless();
     let mut search = Search::new(endpoints, &request);
@@ -460,9 +460,9 @@ async fn feed(mut input: StreamInput, given: Input, interrupted: &Notify) {
         match given {
             Input::Nothing => {}
             Input::Value(value) => input.send(value).await?,
-            Input::Stream(mut pieces) => {
-                while let Some(piece) = pieces.recv().await {
-                    input.send(piece).await?;
+            Input::Stream(mut chunks) => {
+                while let Some(chunk) = chunks.recv().await {
+                    input.send(chunk).await?;
                 }
             }
         }
@@ -483,8 +483,8 @@ async fn feed(mut input: StreamInput, given: Input, interrupted: &Notify) {
 
 /// Reads standard input in chunks on a detached thread. A blocking read cannot be cancelled, and
 /// must not prevent the process from exiting.
-pub(crate) fn stdin_pieces() -> mpsc::Receiver<Bytes> {
-    let (pieces, receiver) = mpsc::channel(STDIN_PIECES);
+pub(crate) fn stdin_chunks() -> mpsc::Receiver<Bytes> {
+    let (chunks, receiver) = mpsc::channel(STDIN_CHUNKS);
     std::thread::spawn(move || {
         let mut stdin = std::io::stdin().lock();
         let mut buffer = vec![0; STDIN_BYTES];
@@ -499,8 +499,8 @@ pub(crate) fn stdin_pieces() -> mpsc::Receiver<Bytes> {
                     0
                 }
             };
-            let piece = Bytes::copy_from_slice(&buffer[..read]);
-            if read == 0 || pieces.blocking_send(piece).is_err() {
+            let chunk = Bytes::copy_from_slice(&buffer[..read]);
+            if read == 0 || chunks.blocking_send(chunk).is_err() {
                 return;
             }
         }

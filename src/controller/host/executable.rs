@@ -14,7 +14,7 @@ use std::sync::{LazyLock, Mutex};
 use std::time::{Duration, SystemTime};
 
 /// The chunk size for reading and copying executables.
-pub(crate) const PIECE_BYTES: usize = 1 << 20;
+pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 
 /// The checksum of an executable, and its version if it is a `paxos` binary.
 type Checked = (Digest, Option<String>);

@@ -13,7 +13,7 @@
 //! production, a dedicated thread runs the steps. The simulator calls [`Reader::step`] directly.
 
 use super::entries::Entries;
-use super::reader_pace::{ReaderPace, SMALL_PIECE_BYTES, SMALL_PIECE_EVERY};
+use super::reader_pace::{ReaderPace, SMALL_CHUNK_BYTES, SMALL_CHUNK_INTERVAL};
 use super::thread::AbortOnPanic;
 use crate::disk::scrub::{LogScrub, STEP_PAUSE};
 use crate::disk::{LogEvent, ReadBack, command_bytes};
@@ -30,7 +30,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// The total size of the commands in one chunk. It is well below the size limit of a network frame.
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// The capacity of the request queue, which holds at most one request per peer. This is ample,
 /// because only a few nodes lag at a time, and a healthy disk serves about a hundred requests per
@@ -128,21 +128,21 @@ impl Reader {
     /// Reads the next chunk, which usually blocks on the disk. A request for unreadable entries
     /// gets no response: the log reports the damage, and the peer retries at another node.
     pub fn step(&mut self) -> Option<ReadBack> {
-        self.read(PIECE_BYTES)
+        self.read(CHUNK_BYTES)
     }
 
-    fn read(&mut self, piece_bytes: usize) -> Option<ReadBack> {
-        let whole = |read: LogRead| (read, read.pieces as usize * PIECE_BYTES);
+    fn read(&mut self, chunk_bytes: usize) -> Option<ReadBack> {
+        let whole = |read: LogRead| (read, read.pieces as usize * CHUNK_BYTES);
         let (read, allowed) = self.left.take().or_else(|| self.requests.take().map(whole))?;
         let LogRead { to, first, chosen, .. } = read;
         // Throttling can change the chunk size in the middle of a response, so the remaining budget
         // may be less than a whole chunk.
-        let piece_bytes = piece_bytes.min(allowed);
-        let entries = self.entries.read(first, chosen, piece_bytes).ok()?;
+        let chunk_bytes = chunk_bytes.min(allowed);
+        let entries = self.entries.read(first, chosen, chunk_bytes).ok()?;
         let next = Slot(first.0 + entries.len() as u64);
         // Subtract the requested chunk size from the budget. If a large value made the chunk larger
-        // than requested, subtract its actual size instead, but at most `PIECE_BYTES`.
-        let allowed = allowed.saturating_sub(piece_bytes.max(bytes_of(&entries).min(PIECE_BYTES)));
+        // than requested, subtract its actual size instead, but at most `CHUNK_BYTES`.
+        let allowed = allowed.saturating_sub(chunk_bytes.max(bytes_of(&entries).min(CHUNK_BYTES)));
         let more = allowed > 0 && next <= chosen;
         if more {
             self.left = Some((LogRead { first: next, ..read }, allowed));
@@ -171,12 +171,12 @@ impl Reader {
                 let begun = clock.elapsed();
                 let is_slow =
                     pace.is_slow(self.entries.written_bytes(), begun) && self.may_be_slow();
-                let read = self.read(if is_slow { SMALL_PIECE_BYTES } else { PIECE_BYTES });
+                let read = self.read(if is_slow { SMALL_CHUNK_BYTES } else { CHUNK_BYTES });
                 let Some(read) = read else { continue };
-                let pieces = bytes_of(&read.entries) as f64 / SMALL_PIECE_BYTES as f64;
+                let chunks = bytes_of(&read.entries) as f64 / SMALL_CHUNK_BYTES as f64;
                 on_event(LogEvent::ReadBack(read));
                 if is_slow {
-                    let next = begun + SMALL_PIECE_EVERY.mul_f64(pieces);
+                    let next = begun + SMALL_CHUNK_INTERVAL.mul_f64(chunks);
                     self.requests.rest(next.saturating_sub(clock.elapsed()));
                 }
             }

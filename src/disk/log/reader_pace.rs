@@ -8,10 +8,10 @@ use std::time::Duration;
 
 /// The total size of the log commands in one chunk while reads are throttled. The peer can apply a
 /// chunk of this size in less than a millisecond.
-pub(super) const SMALL_PIECE_BYTES: usize = 128 << 10;
+pub(super) const SMALL_CHUNK_BYTES: usize = 128 << 10;
 
 /// The interval between throttled chunks, which results in about 16 MiB/s.
-pub(super) const SMALL_PIECE_EVERY: Duration = Duration::from_millis(8);
+pub(super) const SMALL_CHUNK_INTERVAL: Duration = Duration::from_millis(8);
 
 /// Reads are throttled only while the log's growth rate, in bytes per second, is within this range.
 ///

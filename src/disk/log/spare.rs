@@ -99,13 +99,13 @@ impl Spare {
         if is_sparse && file.length()? == bytes {
             return Ok(Spare { file, path: path.to_owned(), seed, bytes, is_sparse });
         }
-        let mut piece = vec![0; FILL_BYTES.min(usize::try_from(bytes).unwrap_or(FILL_BYTES))];
+        let mut chunk = vec![0; FILL_BYTES.min(usize::try_from(bytes).unwrap_or(FILL_BYTES))];
         let mut offset = 0;
         while offset < bytes {
             let left = usize::try_from(bytes - offset).unwrap_or(usize::MAX);
-            piece.truncate(left);
-            fill_with_pattern(seed, offset, &mut piece);
-            for part in piece.chunks(WRITE_BYTES) {
+            chunk.truncate(left);
+            fill_with_pattern(seed, offset, &mut chunk);
+            for part in chunk.chunks(WRITE_BYTES) {
                 file.write(part, offset)?;
                 offset += part.len() as u64;
             }

@@ -14,7 +14,7 @@ const WANTED_MAX: usize = 64;
 
 /// The limit on received chunks that are queued for writing. This is 16 MiB, several times the
 /// amount that a peer sends before it waits for a response.
-const PIECES_MAX: usize = 16;
+const CHUNKS_MAX: usize = 16;
 
 /// How often the idle thread wakes up. It then deletes old snapshots that peers have finished
 /// reading, and checks whether the newest snapshot is due for verification.
@@ -31,7 +31,7 @@ struct SnapshotQueueState {
     /// Whether the startup code may have replaced or removed snapshot files.
     are_files_changed: bool,
     wanted: VecDeque<PieceWanted>,
-    pieces: VecDeque<SnapshotPiece>,
+    chunks: VecDeque<SnapshotPiece>,
     /// The slot of the oldest snapshot that must be kept. The log has been truncated, and the node
     /// needs this snapshot in place of the removed entries.
     needed: Slot,
@@ -56,7 +56,7 @@ impl SnapshotQueueState {
     /// Returns whether a transfer has work: a peer has requested a chunk, or a received chunk is
     /// waiting to be written.
     fn has_peers(&self) -> bool {
-        !self.wanted.is_empty() || !self.pieces.is_empty()
+        !self.wanted.is_empty() || !self.chunks.is_empty()
     }
 }
 
@@ -115,10 +115,10 @@ impl Requests {
         }
     }
 
-    pub(super) fn receive(&self, piece: SnapshotPiece) {
+    pub(super) fn receive(&self, chunk: SnapshotPiece) {
         let mut state = self.state();
-        if state.pieces.len() < PIECES_MAX {
-            state.pieces.push_back(piece);
+        if state.chunks.len() < CHUNKS_MAX {
+            state.chunks.push_back(chunk);
             self.wake.notify_one();
         }
     }
@@ -163,7 +163,7 @@ impl Requests {
     /// request for a chunk, and a chunk received from a peer.
     pub(crate) fn waiting(&self) -> [bool; 3] {
         let state = self.state();
-        [state.snapshot.is_some(), !state.wanted.is_empty(), !state.pieces.is_empty()]
+        [state.snapshot.is_some(), !state.wanted.is_empty(), !state.chunks.is_empty()]
     }
 
     pub(super) fn next_snapshot(&self) -> Option<Snapshot> {
@@ -174,8 +174,8 @@ impl Requests {
         self.state().wanted.pop_front()
     }
 
-    pub(super) fn next_piece(&self) -> Option<SnapshotPiece> {
-        self.state().pieces.pop_front()
+    pub(super) fn next_chunk(&self) -> Option<SnapshotPiece> {
+        self.state().chunks.pop_front()
     }
 
     /// Returns the slot of the snapshot that the log depends on, or 0 if there is none. Also clears

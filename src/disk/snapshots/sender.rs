@@ -137,7 +137,7 @@ impl SnapshotSender {
         }
         let is_wanted =
             |held: &&mut ServedSnapshot| held.is_served() && slot.is_none_or(|s| held.slot == s);
-        let piece = self.held.iter_mut().rfind(is_wanted).and_then(|held| {
+        let chunk = self.held.iter_mut().rfind(is_wanted).and_then(|held| {
             held.asked = Some(now);
             let read = held.read(&self.folder, offset, bytes_max);
             let is_anew = slot.is_none() && !held.readers.insert(to);
@@ -149,7 +149,7 @@ impl SnapshotSender {
             }
             Some((held.slot, held.bytes, read.ok()?))
         });
-        let (slot, file_bytes, bytes) = piece.unwrap_or_else(|| {
+        let (slot, file_bytes, bytes) = chunk.unwrap_or_else(|| {
             let newest = self.held.iter().rfind(|held| held.is_served());
             let (slot, bytes) = newest.map_or((Slot(0), 0), |held| (held.slot, held.bytes));
             (slot, bytes, Bytes::new())
@@ -214,9 +214,9 @@ impl ServedSnapshot {
             None => self.file.insert(folder.open(self.slot)?.0),
         };
         let left = usize::try_from(self.bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let mut piece = vec![0; left.min(bytes_max)];
-        file.read(&mut piece, offset).map_err(failed("read", &folder.path(self.slot)))?;
-        Ok(Bytes::from(piece))
+        let mut chunk = vec![0; left.min(bytes_max)];
+        file.read(&mut chunk, offset).map_err(failed("read", &folder.path(self.slot)))?;
+        Ok(Bytes::from(chunk))
     }
 
     /// Verifies the next chunk. After the last chunk, the state returns to `Sound`.

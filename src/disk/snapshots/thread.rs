@@ -136,8 +136,8 @@ impl Snapshots for DiskSnapshots {
         self.requests.read(wanted);
     }
 
-    fn receive(&mut self, piece: SnapshotPiece) {
-        self.requests.receive(piece);
+    fn receive(&mut self, chunk: SnapshotPiece) {
+        self.requests.receive(chunk);
     }
 
     fn keep_from(&mut self, slot: Slot) {

@@ -323,7 +323,7 @@ impl SnapshotWorker {
                 (self.writing, self.failed) = (None, None);
                 (self.receiving, self.received) = (None, None);
                 drop(self.requests.next_snapshot());
-                while self.requests.next_piece().is_some() {}
+                while self.requests.next_chunk().is_some() {}
                 self.folder.remove_unfinished(RECEIVED);
                 if was_damaged && let Err(error) = self.drop_rows() {
                     // A snapshot of the damaged store remains on disk, and a restart may load it.
@@ -418,9 +418,9 @@ impl SnapshotWorker {
 
     /// Processes the next chunk received from a peer.
     fn receive(&mut self, now: Duration) -> Option<SnapshotEvent> {
-        let piece = self.requests.next_piece()?;
-        let slot = piece.slot;
-        let taken = self.take_in(piece, now);
+        let chunk = self.requests.next_chunk()?;
+        let slot = chunk.slot;
+        let taken = self.take_in(chunk, now);
         Some(taken.unwrap_or_else(|error| {
             self.receiving = None;
             self.folder.remove_unfinished(RECEIVED);
@@ -430,10 +430,10 @@ impl SnapshotWorker {
 
     fn take_in(
         &mut self,
-        piece: SnapshotPiece,
+        chunk: SnapshotPiece,
         now: Duration,
     ) -> Result<SnapshotEvent, SnapshotError> {
-        let SnapshotPiece { slot, file_bytes, offset, bytes } = piece;
+        let SnapshotPiece { slot, file_bytes, offset, bytes } = chunk;
         if self.received == Some(slot) {
             return Ok(SnapshotEvent::Received { slot, next: file_bytes });
         }

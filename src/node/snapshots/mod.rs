@@ -304,8 +304,8 @@ impl NodeSnapshots {
                     warn!(from = %node.name(from), "a piece of a snapshot was damaged on its way");
                     return;
                 }
-                let piece = SnapshotPiece { slot, file_bytes, offset, bytes };
-                self.on_piece(from, piece, node, network);
+                let chunk = SnapshotPiece { slot, file_bytes, offset, bytes };
+                self.on_chunk(from, chunk, node, network);
             }
             SnapshotMessage::Held { slot, digest } => {
                 let claim = StoreClaim::of(slot, digest);
@@ -316,24 +316,24 @@ impl NodeSnapshots {
         }
     }
 
-    fn on_piece(
+    fn on_chunk(
         &mut self,
         from: NodeId,
-        piece: SnapshotPiece,
+        chunk: SnapshotPiece,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
-        let pieces = self.transfer.on_piece(from, piece, node, network);
-        let first = pieces.first().filter(|piece| piece.offset == 0);
-        if let Some(head) = first.and_then(|piece| head_in(&piece.bytes)) {
+        let chunks = self.transfer.on_chunk(from, chunk, node, network);
+        let first = chunks.first().filter(|chunk| chunk.offset == 0);
+        if let Some(head) = first.and_then(|chunk| head_in(&chunk.bytes)) {
             self.comparison.saw_version(head.cluster_version);
         }
         if let Some((slot, source)) = self.transfer.take_source() {
             self.comparison.copies(slot, source, &mut *self.disk);
         }
-        for piece in pieces {
-            self.numbers.received_bytes.inc_by(piece.bytes.len() as u64);
-            self.disk.receive(piece);
+        for chunk in chunks {
+            self.numbers.received_bytes.inc_by(chunk.bytes.len() as u64);
+            self.disk.receive(chunk);
         }
     }
 
@@ -383,8 +383,8 @@ impl NodeSnapshots {
                     self.numbers.sent_bytes.inc_by(bytes.len() as u64);
                 }
                 let checksum = crc32c::crc32c(&bytes);
-                let piece = SnapshotMessage::Piece { slot, file_bytes, offset, checksum, bytes };
-                network.send(&[to], PeerMessage::Snapshot(piece));
+                let chunk = SnapshotMessage::Piece { slot, file_bytes, offset, checksum, bytes };
+                network.send(&[to], PeerMessage::Snapshot(chunk));
             }
             SnapshotEvent::Received { slot, next } => {
                 self.transfer.kept(slot, next, node, network);

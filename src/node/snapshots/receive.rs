@@ -30,7 +30,7 @@ use std::time::Duration;
 
 /// The maximum number of chunks in flight: one being read, one in transit, one being written, and
 /// one spare.
-const PIECES_UNDER_WAY: u64 = 4;
+const CHUNKS_IN_FLIGHT: u64 = 4;
 
 /// A download starts only after no slot has been applied for this long. During this delay, the node
 /// may find another peer whose log still has the missing entries.
@@ -47,15 +47,15 @@ const PATIENCE_MAX: Duration = Duration::from_secs(64);
 const MUTE: Duration = PATIENCE_MAX;
 
 /// The timeout for a chunk is the time that the previous chunk took, multiplied by this factor.
-const PIECES_PER_PATIENCE: u32 = 4;
+const TIMEOUT_FACTOR: u32 = 4;
 
 /// The number of chunks over which a peer's speed is measured.
-const PIECES_MEASURED: u64 = 16;
+const CHUNKS_MEASURED: u64 = 16;
 
 /// A source counts as slow if it takes longer than this per chunk. At full speed, a chunk takes a
 /// tenth of this time. A slow source is replaced if another peer has not been tried yet, or was
 /// more than twice as fast.
-const SLOW_PIECE: Duration = Duration::from_millis(300);
+const SLOW_CHUNK: Duration = Duration::from_millis(300);
 
 /// The timeout for verifying and loading a complete snapshot. It is a hundred times the time needed
 /// for the largest snapshots that fit in memory.
@@ -104,7 +104,7 @@ struct Incoming {
     /// The last slot in the snapshot, or `None` until the first chunk arrives.
     slot: Option<Slot>,
     file_bytes: u64,
-    piece_bytes: u64,
+    chunk_bytes: u64,
     /// The offset up to which the file has been written to disk.
     kept: u64,
     /// The offset up to which chunks have been passed to the disk thread.
@@ -162,28 +162,28 @@ impl Incoming {
 
     /// Requests further chunks, up to the in-flight limit.
     fn ask_on(&mut self, network: &mut Network<impl Peers>) {
-        let end = self.kept.saturating_add(PIECES_UNDER_WAY.saturating_mul(self.piece_bytes));
+        let end = self.kept.saturating_add(CHUNKS_IN_FLIGHT.saturating_mul(self.chunk_bytes));
         while self.slot.is_some() && self.asked < end.min(self.file_bytes) {
             let ask = SnapshotMessage::Ask { slot: self.slot, offset: self.asked };
             network.send(&[self.from], PeerMessage::Snapshot(ask));
-            self.asked = self.asked.saturating_add(self.piece_bytes);
+            self.asked = self.asked.saturating_add(self.chunk_bytes);
         }
     }
 
     /// Takes the snapshot's slot, file size and chunk size from the first chunk.
-    fn begins_with(&mut self, piece: &SnapshotPiece) {
-        self.slot = Some(piece.slot);
-        self.file_bytes = piece.file_bytes;
-        self.piece_bytes = piece.bytes.len() as u64;
-        self.asked = self.piece_bytes;
+    fn begins_with(&mut self, chunk: &SnapshotPiece) {
+        self.slot = Some(chunk.slot);
+        self.file_bytes = chunk.file_bytes;
+        self.chunk_bytes = chunk.bytes.len() as u64;
+        self.asked = self.chunk_bytes;
     }
 
     /// Returns whether the chunk belongs to this snapshot and has not been passed to the disk yet.
-    fn lacks(&self, piece: &SnapshotPiece) -> bool {
-        let end = piece.offset.checked_add(piece.bytes.len() as u64);
-        self.slot == Some(piece.slot)
-            && self.file_bytes == piece.file_bytes
-            && self.arrived <= piece.offset
+    fn lacks(&self, chunk: &SnapshotPiece) -> bool {
+        let end = chunk.offset.checked_add(chunk.bytes.len() as u64);
+        self.slot == Some(chunk.slot)
+            && self.file_bytes == chunk.file_bytes
+            && self.arrived <= chunk.offset
             && end.is_some_and(|end| end <= self.file_bytes)
     }
 
@@ -191,18 +191,18 @@ impl Incoming {
     /// flight have arrived except the first, the first is assumed lost and is requested again.
     fn take_in(
         &mut self,
-        piece: SnapshotPiece,
+        chunk: SnapshotPiece,
         network: &mut Network<impl Peers>,
     ) -> Vec<SnapshotPiece> {
-        if self.lacks(&piece) && (self.early.len() as u64) < PIECES_UNDER_WAY {
-            self.early.insert(piece.offset, piece);
+        if self.lacks(&chunk) && (self.early.len() as u64) < CHUNKS_IN_FLIGHT {
+            self.early.insert(chunk.offset, chunk);
         }
         let mut next = Vec::new();
-        while let Some(piece) = self.early.remove(&self.arrived) {
-            self.arrived += piece.bytes.len() as u64;
-            next.push(piece);
+        while let Some(chunk) = self.early.remove(&self.arrived) {
+            self.arrived += chunk.bytes.len() as u64;
+            next.push(chunk);
         }
-        if next.is_empty() && self.early.len() as u64 + 1 == PIECES_UNDER_WAY {
+        if next.is_empty() && self.early.len() as u64 + 1 == CHUNKS_IN_FLIGHT {
             let ask = SnapshotMessage::Ask { slot: self.slot, offset: self.arrived };
             network.send(&[self.from], PeerMessage::Snapshot(ask));
         }
@@ -316,7 +316,7 @@ impl SnapshotTransfer {
             from,
             slot: None,
             file_bytes: 0,
-            piece_bytes: 0,
+            chunk_bytes: 0,
             kept: 0,
             arrived: 0,
             early: BTreeMap::new(),
@@ -379,35 +379,35 @@ impl SnapshotTransfer {
 
     /// Handles a chunk, and returns the chunks to write to disk, in order. An empty chunk means
     /// that the peer cannot provide the snapshot.
-    pub(super) fn on_piece(
+    pub(super) fn on_chunk(
         &mut self,
         from: NodeId,
-        piece: SnapshotPiece,
+        chunk: SnapshotPiece,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) -> Vec<SnapshotPiece> {
         let is_shunned = self.shuns(from, node);
         let Some(incoming) = self.current.as_mut() else { return Vec::new() };
         let is_asked = incoming.from == from;
-        let is_first = is_asked && incoming.slot.is_none() && piece.offset == 0;
+        let is_first = is_asked && incoming.slot.is_none() && chunk.offset == 0;
         let rows = self.rows.filter(|_| !node.lacks_entries());
         let oldest = rows.unwrap_or(node.applied.slot().next());
-        let is_head = is_first && needs_rows(node) && lacks_rows(&piece.bytes);
-        if piece.bytes.is_empty() || piece.slot < oldest || is_head || is_shunned {
+        let is_head = is_first && needs_rows(node) && lacks_rows(&chunk.bytes);
+        if chunk.bytes.is_empty() || chunk.slot < oldest || is_head || is_shunned {
             if is_asked {
                 self.change_source(Duration::MAX, node, network);
             }
             return Vec::new();
         }
         if is_first {
-            incoming.begins_with(&piece);
+            incoming.begins_with(&chunk);
         }
         incoming.sender = Some(from);
-        let is_last = piece.offset.saturating_add(piece.bytes.len() as u64) == piece.file_bytes;
-        if is_last && incoming.lacks(&piece) && needs_rows(node) {
-            self.source = Some((piece.slot, from));
+        let is_last = chunk.offset.saturating_add(chunk.bytes.len() as u64) == chunk.file_bytes;
+        if is_last && incoming.lacks(&chunk) && needs_rows(node) {
+            self.source = Some((chunk.slot, from));
         }
-        let next = incoming.take_in(piece, network);
+        let next = incoming.take_in(chunk, network);
         incoming.ask_on(network);
         next
     }
@@ -429,7 +429,7 @@ impl SnapshotTransfer {
             incoming.ask_at(incoming.from, now, network);
             return;
         }
-        let patience = now.saturating_sub(incoming.since) * PIECES_PER_PATIENCE;
+        let patience = now.saturating_sub(incoming.since) * TIMEOUT_FACTOR;
         incoming.patience = patience.clamp(PATIENCE_MIN, PATIENCE_MAX);
         (incoming.kept, incoming.since) = (next, now);
         // `next` may be beyond the chunks requested so far, if the disk thread still has part of
@@ -439,16 +439,16 @@ impl SnapshotTransfer {
         incoming.asked = incoming.asked.max(next);
         incoming.ask_on(network);
         let (began, kept) = incoming.measured;
-        let pieces = (next - kept) / incoming.piece_bytes;
-        if pieces < PIECES_MEASURED || incoming.is_complete() {
+        let chunks = (next - kept) / incoming.chunk_bytes;
+        if chunks < CHUNKS_MEASURED || incoming.is_complete() {
             return;
         }
         incoming.measured = (now, next);
         let from = incoming.from;
-        let pace = now.saturating_sub(began) / u32::try_from(pieces).unwrap_or(u32::MAX);
+        let pace = now.saturating_sub(began) / u32::try_from(chunks).unwrap_or(u32::MAX);
         self.paces.insert(from, pace);
         let is_better = |id: &NodeId| *id != from && self.pace(*id) < pace / 2;
-        if pace > SLOW_PIECE && self.sources(node, network).iter().any(is_better) {
+        if pace > SLOW_CHUNK && self.sources(node, network).iter().any(is_better) {
             self.change_source(pace, node, network);
         }
     }

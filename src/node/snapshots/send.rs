@@ -20,15 +20,15 @@ use std::time::Duration;
 pub const SNAPSHOT_BYTES_PER_SECOND: u64 = 32 << 20;
 
 /// The approximate size of a chunk.
-const PIECE_BYTES: u64 = 1 << 20;
+const CHUNK_BYTES: u64 = 1 << 20;
 
-const PIECE_EVERY: Duration =
-    Duration::from_nanos(PIECE_BYTES * 1_000_000_000 / SNAPSHOT_BYTES_PER_SECOND);
+const CHUNK_INTERVAL: Duration =
+    Duration::from_nanos(CHUNK_BYTES * 1_000_000_000 / SNAPSHOT_BYTES_PER_SECOND);
 
 /// The capacity of each queue of chunk requests. Serving a full queue takes two seconds, and the
 /// capacity is enough for several peers. Further requests are dropped, and the peer then tries
 /// another node.
-const PIECES_WAITING_MAX: usize = 64;
+const CHUNKS_WAITING_MAX: usize = 64;
 
 /// How long the log entries after a snapshot are kept for a peer, measured from the last chunk sent
 /// to that peer. This gives the peer time to load the snapshot and to request those entries.
@@ -52,7 +52,7 @@ impl Readers {
     /// Queues a request for a chunk. `takes_part` is true if the peer has a role.
     pub(crate) fn ask(&mut self, wanted: PieceWanted, takes_part: bool) {
         let waiting = if takes_part { &mut self.waiting } else { &mut self.clients_waiting };
-        if waiting.len() < PIECES_WAITING_MAX && !waiting.contains(&wanted) {
+        if waiting.len() < CHUNKS_WAITING_MAX && !waiting.contains(&wanted) {
             waiting.push_back(wanted);
         }
     }
@@ -70,7 +70,7 @@ impl Readers {
             && let Some(wanted) = self.next_wanted()
         {
             disk.read_for_peer(wanted);
-            self.next += PIECE_EVERY;
+            self.next += CHUNK_INTERVAL;
         }
     }
 
@@ -88,7 +88,7 @@ impl Readers {
     /// Returns the number of queued requests, and its limit.
     pub(crate) fn depth(&self) -> Depth {
         let waiting = self.waiting.len() + self.clients_waiting.len();
-        Depth::new("pieces of snapshots to be sent", waiting, 2 * PIECES_WAITING_MAX)
+        Depth::new("pieces of snapshots to be sent", waiting, 2 * CHUNKS_WAITING_MAX)
     }
 }
 
@@ -124,10 +124,10 @@ mod tests {
             readers.serve(&mut disk, now);
             now += TICK;
         }
-        let sent = disk.0 * PIECE_BYTES;
+        let sent = disk.0 * CHUNK_BYTES;
         let most = 10 * SNAPSHOT_BYTES_PER_SECOND;
-        assert!((most * 9 / 10..=most + 2 * PIECE_BYTES).contains(&sent), "{sent} bytes in 10 s");
-        assert!(readers.depth().length <= PIECES_WAITING_MAX);
+        assert!((most * 9 / 10..=most + 2 * CHUNK_BYTES).contains(&sent), "{sent} bytes in 10 s");
+        assert!(readers.depth().length <= CHUNKS_WAITING_MAX);
     }
 
     #[test]

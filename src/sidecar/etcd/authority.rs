@@ -200,8 +200,8 @@ mod tests {
 
     fn passed(bytes: &[u8], step: usize) -> Vec<u8> {
         let mut filter = AnyAuthority::new(());
-        for piece in bytes.chunks(step) {
-            filter.input.extend_from_slice(piece);
+        for chunk in bytes.chunks(step) {
+            filter.input.extend_from_slice(chunk);
             filter.advance();
         }
         [filter.output, filter.input].concat()

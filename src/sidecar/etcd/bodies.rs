@@ -3,7 +3,7 @@
 //! to an `Account`, which is a byte counter with a limit.
 
 use super::Etcd;
-use super::memory::{Account, CALL_BYTES, Charge, PIECE_BYTES, STREAM_BYTES};
+use super::memory::{Account, CALL_BYTES, CHUNK_OVERHEAD_BYTES, Charge, STREAM_BYTES};
 use crate::etcd::frames::{Format, Message, Raw, Splitter};
 use crate::etcd::status::{DEADLINE_EXCEEDED, INTERNAL, OK, Status};
 use crate::tenants::Resource;
@@ -33,12 +33,12 @@ const SMALL_BYTES_MAX: usize = 64 << 10;
 const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The chunk size for large responses. Chunks allow memory to be freed as the client reads.
-const PIECE_BYTES_MAX: usize = 1 << 20;
+const CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// The maximum number of messages in a stream's response queue. The queue should never fill up.
 /// Each queued message counts towards the stream's memory limit, and that limit blocks the sender
 /// before the queue is half full.
-const QUEUED_MAX: usize = 2 * STREAM_BYTES / PIECE_BYTES;
+const QUEUED_MAX: usize = 2 * STREAM_BYTES / CHUNK_OVERHEAD_BYTES;
 
 /// The memory guaranteed to a lease keep-alive stream, regardless of what other streams use. It is
 /// enough for a few responses.
@@ -135,11 +135,11 @@ impl Input {
     }
 }
 
-fn in_pieces(account: &Arc<Account>, bytes: Vec<u8>) -> VecDeque<Bytes> {
-    if bytes.len() <= 2 * PIECE_BYTES_MAX {
+fn in_chunks(account: &Arc<Account>, bytes: Vec<u8>) -> VecDeque<Bytes> {
+    if bytes.len() <= 2 * CHUNK_BYTES_MAX {
         return [account.hold(bytes)].into();
     }
-    bytes.chunks(PIECE_BYTES_MAX).map(|piece| account.hold(piece.to_vec())).collect()
+    bytes.chunks(CHUNK_BYTES_MAX).map(|chunk| account.hold(chunk.to_vec())).collect()
 }
 
 /// An entry in a stream's response queue: the chunks of one message, or the stream's final status.
@@ -174,7 +174,7 @@ impl Sink {
             Format::Grpc => self.format.encode(message),
             Format::Json => [b"{\"result\":", &self.format.encode(message)[..], b"}\n"].concat(),
         };
-        let sent = self.queue.try_send(Ok(in_pieces(&self.account, bytes)));
+        let sent = self.queue.try_send(Ok(in_chunks(&self.account, bytes)));
         sent.map_err(|_| Status::TOO_MANY_REQUESTS)
     }
 
@@ -226,7 +226,7 @@ impl Answer {
 
     pub(super) fn one(format: Format, account: &Arc<Account>, bytes: Vec<u8>) -> Response<Answer> {
         let end = (format == Format::Grpc).then_some(Status::SUCCESS);
-        let ready = in_pieces(account, bytes);
+        let ready = in_chunks(account, bytes);
         Answer { format, ready, stream: None, end }.respond(StatusCode::OK)
     }
 
@@ -274,12 +274,12 @@ impl Body for Answer {
             && let Some(stream) = &mut self.stream
         {
             match ready!(stream.poll_recv(context)).unwrap_or(Err(Status::STOPPED)) {
-                Ok(pieces) => self.ready = pieces,
+                Ok(chunks) => self.ready = chunks,
                 Err(status) => (self.stream, self.end) = (None, Some(status)),
             }
         }
-        if let Some(piece) = self.ready.pop_front() {
-            return Poll::Ready(Some(Ok(Frame::data(piece))));
+        if let Some(chunk) = self.ready.pop_front() {
+            return Poll::Ready(Some(Ok(Frame::data(chunk))));
         }
         Poll::Ready(self.end.take().and_then(|status| match self.format {
             Format::Grpc => Some(Ok(Frame::trailers(status.to_headers()))),
@@ -296,6 +296,6 @@ impl Body for Answer {
         if self.format == Format::Grpc || self.stream.is_some() {
             return SizeHint::default();
         }
-        SizeHint::with_exact(self.ready.iter().map(|piece| piece.len() as u64).sum())
+        SizeHint::with_exact(self.ready.iter().map(|chunk| chunk.len() as u64).sum())
     }
 }

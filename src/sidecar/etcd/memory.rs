@@ -9,7 +9,7 @@
 //! have read earlier ones. Each user and each connection also has a small reserve, which it can use
 //! even when the sidecar's account is full.
 
-pub(super) use crate::tenants::memory::{Account, Charge, PIECE_BYTES};
+pub(super) use crate::tenants::memory::{Account, CHUNK_OVERHEAD_BYTES, Charge};
 
 /// The limits for the whole sidecar and for one connection. The connection limit is lower, so that
 /// one connection cannot use all the memory.

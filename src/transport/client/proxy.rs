@@ -57,10 +57,10 @@ impl LastWords {
     fn of(mut stderr: ChildStderr) -> LastWords {
         let (kept, words) = watch::channel(Vec::new());
         tokio::spawn(async move {
-            let mut piece = [0; LAST_WORDS_BYTES_MAX];
-            while let Ok(length @ 1..) = stderr.read(&mut piece).await {
+            let mut chunk = [0; LAST_WORDS_BYTES_MAX];
+            while let Ok(length @ 1..) = stderr.read(&mut chunk).await {
                 kept.send_modify(|kept: &mut Vec<u8>| {
-                    kept.extend_from_slice(&piece[..length]);
+                    kept.extend_from_slice(&chunk[..length]);
                     kept.drain(..kept.len().saturating_sub(LAST_WORDS_BYTES_MAX));
                 });
             }

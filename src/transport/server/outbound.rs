@@ -104,11 +104,11 @@ async fn send(
             None => Some(bytes.len()),
         };
         let Some(room) = room else { return Ok(false) };
-        let piece = bytes.split_to(room.min(bytes.len()));
+        let chunk = bytes.split_to(room.min(bytes.len()));
         if stderr {
-            write.extended_data_bytes(STDERR, piece).await?;
+            write.extended_data_bytes(STDERR, chunk).await?;
         } else {
-            write.data_bytes(piece).await?;
+            write.data_bytes(chunk).await?;
         }
     }
     Ok(true)

@@ -25,11 +25,11 @@ use tokio_util::sync::CancellationToken;
 
 pub use super::stdin::Stdin;
 
-/// The number of output chunks that can be queued. Each is at most [`OUTPUT_PIECE_BYTES`] long.
-const OUTPUT_PIECES_MAX: usize = 8;
+/// The number of output chunks that can be queued. Each is at most [`OUTPUT_CHUNK_BYTES`] long.
+const OUTPUT_CHUNKS_MAX: usize = 8;
 
 /// Output is split into chunks of this size, which bounds the bytes queued per session.
-const OUTPUT_PIECE_BYTES: usize = 64 << 10;
+const OUTPUT_CHUNK_BYTES: usize = 64 << 10;
 
 /// A client's request, with its input and output streams.
 #[derive(Debug)]
@@ -191,8 +191,8 @@ impl Output {
         let mut bytes = self.life.holder.count(bytes);
         self.hold(bytes.len());
         while !bytes.is_empty() {
-            let piece = bytes.split_to(bytes.len().min(OUTPUT_PIECE_BYTES));
-            self.put(make(piece)).await?;
+            let chunk = bytes.split_to(bytes.len().min(OUTPUT_CHUNK_BYTES));
+            self.put(make(chunk)).await?;
         }
         Ok(())
     }
@@ -274,7 +274,7 @@ impl ExecSession {
         holder: ConnectionBudget,
     ) -> (ExecSession, FarEnds) {
         let (feed, stdin) = stdin(&holder);
-        let (queue, output) = mpsc::channel(OUTPUT_PIECES_MAX);
+        let (queue, output) = mpsc::channel(OUTPUT_CHUNKS_MAX);
         let life = Life { holder, ..Life::default() };
         let near =
             Output { queue, life: life.clone(), shortcut: None, probe: None, no_color: false };
@@ -320,8 +320,8 @@ impl Attachment {
     }
 
     /// Sends input, and waits while the input buffer is full.
-    pub async fn push(&self, piece: &[u8]) {
-        AttachedInput { far: (&self.far.stdin, &self.far.life) }.push(piece).await;
+    pub async fn push(&self, chunk: &[u8]) {
+        AttachedInput { far: (&self.far.stdin, &self.far.life) }.push(chunk).await;
     }
 
     /// Signals the end of input.
@@ -354,9 +354,9 @@ pub struct AttachedOutput<'a> {
 
 impl AttachedInput<'_> {
     /// Sends input. See [`Attachment::push`].
-    pub async fn push(&self, piece: &[u8]) {
+    pub async fn push(&self, chunk: &[u8]) {
         let (stdin, _) = self.far;
-        for part in piece.chunks(STDIN_HIGH_WATER_BYTES) {
+        for part in chunk.chunks(STDIN_HIGH_WATER_BYTES) {
             stdin.unclogged().await;
             let pushed = stdin.push(part);
             assert!(pushed.is_ok(), "two marks of input are less than the maximum");
@@ -445,8 +445,8 @@ mod tests {
             far
         });
         let mut got = 0;
-        while let Some(piece) = session.stdin.next().await {
-            got += piece.len();
+        while let Some(chunk) = session.stdin.next().await {
+            got += chunk.len();
             assert!(session.stdin.waiting_bytes() <= STDIN_BYTES_MAX);
         }
         assert_eq!(got, size);
@@ -458,8 +458,8 @@ mod tests {
         let (session, far) = session();
         let output = session.output.clone();
         let sending = tokio::spawn(async move {
-            let piece = Bytes::from(vec![7; OUTPUT_PIECE_BYTES * OUTPUT_PIECES_MAX * 2]);
-            output.stdout(piece).await
+            let chunk = Bytes::from(vec![7; OUTPUT_CHUNK_BYTES * OUTPUT_CHUNKS_MAX * 2]);
+            output.stdout(chunk).await
         });
         tokio::task::yield_now().await;
         assert!(!sending.is_finished(), "output is not bounded");

@@ -20,7 +20,7 @@ pub(super) const STDIN_HIGH_WATER_BYTES: usize = 256 << 10;
 pub(super) const STDIN_BYTES_MAX: usize = 4 << 20;
 
 /// The memory overhead of one buffered chunk.
-const STDIN_PIECE_BYTES: usize = 64;
+const CHUNK_OVERHEAD_BYTES: usize = 64;
 
 /// If a channel closes within this time after EOF, the client is assumed to have been killed.
 ///
@@ -31,7 +31,7 @@ const CLOSE_BEHIND_END: Duration = Duration::from_millis(3);
 
 #[derive(Debug, Default)]
 struct Inflow {
-    pieces: VecDeque<Bytes>,
+    chunks: VecDeque<Bytes>,
     bytes: usize,
     ended: bool,
     /// Whether the reader has been dropped, in which case further input is discarded.
@@ -74,7 +74,7 @@ impl InflowShared {
     /// Updates `waiting` and the memory accounting. Call this after every change to the buffer.
     fn count(&self, inflow: &mut Inflow) {
         self.waiting.store(inflow.bytes, Ordering::Relaxed);
-        inflow.held.set(inflow.bytes + inflow.pieces.len() * STDIN_PIECE_BYTES);
+        inflow.held.set(inflow.bytes + inflow.chunks.len() * CHUNK_OVERHEAD_BYTES);
     }
 
     fn end(&self) {
@@ -95,11 +95,11 @@ impl Stdin {
             let arrived = self.0.arrived.notified();
             {
                 let mut inflow = self.0.lock();
-                if let Some(piece) = inflow.pieces.pop_front() {
-                    inflow.bytes -= piece.len();
+                if let Some(chunk) = inflow.chunks.pop_front() {
+                    inflow.bytes -= chunk.len();
                     self.0.count(&mut inflow);
                     self.0.taken.notify_one();
-                    return Some(piece);
+                    return Some(chunk);
                 }
                 if inflow.ended {
                     return None;
@@ -133,10 +133,10 @@ impl Stdin {
     /// fully consumed.
     pub(crate) fn resume(&self) -> bool {
         let inflow = &mut *self.0.lock();
-        while let (Some(Sink(sink)), Some(piece)) = (&mut inflow.sink, inflow.pieces.front_mut()) {
-            let taken = sink(piece);
-            *piece = piece.slice(taken..);
-            let is_taken = inflow.pieces.pop_front_if(|piece| piece.is_empty()).is_some();
+        while let (Some(Sink(sink)), Some(chunk)) = (&mut inflow.sink, inflow.chunks.front_mut()) {
+            let taken = sink(chunk);
+            *chunk = chunk.slice(taken..);
+            let is_taken = inflow.chunks.pop_front_if(|chunk| chunk.is_empty()).is_some();
             inflow.bytes -= taken;
             self.0.count(inflow);
             self.0.taken.notify_one();
@@ -144,7 +144,7 @@ impl Stdin {
                 break;
             }
         }
-        inflow.ended && inflow.pieces.is_empty()
+        inflow.ended && inflow.chunks.is_empty()
     }
 
     /// Waits until EOF, or until input is buffered because the sink did not consume it. This method
@@ -159,7 +159,7 @@ impl Drop for Stdin {
         let mut inflow = self.0.lock();
         inflow.unread = true;
         inflow.sink = None;
-        inflow.pieces.clear();
+        inflow.chunks.clear();
         inflow.bytes = 0;
         self.0.count(&mut inflow);
         self.0.taken.notify_one();
@@ -175,24 +175,24 @@ pub(crate) struct StdinOverflow;
 pub(crate) struct StdinFeed(Arc<InflowShared>);
 
 impl StdinFeed {
-    pub(crate) fn push(&self, mut piece: &[u8]) -> Result<(), StdinOverflow> {
+    pub(crate) fn push(&self, mut chunk: &[u8]) -> Result<(), StdinOverflow> {
         let mut inflow = self.0.lock();
-        if inflow.unread || inflow.ended || piece.is_empty() {
+        if inflow.unread || inflow.ended || chunk.is_empty() {
             return Ok(());
         }
-        if inflow.pieces.is_empty()
+        if inflow.chunks.is_empty()
             && let Some(Sink(sink)) = &mut inflow.sink
         {
-            piece = &piece[sink(piece)..];
-            if piece.is_empty() {
+            chunk = &chunk[sink(chunk)..];
+            if chunk.is_empty() {
                 return Ok(());
             }
         }
-        if inflow.bytes + piece.len() > STDIN_BYTES_MAX {
+        if inflow.bytes + chunk.len() > STDIN_BYTES_MAX {
             return Err(StdinOverflow);
         }
-        inflow.pieces.push_back(Bytes::copy_from_slice(piece));
-        inflow.bytes += piece.len();
+        inflow.chunks.push_back(Bytes::copy_from_slice(chunk));
+        inflow.bytes += chunk.len();
         self.0.count(&mut inflow);
         drop(inflow);
         self.0.arrived.notify_one();

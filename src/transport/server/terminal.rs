@@ -195,13 +195,13 @@ pub(super) fn to_screen(bytes: Bytes) -> Bytes {
         return bytes;
     }
     let mut shown = BytesMut::with_capacity(bytes.len() + lines);
-    for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
-        match piece.strip_suffix(b"\n") {
+    for chunk in bytes.split_inclusive(|byte| *byte == b'\n') {
+        match chunk.strip_suffix(b"\n") {
             Some(line) => {
                 shown.extend_from_slice(line);
                 shown.extend_from_slice(b"\r\n");
             }
-            None => shown.extend_from_slice(piece),
+            None => shown.extend_from_slice(chunk),
         }
     }
     shown.freeze()

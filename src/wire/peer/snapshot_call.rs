@@ -16,7 +16,7 @@ const VERSION: u8 = 1;
 // The *kind* byte identifies the type of a message. These values must differ from the kinds of all
 // other peer messages, including those that other modules define.
 const ASK: u8 = 56;
-const PIECE: u8 = 57;
+const CHUNK: u8 = 57;
 const HELD: u8 = 58;
 
 /// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`].
@@ -61,7 +61,7 @@ pub enum SnapshotMessage {
 
 /// Fields: slot, file size, offset, checksum, data.
 #[derive(Serialize, Deserialize)]
-struct WirePiece<'a>(u64, u64, u64, u32, #[serde(borrow)] &'a serde_bytes::Bytes);
+struct WireChunk<'a>(u64, u64, u64, u32, #[serde(borrow)] &'a serde_bytes::Bytes);
 
 pub(super) fn encode_snapshot(message: &SnapshotMessage, out: &mut Vec<u8>) {
     match message {
@@ -70,8 +70,8 @@ pub(super) fn encode_snapshot(message: &SnapshotMessage, out: &mut Vec<u8>) {
         }
         SnapshotMessage::Piece { slot, file_bytes, offset, checksum, bytes } => {
             let bytes = serde_bytes::Bytes::new(bytes);
-            let fields = WirePiece(slot.0, *file_bytes, *offset, *checksum, bytes);
-            encode(VERSION, PIECE, &fields, out);
+            let fields = WireChunk(slot.0, *file_bytes, *offset, *checksum, bytes);
+            encode(VERSION, CHUNK, &fields, out);
         }
         SnapshotMessage::Held { slot, digest } => {
             encode(VERSION, HELD, &(slot.0, *digest), out);
@@ -87,8 +87,8 @@ pub(super) fn decode_snapshot(input: &Bytes) -> Result<SnapshotMessage, DecodeEr
             let (slot, offset): (Option<u64>, u64) = decode(SNAPSHOT, fields)?;
             SnapshotMessage::Ask { slot: slot.map(Slot), offset }
         }
-        PIECE => {
-            let WirePiece(slot, file_bytes, offset, checksum, bytes) = decode(SNAPSHOT, fields)?;
+        CHUNK => {
+            let WireChunk(slot, file_bytes, offset, checksum, bytes) = decode(SNAPSHOT, fields)?;
             let (slot, bytes) = (Slot(slot), share(input, bytes));
             SnapshotMessage::Piece { slot, file_bytes, offset, checksum, bytes }
         }
@@ -107,11 +107,11 @@ mod tests {
     #[test]
     fn messages_round_trip_and_keep_their_layout() {
         let (slot, bytes) = (Slot(7), Bytes::from_static(b"x"));
-        let piece = SnapshotMessage::Piece { slot, file_bytes: 9, offset: 8, checksum: 3, bytes };
+        let chunk = SnapshotMessage::Piece { slot, file_bytes: 9, offset: 8, checksum: 3, bytes };
         let layouts: [(SnapshotMessage, &[u8]); 4] = [
             (SnapshotMessage::Ask { slot: None, offset: 0 }, &[1, 56, 0x92, 0xc0, 0]),
             (SnapshotMessage::Ask { slot: Some(slot), offset: 5 }, &[1, 56, 0x92, 7, 5]),
-            (piece, &[1, 57, 0x95, 7, 9, 8, 3, 0xc4, 1, b'x']),
+            (chunk, &[1, 57, 0x95, 7, 9, 8, 3, 0xc4, 1, b'x']),
             (SnapshotMessage::Held { slot, digest: 6 }, &[1, 58, 0x92, 7, 6]),
         ];
         for (message, layout) in layouts {

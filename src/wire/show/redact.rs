@@ -45,11 +45,11 @@ pub(crate) fn without_private_keys(text: &str) -> Cow<'_, str> {
 pub(crate) fn without_encoded(text: &str, is_secret: impl Fn(&str) -> bool) -> String {
     let is_base64 = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '/' | '=');
     let mut kept = String::with_capacity(text.len());
-    for piece in text.split_inclusive(|c| !is_base64(c)) {
-        let run = piece.trim_end_matches(|c| !is_base64(c));
+    for chunk in text.split_inclusive(|c| !is_base64(c)) {
+        let run = chunk.trim_end_matches(|c| !is_base64(c));
         let is_dropped = run.len() >= ENCODED_CHARS_MIN || is_secret(run);
         kept.push_str(if is_dropped { REDACTED } else { run });
-        kept.push_str(&piece[run.len()..]);
+        kept.push_str(&chunk[run.len()..]);
     }
     kept
 }

@@ -19,7 +19,7 @@ const APPLY_LIMIT: Duration = Duration::from_secs(60);
 
 /// A word in an error message is redacted if this many consecutive characters of the word also
 /// occur in a private key.
-const PIECE_CHARS: usize = 8;
+const LEAK_MATCH_CHARS: usize = 8;
 
 /// Limit on kubectl's output. It allows for a 1 MiB Secret plus base64 overhead and metadata.
 const OBJECT_BYTES_MAX: usize = 4 << 20;
@@ -86,8 +86,9 @@ fn reason(said: &str, object: &Value) -> String {
     let forms = keys.flat_map(|key| [key.replace('\n', ""), BASE64_STANDARD.encode(key)]);
     let forms: Vec<String> = forms.collect();
     let is_secret = |run: &str| {
-        let mut pieces = (PIECE_CHARS..=run.len()).map(|end| &run[end - PIECE_CHARS..end]);
-        pieces.any(|piece| forms.iter().any(|form| form.contains(piece)))
+        let mut chunks =
+            (LEAK_MATCH_CHARS..=run.len()).map(|end| &run[end - LEAK_MATCH_CHARS..end]);
+        chunks.any(|chunk| forms.iter().any(|form| form.contains(chunk)))
     };
     let lines = said.lines().map(|line| without_encoded(&without_objects(line), is_secret));
     let lines: Vec<String> = lines.filter(|line| !line.trim().is_empty()).collect();

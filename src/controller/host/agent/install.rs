@@ -2,7 +2,7 @@
 
 use super::local::failed;
 use crate::controller::host::error::HostError;
-use crate::controller::host::executable::PIECE_BYTES;
+use crate::controller::host::executable::CHUNK_BYTES;
 use crate::controller::host::watch::Watched;
 use crate::controller::host::{Layout, NodePaths, in_keys, mount, names, started, system};
 use crate::files::is_no_room;
@@ -168,11 +168,11 @@ pub(crate) fn receive_executable(
         let mut from = File::open(source)?;
         let (mut copied, total) = (0, from.metadata()?.len());
         loop {
-            let piece = io::copy(&mut from.by_ref().take(PIECE_BYTES as u64), &mut to)?;
-            if piece == 0 {
+            let chunk = io::copy(&mut from.by_ref().take(CHUNK_BYTES as u64), &mut to)?;
+            if chunk == 0 {
                 break;
             }
-            copied += piece;
+            copied += chunk;
             watched.sent(&paths.node, copied, total);
         }
         to.set_permissions(fs::Permissions::from_mode(0o755))?;

@@ -168,7 +168,7 @@ pub(crate) fn failed<T, E: Error + 'static>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::host::executable::PIECE_BYTES;
+    use crate::controller::host::executable::CHUNK_BYTES;
     use crate::controller::host::found::FileState;
     use crate::controller::host::{HostState, Wanted};
     use std::fs;
@@ -189,7 +189,7 @@ mod tests {
     fn received_files_are_private_and_can_be_read_back() {
         let (folder, paths) = node();
         let source = folder.path().join("program");
-        fs::write(&source, vec![7; PIECE_BYTES + 3]).unwrap();
+        fs::write(&source, vec![7; CHUNK_BYTES + 3]).unwrap();
         let files = ["config.yaml".to_owned(), "keys/bundle".to_owned()];
         let wanted = Wanted { executable: Some(&source), files: &files };
         assert_eq!(
@@ -214,7 +214,7 @@ mod tests {
         assert_eq!(lost.node_key, None, "its public half alone is no key");
         assert_ne!(host().ensure_node_key(&paths, "n1").unwrap(), public);
         let other = folder.path().join("other");
-        fs::write(&other, vec![8; PIECE_BYTES + 3]).unwrap();
+        fs::write(&other, vec![8; CHUNK_BYTES + 3]).unwrap();
         let wanted = Wanted { executable: Some(&other), files: &[] };
         assert_eq!(host().find(&paths, &wanted).unwrap().executable, FileState::Differs);
     }

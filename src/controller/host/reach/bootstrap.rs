@@ -35,7 +35,7 @@ const UPLOAD_LIMIT: Duration = Duration::from_secs(600);
 const FETCHED_BYTES_MAX: usize = 1 << 30;
 
 /// The chunk size for uploading an executable.
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// The line that marks the start of the script's output. Anything before it comes from the login
 /// shell.
@@ -278,17 +278,17 @@ impl Bootstrap {
         }
         let deadline = Instant::now() + UPLOAD_LIMIT;
         let _ends = self.ssh.ends_within(UPLOAD_LIMIT);
-        let mut buffer = vec![0; PIECE_BYTES];
+        let mut buffer = vec![0; CHUNK_BYTES];
         let mut left = size;
         while left > 0 {
-            let piece = PIECE_BYTES.min(usize::try_from(left).unwrap_or(PIECE_BYTES));
-            file.read_exact(&mut buffer[..piece]).map_err(here)?;
-            if self.ssh.send(&buffer[..piece]).is_err() {
+            let chunk = CHUNK_BYTES.min(usize::try_from(left).unwrap_or(CHUNK_BYTES));
+            file.read_exact(&mut buffer[..chunk]).map_err(here)?;
+            if self.ssh.send(&buffer[..chunk]).is_err() {
                 // The host has stopped reading. Its response, which is read below, gives the
                 // reason.
                 break;
             }
-            left -= piece as u64;
+            left -= chunk as u64;
             sent(size - left, size);
         }
         let answer = self.ssh.output.read_line(deadline);

@@ -1,7 +1,7 @@
 //! Reads the output of another process with a timeout.
 //!
 //! A blocking read from a pipe has no timeout. So a background thread reads the pipe and sends the
-//! data through a channel that buffers up to [`PIECES_MAX`] chunks. The thread exits when the pipe
+//! data through a channel that buffers up to [`CHUNKS_MAX`] chunks. The thread exits when the pipe
 //! closes.
 
 use crate::wire::show::redact::without_private_keys;
@@ -12,10 +12,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// The maximum size of one chunk.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// The maximum number of buffered chunks.
-const PIECES_MAX: usize = 16;
+const CHUNKS_MAX: usize = 16;
 
 /// The maximum length of a line that `read_line` accepts. No valid response from the other process
 /// has a longer line.
@@ -28,11 +28,11 @@ const COMPLAINT_BYTES_MAX: usize = 16 << 10;
 pub(crate) const LAST_WORDS_LIMIT: Duration = Duration::from_secs(1);
 
 /// Calls `take` with each chunk as soon as it is read, until end of file or the first error.
-pub(super) fn each_piece(
+pub(super) fn each_chunk(
     mut from: impl Read,
     mut take: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut buffer = vec![0; PIECE_BYTES];
+    let mut buffer = vec![0; CHUNK_BYTES];
     loop {
         match from.read(&mut buffer) {
             Ok(0) => return Ok(()),
@@ -45,19 +45,19 @@ pub(super) fn each_piece(
 
 /// A reader for a process's standard output that supports deadlines.
 pub(crate) struct Inlet {
-    pieces: Receiver<Vec<u8>>,
+    chunks: Receiver<Vec<u8>>,
     rest: Vec<u8>,
     at: usize,
 }
 
 impl Inlet {
     pub(crate) fn new(from: impl Read + Send + 'static) -> Inlet {
-        let (sender, pieces) = sync_channel(PIECES_MAX);
+        let (sender, chunks) = sync_channel(CHUNKS_MAX);
         std::thread::spawn(move || {
             let _gone =
-                each_piece(from, |piece| sender.send(piece.to_vec()).map_err(io::Error::other));
+                each_chunk(from, |chunk| sender.send(chunk.to_vec()).map_err(io::Error::other));
         });
-        Inlet { pieces, rest: Vec::new(), at: 0 }
+        Inlet { chunks, rest: Vec::new(), at: 0 }
     }
 
     /// Waits until at least one byte is buffered. Fails at the deadline or at end of file.
@@ -66,9 +66,9 @@ impl Inlet {
             return Ok(());
         }
         let left = deadline.saturating_duration_since(Instant::now());
-        match self.pieces.recv_timeout(left) {
-            Ok(piece) => {
-                (self.rest, self.at) = (piece, 0);
+        match self.chunks.recv_timeout(left) {
+            Ok(chunk) => {
+                (self.rest, self.at) = (chunk, 0);
                 Ok(())
             }
             Err(RecvTimeoutError::Timeout) => Err(io::ErrorKind::TimedOut.into()),
@@ -80,10 +80,10 @@ impl Inlet {
         let mut done = 0;
         while done < into.len() {
             self.fill(deadline)?;
-            let piece = (self.rest.len() - self.at).min(into.len() - done);
-            into[done..done + piece].copy_from_slice(&self.rest[self.at..self.at + piece]);
-            self.at += piece;
-            done += piece;
+            let chunk = (self.rest.len() - self.at).min(into.len() - done);
+            into[done..done + chunk].copy_from_slice(&self.rest[self.at..self.at + chunk]);
+            self.at += chunk;
+            done += chunk;
         }
         Ok(())
     }
@@ -100,9 +100,9 @@ impl Inlet {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
                 filled => filled?,
             }
-            let piece = &self.rest[self.at..];
-            bytes_max = bytes_max.checked_sub(piece.len()).ok_or(io::ErrorKind::FileTooLarge)?;
-            to.write_all(piece)?;
+            let chunk = &self.rest[self.at..];
+            bytes_max = bytes_max.checked_sub(chunk.len()).ok_or(io::ErrorKind::FileTooLarge)?;
+            to.write_all(chunk)?;
             self.at = self.rest.len();
         }
     }
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn the_end_of_an_output_is_kept_however_long_its_lines_are() {
-        let text = [vec![b'x'; 3 * PIECE_BYTES], b"\nlast".to_vec()].concat();
+        let text = [vec![b'x'; 3 * CHUNK_BYTES], b"\nlast".to_vec()].concat();
         let read = |bytes_max| {
             let mut inlet = Inlet::new(io::Cursor::new(text.clone()));
             Vec::from(inlet.read_tail(bytes_max, soon()).unwrap())

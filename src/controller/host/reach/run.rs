@@ -7,7 +7,7 @@
 
 use super::connect_error::{ConnectError, NO_KUBECTL, lacks_program};
 use super::login::SSH;
-use super::pipe::{LAST_WORDS_LIMIT, each_piece};
+use super::pipe::{LAST_WORDS_LIMIT, each_chunk};
 use crate::controller::host::connection::Connection;
 use crate::controller::host::pod::{KUBECTL, Pod};
 use std::io::{self, Read, Write};
@@ -136,10 +136,10 @@ fn whole(kept: &Mutex<Vec<u8>>) -> MutexGuard<'_, Vec<u8>> {
 /// still worth showing.
 fn keep(from: Option<impl Read>, into: &Mutex<Vec<u8>>) {
     let Some(from) = from else { return };
-    let _broken = each_piece(from, |piece| {
+    let _broken = each_chunk(from, |chunk| {
         let mut kept = whole(into);
         let room = KEPT_BYTES_MAX.saturating_sub(kept.len());
-        kept.write_all(&piece[..piece.len().min(room)])
+        kept.write_all(&chunk[..chunk.len().min(room)])
     });
 }
 

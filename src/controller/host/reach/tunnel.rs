@@ -4,7 +4,7 @@
 //! inside Kubernetes. For SSH hosts it uses `ssh -W` instead. The tunnel only relays the encrypted
 //! SSH stream, so the client and the node still authenticate each other as usual.
 
-use super::pipe::each_piece;
+use super::pipe::each_chunk;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpStream};
 
@@ -34,7 +34,7 @@ pub fn run(port: u16, input: impl Read + Send + 'static, output: impl Write) -> 
 /// Copies `from` to `to`. Flushes after every chunk, because the sender may be waiting for a
 /// response.
 fn pass(from: impl Read, mut to: impl Write) -> io::Result<()> {
-    each_piece(from, |piece| to.write_all(piece).and_then(|()| to.flush()))
+    each_chunk(from, |chunk| to.write_all(chunk).and_then(|()| to.flush()))
 }
 
 #[cfg(test)]

@@ -264,7 +264,7 @@ impl Access {
     }
 
     /// Returns whether the response must be filtered to remove keys that the client may not read.
-    pub(super) fn filters_answer(&self, request: &Request) -> bool {
+    pub(super) fn filters_response(&self, request: &Request) -> bool {
         matches!(request, Request::ShowLease { keys: true, .. })
     }
 

@@ -86,8 +86,8 @@ impl<B: Backend> Executor<B> {
                 let is_query = matches!(facts.effect, Effect::Query(_));
                 let is_read = is_query && subject.is_about_keys();
                 let attempt = if is_read { Attempt::Read } else { Attempt::Other };
-                let reply = move |answered| {
-                    done(match answered {
+                let reply = move |result| {
+                    done(match result {
                         Ok(Ok(Response::Missing)) => Err(not_found(&subject.key)),
                         Ok(Ok(response)) => Ok(response),
                         Ok(Err(outcome)) => Err(refused(outcome, &subject)),
@@ -127,7 +127,7 @@ impl<B: Backend> Executor<B> {
         let ((sender, response), writes) = (oneshot::channel(), asked.writes());
         self.hand_on(access, asked, deadline, |done| _ = sender.send(done));
         let response = in_time(deadline, async { response.await.map_err(drop) }, || ()).await;
-        response.unwrap_or_else(|()| Err(unanswered(writes)))
+        response.unwrap_or_else(|()| Err(no_response(writes)))
     }
 
     /// Checks a request's limits and permissions, runs it, and returns the response.
@@ -162,7 +162,7 @@ impl<B: Backend> Executor<B> {
 /// request for the keys of a lease needs one to remove from the response the keys that the client
 /// may not read.
 pub(super) fn needs_task(access: &Access, asked: &ClientRequest) -> bool {
-    asked.request.facts().scan().is_some() || access.filters_answer(&asked.request)
+    asked.request.facts().scan().is_some() || access.filters_response(&asked.request)
 }
 
 /// Returns the command name that labels the request in the metrics.
@@ -172,7 +172,7 @@ pub(super) fn name(asked: &ClientRequest) -> &'static str {
 
 /// Returns the error for a request that got no response because the node's thread is stuck or has
 /// exited.
-pub(super) fn unanswered(writes: bool) -> Failure {
+pub(super) fn no_response(writes: bool) -> Failure {
     if writes {
         failure(
             RequestError::UnknownOutcome("the node did not answer a write".to_owned()),

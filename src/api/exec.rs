@@ -6,8 +6,8 @@ use super::executor::Executor;
 use super::load::size::{self, INLINE_REQUEST_BYTES_MAX, Size};
 use super::node::Backend;
 use super::recipes::ForClient;
-use super::{answer_failure, fail, status};
 use super::{batch, complain, data, finish, list, logs, recipes, rpc, send, snapshot, top};
+use super::{fail, send_failure, status};
 use crate::recipes::key_leases;
 use crate::tenants::holdings::{ConnectionBudget, Reservation};
 use crate::tenants::memory::{Account, Charge, Intake};
@@ -18,7 +18,7 @@ use crate::transport::{RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM, SECOND_RPC_SUBSYSTEM};
 use crate::wire::client_request::{ClientRequest, Request};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::Dialect;
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::help;
 use crate::wire::words::line::{self, ParsedCommand};
@@ -42,7 +42,8 @@ pub(super) async fn serve<B: Backend>(
     if let ExecRequest::Exec(command) = &mut request
         && let Some(rest) = command.strip_prefix(line::IF_QUORUM)
     {
-        let exit = Answer::Health(status::health_report(&executor.backend().status())).exit();
+        let exit =
+            CommandResult::Health(status::health_report(&executor.backend().status())).exit();
         if exit == Code::NoQuorum.exit() {
             return finish(output, exit).await;
         }
@@ -153,15 +154,13 @@ async fn serve_command<B: Backend>(
             Ok(exit) => Ok(exit),
             Err(failure) => match recipe.ending(&failure) {
                 Ending { exit, is_quiet: true } => Ok(exit),
-                Ending { exit, .. } => {
-                    answer_failure(&output, &failure, format).await.map(|_| exit)
-                }
+                Ending { exit, .. } => send_failure(&output, &failure, format).await.map(|_| exit),
             },
         }
     } else if let Verb::Top(query, _) = &request.verb {
         match Box::pin(top::serve(executor, access, query, format, pty, stdin, &output)).await {
             Ok(exit) => Ok(exit),
-            Err(failure) => answer_failure(&output, &failure, format).await,
+            Err(failure) => send_failure(&output, &failure, format).await,
         }
     } else {
         tokio::select! {
@@ -191,7 +190,7 @@ async fn serve_one<B: Backend>(
     let verb = match verb {
         Verb::Data(words) if words.reads_stdin() => {
             let running = run_with_input(executor, access, words, timeout, stdin, output.holder());
-            return answer(executor, access, Box::pin(running).await, format, output).await;
+            return respond(executor, access, Box::pin(running).await, format, output).await;
         }
         other => other,
     };
@@ -203,7 +202,7 @@ async fn serve_one<B: Backend>(
         && matches!((&asked.request, format), (Request::Get { .. }, Format::Json))
     {
         let result = Box::pin(get_with_lease(&node, asked)).await;
-        return answer(executor, access, result, format, output).await;
+        return respond(executor, access, result, format, output).await;
     }
     if let Verb::Data(words) = &verb
         && let Some(scan) = words.listing()
@@ -218,9 +217,9 @@ async fn serve_one<B: Backend>(
                 Ok(()) => Ok(0),
                 // Report the error on standard error even in JSON mode, because standard output
                 // holds an incomplete list.
-                Err(failure) => answer_failure(output, &failure, Format::Table).await,
+                Err(failure) => send_failure(output, &failure, Format::Table).await,
             },
-            Err(failure) => answer_failure(output, &failure, format).await,
+            Err(failure) => send_failure(output, &failure, format).await,
         };
     }
     if let Verb::Logs(query) = verb {
@@ -228,7 +227,7 @@ async fn serve_one<B: Backend>(
         executor.count("logs", started, served.as_ref().err());
         return match served {
             Ok(()) => Ok(0),
-            Err(failure) => answer_failure(output, &failure, format).await,
+            Err(failure) => send_failure(output, &failure, format).await,
         };
     }
     if let Verb::Snapshot(SnapshotCommand::Save { consistency }) = verb {
@@ -236,10 +235,10 @@ async fn serve_one<B: Backend>(
         executor.count("snapshot", started, saved.as_ref().err());
         return match saved {
             Ok(()) => Ok(0),
-            Err(failure) => answer_failure(output, &failure, format).await,
+            Err(failure) => send_failure(output, &failure, format).await,
         };
     }
-    answer(executor, access, executor.run(access, verb, deadline).await, format, output).await
+    respond(executor, access, executor.run(access, verb, deadline).await, format, output).await
 }
 
 /// Runs `get -o json`, whose output includes the key's lease. The request is authorized and counted
@@ -247,7 +246,7 @@ async fn serve_one<B: Backend>(
 async fn get_with_lease<B: Backend>(
     node: &ForClient<'_, B>,
     asked: &ClientRequest,
-) -> Result<Answer, Failure> {
+) -> Result<CommandResult, Failure> {
     let started = Instant::now();
     node.executor.admit_counted(node.access, asked)?;
     let result = key_leases::get(node, &asked.request).await;
@@ -256,16 +255,16 @@ async fn get_with_lease<B: Backend>(
 }
 
 /// Sends the response of a non-streaming command, and returns the exit status.
-async fn answer<B: Backend>(
+async fn respond<B: Backend>(
     executor: &Executor<B>,
     access: &Access,
-    result: Result<Answer, Failure>,
+    result: Result<CommandResult, Failure>,
     format: Format,
     output: &Output,
 ) -> Result<u8, Gone> {
     let shown = match result {
         Ok(shown) => shown,
-        Err(failure) => return answer_failure(output, &access.advised(failure), format).await,
+        Err(failure) => return send_failure(output, &access.advised(failure), format).await,
     };
     let (exit, size) = (shown.exit(), Size::of_answer(&shown));
     let text = if size.is_large() {
@@ -288,7 +287,7 @@ async fn run_with_input<B: Backend>(
     timeout: Duration,
     mut stdin: Stdin,
     holder: &ConnectionBudget,
-) -> Result<Answer, Failure> {
+) -> Result<CommandResult, Failure> {
     let (mut input, mut held, most) = (Vec::new(), Reservation::default(), words.stdin_bytes_max());
     while input.len() <= most {
         let next = tokio::time::timeout(STDIN_STALL_MAX, stdin.next()).await;

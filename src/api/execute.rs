@@ -1,4 +1,4 @@
-//! Executes a parsed command (`Verb`) and returns its result (`Answer`). Data requests are
+//! Executes a parsed command (`Verb`) and returns its result (`CommandResult`). Data requests are
 //! delegated to [`super::data`].
 
 use super::access::Access;
@@ -25,7 +25,7 @@ use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::build::Build;
 use crate::wire::client_request::ClientRequest;
 use crate::wire::error::{Code, Failure, REPORT_DEFECT};
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::show::escape::printable;
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::help;
@@ -45,11 +45,11 @@ impl<B: Backend> Executor<B> {
         access: &Access,
         verb: Verb,
         deadline: Instant,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<CommandResult, Failure> {
         match verb {
             Verb::Data(DataWords { asked, raw, .. }) => {
                 let request = asked.request.clone();
-                Ok(Answer::of(request, self.run_data(access, asked, deadline).await?, raw))
+                Ok(CommandResult::of(request, self.run_data(access, asked, deadline).await?, raw))
             }
             Verb::Recipe(Recipe::Take(plan, lease), _) => {
                 let timeout = deadline.saturating_duration_since(Instant::now());
@@ -72,7 +72,7 @@ impl<B: Backend> Executor<B> {
                 let (name, started) = (verb.name(), Instant::now());
                 // Box this large future. Otherwise it would be stored inline in the future of
                 // `run`, and every put and get would pay for its size.
-                let result = Box::pin(self.answer(access, verb, deadline)).await;
+                let result = Box::pin(self.run_node_command(access, verb, deadline)).await;
                 self.count(name, started, result.as_ref().err());
                 result
             }
@@ -95,7 +95,7 @@ impl<B: Backend> Executor<B> {
         access: &Access,
         DataWords { asked, raw, .. }: DataWords,
         deadline: Instant,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<CommandResult, Failure> {
         let (request, writes) = (asked.request.clone(), asked.writes());
         let (name, started) = (data::name(&asked), Instant::now());
         let (sender, response) = oneshot::channel();
@@ -103,11 +103,11 @@ impl<B: Backend> Executor<B> {
             Some(asked) => self.finish(access, *asked, deadline).await,
             None => {
                 let response = in_time(deadline, async { response.await.map_err(drop) }, || ());
-                response.await.unwrap_or_else(|()| Err(data::unanswered(writes)))
+                response.await.unwrap_or_else(|()| Err(data::no_response(writes)))
             }
         };
         self.count(name, started, result.as_ref().err());
-        Ok(Answer::of(request, result?, raw))
+        Ok(CommandResult::of(request, result?, raw))
     }
 
     /// Runs a list request and collects the keys into a single response. The response counts
@@ -124,19 +124,19 @@ impl<B: Backend> Executor<B> {
         listing.collect_for(holder).await.map(Response::Listed)
     }
 
-    async fn answer(
+    async fn run_node_command(
         &self,
         access: &Access,
         verb: Verb,
         deadline: Instant,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<CommandResult, Failure> {
         match verb {
             Verb::Status => {
                 let status = self.backend().status();
                 let report = Box::new(status::report(&status));
                 let backup = Some(self.last_backup.report());
                 let is_admin = matches!(access.caller().insight(), Insight::Admin);
-                Ok(Answer::Status(
+                Ok(CommandResult::Status(
                     report,
                     status::coordination(&self.coordination, is_admin),
                     backup,
@@ -145,15 +145,17 @@ impl<B: Backend> Executor<B> {
                     status.relay.clone(),
                 ))
             }
-            Verb::Health => Ok(Answer::Health(status::health_report(&self.backend().status()))),
-            Verb::Probe(probe) => {
-                Ok(Answer::Probed(health::report(probe, &self.backend().status())))
+            Verb::Health => {
+                Ok(CommandResult::Health(status::health_report(&self.backend().status())))
             }
-            Verb::Members => Ok(Answer::Members(status::members(&self.backend().status()))),
+            Verb::Probe(probe) => {
+                Ok(CommandResult::Probed(health::report(probe, &self.backend().status())))
+            }
+            Verb::Members => Ok(CommandResult::Members(status::members(&self.backend().status()))),
             Verb::Usage(prefix) => self.usage(access, prefix, deadline).await,
             Verb::Users => {
                 let report = self.users(access, usize::MAX, deadline).await?;
-                Ok(Answer::Users(report, access.tenant().to_string()))
+                Ok(CommandResult::Users(report, access.tenant().to_string()))
             }
             Verb::Leader => self.leader(),
             Verb::Transfer { to } => self.transfer(access, to, deadline).await,
@@ -164,30 +166,30 @@ impl<B: Backend> Executor<B> {
             Verb::TraceKey(key) => self.trace_key(access, key, deadline).await,
             Verb::Config(verb) => {
                 let (live, turn) = (self.backend().settings(), &self.settings_turn);
-                settings::answer(live, turn, access, verb, deadline).await
+                settings::run(live, turn, access, verb, deadline).await
             }
-            Verb::Snapshot(verb) => snapshot::answer(&self.backend().status(), &verb),
+            Verb::Snapshot(verb) => snapshot::run(&self.backend().status(), &verb),
             Verb::Version => Ok(version()),
             Verb::RaiseVersion { to } => self.raise_version(access, to, deadline).await,
             Verb::Trust => {
                 let text = self.trusted()?.text.clone();
-                Ok(Answer::Text { name: "bundle", text })
+                Ok(CommandResult::Text { name: "bundle", text })
             }
             Verb::PublishTrust => self.publish_trust(access, deadline).await,
-            Verb::Help(about) => Ok(help_answer(about)),
+            Verb::Help(about) => Ok(help_response(about)),
             Verb::Batch { .. } | Verb::Data(_) | Verb::Recipe(..) | Verb::Top(..) => {
                 unreachable!("a batch has its own loop, and the others are no verbs about a node")
             }
         }
     }
 
-    fn metrics(&self, format: MetricsFormat) -> Answer {
+    fn metrics(&self, format: MetricsFormat) -> CommandResult {
         let page = self.backend().metrics();
         let text = match format {
             MetricsFormat::OpenMetrics => page,
             MetricsFormat::Prometheus => metrics::to_prometheus(&page),
         };
-        Answer::Text { name: "metrics", text }
+        CommandResult::Text { name: "metrics", text }
     }
 
     /// Raises the cluster version by one. The cluster version determines which formats nodes may
@@ -198,7 +200,7 @@ impl<B: Backend> Executor<B> {
         access: &Access,
         to: u16,
         deadline: Instant,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<CommandResult, Failure> {
         access.check_admin("raise the cluster version")?;
         let (oldest, newest) = Build::own().cluster_versions;
         if to > newest {
@@ -213,7 +215,7 @@ impl<B: Backend> Executor<B> {
         let outcome = in_time(deadline, raise, overdue).await;
         match outcome.map_err(|error| failure(error, Attempt::Other))? {
             Outcome::ClusterVersion(version) if version == to => {
-                Ok(Answer::Text { name: "cluster_version", text: version.to_string() })
+                Ok(CommandResult::Text { name: "cluster_version", text: version.to_string() })
             }
             Outcome::ClusterVersion(version) => {
                 let message = format!("the cluster is at version {version}, and {to} is not next");
@@ -237,10 +239,15 @@ impl<B: Backend> Executor<B> {
     /// Publishes the node's active trust bundle (trusted CAs and revocations) through the
     /// replicated log. The client cannot supply a bundle, so every published bundle has been
     /// validated by a node.
-    async fn publish_trust(&self, access: &Access, deadline: Instant) -> Result<Answer, Failure> {
+    async fn publish_trust(
+        &self,
+        access: &Access,
+        deadline: Instant,
+    ) -> Result<CommandResult, Failure> {
         access.check_admin("publish the trust bundle")?;
         let bundle = self.trusted()?;
-        let told = |epoch: u64| Answer::Text { name: "bundle_epoch", text: epoch.to_string() };
+        let told =
+            |epoch: u64| CommandResult::Text { name: "bundle_epoch", text: epoch.to_string() };
         let in_log = self.backend().status().keys.as_ref().and_then(|keys| keys.in_log);
         if in_log.is_some_and(|in_log| in_log >= bundle.epoch) {
             return Ok(told(bundle.epoch));
@@ -267,10 +274,10 @@ impl<B: Backend> Executor<B> {
         }
     }
 
-    fn leader(&self) -> Result<Answer, Failure> {
+    fn leader(&self) -> Result<CommandResult, Failure> {
         let status = self.backend().status();
         match &status.leader {
-            Some((id, name)) => Ok(Answer::Leader { name: name.clone(), id: id.0 }),
+            Some((id, name)) => Ok(CommandResult::Leader { name: name.clone(), id: id.0 }),
             None => Err(Failure::new(
                 Code::NotFound,
                 format!("{} knows of no leader now", status.node),
@@ -284,7 +291,7 @@ impl<B: Backend> Executor<B> {
         access: &Access,
         to: Option<String>,
         deadline: Instant,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<CommandResult, Failure> {
         access.check_admin("hand leadership over")?;
         let status = self.backend().status();
         let to = to.map(|name| member(&status, &name)).transpose()?;
@@ -305,7 +312,7 @@ impl<B: Backend> Executor<B> {
         let name = status.members.iter().find(|member| member.id == id);
         // Fall back to the id if this node does not know the leader's name.
         let name = name.map_or_else(|| id.0.to_string(), |member| member.name.clone());
-        Ok(Answer::Leader { name, id: id.0 })
+        Ok(CommandResult::Leader { name, id: id.0 })
     }
 
     async fn change_members(
@@ -313,13 +320,15 @@ impl<B: Backend> Executor<B> {
         access: &Access,
         change: MemberChange,
         deadline: Instant,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<CommandResult, Failure> {
         access.check_admin("change the members")?;
         tracing::info!(principal = access.name(), ?change, "a change of the members asked");
         let overdue = || RequestError::UnknownOutcome("the node did not answer in time".to_owned());
         let changed = self.backend().change_members(change, deadline);
         let changed = in_time(deadline, changed, overdue).await;
-        changed.map_err(|error| failure(error, Attempt::MemberChange))?.map(Answer::MembersChanged)
+        changed
+            .map_err(|error| failure(error, Attempt::MemberChange))?
+            .map(CommandResult::MembersChanged)
     }
 
     /// Returns the last log lines or protocol events as a single in-memory response. Longer output
@@ -329,27 +338,27 @@ impl<B: Backend> Executor<B> {
         access: &Access,
         query: LogQuery,
         deadline: Instant,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<CommandResult, Failure> {
         self.may_read_logs(access, &query)?;
         if !query.protocol {
-            return Ok(Answer::Lines(self.log_file().last(&query).await?.0));
+            return Ok(CommandResult::Lines(self.log_file().last(&query).await?.0));
         }
         let show = Show::new(Format::Json, self.backend().status());
         let mut tape = Tape::new(self.backend());
         let wanted = |recorded: &(u64, Recorded)| show.wants(&query, recorded);
         let last = tape.last(query.lines, wanted, deadline).await?;
-        Ok(Answer::Events(last.iter().map(|recorded| show.event(recorded)).collect()))
+        Ok(CommandResult::Events(last.iter().map(|recorded| show.event(recorded)).collect()))
     }
 }
 
 /// Returns the output of `paxos version`.
-pub(super) fn version() -> Answer {
-    Answer::Text { name: "version", text: Build::own().version.clone() }
+pub(super) fn version() -> CommandResult {
+    CommandResult::Text { name: "version", text: Build::own().version.clone() }
 }
 
 /// Returns the output of `paxos help`.
-fn help_answer(about: Option<&'static crate::wire::words::grammar::VerbSpec>) -> Answer {
-    Answer::Text { name: "help", text: about.map_or_else(help::overview, help::about) }
+fn help_response(about: Option<&'static crate::wire::words::grammar::VerbSpec>) -> CommandResult {
+    CommandResult::Text { name: "help", text: about.map_or_else(help::overview, help::about) }
 }
 
 /// Finds a member by name or by numeric id.

@@ -264,15 +264,15 @@ mod tests {
 
     #[test]
     fn a_node_that_waits_for_keys_has_started_and_one_that_reads_its_log_has_not() {
-        let answers = |health: &Health| {
+        let results = |health: &Health| {
             Probe::ALL.map(|probe| health.report(probe)).map(|report| report.passed())
         };
         let health = Health::new(Stage::WaitsForKeys("there is no genesis.yaml".to_owned()));
-        assert_eq!(answers(&health), [true, false, true]);
+        assert_eq!(results(&health), [true, false, true]);
         let told = health.report(Probe::Startup).lines();
         assert!(told.contains("waiting for paxos-ctl deploy: there is no genesis"), "{told}");
         health.enter(Stage::ReadsLog(Box::new(|| "reading the log, 40 %".to_owned())));
-        assert_eq!(answers(&health), [true, false, false]);
+        assert_eq!(results(&health), [true, false, false]);
         let told = health.report(Probe::Startup).lines();
         assert_eq!(told, "[-]log: reading the log, 40 %\nfailed\n");
     }

@@ -6,7 +6,7 @@
 
 use super::access::Access;
 use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::show::fields::Fields;
 use crate::wire::show::last_backup::LastBackupReport;
 use prometheus_client::metrics::gauge::Gauge;
@@ -36,7 +36,7 @@ impl LastBackup {
         report(&self.seconds)
     }
 
-    pub(super) async fn confirm(&self, access: &Access) -> Result<Answer, Failure> {
+    pub(super) async fn confirm(&self, access: &Access) -> Result<CommandResult, Failure> {
         access.back_up()?;
         let now = now_seconds();
         self.seconds.set(now.cast_signed());
@@ -45,7 +45,10 @@ impl LastBackup {
             let message = format!("the time of the backup is kept only until a restart: {error}");
             Failure::new(Code::Internal, message, "check the node's disk")
         })?;
-        Ok(Answer::Short(Fields::default().with("timestamp_seconds", now), "recorded".to_owned()))
+        Ok(CommandResult::Short(
+            Fields::default().with("timestamp_seconds", now),
+            "recorded".to_owned(),
+        ))
     }
 }
 

@@ -6,7 +6,7 @@
 
 use super::access::Access;
 use super::executor::{Attempt, Executor, failure};
-use super::load::size::{INLINE_ANSWER_BYTES_MAX, ITEM_BYTES};
+use super::load::size::{INLINE_RESPONSE_BYTES_MAX, ITEM_BYTES};
 use super::node::{Backend, Reads};
 use super::send;
 use crate::node::runtime::handle::{OldView, VIEW_ENDED};
@@ -36,7 +36,7 @@ const PAGE_BYTES: usize = 1 << 20;
 /// The maximum number of keys in a single response. `LIST_ANSWER_BYTES_MAX` alone is not enough,
 /// because it ignores the overhead per key. A response full of very short keys could use 200 MB of
 /// memory and exceed the maximum size of an RPC frame.
-const ANSWER_KEYS_MAX: usize = 128 * 1024;
+const RESPONSE_KEYS_MAX: usize = 128 * 1024;
 
 /// Rendered output is buffered until it reaches this size, and is then sent to the client.
 const OUTPUT_BYTES: usize = 64 << 10;
@@ -164,28 +164,28 @@ impl<B: Backend> Listing<'_, B> {
 
     /// Like `collect`, but counts the response's memory against the budget `holder`.
     pub(super) async fn collect_for(mut self, holder: &ConnectionBudget) -> Result<Page, Failure> {
-        let mut answer = Page { revision: self.revision, ..Page::default() };
+        let mut result = Page { revision: self.revision, ..Page::default() };
         let (mut bytes, mut held) = (0, Reservation::default());
         while let Some(page) = self.next_page().await? {
-            let keys = answer.items.len() + page.len();
-            if keys * ITEM_BYTES + bytes > held.bytes().max(INLINE_ANSWER_BYTES_MAX) {
+            let keys = result.items.len() + page.len();
+            if keys * ITEM_BYTES + bytes > held.bytes().max(INLINE_RESPONSE_BYTES_MAX) {
                 // Most lists are short and need no reservation. For a long list, reserve the
                 // largest size that the response could reach.
-                let keys = (LIST_ANSWER_BYTES_MAX * keys / bytes.max(1)).min(ANSWER_KEYS_MAX);
+                let keys = (LIST_ANSWER_BYTES_MAX * keys / bytes.max(1)).min(RESPONSE_KEYS_MAX);
                 let rest = if held.bytes() == 0 { 0 } else { keys * ITEM_BYTES };
                 held = holder.reserve((LIST_ANSWER_BYTES_MAX + rest).max(2 * held.bytes())).await;
             }
             for record in page {
                 bytes += record.key.len() + record.value.as_ref().map_or(0, Bytes::len);
                 let is_full =
-                    bytes > LIST_ANSWER_BYTES_MAX || answer.items.len() == ANSWER_KEYS_MAX;
-                if is_full && !answer.items.is_empty() {
-                    return Ok(Page { more: true, ..answer });
+                    bytes > LIST_ANSWER_BYTES_MAX || result.items.len() == RESPONSE_KEYS_MAX;
+                if is_full && !result.items.is_empty() {
+                    return Ok(Page { more: true, ..result });
                 }
-                answer.items.push(record);
+                result.items.push(record);
             }
         }
-        Ok(Page { more: self.more, ..answer })
+        Ok(Page { more: self.more, ..result })
     }
 
     /// Streams the list to standard output at the client's pace. If a page fails, the preceding
@@ -214,7 +214,7 @@ impl<B: Backend> Listing<'_, B> {
             };
             for record in page {
                 let bytes = record.value.as_ref().map_or(0, Bytes::len);
-                if bytes > INLINE_ANSWER_BYTES_MAX {
+                if bytes > INLINE_RESPONSE_BYTES_MAX {
                     // Before rendering a large value, wait until the client's memory budget has
                     // room for it. Release the reservation immediately, because `send` counts the
                     // rendered text against the same budget.

@@ -15,7 +15,7 @@ use crate::node::observe::recorder::Recorded;
 use crate::telemetry::log_file::{self, newest_first};
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::error::{Code, Failure, REPORT_DEFECT};
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::show::escape::printable;
 use crate::wire::words::logs::LogQuery;
 use crate::wire::words::request::Format;
@@ -115,7 +115,7 @@ async fn serve_file(
         Err(failure) => return Ok(Err(failure)),
     };
     if !query.follow {
-        send(output, Answer::Lines(last).render(format)).await?;
+        send(output, CommandResult::Lines(last).render(format)).await?;
         return Ok(Ok(()));
     }
     let shown = |line: &str| match format {

@@ -111,7 +111,7 @@ pub(crate) async fn finish(output: Output, exit: u8) {
 
 /// Reports an error, as JSON on standard output or as text on standard error. Returns the exit
 /// status.
-pub(crate) async fn answer_failure(
+pub(crate) async fn send_failure(
     output: &Output,
     failure: &Failure,
     format: Format,
@@ -126,7 +126,7 @@ pub(crate) async fn answer_failure(
 
 /// Reports an error and closes the session.
 async fn fail(output: Output, failure: &Failure, format: Format) {
-    if let Ok(exit) = answer_failure(&output, failure, format).await {
+    if let Ok(exit) = send_failure(&output, failure, format).await {
         finish(output, exit).await;
     }
 }

@@ -10,7 +10,7 @@ use crate::node::observe::trace::Traced;
 use crate::node::runtime::handle::{NodeHandle, Sight, SnapshotStream, Stored, ViewOrigin};
 use crate::node::state::applied::StoreView;
 use crate::node::state::caller::Caller;
-use crate::node::state::events::{Answered, RequestError};
+use crate::node::state::events::{CallResult, RequestError};
 use crate::paxos::ballot::{ClusterId, NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
 use crate::store::operation::Operation;
@@ -66,7 +66,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
         caller: &Caller,
         asked: ClientRequest,
         deadline: Instant,
-        reply: impl FnOnce(Result<Answered, RequestError>) + Send + 'static,
+        reply: impl FnOnce(Result<CallResult, RequestError>) + Send + 'static,
     );
 
     /// Starts a read of one key, and calls `reply` once.
@@ -192,7 +192,7 @@ impl Backend for NodeHandle {
         caller: &Caller,
         asked: ClientRequest,
         deadline: Instant,
-        reply: impl FnOnce(Result<Answered, RequestError>) + Send + 'static,
+        reply: impl FnOnce(Result<CallResult, RequestError>) + Send + 'static,
     ) {
         NodeHandle::start_request(self, caller, asked, deadline, reply);
     }

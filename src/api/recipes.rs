@@ -79,9 +79,9 @@ impl<B: Backend> Ask for ForClient<'_, B> {
         }
     }
 
-    async fn holder_answers(&self) {
+    async fn wait_for_holder(&self) {
         if let Some(output) = self.output {
-            output.answered_probe().await;
+            output.ping().await;
         }
     }
 }

@@ -63,13 +63,13 @@ const WAITING_FRAME_BYTES: usize = 64;
 const REPEATS_MAX: usize = 4;
 
 /// Responses up to this size are never dropped: even `IN_FLIGHT_MAX` of them take little memory.
-const SMALL_ANSWER_BYTES: usize = 1024;
+const SMALL_REPLY_BYTES: usize = 1024;
 
 /// Completed responses are combined into writes of about this many bytes.
 const OUTPUT_BYTES: usize = 64 << 10;
 
 /// The approximate size of a response, excluding its value.
-const ANSWER_BYTES: usize = 64;
+const RESPONSE_BYTES: usize = 64;
 
 /// A request whose response has not been sent yet.
 struct Call {
@@ -373,7 +373,7 @@ impl<B: Backend> Calls<B> {
         }
         // The driver holds `done`. A weak reference lets the channel be freed on a disconnect.
         let calls = Arc::downgrade(self);
-        let done = move |result| calls.upgrade().map_or((), |calls| calls.answer(ticket, result));
+        let done = move |result| calls.upgrade().map_or((), |calls| calls.dispatch(ticket, result));
         if let Some(asked) = self.executor.start(&self.access, asked, deadline, done) {
             let deferred = Deferred { ticket, asked, deadline };
             match overdue {
@@ -399,7 +399,7 @@ impl<B: Backend> Calls<B> {
     }
 
     /// Calls `end` on the connection's thread, so that the response is encoded and sent there.
-    fn answer(self: Arc<Self>, ticket: u64, result: Result<Response, Failure>) {
+    fn dispatch(self: Arc<Self>, ticket: u64, result: Result<Response, Failure>) {
         match self.mailbox.clone().filter(|mailbox| !mailbox.is_own()) {
             Some(mailbox) => mailbox.post(Box::new(move || self.end(ticket, result))),
             None => self.end(ticket, result),
@@ -411,7 +411,7 @@ impl<B: Backend> Calls<B> {
         let state = &mut *self.lock();
         let Some(mut call) = state.running.remove(&ticket) else { return };
         let mut size = result.as_ref().map(Size::of).unwrap_or_default();
-        let is_too_much = size.total() > SMALL_ANSWER_BYTES
+        let is_too_much = size.total() > SMALL_REPLY_BYTES
             && load::is_full(state.unsent_bytes, self.output.holder());
         match &mut call.role {
             Role::Poll(next) => {
@@ -434,7 +434,7 @@ impl<B: Backend> Calls<B> {
         }
         let is_list = matches!(result, Ok(Response::Listed(_)));
         let is_alone = state.in_flight() == 0 && !state.has_more && !state.is_held;
-        if is_alone && !is_list && self.send_at_once(&call, &result, ANSWER_BYTES + size.shared) {
+        if is_alone && !is_list && self.send_at_once(&call, &result, RESPONSE_BYTES + size.shared) {
             state.bytes -= call.bytes;
             if state.has_queue() {
                 self.attention.notify_one();
@@ -462,7 +462,7 @@ impl<B: Backend> Calls<B> {
 
     /// Encodes the next small responses. A large response is encoded by a future, which is stored
     /// in `large`. If `large` is already occupied, this stops at the large response.
-    fn next_answers(self: &Arc<Self>, large: &mut Option<BoxFuture<'static, Vec<u8>>>) -> Vec<u8> {
+    fn next_replies(self: &Arc<Self>, large: &mut Option<BoxFuture<'static, Vec<u8>>>) -> Vec<u8> {
         let mut out = Vec::new();
         while out.len() < OUTPUT_BYTES {
             let mut state = self.lock();
@@ -477,7 +477,7 @@ impl<B: Backend> Calls<B> {
             if call.size.is_large() {
                 *large = Some(Box::pin(Arc::clone(self).encode_large(*call, result)));
             } else {
-                out.reserve(ANSWER_BYTES + call.size.shared);
+                out.reserve(RESPONSE_BYTES + call.size.shared);
                 rpc::put_response(call.id, result.as_ref(), self.dialect, &mut out);
             }
         }
@@ -493,12 +493,12 @@ impl<B: Backend> Calls<B> {
         let _held = (holder.hold(size.own), holder.reserve(size.shared).await);
         let dialect = self.dialect;
         let encode = move || {
-            let mut out = Vec::with_capacity(ANSWER_BYTES + size.shared);
+            let mut out = Vec::with_capacity(RESPONSE_BYTES + size.shared);
             rpc::put_response(id, result.as_ref(), dialect, &mut out);
             out
         };
         // A response with few items is cheap to encode, because its values are only copied.
-        if size.own <= size::INLINE_ANSWER_BYTES_MAX {
+        if size.own <= size::INLINE_RESPONSE_BYTES_MAX {
             return encode();
         }
         self.executor.workers.run(self.access.tenant(), encode).await
@@ -524,7 +524,7 @@ impl<B: Backend> Calls<B> {
             state.alarm.ring(now, calls)
         };
         for (ticket, writes) in late {
-            self.end(ticket, Err(data::unanswered(writes)));
+            self.end(ticket, Err(data::no_response(writes)));
         }
     }
 }
@@ -556,9 +556,9 @@ pub(super) async fn serve<B: Backend>(
         tokio::task::coop::consume_budget().await;
         decoding = decoding.or_else(|| calls.start_waiting());
         let has_ended = stdin.resume();
-        let answers = calls.next_answers(&mut encoding);
-        let has_sent = !answers.is_empty();
-        if has_sent && send(&output, answers.into()).await.is_err() {
+        let responses = calls.next_replies(&mut encoding);
+        let has_sent = !responses.is_empty();
+        if has_sent && send(&output, responses.into()).await.is_err() {
             return;
         }
         let (failure, is_idle, alarm) = {
@@ -584,9 +584,9 @@ pub(super) async fn serve<B: Backend>(
             () = &mut gone => return finish(output, Code::Interrupted.exit()).await,
             () = &mut timer, if is_armed => calls.end_overdue(timer.deadline().into_std()),
             Some(()) = OptionFuture::from(decoding.as_mut()) => decoding = None,
-            Some(answer) = OptionFuture::from(encoding.as_mut()) => {
+            Some(response) = OptionFuture::from(encoding.as_mut()) => {
                 encoding = None;
-                if send(&output, answer.into()).await.is_err() {
+                if send(&output, response.into()).await.is_err() {
                     return;
                 }
             }

@@ -5,7 +5,7 @@ use crate::config::live::{Change, LiveSettings};
 use crate::config::{SettingsError, report};
 use crate::store::leases::holders::Insight;
 use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::words::verb::ConfigVerb;
 use std::sync::Arc;
 use std::time::Instant;
@@ -13,22 +13,24 @@ use tokio::sync::Mutex;
 
 /// Runs a `config` subcommand. The lock `turn` allows only one read of the settings file at a time,
 /// so that a hung disk cannot block many threads.
-pub(super) async fn answer(
+pub(super) async fn run(
     live: Option<Arc<LiveSettings>>,
     turn: &Arc<Mutex<()>>,
     access: &Access,
     verb: ConfigVerb,
     deadline: Instant,
-) -> Result<Answer, Failure> {
+) -> Result<CommandResult, Failure> {
     let live = live.ok_or_else(|| {
         let message = "this node has no settings file";
         Failure::new(Code::NotFound, message, "ask a node that was started with --config")
     })?;
     let is_admin = *access.caller().insight() == Insight::Admin;
     let taken_up = match verb {
-        ConfigVerb::Show => return Ok(Answer::Settings(Box::new(report::show(&live, is_admin)))),
+        ConfigVerb::Show => {
+            return Ok(CommandResult::Settings(Box::new(report::show(&live, is_admin))));
+        }
         ConfigVerb::Explain { key } => {
-            return Ok(Answer::SettingHelp(Box::new(report::explain(&key)?)));
+            return Ok(CommandResult::SettingHelp(Box::new(report::explain(&key)?)));
         }
         ConfigVerb::Check { .. } => {
             let message = "config check reads a file of the machine on which it is typed";
@@ -53,7 +55,7 @@ pub(super) async fn answer(
         _ => Failure::from(&error),
     })?;
     let report = report::changes(&live, &changes, taken_up, is_admin);
-    Ok(Answer::SettingChanges { report, taken_up })
+    Ok(CommandResult::SettingChanges { report, taken_up })
 }
 
 type Read = Result<Vec<Change>, SettingsError>;

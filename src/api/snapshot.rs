@@ -13,7 +13,7 @@ use crate::node::state::events::RequestError;
 use crate::tenants::loans::Loan;
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::words::verb::{Consistency, SnapshotCommand};
 use std::time::{Instant, SystemTime};
 use tokio::sync::mpsc;
@@ -37,7 +37,7 @@ fn not_local() -> Failure {
 }
 
 /// Runs the `snapshot` subcommands that do not stream.
-pub(super) fn answer(status: &NodeStatus, verb: &SnapshotCommand) -> Result<Answer, Failure> {
+pub(super) fn run(status: &NodeStatus, verb: &SnapshotCommand) -> Result<CommandResult, Failure> {
     match verb {
         SnapshotCommand::Newest => {}
         SnapshotCommand::SaveTo(_) => return Err(not_local()),
@@ -55,7 +55,7 @@ pub(super) fn answer(status: &NodeStatus, verb: &SnapshotCommand) -> Result<Answ
             ));
         }
     }
-    status::snapshot(&status.snapshots).map(Answer::Snapshot).ok_or_else(|| {
+    status::snapshot(&status.snapshots).map(CommandResult::Snapshot).ok_or_else(|| {
         let message = format!("{} has no snapshot yet", status.node);
         let hint = "it takes the first one by itself when its log has grown; \
                     \"paxos snapshot save\" needs none";

@@ -11,7 +11,7 @@ use crate::node::state::events::RequestError;
 use crate::node::state::revision_slots::TRACEABLE_WRITES_MAX;
 use crate::store::request::Consistency;
 use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::{Answer, not_found};
+use crate::wire::show::answer::{CommandResult, not_found};
 use crate::wire::show::escape::printable;
 use crate::wire::show::trace::TraceReport;
 use bytes::Bytes;
@@ -26,7 +26,7 @@ impl<B: Backend> Executor<B> {
         access: &Access,
         slot: u64,
         deadline: Instant,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<CommandResult, Failure> {
         access.check_admin(ACTION)?;
         let traced = in_time(deadline, self.backend().trace(slot, deadline), overdue).await;
         let traced = traced.map_err(|error| failure(error, Attempt::Other))?;
@@ -36,7 +36,7 @@ impl<B: Backend> Executor<B> {
         if report.is_empty() {
             Err(not_traced(&report, &status))
         } else {
-            Ok(Answer::Trace(Box::new(report)))
+            Ok(CommandResult::Trace(Box::new(report)))
         }
     }
 
@@ -46,7 +46,7 @@ impl<B: Backend> Executor<B> {
         access: &Access,
         key: Bytes,
         deadline: Instant,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<CommandResult, Failure> {
         // Checked first, so that the error does not reveal whether the key exists.
         access.check_admin(ACTION)?;
         let status = self.backend().status();

@@ -11,7 +11,7 @@ use super::node::Backend;
 use crate::store::request::{Request, Response};
 use crate::store::usage::{QuotaUsage, Usage};
 use crate::wire::error::Failure;
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use bytes::Bytes;
 use futures::future::join_all;
 use std::time::Instant;
@@ -37,7 +37,7 @@ impl<B: Backend> Executor<B> {
         access: &Access,
         prefix: Bytes,
         deadline: Instant,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<CommandResult, Failure> {
         let mut quotas = self.quotas_affecting(access, &prefix);
         let request = Request::Usage(prefix);
         let mut response = self.ask(access, request.clone().into(), deadline).await?;
@@ -52,7 +52,7 @@ impl<B: Backend> Executor<B> {
             }
             usage.quotas = quotas;
         }
-        Ok(Answer::of(request, response, false))
+        Ok(CommandResult::of(request, response, false))
     }
 
     /// Returns the quotas whose prefixes overlap `prefix`. A quota is included only if the client

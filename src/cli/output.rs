@@ -4,7 +4,7 @@
 
 use super::{exit, progress_view};
 use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::{Answer, render_failure};
+use crate::wire::show::answer::{CommandResult, render_failure};
 use crate::wire::words::request::Format;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use rustix::event::{PollFd, PollFlags, poll};
@@ -17,9 +17,9 @@ use tokio_util::sync::CancellationToken;
 pub use crate::released::cli_output::*;
 
 /// Prints a result to standard output and returns the exit status.
-pub(crate) fn print_answer(answer: &Answer, format: Format) -> u8 {
-    match stdout(&answer.render(format)) {
-        Written::Done => answer.exit(),
+pub(crate) fn print_response(response: &CommandResult, format: Format) -> u8 {
+    match stdout(&response.render(format)) {
+        Written::Done => response.exit(),
         Written::Unread => exit::DONE,
         Written::Failed => Code::Internal.exit(),
     }

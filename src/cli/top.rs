@@ -25,7 +25,7 @@ const DIAL_LIMIT: Duration = Duration::from_secs(5);
 
 /// The timeout for one node's report. To build a report, the node queries its peers and its store.
 /// This timeout is more than twice the node's own timeout for those queries.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The size limit for a report. It allows for the maximum number of members and rows.
 const REPORT_BYTES_MAX: usize = 16 << 20;
@@ -45,19 +45,19 @@ impl Source for Nodes {
     async fn report(&self, query: &TopQuery) -> Result<Report, Failure> {
         let limits = self.endpoints.iter().map(|node| node.with_start_time(self.timeout));
         let limit = limits.max().unwrap_or(self.timeout);
-        if let Ok(answer) = tokio::time::timeout(limit, self.ask_in_turn(query)).await {
-            return answer;
+        if let Ok(response) = tokio::time::timeout(limit, self.ask_in_turn(query)).await {
+            return response;
         }
         let (index, open) = &mut *self.current.lock().await;
         (*index, *open) = ((*index + 1) % self.endpoints.len().max(1), None);
-        Err(unanswered(format!("no node answered within {limit:?}")))
+        Err(no_response(format!("no node answered within {limit:?}")))
     }
 }
 
 impl Nodes {
     async fn ask_in_turn(&self, query: &TopQuery) -> Result<Report, Failure> {
         let (index, open) = &mut *self.current.lock().await;
-        let mut last = unanswered("no node is known".to_owned());
+        let mut last = no_response("no node is known".to_owned());
         for _ in &self.endpoints {
             if open.is_none() {
                 let (at, opened) = self.open_from(*index).await?;
@@ -96,7 +96,7 @@ impl Nodes {
                 let hint = ctl_hint!("\"{}\" explains why", "keys diagnose KEYFILE");
                 return Failure::new(Code::Denied, why.join("; "), hint);
             }
-            unanswered(why.join("; "))
+            no_response(why.join("; "))
         })
     }
 }
@@ -106,12 +106,12 @@ async fn report_of(
     open: &mut Option<OpenEndpoint>,
     query: &TopQuery,
 ) -> Result<Report, Failure> {
-    let asked = tokio::time::timeout(ANSWER_LIMIT, ask(open, query.to_line())).await;
-    let answer = asked.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
-    read(name, &answer.map_err(|why| unanswered(format!("{name}: {why}")))?)
+    let asked = tokio::time::timeout(REPORT_TIMEOUT, ask(open, query.to_line())).await;
+    let response = asked.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
+    read(name, &response.map_err(|why| no_response(format!("{name}: {why}")))?)
 }
 
-fn unanswered(why: String) -> Failure {
+fn no_response(why: String) -> Failure {
     Failure::new(Code::NoQuorum, why, ctl_hint!("\"{}\" shows whether the nodes run", "status"))
 }
 
@@ -123,35 +123,35 @@ async fn ask(open: &mut Option<OpenEndpoint>, line: Vec<u8>) -> Result<Vec<u8>, 
         return collect(async || channel.next().await).await;
     }
     let socket = open.take().ok_or("it is not connected")?;
-    let mut stream = socket.ask(&line, ANSWER_LIMIT).await.map_err(|error| error.to_string())?;
+    let mut stream = socket.ask(&line, REPORT_TIMEOUT).await.map_err(|error| error.to_string())?;
     collect(async || stream.output.next().await).await
 }
 
 async fn collect(mut next: impl AsyncFnMut() -> ChannelEvent) -> Result<Vec<u8>, String> {
-    let mut answer = Vec::new();
-    while answer.len() <= REPORT_BYTES_MAX {
+    let mut response = Vec::new();
+    while response.len() <= REPORT_BYTES_MAX {
         match next().await {
-            ChannelEvent::Stdout(bytes) => answer.extend_from_slice(&bytes),
+            ChannelEvent::Stdout(bytes) => response.extend_from_slice(&bytes),
             ChannelEvent::Stderr(_) => {}
-            ChannelEvent::Exit(_) => return Ok(answer),
+            ChannelEvent::Exit(_) => return Ok(response),
             ChannelEvent::Closed(why) => return Err(why),
         }
     }
     Err("its answer is too long".to_owned())
 }
 
-fn read(node: &str, answer: &[u8]) -> Result<Report, Failure> {
+fn read(node: &str, response: &[u8]) -> Result<Report, Failure> {
     #[derive(serde::Deserialize)]
     struct Failed {
         error: Failure,
     }
-    serde_json::from_slice(answer).map_err(|error| match serde_json::from_slice(answer) {
+    serde_json::from_slice(response).map_err(|error| match serde_json::from_slice(response) {
         Ok(Failed { error }) if error.code == Code::Usage => {
             let message = format!("{node} runs a program without the live view");
             Failure::new(TOO_OLD, message, ctl_hint!("upgrade it: see {}", "upgrade --help"))
         }
         Ok(Failed { error }) => error.received(),
-        Err(_) => unanswered(format!("{node} sent no report: {error}")),
+        Err(_) => no_response(format!("{node} sent no report: {error}")),
     })
 }
 
@@ -216,7 +216,7 @@ pub(super) fn of_cluster(
 ) -> Result<u8, Failure> {
     let (nodes, client) = (cluster.named_nodes(names)?, cluster.node_client()?);
     let endpoints = nodes.into_iter().map(|node| client.endpoint(&Contact::of(node))).collect();
-    client.run(run(endpoints, query, DIAL_LIMIT + ANSWER_LIMIT, format))
+    client.run(run(endpoints, query, DIAL_LIMIT + REPORT_TIMEOUT, format))
 }
 
 /// Runs the live view, or prints one frame if the output is not interactive. Returns the exit

@@ -302,9 +302,9 @@ impl<N: Opens> Cluster<N> {
         let failure = tokio::select! {
             biased;
             Some(response) = renewed.recv() => return Ok(response),
-            answer = self.ask_in_turn(call, timeout, Some(&mut slow)) => match answer {
+            result = self.ask_in_turn(call, timeout, Some(&mut slow)) => match result {
                 Err(failure) if slow.may_succeed_after(&failure) => failure,
-                answer => return answer,
+                result => return result,
             },
         };
         tokio::time::timeout_at(deadline.into(), renewed.recv()).await.ok().flatten().ok_or(failure)
@@ -333,20 +333,20 @@ impl<N: Opens> Cluster<N> {
                     // on a new connection even if there is only one node.
                     let shares = self.nodes.load().len().max(1 + usize::from(slow.is_some()));
                     let limit = if call.is_repeatable() { share(left, shares) } else { left };
-                    let answer = if let Some(slow) = &mut slow {
+                    let result = if let Some(slow) = &mut slow {
                         let until = deadline - (left - limit);
                         let beside = (&client, connection.as_ref());
                         let own = self.link.renewals(beside, generation, limit).await;
                         let (client, call) = (own.unwrap_or(client), call.clone());
                         slow.attempt(client, connection, call, until, deadline).await
                     } else {
-                        let answer = client.ask(call, limit).await;
-                        if matches!(answer, Ok(_) | Err(RpcError::Failed(_))) {
+                        let result = client.ask(call, limit).await;
+                        if matches!(result, Ok(_) | Err(RpcError::Failed(_))) {
                             self.link.current().cluster_id = client.cluster_id();
                         }
-                        answer
+                        result
                     };
-                    match answer {
+                    match result {
                         Ok(reply) => return Ok(reply),
                         Err(error) => {
                             let judged = self.judge(call, error, generation, &mut may_be_applied);

@@ -221,9 +221,9 @@ async fn open_socket(path: &Path) -> Result<UnixStream, AskError> {
     let mut stream = connect(path).await?;
     let Some(name) = LOGIN.get().map(|login| login.as_str().as_bytes()) else { return Ok(stream) };
     let claim = [&claim_header(u8::try_from(name.len()).expect("login names are short")), name];
-    let mut answer = [0; HEADER_BYTES];
+    let mut response = [0; HEADER_BYTES];
     if stream.write_all(&claim.concat()).await.is_ok()
-        && stream.read_exact(&mut answer).await.is_ok()
+        && stream.read_exact(&mut response).await.is_ok()
     {
         return Ok(stream);
     }

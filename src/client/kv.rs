@@ -293,8 +293,8 @@ impl Client {
         let id = self.request_id.as_deref().filter(|_| request.facts().writes());
         let request_id = id.map(|id| parse_id(id.as_bytes(), "--request-id")).transpose()?;
         let mut asked = ClientRequest { request, request_id };
-        let answered = self.ask(&mut asked, self.timeout).await;
-        answered.map_err(|failure| Error::new(failure, asked.request_id))
+        let result = self.ask(&mut asked, self.timeout).await;
+        result.map_err(|failure| Error::new(failure, asked.request_id))
     }
 
     /// Runs a command like `ssh node COMMAND`, on the client's existing connection.
@@ -327,21 +327,21 @@ impl Client {
         let started = Instant::now();
         if let Some(numbered) = self.session.next(started) {
             asked.request_id = Some(numbered.id());
-            let answered = self.cluster.ask(asked, timeout).await;
-            match answered.as_ref().map_err(|failure| failure.code) {
+            let result = self.cluster.ask(asked, timeout).await;
+            match result.as_ref().map_err(|failure| failure.code) {
                 // Nothing was written, so retry below with a random request id.
                 Err(Code::SessionExpired) => numbered.end_session(),
                 Err(Code::UnknownOutcome) => {
                     numbered.end_session();
-                    return answered;
+                    return result;
                 }
                 // The cluster returns these two errors only when it has executed the write. Like a
                 // success, they therefore prove that the session is open.
                 Ok(_) | Err(Code::ConditionFailed | Code::NotFound) => {
                     numbered.succeeded();
-                    return answered;
+                    return result;
                 }
-                Err(_) => return answered,
+                Err(_) => return result,
             }
         }
         asked.request_id = Some(random_id());

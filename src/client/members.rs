@@ -23,7 +23,7 @@ const ASK_EVERY: Duration = Duration::from_secs(30);
 const ASK_LIMIT: Duration = Duration::from_secs(5);
 
 /// The size limit for the response. It is enough for the largest cluster.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// The maximum number of discovered members that are used in addition to the configured nodes. It
 /// exceeds the number of voters in any cluster.
@@ -68,7 +68,7 @@ impl Cluster<Login> {
         let asking = async {
             let mut command = self.command(b"paxos members -o json", ASK_LIMIT).await.ok()?;
             let mut text = Vec::new();
-            while text.len() <= ANSWER_BYTES_MAX {
+            while text.len() <= RESPONSE_BYTES_MAX {
                 match command.channel.next().await {
                     ChannelEvent::Stdout(bytes) => text.extend_from_slice(&bytes),
                     ChannelEvent::Stderr(_) => {}
@@ -77,8 +77,8 @@ impl Cluster<Login> {
             }
             serde_json::from_slice::<Members>(&text).ok()
         };
-        let answer = tokio::time::timeout(ASK_LIMIT, asking).await.ok().flatten()?;
-        Some(answer.members).filter(|members| !members.is_empty())
+        let response = tokio::time::timeout(ASK_LIMIT, asking).await.ok().flatten()?;
+        Some(response.members).filter(|members| !members.is_empty())
     }
 
     /// Returns a configured node whose connection settings and credentials can be reused for other

@@ -98,21 +98,21 @@ impl Receives for ChannelReceiver {
     }
 }
 
-type Answer = Result<Response, RpcError>;
+type RpcResult = Result<Response, RpcError>;
 
 /// A call whose caller has not collected the result yet.
 #[derive(Debug)]
 struct Waiting {
     /// The call's timeout and the resulting deadline.
     limit: (Duration, Instant),
-    answer: Option<Answer>,
+    reply: Option<RpcResult>,
     caller: Option<Waker>,
 }
 
 impl Waiting {
     /// Stores the result unless there already is one, and wakes the caller.
-    fn answer(&mut self, answer: Answer) {
-        self.answer.get_or_insert(answer);
+    fn reply(&mut self, reply: RpcResult) {
+        self.reply.get_or_insert(reply);
         if let Some(caller) = self.caller.take() {
             caller.wake();
         }
@@ -165,18 +165,18 @@ impl Shared {
             self.alarm_moved.notify_one();
         }
         state.next_id += 1;
-        let waiting = Waiting { limit: (limit, until), answer: None, caller: None };
+        let waiting = Waiting { limit: (limit, until), reply: None, caller: None };
         state.waiting.insert(state.next_id, waiting);
         Ok((state.next_id, state.waiting.len() == 1))
     }
 
-    fn poll_answer(&self, id: u64, context: &Context<'_>) -> Poll<Answer> {
+    fn poll_reply(&self, id: u64, context: &Context<'_>) -> Poll<RpcResult> {
         let mut state = self.lock();
         let waiting = state.waiting.get_mut(&id).expect("only its caller removes a call");
-        if waiting.answer.is_none() {
+        if waiting.reply.is_none() {
             waiting.caller = Some(context.waker().clone());
         }
-        waiting.answer.take().map_or(Poll::Pending, Poll::Ready)
+        waiting.reply.take().map_or(Poll::Pending, Poll::Ready)
     }
 
     /// Sends a small request directly if the writer task is idle. Returns whether it was sent.
@@ -216,7 +216,7 @@ impl Shared {
             state.alarm = times.filter(|until| *until > alarm).min();
             for waiting in state.waiting.values_mut().filter(|waiting| waiting.limit.1 <= alarm) {
                 let reason = format!("no answer within {:?}", waiting.limit.0);
-                waiting.answer(Err(RpcError::Lost(reason)));
+                waiting.reply(Err(RpcError::Lost(reason)));
             }
         }
     }
@@ -226,7 +226,7 @@ impl Shared {
         let mut state = self.lock();
         state.broken.get_or_insert_with(|| reason.to_owned());
         for waiting in state.waiting.values_mut() {
-            waiting.answer(Err(RpcError::Lost(reason.to_owned())));
+            waiting.reply(Err(RpcError::Lost(reason.to_owned())));
         }
         self.over.cancel();
     }
@@ -283,7 +283,7 @@ impl RpcClient {
         let (mut decoder, shared) = (FrameDecoder::new(), Arc::downgrade(&client.shared));
         let receiver = channel.receive(move |bytes| {
             if let Some(shared) = shared.upgrade()
-                && let Err(reason) = answer(&mut decoder, bytes, &shared)
+                && let Err(reason) = dispatch_responses(&mut decoder, bytes, &shared)
             {
                 shared.finish(&reason);
             }
@@ -311,7 +311,7 @@ impl RpcClient {
     /// Switches to version 2 of the RPC protocol, given the server greeting that the caller has
     /// already read.
     pub(super) fn greeted_by(self, greeting: &Bytes) -> RpcClient {
-        if let Err(reason) = answer(&mut FrameDecoder::new(), greeting, &self.shared) {
+        if let Err(reason) = dispatch_responses(&mut FrameDecoder::new(), greeting, &self.shared) {
             self.shared.finish(&reason);
         }
         RpcClient { dialect: Dialect::Second, ..self }
@@ -362,7 +362,7 @@ impl RpcClient {
     /// # Errors
     /// An [`RpcError`]. Only [`RpcError::NotSent`] and certain errors from the cluster guarantee
     /// that nothing was applied.
-    pub(crate) async fn ask(&self, asked: &ClientRequest, timeout: Duration) -> Answer {
+    pub(crate) async fn ask(&self, asked: &ClientRequest, timeout: Duration) -> RpcResult {
         let mut asked = Cow::Borrowed(asked);
         if self.dialect == Dialect::First && !asked.request.note().is_empty() {
             asked.to_mut().request.drop_note();
@@ -382,21 +382,21 @@ impl RpcClient {
         let (id, is_alone) = self.shared.enter(timeout)?;
         // This guard unregisters the call on every exit path, including cancellation.
         let _entry = Entry { shared: &self.shared, id };
-        let answer = poll_fn(|context| self.shared.poll_answer(id, context));
+        let reply = poll_fn(|context| self.shared.poll_reply(id, context));
         if is_alone && self.shared.send_at_once(id, timeout, &asked) {
-            return answer.await;
+            return reply.await;
         }
         match self.queue.try_send(Framed { id, timeout, asked: asked.into_owned() }) {
-            Ok(()) => answer.await,
+            Ok(()) => reply.await,
             Err(TrySendError::Closed(_)) => {
                 Err(RpcError::NotSent("the channel is closed".to_owned()))
             }
             Err(TrySendError::Full(request)) => {
                 self.shared.lock().overflow.insert(id, request);
                 self.shared.refill(&self.queue);
-                match (answer.await, self.shared.lock().overflow.remove(&id)) {
+                match (reply.await, self.shared.lock().overflow.remove(&id)) {
                     (Err(RpcError::Lost(reason)), Some(_)) => Err(RpcError::NotSent(reason)),
-                    (answer, _) => answer,
+                    (reply, _) => reply,
                 }
             }
         }
@@ -500,7 +500,7 @@ async fn read_to_end(mut receiver: impl Receives, shared: &Shared) {
         };
         match event {
             ChannelEvent::Stdout(bytes) => {
-                if let Err(reason) = answer(&mut decoder, &bytes, shared) {
+                if let Err(reason) = dispatch_responses(&mut decoder, &bytes, shared) {
                     break reason;
                 }
             }
@@ -517,7 +517,11 @@ async fn read_to_end(mut receiver: impl Receives, shared: &Shared) {
 }
 
 /// Decodes the responses in `bytes` and delivers them to their callers.
-fn answer(decoder: &mut FrameDecoder, bytes: &Bytes, shared: &Shared) -> Result<(), String> {
+fn dispatch_responses(
+    decoder: &mut FrameDecoder,
+    bytes: &Bytes,
+    shared: &Shared,
+) -> Result<(), String> {
     let mut input = &bytes[..];
     while let Some(frame) = decoder.next(&mut input).map_err(|error| error.to_string())? {
         match frame.kind {
@@ -532,7 +536,7 @@ fn answer(decoder: &mut FrameDecoder, bytes: &Bytes, shared: &Shared) -> Result<
         let (id, result) = rpc::decode_response(&frame.body).map_err(|error| error.to_string())?;
         // The call is missing from `waiting` if it has timed out or was cancelled.
         if let Some(waiting) = shared.lock().waiting.get_mut(&id) {
-            waiting.answer(result.map_err(|failure| RpcError::Failed(failure.received())));
+            waiting.reply(result.map_err(|failure| RpcError::Failed(failure.received())));
         }
     }
     Ok(())
@@ -566,7 +570,7 @@ mod tests {
             assert!(client.ask(&asked, TIMEOUT_MAX).now_or_never().is_none());
         }
         let bytes = tokio::select! {
-            answer = client.ask(&asked, TIMEOUT_MAX) => panic!("{answer:?}"),
+            reply = client.ask(&asked, TIMEOUT_MAX) => panic!("{reply:?}"),
             bytes = sent.recv() => bytes.unwrap(),
         };
         let first = FrameDecoder::new().next(&mut &bytes[..]).unwrap().unwrap();

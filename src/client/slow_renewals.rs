@@ -56,8 +56,8 @@ impl SlowRenewals {
         if until >= deadline {
             return attempt.await;
         }
-        if let Ok(answer) = tokio::time::timeout_at(until.into(), &mut attempt).await {
-            return answer;
+        if let Ok(reply) = tokio::time::timeout_at(until.into(), &mut attempt).await {
+            return reply;
         }
         let renewed = self.renewed.clone();
         self.attempts.spawn(async move {
@@ -81,11 +81,11 @@ mod tests {
     use std::time::Duration;
     use tokio::sync::watch;
 
-    /// A fake node. If `answers` is false, it never responds. Otherwise it delays its first
+    /// A fake node. If `responds` is false, it never responds. Otherwise it delays its first
     /// response until the client has sent a retry, to this node or to another.
     #[derive(Clone)]
     struct Node {
-        answers: bool,
+        responds: bool,
         asked: watch::Sender<usize>,
     }
 
@@ -102,12 +102,12 @@ mod tests {
 
     impl Receives for Node {
         async fn next(&mut self) -> ChannelEvent {
-            let is_due = |asked: &usize| self.answers && *asked > 1;
+            let is_due = |asked: &usize| self.responds && *asked > 1;
             self.asked.subscribe().wait_for(is_due).await.unwrap();
-            self.answers = false;
-            let mut answer = Vec::new();
-            put_response(1, Ok(&lease()), Dialect::Second, &mut answer);
-            ChannelEvent::Stdout(answer.into())
+            self.responds = false;
+            let mut reply = Vec::new();
+            put_response(1, Ok(&lease()), Dialect::Second, &mut reply);
+            ChannelEvent::Stdout(reply.into())
         }
     }
 
@@ -126,7 +126,7 @@ mod tests {
         for nodes in [&[true, false, false][..], &[true]] {
             let asked = watch::Sender::new(0);
             let nodes =
-                nodes.iter().map(|answers| Node { answers: *answers, asked: asked.clone() });
+                nodes.iter().map(|responds| Node { responds: *responds, asked: asked.clone() });
             let (cluster, renewal) =
                 (Cluster::new(nodes.collect()), Request::RenewLease(LeaseId(7)));
             assert_eq!(cluster.ask(&renewal.into(), Duration::from_secs(6)).await, Ok(lease()));

@@ -72,14 +72,14 @@ impl View {
             let next = Box::pin(self.mirror.next(&self.client));
             let left = SILENCE_MAX.saturating_sub(self.waited);
             let stopwatch = Stopwatch(&mut self.waited, Instant::now());
-            let answer = if self.is_cut_off { Ok(next.await) } else { timeout(left, next).await };
+            let result = if self.is_cut_off { Ok(next.await) } else { timeout(left, next).await };
             drop(stopwatch);
-            let Ok(answer) = answer else {
+            let Ok(result) = result else {
                 self.is_cut_off = true;
                 return Ok(());
             };
             self.waited = Duration::ZERO;
-            let has_changed = answer?;
+            let has_changed = result?;
             if (!self.mirror.is_loading() && std::mem::take(&mut self.is_cut_off)) || has_changed {
                 return Ok(());
             }

@@ -27,7 +27,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 const CONNECTION_WINDOW: u32 = 32 << 20;
 
 /// The maximum size of a gRPC response. It allows for several hundred values of the maximum size.
-const ANSWER_BYTES_MAX: usize = 1 << 30;
+const RESPONSE_BYTES_MAX: usize = 1 << 30;
 
 pub(crate) const PORT_CLOSED: Status = Status::fixed(UNAVAILABLE, "Connection refused");
 
@@ -61,7 +61,7 @@ pub(crate) struct Client {
 }
 
 /// The stream of response messages of one call.
-pub(crate) struct Answers {
+pub(crate) struct ResponseStream {
     body: Incoming,
     splitter: Splitter,
 }
@@ -181,7 +181,7 @@ impl Client {
         &self,
         path: &str,
         requests: impl Stream<Item = Vec<u8>> + Send + 'static,
-    ) -> Result<Answers, Status> {
+    ) -> Result<ResponseStream, Status> {
         let mut head = hyper::Request::post(format!("{}{path}", self.base))
             .header("content-type", "application/grpc")
             .header("te", "trailers");
@@ -198,8 +198,8 @@ impl Client {
                 Err(Status::new(INTERNAL, format!("the answer is HTTP {}", response.status())))
             }
             _ => {
-                let splitter = Splitter::new(Format::Grpc, ANSWER_BYTES_MAX);
-                Ok(Answers { body: response.into_body(), splitter })
+                let splitter = Splitter::new(Format::Grpc, RESPONSE_BYTES_MAX);
+                Ok(ResponseStream { body: response.into_body(), splitter })
             }
         }
     }
@@ -210,14 +210,14 @@ impl Client {
         path: &str,
         request: &impl Message,
     ) -> Result<A, Status> {
-        let mut answers = self.open(path, stream::iter([Format::Grpc.encode(request)])).await?;
-        let answer = answers.next().await?;
-        answers.next::<A>().await?;
-        answer.ok_or(Status::fixed(INTERNAL, "the answer has no message"))
+        let mut responses = self.open(path, stream::iter([Format::Grpc.encode(request)])).await?;
+        let response = responses.next().await?;
+        responses.next::<A>().await?;
+        response.ok_or(Status::fixed(INTERNAL, "the answer has no message"))
     }
 }
 
-impl Answers {
+impl ResponseStream {
     /// Returns the next message, or `None` when the call has completed successfully. Cancel safe.
     pub(crate) async fn next<A: Message>(&mut self) -> Result<Option<A>, Status> {
         loop {

@@ -156,7 +156,7 @@ impl Gossip {
         match message {
             GossipMessage::Digest(theirs) => Some(self.compare(&theirs)),
             GossipMessage::Versions { buckets, versions, ages } => {
-                let waited = self.now - self.partners.answered(from)?;
+                let waited = self.now - self.partners.on_response(from)?;
                 self.take_ages(&ages, waited);
                 self.reconcile(buckets, &versions, waited)
             }

@@ -19,7 +19,7 @@ pub(super) const PARTNERS_MAX: usize = 3;
 const STAYS: (u64, u32) = (300, 100);
 
 /// The response timeout in seconds. It allows for opening a new connection over a slow link.
-pub(super) const ANSWER_MAX: u64 = 6;
+pub(super) const RESPONSE_TIMEOUT: u64 = 6;
 
 /// After this many consecutive timeouts, this node suspects that a firewall blocks its new
 /// connections. It then chooses the next partner among the nodes to which it already has a
@@ -74,7 +74,8 @@ impl Partners {
 
     /// Replaces expired and unresponsive partners, and returns the partner to contact now.
     pub(super) fn next(&mut self, now: u64) -> Option<NodeId> {
-        let is_late = |partner: &Partner| partner.asked.is_some_and(|then| now - then > ANSWER_MAX);
+        let is_late =
+            |partner: &Partner| partner.asked.is_some_and(|then| now - then > RESPONSE_TIMEOUT);
         let late = self.chosen.iter().filter(|partner| is_late(partner)).count();
         self.failures = self.failures.saturating_add(u32::try_from(late).unwrap_or(u32::MAX));
         self.chosen.retain(|partner| !is_late(partner) && partner.until > now);
@@ -94,7 +95,7 @@ impl Partners {
 
     /// Records a partner's response. Returns when the request was sent, or `None` if no request was
     /// outstanding.
-    pub(super) fn answered(&mut self, id: NodeId) -> Option<u64> {
+    pub(super) fn on_response(&mut self, id: NodeId) -> Option<u64> {
         let partner = self.chosen.iter_mut().find(|partner| partner.id == id)?;
         let asked = partner.asked.take()?;
         self.failures = 0;
@@ -132,14 +133,14 @@ mod tests {
         let mut seen = BTreeSet::new();
         for now in 0..100 {
             let id = partners.next(now).unwrap();
-            assert_eq!(partners.answered(id), Some(now));
-            assert_eq!(partners.answered(id), None, "it was asked once");
+            assert_eq!(partners.on_response(id), Some(now));
+            assert_eq!(partners.on_response(id), None, "it was asked once");
             seen.insert(id);
         }
         assert_eq!(seen.len(), PARTNERS_MAX);
         for now in 100..2000 {
             let id = partners.next(now).unwrap();
-            partners.answered(id);
+            partners.on_response(id);
             seen.insert(id);
         }
         assert!((12..=21).contains(&seen.len()), "{}", seen.len());
@@ -155,7 +156,7 @@ mod tests {
             partners.next(now).filter(|id| *id == NodeId(2000))
         });
         assert!(found.is_some() && asked < 30, "asked {asked} others");
-        assert!(partners.answered(NodeId(2000)).is_some());
+        assert!(partners.on_response(NodeId(2000)).is_some());
         partners.linked(NodeId(2000), false);
         let is_left = partners.chosen.iter().all(|partner| partner.id != NodeId(2000));
         assert!(is_left, "its program is an older one now");

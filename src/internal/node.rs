@@ -8,8 +8,8 @@ pub use crate::node::observe::node_status::NodeStatus;
 pub use crate::node::runtime::departures::{Departures, lane};
 pub use crate::node::runtime::event_loop::Runner;
 pub use crate::node::state::events::{
-    Answered, Asked, ChangeMembers, Event, Lookup, Read, Recall, Reply, RequestError, TakeSnapshot,
-    Trace, Transfer, Write,
+    Asked, CallResult, ChangeMembers, Event, Lookup, Read, Recall, Reply, RequestError,
+    TakeSnapshot, Trace, Transfer, Write,
 };
 pub use crate::node::state::peers::Peers;
 

@@ -6,7 +6,7 @@ use crate::store::request::{At, Consistency, Request, Response};
 use crate::store::txn::Attach;
 use crate::wire::error::Failure;
 use crate::wire::log::command;
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::words::line::of_words;
 use crate::wire::words::verb::Format;
 use crate::wire::{DecodeError, rpc};
@@ -68,10 +68,10 @@ pub fn check_words(words: &[Vec<u8>]) -> Result<(), Failure> {
 
 /// Returns the output that the `paxos` command prints for this response.
 pub fn render_response(request: Request, response: Response, format: Format) -> Bytes {
-    Answer::of(request, response, false).render(format)
+    CommandResult::of(request, response, false).render(format)
 }
 
 /// Returns the output of `paxos leader`.
 pub fn render_leader(name: &str, id: u64, format: Format) -> Bytes {
-    Answer::Leader { name: name.to_owned(), id }.render(format)
+    CommandResult::Leader { name: name.to_owned(), id }.render(format)
 }

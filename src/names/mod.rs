@@ -6,9 +6,9 @@
 //! versions differ, the process crashes. On such a host, the static binary therefore runs the
 //! host's `getent` instead.
 
-mod answers;
+mod cache;
 
-use answers::Answers;
+use cache::LookupCache;
 use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::process::{Child, Command, Stdio};
@@ -26,13 +26,13 @@ const BUILT_IN: [&str; 2] = ["files", "dns"];
 const GETENT: [&str; 2] = ["/usr/bin/getent", "getent"];
 
 /// The maximum output that is read from `getent`. It is enough for thousands of addresses.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 
 /// The timeout for `getent`. It exceeds the 30 s that the C library takes by default to give up on
 /// three name servers.
 const GETENT_LIMIT: Duration = Duration::from_secs(60);
 
-static ANSWERS: LazyLock<Answers> = LazyLock::new(|| Answers::new(|host| resolve(host, 0)));
+static CACHE: LazyLock<LookupCache> = LazyLock::new(|| LookupCache::new(|host| resolve(host, 0)));
 
 /// Resolves `host`. Blocks until the system's name services respond or time out.
 pub(crate) fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
@@ -47,7 +47,7 @@ pub(crate) fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         && needs_modules(&switch())
         && let Some(getent) = start_getent(host)?
     {
-        return answer_of(getent, port, GETENT_LIMIT);
+        return read_getent(getent, port, GETENT_LIMIT);
     }
     #[expect(clippy::disallowed_methods, reason = "this is the one place")]
     Ok((host, port).to_socket_addrs()?.collect())
@@ -67,7 +67,7 @@ pub(crate) async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
     if host.parse::<IpAddr>().is_ok() {
         return resolve(host, port);
     }
-    Ok(with_port(ANSWERS.current(host).await?, port))
+    Ok(with_port(CACHE.current(host).await?, port))
 }
 
 /// Like `look_up`, but falls back to the cached addresses if the lookup is slow or fails. They may
@@ -76,17 +76,17 @@ pub(crate) async fn look_up_or_last(host: &str, port: u16) -> io::Result<Vec<Soc
     if host.parse::<IpAddr>().is_ok() {
         return resolve(host, port);
     }
-    Ok(with_port(ANSWERS.current_or_last(host).await?, port))
+    Ok(with_port(CACHE.current_or_last(host).await?, port))
 }
 
 /// Returns the cached addresses of `host`, or an empty list. Their port numbers are meaningless.
-pub(crate) fn last_answer(host: &str) -> Vec<SocketAddr> {
-    ANSWERS.last(host)
+pub(crate) fn cached_addresses(host: &str) -> Vec<SocketAddr> {
+    CACHE.last(host)
 }
 
 /// Seeds the cache with addresses that were saved by an earlier process.
-pub(crate) fn restore_answer(host: &str, addresses: Vec<SocketAddr>) {
-    ANSWERS.set_last(host, addresses);
+pub(crate) fn seed_cache(host: &str, addresses: Vec<SocketAddr>) {
+    CACHE.set_last(host, addresses);
 }
 
 fn with_port(mut addresses: Vec<SocketAddr>, port: u16) -> Vec<SocketAddr> {
@@ -102,7 +102,7 @@ pub(crate) async fn look_up_own(address: &str) -> io::Result<Vec<SocketAddr>> {
     }
     let (host, port) = split(address)?;
     let is_own = |address: &SocketAddr| UdpSocket::bind(*address).is_ok();
-    let last = with_port(last_answer(host), 0);
+    let last = with_port(cached_addresses(host), 0);
     if last.iter().all(is_own) {
         look_up_or_last(host, port).await
     } else {
@@ -150,23 +150,23 @@ fn start_getent(host: &str) -> io::Result<Option<Child>> {
     Ok(None)
 }
 
-fn answer_of(mut getent: Child, port: u16, limit: Duration) -> io::Result<Vec<SocketAddr>> {
+fn read_getent(mut getent: Child, port: u16, limit: Duration) -> io::Result<Vec<SocketAddr>> {
     let (output, (done, read)) = (getent.stdout.take(), sync_channel(1));
     let reader = std::thread::Builder::new().name("getent".into()).spawn(move || {
-        let mut answer = Vec::new();
-        let read = output.map(|out| out.take(ANSWER_BYTES_MAX).read_to_end(&mut answer));
-        let _given_up = done.send(read.transpose().map(|_| answer));
+        let mut text = Vec::new();
+        let read = output.map(|out| out.take(OUTPUT_BYTES_MAX).read_to_end(&mut text));
+        let _given_up = done.send(read.transpose().map(|_| text));
     });
     let late = || io::Error::other(format!("\"getent ahosts\" did not end in {limit:?}"));
-    let answer = reader.and_then(|_| read.recv_timeout(limit).map_err(|_| late())?);
-    if answer.is_err() {
+    let text = reader.and_then(|_| read.recv_timeout(limit).map_err(|_| late())?);
+    if text.is_err() {
         let _ended_already = getent.kill();
     }
     // Ignore a failure of `wait`. Commands such as `paxos lock` reap all children of this process,
     // so `getent` may already have been reaped.
     let _status = getent.wait();
-    let answer = answer?;
-    let addresses = addresses(&String::from_utf8_lossy(&answer), port);
+    let text = text?;
+    let addresses = addresses(&String::from_utf8_lossy(&text), port);
     if addresses.is_empty() {
         return Err(io::Error::other("\"getent ahosts\" knows no address for it"));
     }
@@ -175,14 +175,14 @@ fn answer_of(mut getent: Child, port: u16, limit: Duration) -> io::Result<Vec<So
 
 /// Parses the output of `getent ahosts`, which has one line `ADDRESS KIND [NAME]` for each
 /// combination of address and socket type.
-fn addresses(answer: &str, port: u16) -> Vec<SocketAddr> {
+fn addresses(text: &str, port: u16) -> Vec<SocketAddr> {
     let address = |line: &str| {
         let mut words = line.split_whitespace();
         let ip = words.next().filter(|_| words.next() == Some("STREAM"))?;
         // Parse as a `SocketAddr`, because an IPv6 address may have a scope id such as `%2`.
         format!("{ip}:{port}").parse().or_else(|_| format!("[{ip}]:{port}").parse()).ok()
     };
-    answer.lines().filter_map(address).collect()
+    text.lines().filter_map(address).collect()
 }
 
 #[cfg(test)]
@@ -205,16 +205,16 @@ mod tests {
 
     #[test]
     fn each_address_of_getent_counts_once_and_in_its_order() {
-        let answer = "fe80::1%2       STREAM web1\nfe80::1%2       DGRAM\n10.0.0.7 STREAM\n\
+        let text = "fe80::1%2       STREAM web1\nfe80::1%2       DGRAM\n10.0.0.7 STREAM\n\
                       10.0.0.7 RAW\nnonsense STREAM\n\n";
         let wanted = ["[fe80::1%2]:22", "10.0.0.7:22"].map(|it| it.parse().unwrap());
-        assert_eq!(addresses(answer, 22), wanted);
+        assert_eq!(addresses(text, 22), wanted);
     }
 
     #[test]
     fn getent_and_the_c_library_agree_on_this_host() {
         let Some(getent) = start_getent("localhost").unwrap() else { return };
-        let asked = answer_of(getent, 7, GETENT_LIMIT).unwrap();
+        let asked = read_getent(getent, 7, GETENT_LIMIT).unwrap();
         let own = resolve_address("localhost:7").unwrap();
         assert!(asked.iter().all(|address| own.contains(address)), "{asked:?} {own:?}");
     }
@@ -225,7 +225,7 @@ mod tests {
         let mut hung = cat.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         // `cat` keeps running for as long as its stdin is open.
         let _input = hung.stdin.take();
-        let error = answer_of(hung, 7, Duration::from_millis(20)).unwrap_err();
+        let error = read_getent(hung, 7, Duration::from_millis(20)).unwrap_err();
         assert!(error.to_string().contains("did not end in 20ms"), "{error}");
     }
 }

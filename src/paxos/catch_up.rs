@@ -346,19 +346,19 @@ impl<V: Value> Replica<V> {
         // new request. The request would fetch duplicates over a link that is already saturated.
         let CatchUp { asked, since, ended, .. } = self.catch_up;
         let is_awaited = self.catch_up.from == Some(from) && (asked.0 != 0 || !ended);
-        let is_answer = is_awaited && !entries.is_empty();
+        let is_response = is_awaited && !entries.is_empty();
         let missing = self.learner.first_missing();
-        if is_answer && first < since {
+        if is_response && first < since {
             self.on_stale_chunk(missing);
             return Ok(());
         }
         let took = self.catch_up.age;
-        if is_answer {
+        if is_response {
             self.catch_up.asked = asked.max(since);
             self.record_chunk(took);
         }
-        self.catch_up.ended |= !more && (is_answer || planted!(FetchedTwiceAtOnce));
-        if missing > chosen && is_answer {
+        self.catch_up.ended |= !more && (is_response || planted!(FetchedTwiceAtOnce));
+        if missing > chosen && is_response {
             // The peer has no more entries.
             self.catch_up.asked = Slot(0);
         }

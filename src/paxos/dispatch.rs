@@ -114,7 +114,7 @@ impl<V: Value> Replica<V> {
             ack @ Statement::HeartbeatAck { .. } => self.on_heartbeat_ack(from, ack, effects)?,
             Statement::PreVoteRequest { round } => self.on_pre_vote_request(from, round, effects),
             report @ Statement::PreVoteAnswer { .. } => {
-                self.on_pre_vote_answer(from, report, effects)?
+                self.on_pre_vote_reply(from, report, effects)?
             }
             Statement::TransferLeadership { ballot } => {
                 self.check_ballot(from, ballot)?;
@@ -522,7 +522,7 @@ impl<V: Value> Replica<V> {
         mine.max(others).filter(|ballot| !is_askers(ballot) && !planted!(SlowPromiseGivenUp))
     }
 
-    fn on_pre_vote_answer(
+    fn on_pre_vote_reply(
         &mut self,
         from: NodeId,
         report: Statement<V>,
@@ -544,7 +544,7 @@ impl<V: Value> Replica<V> {
         }
         let idle = self.proposer.as_ref().is_some_and(|p| matches!(p.phase, Phase::Idle));
         let governing = self.configurations.governing(self.learner.chosen().next());
-        let call = self.election.on_pre_vote_answer((from, generation), round, hears, governing);
+        let call = self.election.on_pre_vote_reply((from, generation), round, hears, governing);
         let is_called = idle && call == Some(Call::Campaign);
         let is_unfit = || self.needs_snapshot().is_some() || self.would_be_stuck();
         let waits = is_called && is_unfit() && self.election.leave_to_others();

@@ -353,7 +353,7 @@ impl Election {
     }
 
     /// Handles a pre-vote response. Only the acceptors of the `governing` configuration count.
-    pub(super) fn on_pre_vote_answer(
+    pub(super) fn on_pre_vote_reply(
         &mut self,
         (from, generation): (NodeId, VoterGeneration),
         round: u64,

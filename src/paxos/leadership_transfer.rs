@@ -238,11 +238,11 @@ impl<V: Value> Replica<V> {
             return None;
         };
         let election = self.election.timing().election;
-        let answers = |id: &NodeId| {
+        let responds = |id: &NodeId| {
             leading.followers.get(id).is_some_and(|f| f.unheard < election && counts(f))
         };
         let governing = self.governing();
-        let heard = governing.acceptors().filter(answers).count();
+        let heard = governing.acceptors().filter(responds).count();
         let needed = governing.quorums().campaign();
         (heard < needed).then_some((heard, needed))
     }
@@ -346,11 +346,11 @@ impl<V: Value> Proposer<V> {
         let Phase::Leading(leading) = &mut self.phase else { return };
         let idle = leading.batches.is_empty() && leading.recovered.is_empty();
         let Some(transfer) = &mut leading.transfer else { return };
-        let answered =
+        let responded =
             |id: &NodeId| leading.followers.get(id).is_some_and(|f| f.round >= transfer.round);
         let governing = configurations.governing(chosen.next());
-        let answering = governing.acceptors().filter(answered).count();
-        let electable = answering >= governing.quorums().campaign();
+        let responders = governing.acceptors().filter(responded).count();
+        let electable = responders >= governing.quorums().campaign();
         let is_overdue = transfer.repeat_after.is_some_and(|after| transfer.since_asked >= after);
         if (idle || is_held_up) && electable && (!transfer.asked || is_overdue) {
             (transfer.asked, transfer.since_asked) = (true, 0);

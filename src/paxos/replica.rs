@@ -337,7 +337,7 @@ impl<V: Value> Replica<V> {
             let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects };
             proposer.stop(None, &mut out);
             match given_up {
-                GivenUp::Unanswered => self.election.failed(),
+                GivenUp::NoResponse => self.election.failed(),
                 GivenUp::Unwritten => self.election.gave_up_waiting(),
             }
             self.drop_reads(effects);

@@ -10,7 +10,7 @@ use super::watch::{Batch, Pages, Watching};
 use super::{Ask, deletion, history, undo};
 use crate::wire::client_request::{KeyRange, LeaseId};
 use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::show::coordination::{event_fields, event_row, event_type};
 use crate::wire::show::escape::visible_value;
 use crate::wire::show::fields::Fields;
@@ -171,7 +171,7 @@ pub(crate) async fn take(
     plan: &LockPlan,
     lease: LeaseId,
     stop: impl Future<Output = ()>,
-) -> Result<Option<Answer>, Failure> {
+) -> Result<Option<CommandResult>, Failure> {
     let mut entry = QueueEntry::new(plan, lease);
     let taken = tokio::select! {
         biased;

@@ -9,7 +9,7 @@ use crate::wire::client_request::{
 };
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::show::escape::one_line;
 use crate::wire::show::fields::Fields;
 use crate::wire::words::join;
@@ -27,7 +27,7 @@ fn undo_command(revision: u64, keys: &KeyRange) -> String {
 }
 
 /// Deletes the keys, then prints the undo command or warns that no undo is possible.
-pub(super) async fn delete(cluster: &impl Ask, keys: &KeyRange) -> Result<Answer, Failure> {
+pub(super) async fn delete(cluster: &impl Ask, keys: &KeyRange) -> Result<CommandResult, Failure> {
     let request = Request::DeleteRange(keys.clone());
     let response = cluster.ask(request.clone(), cluster.timeout()).await?;
     if let Response::Deleted { count: None | Some(1..), revision } = response {
@@ -44,11 +44,14 @@ pub(super) async fn delete(cluster: &impl Ask, keys: &KeyRange) -> Result<Answer
             _ => cluster.warn("the deleted keys do not fit into the history; no undo").await,
         }
     }
-    Ok(Answer::of(request, response, false))
+    Ok(CommandResult::of(request, response, false))
 }
 
 /// Performs a dry run: counts the keys, and estimates whether they would fit in the history.
-pub(super) async fn rehearse(cluster: &impl Ask, keys: &KeyRange) -> Result<Answer, Failure> {
+pub(super) async fn rehearse(
+    cluster: &impl Ask,
+    keys: &KeyRange,
+) -> Result<CommandResult, Failure> {
     let read = RangeRead { limit: Some(SAMPLE_KEYS), ..RangeRead::new(keys.clone()) };
     let result = txn(cluster, Txn::of(vec![Op::Get(read)])).await?;
     let Some(OpResult::Get(found)) = result.results.and_then(|mut all| all.pop()) else {
@@ -69,5 +72,5 @@ pub(super) async fn rehearse(cluster: &impl Ask, keys: &KeyRange) -> Result<Answ
         ),
     };
     let fields = Fields::default().with("would_delete", found.count).with("fits_history", fits);
-    Ok(Answer::Short(fields, line))
+    Ok(CommandResult::Short(fields, line))
 }

@@ -11,7 +11,7 @@ use crate::wire::client_request::{
 };
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
-use crate::wire::show::answer::{Answer, Record, not_found};
+use crate::wire::show::answer::{CommandResult, Record, not_found};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ async fn read(
 }
 
 /// Runs a [`Request::Get`], and includes the key's lease in the result.
-pub(crate) async fn get(cluster: &impl Ask, request: &Request) -> Result<Answer, Failure> {
+pub(crate) async fn get(cluster: &impl Ask, request: &Request) -> Result<CommandResult, Failure> {
     let Request::Get { key, consistency, at } = request else { return Err(mismatch()) };
     let (revision, least) = match *at {
         At::Newest => (None, 0),
@@ -58,11 +58,11 @@ pub(crate) async fn get(cluster: &impl Ask, request: &Request) -> Result<Answer,
             found = read(cluster, range, *consistency).await?.filter(is_recent);
         }
         if found.is_none() {
-            return Ok(Answer::of(request.clone(), plain, false));
+            return Ok(CommandResult::of(request.clone(), plain, false));
         }
     }
     let item = found.and_then(|(_, mut found)| found.items.pop()).ok_or_else(|| not_found(key))?;
-    Ok(Answer::Item(Box::new(item)))
+    Ok(CommandResult::Item(Box::new(item)))
 }
 
 /// Returns the leases of the keys in `page`, which is one page of a listing of `prefix` at

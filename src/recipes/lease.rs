@@ -134,12 +134,12 @@ impl Tenure {
         let every = self.ttl() / RENEWALS_PER_TTL;
         loop {
             Moment::reach(|| self.next_renewal()).await;
-            // When renewing on behalf of a remote client, `holder_answers` waits for a sign that
+            // When renewing on behalf of a remote client, `wait_for_holder` waits for a sign that
             // the client is still alive. The TTL is counted from `sent`, so read the clock before
             // that wait. Otherwise a slow response from the client would make this process trust
             // the lease for longer.
             let sent = Moment::now();
-            cluster.holder_answers().await;
+            cluster.wait_for_holder().await;
             // A slow renewal is still useful, so let it run until the holder would have to stop.
             let patience = cluster.timeout().min(every.max(self.stops().left()));
             match cluster.ask(Request::RenewLease(self.id), patience).await {

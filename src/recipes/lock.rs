@@ -17,7 +17,7 @@ use crate::wire::client_request::{
 };
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::show::escape::printable;
 use crate::wire::show::fields::Fields;
 use crate::wire::words::operands::whole_seconds;
@@ -125,9 +125,9 @@ impl QueueEntry {
     }
 
     /// Returns the command output for a held lock: the fencing token, key and lease ID.
-    pub(crate) fn shown(&self) -> Answer {
+    pub(crate) fn shown(&self) -> CommandResult {
         let fields = Fields::default().with("token", self.token).with("key", self.key().clone());
-        Answer::Short(fields.with("lease", self.lease.to_string()), self.token.to_string())
+        CommandResult::Short(fields.with("lease", self.lease.to_string()), self.token.to_string())
     }
 
     /// Adds the contender's key to the queue. If rate limited, retries up to the deadline `until`.

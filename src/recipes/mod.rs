@@ -89,7 +89,7 @@ pub(crate) trait Ask: Sync {
     /// Called before each lease renewal, which is sent only after this future completes. A node
     /// that renews a lease on behalf of a remote client overrides this method to wait for a sign of
     /// life from the client. The lease therefore expires if the client has died.
-    fn holder_answers(&self) -> impl Future<Output = ()> + Send {
+    fn wait_for_holder(&self) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
 }
@@ -142,7 +142,7 @@ pub(crate) async fn insist(
                 pause().await;
             }
             Err(failure) => deployment.retry_after(cluster, failure).await?,
-            answer => return answer,
+            response => return response,
         }
     }
 }

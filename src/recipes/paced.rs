@@ -77,7 +77,7 @@ impl<A: Ask> Ask for Paced<'_, A> {
         self.cluster.tell(text).await;
     }
 
-    async fn holder_answers(&self) {
-        self.cluster.holder_answers().await;
+    async fn wait_for_holder(&self) {
+        self.cluster.wait_for_holder().await;
     }
 }

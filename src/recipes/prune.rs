@@ -8,7 +8,7 @@ use super::paced::Paced;
 use crate::wire::client_request::{LeaseFilter, LeaseId, Request, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::show::escape::visible;
 use crate::wire::show::fields::Fields;
 use futures::{StreamExt, TryStreamExt};
@@ -21,7 +21,7 @@ pub(super) async fn prune(
     cluster: &impl Ask,
     filter: &LeaseFilter,
     is_confirmed: bool,
-) -> Result<Answer, Failure> {
+) -> Result<CommandResult, Failure> {
     let cluster = &Paced::new(cluster);
     let (mut count, mut after) = (0, None);
     loop {
@@ -60,7 +60,10 @@ pub(super) async fn prune(
              repeat with --yes"
         ),
     };
-    Ok(Answer::Short(Fields::default().with("count", count).with("revoked", is_confirmed), line))
+    Ok(CommandResult::Short(
+        Fields::default().with("count", count).with("revoked", is_confirmed),
+        line,
+    ))
 }
 
 async fn revoke(cluster: &impl Ask, id: LeaseId) -> Result<(), Failure> {

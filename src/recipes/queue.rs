@@ -9,7 +9,7 @@ use crate::wire::client_request::{
 };
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::show::coordination::{holder_fields, holder_text};
 use crate::wire::show::escape::{visible, visible_value};
 use crate::wire::show::fields::Fields;
@@ -87,7 +87,7 @@ impl Queue {
         self.entries.is_empty()
     }
 
-    pub(crate) fn shown(&self) -> Answer {
+    pub(crate) fn shown(&self) -> CommandResult {
         let (holders, waiters) = self.entries.split_at(self.holders);
         let objects = |entries: &[Entry]| -> Vec<Fields> {
             entries.iter().map(|entry| entry.fields(&self.name)).collect()
@@ -103,7 +103,10 @@ impl Queue {
         let mut rows: Vec<String> = rows.collect();
         let behind = self.count.saturating_sub(rows.len() as u64);
         rows.extend((behind > 0).then(|| format!("and {behind} more")));
-        Answer::Short(fields, if self.is_free() { "free".to_owned() } else { rows.join("\n") })
+        CommandResult::Short(
+            fields,
+            if self.is_free() { "free".to_owned() } else { rows.join("\n") },
+        )
     }
 }
 

@@ -5,7 +5,7 @@ use super::paced::Paced;
 use super::{Ask, txn};
 use crate::wire::client_request::{Attach, Item, Op, TXN_OPERATIONS_MAX, Txn};
 use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::show::coordination::item_fields;
 use crate::wire::show::escape::printable;
 use crate::wire::show::fields::Fields;
@@ -89,7 +89,7 @@ impl Import {
     }
 
     /// Checks the write permission for all keys, then writes them.
-    pub(crate) async fn write(&self, cluster: &impl Ask) -> Result<Answer, Failure> {
+    pub(crate) async fn write(&self, cluster: &impl Ask) -> Result<CommandResult, Failure> {
         let cluster = &Paced::new(cluster);
         let put = |key: &Bytes, value| Op::Put {
             key: key.clone(),
@@ -115,7 +115,7 @@ impl Import {
             line += &format!("; left out {} with a lease (see --with-leased)", self.skipped);
         }
         let fields = Fields::default().with("imported", written).with("skipped", self.skipped);
-        Ok(Answer::Short(fields.with_some("revision", revision), line))
+        Ok(CommandResult::Short(fields.with_some("revision", revision), line))
     }
 
     fn stopped(&self, written: u64, failure: Failure) -> Failure {

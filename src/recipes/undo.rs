@@ -8,7 +8,7 @@ use super::transfer::export_lines;
 use super::{Ask, txn};
 use crate::wire::client_request::{Goal, Op, Step, Txn, Undo, UndoPart as Part, Verdict};
 use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::show::escape::{one_line, printable};
 use crate::wire::show::fields::Fields;
 use crate::wire::show::history::user_text;
@@ -57,7 +57,7 @@ pub(super) async fn run(
     cluster: &impl Ask,
     plan: &UndoPlan,
     console: &impl Console,
-) -> Result<Answer, Failure> {
+) -> Result<CommandResult, Failure> {
     let cluster = &Paced::new(cluster);
     let undo = read(cluster, plan, console).await?;
     let with = |verdict| undo.steps().iter().filter(move |(_, step)| step.verdict == verdict);
@@ -233,7 +233,7 @@ fn summary(plan: &UndoPlan, undo: &Undo, tally: &Tally) -> String {
     }
 }
 
-fn shown(plan: &UndoPlan, undo: &Undo, tally: &Tally, must_save: bool) -> Answer {
+fn shown(plan: &UndoPlan, undo: &Undo, tally: &Tally, must_save: bool) -> CommandResult {
     let mut line = summary(plan, undo, tally);
     line.extend((tally.parts > 1).then(|| format!(", in {} transactions", tally.parts)));
     line.extend(tally.revision.map(|revision| format!(", revision {revision}")));
@@ -258,5 +258,5 @@ fn shown(plan: &UndoPlan, undo: &Undo, tally: &Tally, must_save: bool) -> Answer
         .with("transactions", tally.parts)
         .with("needs_save", must_save)
         .with_some("revision", tally.revision);
-    Answer::Short(fields, line)
+    CommandResult::Short(fields, line)
 }

@@ -7,7 +7,7 @@ use crate::wire::words::verb::Format;
 
 /// Prints a response to standard output and returns the exit code.
 pub fn answer(answer: &Answer, format: Format) -> u8 {
-    output::print_answer(&answer.current(), format)
+    output::print_response(&answer.current(), format)
 }
 
 /// Prints a failure (JSON to standard output, text to standard error) and returns the exit code.

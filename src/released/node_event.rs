@@ -242,7 +242,7 @@ impl Event {
                 Self::LinkDown { peer, refused, error }
             }
             new::Event::StoreCall(from, call) => Self::StoreCall(from, call.into()),
-            new::Event::StoreAnswer(from, answer) => Self::StoreAnswer(from, answer.into()),
+            new::Event::StoreResponse(from, answer) => Self::StoreAnswer(from, answer.into()),
             new::Event::Tick => Self::Tick,
         })
     }

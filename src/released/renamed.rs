@@ -5,7 +5,7 @@ pub use crate::controller::host::lock::LockOwner as Holder;
 pub use crate::node::observe::story::to_event as told;
 pub use crate::paxos::effects::PendingPledge as Held;
 
-use crate::controller::facts::observe::client::NodeAnswer;
+use crate::controller::facts::observe::client::NodeResponse;
 use crate::controller::facts::observe::membership::Membership;
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 impl Membership {
     /// Returns the membership reported by the node with the most up-to-date log.
-    pub fn told(answers: &BTreeMap<String, NodeAnswer>) -> Option<Membership> {
+    pub fn told(answers: &BTreeMap<String, NodeResponse>) -> Option<Membership> {
         Membership::reported(answers)
     }
 }

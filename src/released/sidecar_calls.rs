@@ -54,7 +54,7 @@ impl Cluster {
 impl Metrics {
     /// Records a completed request in the metrics.
     pub fn answered(&self, way: Way, failure: Option<&Failure>, took: Duration) {
-        self.count_answer(way.current(), failure.map(Failure::current).as_ref(), took);
+        self.count_response(way.current(), failure.map(Failure::current).as_ref(), took);
     }
 }
 

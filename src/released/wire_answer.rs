@@ -92,8 +92,8 @@ impl Answer {
         self.current().render(format)
     }
 
-    pub(super) fn current(&self) -> answer::Answer {
-        use answer::Answer as Current;
+    pub(super) fn current(&self) -> answer::CommandResult {
+        use answer::CommandResult as Current;
         match self.clone() {
             Answer::Status(report) => Current::Status(report, None, None, None, None, None),
             Answer::Health(report) => Current::Health(report),

@@ -366,7 +366,7 @@ mod tests {
         }
 
         #[test]
-        fn answers_come_back(id: u64, reply in reply()) {
+        fn responses_round_trip(id: u64, reply in reply()) {
             let mut out = Vec::new();
             encode_answer(id, reply.as_ref(), &mut out);
             prop_assert_eq!(decode_answer(&out.into()).unwrap(), (id, reply));

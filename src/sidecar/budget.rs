@@ -9,12 +9,12 @@ use super::cluster::Cluster;
 use super::keys;
 use crate::api::http::Accounts;
 use crate::recipes::Ask;
-use crate::store::answer::ANSWER_BYTES_MAX;
+use crate::store::answer::RESPONSE_BYTES_MAX;
 use crate::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
 use crate::tenants::memory::{Account, Charge, Outflow, SMALL_BYTES};
 use crate::wire::client_request::{ClientRequest, Detail, KeyRange, Op, Request, Response, Txn};
 use crate::wire::error::Failure;
-use crate::wire::show::answer::{Answer, write_line};
+use crate::wire::show::answer::{CommandResult, write_line};
 use crate::wire::words::request::Format;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ const MEMORY_BYTES_MAX: usize = 40 << 20;
 /// The limits of the individual accounts within the total. Request bodies have the lowest limit,
 /// because they are copied during parsing.
 const REQUESTS_BYTES_MAX: usize = 8 << 20;
-const ANSWERS_BYTES_MAX: usize = 16 << 20;
+const RESPONSES_BYTES_MAX: usize = 16 << 20;
 const RESULTS_BYTES_MAX: usize = 24 << 20;
 const RELAYED_BYTES_MAX: usize = 32 << 20;
 
@@ -58,7 +58,7 @@ pub(super) const AS_BYTES: usize = 1;
 pub(super) struct Budget {
     pub(super) requests: Arc<Account>,
     /// Responses that clients have not read yet.
-    pub(super) answers: Arc<Account>,
+    pub(super) responses: Arc<Account>,
     /// Reserved for the results of writes in progress.
     results: Arc<Account>,
     /// Output relayed from commands that run on a node. The sidecar cannot apply backpressure to
@@ -93,7 +93,7 @@ impl Default for Budget {
         let whole = Account::new(MEMORY_BYTES_MAX);
         Budget {
             requests: whole.part(REQUESTS_BYTES_MAX, RESERVE_BYTES),
-            answers: whole.part(ANSWERS_BYTES_MAX, RESERVE_BYTES),
+            responses: whole.part(RESPONSES_BYTES_MAX, RESERVE_BYTES),
             results: whole.part(RESULTS_BYTES_MAX, RESERVE_BYTES),
             relayed: whole.part(RELAYED_BYTES_MAX, RESERVE_BYTES),
         }
@@ -102,7 +102,7 @@ impl Default for Budget {
 
 impl Budget {
     pub(super) fn for_http(&self) -> Accounts {
-        Accounts { requests: Arc::clone(&self.requests), answers: Arc::clone(&self.answers) }
+        Accounts { requests: Arc::clone(&self.requests), responses: Arc::clone(&self.responses) }
     }
 
     /// Runs a request like [`keys::ask`], within the memory limits.
@@ -133,11 +133,11 @@ impl Budget {
         if bytes <= SMALL_BYTES {
             return Ok((response, None));
         }
-        if let Some(charge) = self.answers.try_reserve(bytes * growth) {
+        if let Some(charge) = self.responses.try_reserve(bytes * growth) {
             return Ok((response, Some(charge)));
         }
         if asked.writes() {
-            let charge = self.answers.reserve(bytes * growth, LONG_WAIT_MAX).await.ok();
+            let charge = self.responses.reserve(bytes * growth, LONG_WAIT_MAX).await.ok();
             if let (Response::Txn(result), None) = (&mut response, &charge) {
                 // No memory became available. An error would hide that the write was applied, so
                 // report success, but omit the results of the transaction's operations.
@@ -147,9 +147,9 @@ impl Budget {
         }
         drop(response);
         let patience = patience.saturating_sub(started.elapsed());
-        let _reserved = self.answers.reserve(bytes * growth, patience).await?;
+        let _reserved = self.responses.reserve(bytes * growth, patience).await?;
         let response = Box::pin(keys::ask(cluster, asked, after_wait())).await?;
-        let charge = self.answers.charge(response.bytes() * growth);
+        let charge = self.responses.charge(response.bytes() * growth);
         Ok((response, Some(charge)))
     }
 }
@@ -202,7 +202,7 @@ impl Ask for Prepaid<'_> {
 /// Returns an upper bound on the size of a transaction's results, in bytes.
 fn results_bytes_max(txn: &Txn) -> usize {
     const ITEM_BYTES_MAX: usize = KEY_BYTES_MAX + LARGE_VALUE_BYTES_MAX;
-    const PAGE_BYTES_MAX: usize = ANSWER_BYTES_MAX + ITEM_BYTES_MAX;
+    const PAGE_BYTES_MAX: usize = RESPONSE_BYTES_MAX + ITEM_BYTES_MAX;
     let of_keys = |keys: &KeyRange, limit: Option<u64>, each: usize| {
         let limit = if matches!(keys, KeyRange::Key(_)) { Some(1) } else { limit };
         let count = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
@@ -224,7 +224,7 @@ fn results_bytes_max(txn: &Txn) -> usize {
 }
 
 /// Renders a response as chunks that are charged to the `client` account.
-pub(super) fn render(answer: &Answer, format: Format, client: &Arc<Account>) -> Vec<Bytes> {
+pub(super) fn render(answer: &CommandResult, format: Format, client: &Arc<Account>) -> Vec<Bytes> {
     match format {
         Format::Table => client.hold_in_chunks(&answer.render(format)),
         Format::Json => {
@@ -245,8 +245,8 @@ mod tests {
         let one = RangeRead::new(KeyRange::Key("k".into()));
         let most = |read: RangeRead| results_bytes_max(&Txn::of(vec![Op::Get(read)]));
         assert!(most(RangeRead { detail: Detail::Keys, ..one.clone() }) <= SMALL_BYTES);
-        assert!((LARGE_VALUE_BYTES_MAX..ANSWER_BYTES_MAX).contains(&most(one)));
+        assert!((LARGE_VALUE_BYTES_MAX..RESPONSE_BYTES_MAX).contains(&most(one)));
         let all = RangeRead { limit: Some(u64::MAX), ..RangeRead::new(KeyRange::prefix("")) };
-        assert!((ANSWER_BYTES_MAX..2 * ANSWER_BYTES_MAX).contains(&most(all)));
+        assert!((RESPONSE_BYTES_MAX..2 * RESPONSE_BYTES_MAX).contains(&most(all)));
     }
 }

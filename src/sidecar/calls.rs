@@ -87,7 +87,7 @@ pub(super) async fn serve(
     // sent to the client. If the ID changes, the client is sent a new greeting with the new ID.
     let (turn, budget) = (&Mutex::new(announced), &room.budget);
     let refusal = permit.as_ref().err();
-    let answer = |(Framed { id, timeout, mut asked }, body): (Framed, Option<Charge>)| async move {
+    let respond = |(Framed { id, timeout, mut asked }, body): (Framed, Option<Charge>)| async move {
         let started = Instant::now();
         let is_poll = matches!(asked.request.facts().effect, Effect::Watch(_));
         let terms = Terms::of_call(timeout.min(TIMEOUT_MAX), AS_BYTES);
@@ -104,7 +104,7 @@ pub(super) async fn serve(
             Err(busy) => Err(busy),
         };
         if !is_poll {
-            metrics.count_answer(Interface::Socket, result.as_ref().err(), started.elapsed());
+            metrics.count_response(Interface::Socket, result.as_ref().err(), started.elapsed());
         }
         let (origin, mut out) = (cluster.id(), Vec::new());
         rpc::put_response(id, result.as_ref().map(|(response, _)| response), dialect, &mut out);
@@ -125,5 +125,5 @@ pub(super) async fn serve(
         Ok::<_, u8>(Some((next, requests)))
     });
     let requests = requests.take(if permit.is_ok() { usize::MAX } else { 1 });
-    requests.try_for_each_concurrent(UNDER_WAY_MAX, answer).await.err().unwrap_or(0)
+    requests.try_for_each_concurrent(UNDER_WAY_MAX, respond).await.err().unwrap_or(0)
 }

@@ -67,7 +67,7 @@ const REFUSED_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The size limit for a node's response to a cluster query. It is large enough for `members` with
 /// thousands of nodes.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// The maximum number of cluster queries (such as `status`) that run concurrently for clients. Each
 /// query uses one of the 32 SSH sessions that a node allows per connection. If the sessions ran
@@ -235,11 +235,11 @@ impl Login {
 /// may not have loaded the new CA yet, and it could become the only reachable node. If the old
 /// credentials do not work, one successful login is enough to switch. An unreachable node does not
 /// count as a rejection.
-fn refusal(answers: Vec<Result<(), AskError>>, old_keys_serve: bool) -> Option<String> {
-    if !old_keys_serve && answers.iter().any(Result::is_ok) {
+fn refusal(results: Vec<Result<(), AskError>>, old_keys_serve: bool) -> Option<String> {
+    if !old_keys_serve && results.iter().any(Result::is_ok) {
         return None;
     }
-    answers.into_iter().find_map(|answer| match answer {
+    results.into_iter().find_map(|reply| match reply {
         Err(AskError::Denied(reason)) => Some(format!("a node refuses them: {reason}")),
         _ => None,
     })
@@ -486,8 +486,8 @@ impl Cluster {
     async fn look(&self) {
         let asked = ask_node(&self.client(), Verb::Health, LOOK_MAX).await;
         let trouble = match &asked {
-            Ok(answer) if answer.json["health"] == "no_quorum" => {
-                let why = answer.json["why"].as_str().unwrap_or("it has no quorum");
+            Ok(reply) if reply.json["health"] == "no_quorum" => {
+                let why = reply.json["why"].as_str().unwrap_or("it has no quorum");
                 Some(format!("the cluster serves no requests: {why}"))
             }
             Ok(_) => None,
@@ -542,40 +542,40 @@ pub(crate) async fn query_json(
 ) -> Result<Told, Failure> {
     let asked = async {
         let mut command = client.command(line, timeout).await.map_err(not_taken)?;
-        let told = read_answer(&mut command).await?;
+        let told = read_response(&mut command).await?;
         if told.json["health"] == "no_quorum" {
             client.turn_from(&command);
         }
         Ok::<Told, Failure>(told)
     };
-    let late = |_| unanswered("it took too long");
+    let late = |_| no_response("it took too long");
     let told = tokio::time::timeout(timeout, asked).await.map_err(late)??;
     match told.json.get("error") {
         None => Ok(told),
         Some(error) => Err(serde_json::from_value(error.clone())
-            .unwrap_or_else(|_| unanswered("its failure is of an unknown kind"))),
+            .unwrap_or_else(|_| no_response("its failure is of an unknown kind"))),
     }
 }
 
-async fn read_answer(command: &mut Command) -> Result<Told, Failure> {
+async fn read_response(command: &mut Command) -> Result<Told, Failure> {
     let mut text = BytesMut::new();
     loop {
         match command.channel.next().await {
-            ChannelEvent::Stdout(bytes) if text.len() + bytes.len() <= ANSWER_BYTES_MAX => {
+            ChannelEvent::Stdout(bytes) if text.len() + bytes.len() <= RESPONSE_BYTES_MAX => {
                 text.extend_from_slice(&bytes);
             }
-            ChannelEvent::Stdout(_) => return Err(unanswered("its answer is too long")),
+            ChannelEvent::Stdout(_) => return Err(no_response("its answer is too long")),
             ChannelEvent::Stderr(_) => {}
             ChannelEvent::Exit(_) => break,
-            ChannelEvent::Closed(reason) => return Err(unanswered(&reason)),
+            ChannelEvent::Closed(reason) => return Err(no_response(&reason)),
         }
     }
     let json =
-        serde_json::from_slice(&text).map_err(|_| unanswered("it did not answer in JSON"))?;
+        serde_json::from_slice(&text).map_err(|_| no_response("it did not answer in JSON"))?;
     Ok(Told { text: text.freeze(), json })
 }
 
-fn unanswered(reason: &str) -> Failure {
+fn no_response(reason: &str) -> Failure {
     let message = format!("the node did not answer: {reason}");
     Failure::new(Code::NoQuorum, message, "ask again")
 }
@@ -619,7 +619,7 @@ mod tests {
         let accepted = || Ok(());
         let denied = || Err(AskError::Denied("unknown CA".to_owned()));
         let unreachable = || Err(AskError::Unreachable("no route".to_owned()));
-        for (answers, old_keys_serve, is_taken_up) in [
+        for (results, old_keys_serve, is_taken_up) in [
             (vec![accepted(), unreachable()], true, true),
             (vec![unreachable(), unreachable()], true, true),
             (vec![accepted(), denied()], true, false),
@@ -627,8 +627,8 @@ mod tests {
             (vec![unreachable(), denied()], true, false),
             (vec![unreachable(), denied()], false, false),
         ] {
-            let shown = format!("{answers:?}, {old_keys_serve}");
-            assert_eq!(refusal(answers, old_keys_serve).is_none(), is_taken_up, "{shown}");
+            let shown = format!("{results:?}, {old_keys_serve}");
+            assert_eq!(refusal(results, old_keys_serve).is_none(), is_taken_up, "{shown}");
         }
     }
 }

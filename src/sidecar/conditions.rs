@@ -16,7 +16,7 @@ use crate::wire::client_request::{
     TXN_OPERATIONS_MAX, Target, Txn, TxnResult,
 };
 use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::{Answer, not_found};
+use crate::wire::show::answer::{CommandResult, not_found};
 use crate::wire::show::escape::printable;
 use bytes::Bytes;
 
@@ -143,7 +143,7 @@ impl Revisions {
 
 /// Converts the result of a transaction built by [`Revisions::guard`] into the response of a put or
 /// delete.
-pub(super) fn outcome(key: Bytes, txn: &Txn, result: &TxnResult) -> Result<Answer, Failure> {
+pub(super) fn outcome(key: Bytes, txn: &Txn, result: &TxnResult) -> Result<CommandResult, Failure> {
     let first = result.results.as_ref().and_then(|results| results.first());
     match (txn.branch(result.succeeded), first) {
         (_, Some(OpResult::Get(found))) => {
@@ -155,7 +155,7 @@ pub(super) fn outcome(key: Bytes, txn: &Txn, result: &TxnResult) -> Result<Answe
             "read the key again, and retry with what it holds now",
         )),
         (_, Some(OpResult::Delete { count: 0, .. })) => Err(not_found(&key)),
-        _ => Ok(Answer::Written { key, revision: result.revision }),
+        _ => Ok(CommandResult::Written { key, revision: result.revision }),
     }
 }
 

@@ -23,7 +23,7 @@ use crate::tenants::Tenant;
 use crate::tenants::memory::Account;
 use crate::wire::client_request as data;
 use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::{Answer, render_failure};
+use crate::wire::show::answer::{CommandResult, render_failure};
 use crate::wire::show::escape::printable;
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::request::{Format, Verb, number};
@@ -124,7 +124,7 @@ impl Service for Http {
     fn answer(&self, request: Request) -> Answering<'_> {
         Box::pin(async move {
             let started = Instant::now();
-            let answered = match target(request.uri().path()) {
+            let served = match target(request.uri().path()) {
                 Ok(Target::Page(what)) => return self.pages.page(what, &request),
                 Ok(Target::Keys(routes, key)) => {
                     self.admit(&request, self.keys(&routes, key, &request)).await
@@ -132,9 +132,9 @@ impl Service for Http {
                 Ok(Target::Told(verb)) => self.admit(&request, self.ask_node(verb, &request)).await,
                 Err(failure) => Err(failure.into()),
             };
-            let failure = answered.as_ref().err().map(|refusal| &refusal.failure);
-            self.pages.metrics.count_answer(Interface::Http, failure, started.elapsed());
-            answered.unwrap_or_else(Refusal::into_response)
+            let failure = served.as_ref().err().map(|refusal| &refusal.failure);
+            self.pages.metrics.count_response(Interface::Http, failure, started.elapsed());
+            served.unwrap_or_else(Refusal::into_response)
         })
     }
 
@@ -157,11 +157,11 @@ impl Service for Http {
 }
 
 impl Http {
-    /// Checks the bearer token if one is required, and then runs `answering`.
+    /// Checks the bearer token if one is required, and then runs `handler`.
     async fn admit(
         &self,
         request: &Request,
-        answering: impl Future<Output = Result<Response, Refusal>>,
+        handler: impl Future<Output = Result<Response, Refusal>>,
     ) -> Result<Response, Refusal> {
         if let Some(file) = &self.token_file {
             let given = text_of(request.headers(), &header::AUTHORIZATION);
@@ -173,7 +173,7 @@ impl Http {
                 _ => failure.into(),
             })?;
         }
-        answering.await
+        handler.await
     }
 
     async fn keys(
@@ -205,17 +205,17 @@ impl Http {
         }
         let (body, query, timeout) = (request.body().clone(), query_of(request), self.timeout);
         let parts = Parts { key: key.clone(), body, query, headers: conditions, timeout };
-        let answered = match (route.read)(parts)? {
+        let served = match (route.read)(parts)? {
             Routed::Call(call) => self.call((call, &key), conditions, request).await,
             Routed::Recipe(recipe, timeout) => self.recipe(recipe, timeout, request).await,
         };
-        answered.map_err(|refusal| refusal.explaining(&key))
+        served.map_err(|refusal| refusal.explaining(&key))
     }
 
     /// Returns the account that tracks how much memory is held by responses that the client has not
     /// read yet.
     fn unread(&self, request: &Request) -> Arc<Account> {
-        request.extensions().get().cloned().unwrap_or_else(|| self.room.budget.answers.client())
+        request.extensions().get().cloned().unwrap_or_else(|| self.room.budget.responses.client())
     }
 
     /// Runs a *recipe*: an operation that takes several requests to the cluster, such as a watch or
@@ -252,7 +252,7 @@ impl Http {
         let (cluster, room) = (Arc::clone(&self.pages.cluster), Arc::clone(&self.room));
         let context =
             streams::Context { cluster, room, unread: self.unread(request), timeout, _permit };
-        let response = streams::answer(context, recipe, style, request.body().clone()).await?;
+        let response = streams::respond(context, recipe, style, request.body().clone()).await?;
         Ok(if has_events { with_header(response, header::VARY, "Accept") } else { response })
     }
 
@@ -276,18 +276,18 @@ impl Http {
                 {
                     return Err(Refusal::of_precondition(failure));
                 }
-                answered => answered?,
+                served => served?,
             };
         let answer = match (asked.request, response) {
             (data::Request::Txn { txn, .. }, data::Response::Txn(result)) if has_precondition => {
                 let outcome = conditions::outcome(key.clone(), &txn, &result);
                 outcome.map_err(Refusal::of_precondition)?
             }
-            (asked, response) => Answer::of(asked, response, true),
+            (asked, response) => CommandResult::of(asked, response, true),
         };
         let json = || http::in_chunks(JSON, budget::render(&answer, Format::Json, &unread));
         Ok(match &answer {
-            Answer::Value { record, .. } => {
+            CommandResult::Value { record, .. } => {
                 let is_known = conditions::is_known(conditions, key, record.revision);
                 let value = record.value.clone().unwrap_or_default();
                 let response = match is_known.map_err(Refusal::of_precondition)? {
@@ -297,7 +297,7 @@ impl Http {
                 };
                 with_header(tagged(response, record.revision), header::VARY, "Accept")
             }
-            Answer::Written { revision, .. } if *request.method() == Method::PUT => {
+            CommandResult::Written { revision, .. } if *request.method() == Method::PUT => {
                 tagged(json(), *revision)
             }
             _ => json(),

@@ -53,19 +53,19 @@ pub(super) async fn ask_for(
     let floor = cluster.floor();
     let (least, started) = (floor.revision(), Instant::now());
     floor.apply_to(&mut asked.request);
-    let mut answer = cluster.request(user, asked, timeout).await;
+    let mut outcome = cluster.request(user, asked, timeout).await;
     // A read with `Consistency::Local` may be served by a lagging node. For a get or a list,
     // `apply_to` has set a minimum revision that the node must reach first. A transaction has no
     // such field. So if a read-only transaction returned older data than the sidecar has already
     // served, repeat the transaction as a linearizable read.
-    if matches!(&answer, Ok(Response::Txn(result)) if result.revision < least)
+    if matches!(&outcome, Ok(Response::Txn(result)) if result.revision < least)
         && !asked.writes()
         && let Request::Txn { consistency: level @ Consistency::Local, .. } = &mut asked.request
     {
         *level = Consistency::Linearizable;
-        answer = cluster.request(user, asked, timeout.saturating_sub(started.elapsed())).await;
+        outcome = cluster.request(user, asked, timeout.saturating_sub(started.elapsed())).await;
     }
-    answer.inspect(|response| floor.raise(response))
+    outcome.inspect(|response| floor.raise(response))
 }
 
 /// Keeps reads monotonic for commands that the sidecar forwards to a node as command lines. The
@@ -106,9 +106,9 @@ pub(super) struct Through {
 
 impl Ask for Through {
     async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        let answer =
+        let outcome =
             ask_for(&self.cluster, self.user.as_deref(), &mut request.into(), timeout).await;
-        answer.inspect_err(|failure| log_refusal(&self.tenant, failure))
+        outcome.inspect_err(|failure| log_refusal(&self.tenant, failure))
     }
 
     fn cluster_id(&self) -> Option<ClusterId> {

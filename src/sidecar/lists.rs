@@ -7,8 +7,8 @@
 
 use super::budget::{AS_TEXT, Budget, Prepaid, Terms};
 use super::cluster::Cluster;
-use crate::api::answer_failure;
 use crate::api::send_all;
+use crate::api::send_failure;
 use crate::recipes::key_leases::{self, KeyLeases};
 use crate::tenants::memory::{Account, Outflow};
 use crate::transport::server::session::{Gone, Output};
@@ -61,7 +61,7 @@ impl Listing<'_> {
                     let hint = "list again and read the output at once, or in parts: --limit N \
                                 --after KEY";
                     let failure = Failure::new(failure.code, message, hint);
-                    return Ok(answer_failure(output, &failure, Format::Table).await.ok());
+                    return Ok(send_failure(output, &failure, Format::Table).await.ok());
                 }
             };
         }

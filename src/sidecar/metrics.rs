@@ -209,7 +209,7 @@ impl Metrics {
     }
 
     /// Records the result and duration of a request.
-    pub(crate) fn count_answer(
+    pub(crate) fn count_response(
         &self,
         interface: Interface,
         failure: Option<&Failure>,
@@ -237,7 +237,7 @@ mod tests {
     fn every_code_is_there_from_the_start() {
         let metrics = Metrics::default();
         let busy = Failure::new(Code::Busy, "too much", "wait");
-        metrics.count_answer(Interface::Http, Some(&busy), Duration::from_millis(1));
+        metrics.count_response(Interface::Http, Some(&busy), Duration::from_millis(1));
         metrics.keys_in_use(Some((5, 7)));
         let page = metrics.render();
         for line in [

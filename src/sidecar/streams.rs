@@ -42,8 +42,8 @@ struct Running {
     context: Context,
     input: Mutex<Option<Bytes>>,
     output: mpsc::Sender<Vec<Bytes>>,
-    /// Tells `answer` which HTTP status to send. It carries `Ok` when the recipe produces its first
-    /// output, or the error if the recipe fails before that.
+    /// Tells `respond` which HTTP status to send. It carries `Ok` when the recipe produces its
+    /// first output, or the error if the recipe fails before that.
     begun: Mutex<Option<oneshot::Sender<Result<(), Failure>>>>,
     /// The memory reserved for the latest response from the cluster. It is released when the recipe
     /// writes its output for that response, or sends its next request.
@@ -105,7 +105,7 @@ impl Console for Running {
 
 /// Starts a recipe and returns its HTTP response. An error before the first output sets the HTTP
 /// status. A later error is sent as the last line of the stream.
-pub(super) async fn answer(
+pub(super) async fn respond(
     context: Context,
     recipe: Recipe,
     style: Style,
@@ -114,7 +114,7 @@ pub(super) async fn answer(
     let ((output, mut messages), (begun, has_begun)) = (mpsc::channel(1), oneshot::channel());
     let (input, begun) = (Mutex::new(Some(body)), Mutex::new(Some(begun)));
     let running = Running { context, input, output, begun, unprinted: Mutex::default() };
-    let is_one_answer = !recipe.is_stream() || matches!(recipe, Recipe::Import { .. });
+    let is_single_response = !recipe.is_stream() || matches!(recipe, Recipe::Import { .. });
     // This future is dropped if the client disconnects. Run the recipe in a separate task, so that
     // a recipe that is waiting for a lock can still remove its entry from the lock's queue.
     tokio::spawn(async move {
@@ -128,7 +128,7 @@ pub(super) async fn answer(
     });
     has_begun.await.unwrap_or(Ok(()))?;
     Ok(match style {
-        _ if is_one_answer => {
+        _ if is_single_response => {
             http::in_chunks("application/json", messages.recv().await.unwrap_or_default())
         }
         Style::Events => http::stream(EVENT_STREAM, messages),

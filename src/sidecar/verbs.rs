@@ -17,9 +17,9 @@ use super::metrics::{Interface, Metrics};
 use super::room::{Room, RoomPermit};
 use super::waits::Waits;
 use super::{calls, keys};
-use crate::api::answer_failure;
 use crate::api::exec::dialect_of;
 use crate::api::exec::read_value;
+use crate::api::send_failure;
 use crate::api::{complain, finish, send, send_all};
 use crate::client::TIMEOUT_MAX;
 use crate::client::backoff::Backoff;
@@ -34,7 +34,7 @@ use crate::transport::server::Sessions;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
 use crate::wire::client_request::Request;
 use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::line::{self, ParsedCommand};
 use crate::wire::words::request::{Format, Verb};
@@ -72,7 +72,7 @@ impl Sessions for Verbs {
     fn start(&self, session: ExecSession) {
         let verbs = self.clone();
         tokio::spawn(async move {
-            let (output, unread) = (session.output.clone(), verbs.room.budget.answers.client());
+            let (output, unread) = (session.output.clone(), verbs.room.budget.responses.client());
             tokio::select! {
                 () = verbs.serve(session, &unread) => {}
                 () = unread.blocks_others() => output.cut_off(),
@@ -133,13 +133,13 @@ impl Verbs {
             Err((failure, format)) => (Err(failure), format),
         };
         let permit = request.as_ref().map_err(Failure::clone).and_then(|it| self.enter(&it.verb));
-        let answered = match (request, &permit) {
+        let result = match (request, &permit) {
             (Err(failure), _) => Err(failure),
             // Serve health probes even if no permit is available. Otherwise a busy sidecar would
             // fail its probes, and a supervisor might restart it.
             (Ok(ParsedCommand { verb: Verb::Probe(probe), .. }), _) => {
                 let report = self.cluster.state().report(probe);
-                let answer = Answer::Probed(report);
+                let answer = CommandResult::Probed(report);
                 Ok(send(&output, answer.render(format)).await.ok().map(|()| answer.exit()))
             }
             (Ok(ParsedCommand { verb: Verb::Config(_), .. }), _) => Err(settings_of_a_node()),
@@ -156,16 +156,16 @@ impl Verbs {
                 None => self.pass_on(request, stdin, &output).await,
             },
         };
-        if !matches!(answered, Ok(None)) {
-            self.metrics.count_answer(
+        if !matches!(result, Ok(None)) {
+            self.metrics.count_response(
                 Interface::Socket,
-                answered.as_ref().err(),
+                result.as_ref().err(),
                 started.elapsed(),
             );
         }
-        let exit = match answered {
+        let exit = match result {
             Ok(exit) => exit,
-            Err(failure) => answer_failure(&output, &failure, format).await.ok(),
+            Err(failure) => send_failure(&output, &failure, format).await.ok(),
         };
         // Closing the socket without an exit status tells the client that the connection broke.
         if let Some(exit) = exit {
@@ -186,7 +186,7 @@ impl Verbs {
         unread: &Arc<Account>,
     ) -> Result<Option<u8>, Failure> {
         let ParsedCommand { mut verb, timeout, format } = request;
-        let answering = async {
+        let responding = async {
             let budget = &self.room.budget;
             let _value = read_value(&mut verb, stdin, Some(&budget.requests)).await?;
             let Verb::Data(DataWords { mut asked, raw, .. }) = verb else {
@@ -200,14 +200,14 @@ impl Verbs {
                 return Ok((budget::render(&answer, Format::Json, unread), answer.exit()));
             }
             let (response, _reserved) = budget.ask(&self.cluster, &mut asked, terms).await?;
-            let answer = Answer::of(asked.request, response, raw);
+            let answer = CommandResult::of(asked.request, response, raw);
             let chunks = budget::render(&answer, format.unwrap_or_default(), unread);
             Ok::<_, Failure>((chunks, answer.exit()))
         };
         let (chunks, exit) = tokio::select! {
             biased;
             () = output.gone() => return Ok(Some(Code::Interrupted.exit())),
-            answer = answering => answer?,
+            answer = responding => answer?,
         };
         Ok(send_all(output, chunks).await.ok().map(|()| exit))
     }
@@ -251,7 +251,7 @@ impl Verbs {
             Ok(command) => {
                 let exit = converse(command, stdin, output, &self.room.budget.relayed).await;
                 if shows_keys && exit.is_some() {
-                    let _has_its_answer = keys::level_with_node(&self.cluster, LEVEL_MAX).await;
+                    let _best_effort = keys::level_with_node(&self.cluster, LEVEL_MAX).await;
                 }
                 Ok(exit)
             }

@@ -32,15 +32,15 @@ use super::view::{KeyValue, View};
 
 /// A response is full once its keys and values reach this size. The last value is included whole,
 /// so a response can exceed the limit by one value. It still fits into a network frame.
-pub(crate) const ANSWER_BYTES_MAX: usize = 4 << 20;
+pub(crate) const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// The maximum number of leases in a response. This many take about a quarter of
-/// `ANSWER_BYTES_MAX`.
+/// `RESPONSE_BYTES_MAX`.
 const LEASES_LISTED_MAX: usize = 100_000;
 
 /// The maximum total size of the information about lease holders in a list of leases. Once it is
 /// reached, the remaining leases are listed without that information.
-const HOLDERS_BYTES_MAX: usize = ANSWER_BYTES_MAX / 4;
+const HOLDERS_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 4;
 
 /// A query for a node that stores data.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,8 +118,8 @@ impl Question {
 
 impl<S: ReadEngine> View<S> {
     /// Executes a query. Returns `None` if `meter` cancelled the work.
-    pub(crate) fn answer(&self, question: &Question, meter: &Meter<'_>) -> Option<Answer> {
-        let answer = match &question.purpose {
+    pub(crate) fn execute(&self, question: &Question, meter: &Meter<'_>) -> Option<Answer> {
+        let reply = match &question.purpose {
             _ if !meter.allows(1 + question.request.part_count()) => return None,
             _ if self.cluster_version() < HISTORY_VERSION => {
                 Answer::Refused(Refusal::Version(self.cluster_version()))
@@ -130,7 +130,7 @@ impl<S: ReadEngine> View<S> {
             }
             Purpose::Respond | Purpose::Results(_) => self.respond(question, meter).into(),
         };
-        (!meter.has_stopped()).then_some(answer)
+        (!meter.has_stopped()).then_some(reply)
     }
 
     /// Checks a write's lease permissions and cost limits before it is proposed. Does nothing at
@@ -167,7 +167,7 @@ impl<S: ReadEngine> View<S> {
             Request::ShowLease { id, keys } => {
                 let mut info = self.lease(*id).ok_or(Refusal::NoLease)?;
                 info.holder = self.holder(*id, &question.insight);
-                let mut room = ANSWER_BYTES_MAX;
+                let mut room = RESPONSE_BYTES_MAX;
                 let all = keys.then(|| leases::keys(self.rows(), *id)).into_iter().flatten();
                 for key in all.take_while(|key| meter.allows(work_of_row(key.len()))) {
                     info.more_keys = room == 0;
@@ -287,7 +287,7 @@ impl<S: ReadEngine> View<S> {
     /// Returns the next keys under `prefix`, as many as fit in a response. Works at any cluster
     /// version.
     pub(crate) fn page(&self, prefix: &[u8], after: Option<bytes::Bytes>) -> Items {
-        let (read, mut room) = (RangeRead::new(KeyRange::prefix(prefix)), ANSWER_BYTES_MAX);
+        let (read, mut room) = (RangeRead::new(KeyRange::prefix(prefix)), RESPONSE_BYTES_MAX);
         Past::at(self, self.revision(), &Meter::endless())
             .read(&RangeRead { after, ..read }, &mut room)
     }
@@ -302,7 +302,7 @@ impl<S: ReadEngine> View<S> {
             At::Revision(revision) => revision,
         };
         self.check_revision(revision)?;
-        let mut room = ANSWER_BYTES_MAX;
+        let mut room = RESPONSE_BYTES_MAX;
         Ok((revision, Past::at(self, revision, meter).read(&read, &mut room)))
     }
 
@@ -364,7 +364,7 @@ struct Replay<'a, S> {
 impl<'a, S: ReadEngine> Replay<'a, S> {
     fn new(view: &'a View<S>, revision: u64, wrote: bool, meter: &'a Meter<'a>) -> Replay<'a, S> {
         let [before, now] = [revision; 2].map(|revision| Past::at(view, revision, meter));
-        Replay { view, meter, before, now, room: ANSWER_BYTES_MAX, wrote }
+        Replay { view, meter, before, now, room: RESPONSE_BYTES_MAX, wrote }
     }
 
     fn run(&mut self, txn: &Txn) -> Result<(bool, Vec<OpResult>), Refusal> {

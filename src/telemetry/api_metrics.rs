@@ -48,7 +48,7 @@ impl ApiMetrics {
         register(r, "last_backup_timestamp_seconds", help, &self.last_backup);
     }
 
-    pub(crate) fn answers(&self, verb: &'static str, code: &'static str) -> u64 {
+    pub(crate) fn responses(&self, verb: &'static str, code: &'static str) -> u64 {
         self.requests.get_or_create(&RequestLabels { verb, code }).get()
     }
 

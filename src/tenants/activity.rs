@@ -231,7 +231,7 @@ impl Activity {
 
     /// Records the size of a response. The bytes are counted in the same period as the tenant's
     /// last request, even if that period has ended. This saves reading the clock.
-    pub(crate) fn answered(&self, bytes: usize) {
+    pub(crate) fn responded(&self, bytes: usize) {
         lock(&self.recent).current.bytes += bytes as u64;
     }
 

@@ -207,10 +207,10 @@ impl Account {
 
     /// Splits a response into chunks without copying it. The whole response stays charged until the
     /// last chunk is written and dropped.
-    pub(crate) fn hold_in_chunks(self: &Arc<Account>, answer: &Bytes) -> Vec<Bytes> {
-        let whole = Arc::new(self.charge(CHUNK_OVERHEAD_BYTES + answer.len()));
-        let slice = |chunk| Slice { bytes: answer.slice_ref(chunk), whole: Arc::clone(&whole) };
-        answer.chunks(OUTPUT_CHUNK_BYTES).map(slice).map(Bytes::from_owner).collect()
+    pub(crate) fn hold_in_chunks(self: &Arc<Account>, response: &Bytes) -> Vec<Bytes> {
+        let whole = Arc::new(self.charge(CHUNK_OVERHEAD_BYTES + response.len()));
+        let slice = |chunk| Slice { bytes: response.slice_ref(chunk), whole: Arc::clone(&whole) };
+        response.chunks(OUTPUT_CHUNK_BYTES).map(slice).map(Bytes::from_owner).collect()
     }
 
     /// Wraps `bytes` so that the buffer stays charged until it is written and dropped.
@@ -405,11 +405,11 @@ mod tests {
     #[test]
     fn a_response_is_freed_chunk_by_chunk() {
         let account = Account::new(100);
-        let answer: Vec<u8> = (0..=250).cycle().take(3 * OUTPUT_CHUNK_BYTES).collect();
+        let response: Vec<u8> = (0..=250).cycle().take(3 * OUTPUT_CHUNK_BYTES).collect();
         let mut out = Outflow::new(&account);
-        answer.chunks(70_001).for_each(|part| out.push(part));
+        response.chunks(70_001).for_each(|part| out.push(part));
         let mut chunks = out.finish();
-        assert_eq!((chunks.len(), chunks.concat()), (3, answer));
+        assert_eq!((chunks.len(), chunks.concat()), (3, response));
         let before = account.used();
         chunks.pop();
         assert!(account.used() + OUTPUT_CHUNK_BYTES <= before);
@@ -418,12 +418,12 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_in_one_block_shows_progress_and_counts_to_its_end() {
-        let (account, answer) = (Account::new(100), vec![7; OUTPUT_CHUNK_BYTES + 1].into());
-        let mut chunks = account.hold_in_chunks(&answer);
-        assert_eq!(chunks.concat(), answer);
+    fn a_split_response_is_charged_until_its_last_chunk() {
+        let (account, response) = (Account::new(100), vec![7; OUTPUT_CHUNK_BYTES + 1].into());
+        let mut chunks = account.hold_in_chunks(&response);
+        assert_eq!(chunks.concat(), response);
         chunks.remove(0);
-        assert!(account.used() > answer.len() && account.released() == OUTPUT_CHUNK_BYTES);
+        assert!(account.used() > response.len() && account.released() == OUTPUT_CHUNK_BYTES);
         drop(chunks);
         assert_eq!(account.used(), 0);
     }

@@ -141,7 +141,7 @@ pub(super) fn deciding(report: &Report) -> &StatusReport {
 fn health_line(view: &View) -> Line<'static> {
     let label = |text: &str, colour| Span::raw(format!(" {text} ")).fg(colour).bold().reversed();
     if let Some(failure) = &view.failure {
-        let (since, why) = (time_of_day(view.answered), one_line(&failure.message));
+        let (since, why) = (time_of_day(view.refreshed_at), one_line(&failure.message));
         return Line::from(vec![
             label("NO ANSWER", Color::Red),
             format!(" since {since}: {why}").into(),

@@ -194,11 +194,11 @@ pub(crate) async fn one_frame(source: &impl Source, query: TopQuery) -> Result<S
 /// `refused` field contains the error.
 pub(crate) async fn json(source: &impl Source, query: &TopQuery) -> Result<String, Failure> {
     #[derive(serde::Serialize)]
-    struct Answer {
+    struct JsonOutput {
         ok: bool,
         #[serde(flatten)]
         report: Report,
     }
-    let answer = Answer { ok: true, report: source.report(query).await? };
-    Ok(serde_json::to_string(&answer).expect("strings and numbers into memory cannot fail") + "\n")
+    let output = JsonOutput { ok: true, report: source.report(query).await? };
+    Ok(serde_json::to_string(&output).expect("strings and numbers into memory cannot fail") + "\n")
 }

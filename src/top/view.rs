@@ -44,7 +44,7 @@ pub(super) struct View {
     pub(super) failure: Option<Failure>,
     /// The time when the last report arrived. It is updated even while the user has frozen the
     /// view.
-    pub(super) answered: Moment,
+    pub(super) refreshed_at: Moment,
     /// The number of times the user has pressed `s`, which cycles through the sort columns.
     sort: usize,
     pub(super) is_reversed: bool,
@@ -71,7 +71,7 @@ impl View {
         View {
             opened: query.key.clone().map(Subject::Key),
             query,
-            answered: report.at,
+            refreshed_at: report.at,
             report,
             load,
             failure: None,
@@ -90,7 +90,7 @@ impl View {
     pub(super) fn take(&mut self, report: Result<Report, Failure>) {
         match report {
             Ok(report) => {
-                (self.answered, self.failure) = (report.at, None);
+                (self.refreshed_at, self.failure) = (report.at, None);
                 if !self.is_frozen {
                     self.load.add(&report);
                     // Keep the same item selected when other rows are added or removed.

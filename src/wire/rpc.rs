@@ -35,7 +35,7 @@ use std::time::Duration;
 pub use crate::released::wire_rpc::*;
 
 pub(crate) const REQUEST: &str = "rpc request";
-const ANSWER: &str = "rpc answer";
+const RESPONSE: &str = "rpc answer";
 
 /// The format version of requests and responses. There is only one so far.
 pub(crate) const RPC_VERSION: u8 = 1;
@@ -201,11 +201,11 @@ pub(crate) fn put_request(id: u64, timeout: Duration, asked: &ClientRequest, out
 /// Appends a complete response frame to `out`.
 pub(crate) fn put_response(
     id: u64,
-    answer: Result<&Response, &Failure>,
+    result: Result<&Response, &Failure>,
     dialect: Dialect,
     out: &mut Vec<u8>,
 ) {
-    put_frame(FrameKind::Answer, out, |out| encode_response(id, answer, dialect, out));
+    put_frame(FrameKind::Answer, out, |out| encode_response(id, result, dialect, out));
 }
 
 fn put_frame(kind: FrameKind, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
@@ -316,11 +316,11 @@ fn consistency(local: bool) -> Consistency {
 /// Appends a response's body.
 pub(crate) fn encode_response(
     id: u64,
-    answer: Result<&Response, &Failure>,
+    result: Result<&Response, &Failure>,
     dialect: Dialect,
     out: &mut Vec<u8>,
 ) {
-    match answer {
+    match result {
         Ok(Response::Written { revision }) => {
             flat::encode(RPC_VERSION, WRITTEN, &WrittenFields(id, *revision), out);
         }
@@ -370,15 +370,15 @@ fn item_fields(record: &Record) -> ItemFields<'_> {
 pub(crate) fn decode_response(
     body: &Bytes,
 ) -> Result<(u64, Result<Response, Failure>), DecodeError> {
-    let (kind, fields) = split(ANSWER, RPC_VERSION, body)?;
+    let (kind, fields) = split(RESPONSE, RPC_VERSION, body)?;
     match kind {
         WRITTEN => {
-            let WrittenFields(id, revision) = flat::decode(ANSWER, fields)?;
+            let WrittenFields(id, revision) = flat::decode(RESPONSE, fields)?;
             Ok((id, Ok(Response::Written { revision })))
         }
         VALUE => {
             let ValueFields(id, value, mod_revision, create_revision, version) =
-                flat::decode(ANSWER, fields)?;
+                flat::decode(RESPONSE, fields)?;
             let value = share(body, value);
             Ok((
                 id,
@@ -386,7 +386,7 @@ pub(crate) fn decode_response(
             ))
         }
         LISTED => {
-            let ListedFields(id, revision, more, items) = decode(ANSWER, fields)?;
+            let ListedFields(id, revision, more, items) = decode(RESPONSE, fields)?;
             let item = |ItemFields(key, value, revision, create_revision, version)| Record {
                 key: share(body, key),
                 value: value.map(|value| share(body, value)),
@@ -398,7 +398,7 @@ pub(crate) fn decode_response(
             Ok((id, Ok(Response::Listed(Page { revision, items, more }))))
         }
         FAILED | FAILED_EXACTLY => {
-            let FailedFields(id, code, message, hint, revision) = decode(ANSWER, fields)?;
+            let FailedFields(id, code, message, hint, revision) = decode(RESPONSE, fields)?;
             // A newer node may send an unknown error code, which must still count as a failure.
             let code = Code::from_exact_name(code).unwrap_or(Code::Internal);
             let code = if kind == FAILED { general::exact(code, message) } else { code };
@@ -406,11 +406,13 @@ pub(crate) fn decode_response(
             Ok((id, Err(Failure { code, message, hint, revision })))
         }
         EVENTS => {
-            let (id, page) = flat::decode::<EventsFields<'_>>(ANSWER, fields)?.into_page(body);
+            let (id, page) = flat::decode::<EventsFields<'_>>(RESPONSE, fields)?.into_page(body);
             Ok((id, Ok(Response::Events(page))))
         }
-        ANY_RESPONSE => decode(ANSWER, fields).map(|AnyResponseFields(id, found)| (id, Ok(found))),
-        found => Err(DecodeError::Kind { what: ANSWER, found }),
+        ANY_RESPONSE => {
+            decode(RESPONSE, fields).map(|AnyResponseFields(id, found)| (id, Ok(found)))
+        }
+        found => Err(DecodeError::Kind { what: RESPONSE, found }),
     }
 }
 

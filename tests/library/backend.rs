@@ -5,7 +5,7 @@ use bytes::Bytes;
 use paxos_ssh::config::autopilot::AutopilotMode;
 use paxos_ssh::config::live::LiveSettings;
 use paxos_ssh::internal::api::{Api, Backend, Reads};
-use paxos_ssh::internal::node::{Answered, NodeStatus, RequestError, user_of};
+use paxos_ssh::internal::node::{CallResult, NodeStatus, RequestError, user_of};
 use paxos_ssh::internal::store::Operation;
 use paxos_ssh::internal::wire::ClientRequest;
 use paxos_ssh::node::observe::recorder::{Recalled, Recorded};
@@ -309,7 +309,7 @@ impl Backend for Fake {
         _caller: &Caller,
         _asked: ClientRequest,
         _deadline: Instant,
-        reply: impl FnOnce(Result<Answered, RequestError>) + Send + 'static,
+        reply: impl FnOnce(Result<CallResult, RequestError>) + Send + 'static,
     ) {
         reply(Err(RequestError::Internal("the fake node only has plain keys".into())));
     }

@@ -48,7 +48,7 @@ pub(super) async fn serve<B: Backend>(
         () = output.gone() => None,
         never = input::read(&batch, stdin) => match never {},
         never = batch.run_deferred() => match never {},
-        served = batch.write_answers() => Some(served),
+        served = batch.write_responses() => Some(served),
     };
     executor.count("batch", started, None);
     match served {

@@ -8,7 +8,7 @@ use crate::api::node::Backend;
 use crate::api::{data, send};
 use crate::transport::server::session::Gone;
 use crate::wire::error::Failure;
-use crate::wire::show::answer::{Answer, write_line};
+use crate::wire::show::answer::{CommandResult, write_line};
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::line::{self, ParsedCommand};
 use crate::wire::words::request::Verb;
@@ -49,7 +49,7 @@ impl<B: Backend> Batch<B> {
     }
 
     /// Writes responses in input order, until the input has ended and every response is written.
-    pub(super) async fn write_answers(&self) -> Result<(), Gone> {
+    pub(super) async fn write_responses(&self) -> Result<(), Gone> {
         while !self.lock().is_finished() {
             // This wait needs no timeout. Every request produces a response, at the latest an error
             // when its deadline has passed.
@@ -78,7 +78,7 @@ impl<B: Backend> Batch<B> {
         &self,
         request: Result<ParsedCommand, Failure>,
         is_admitted: bool,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<CommandResult, Failure> {
         let ParsedCommand { verb, timeout, .. } = request?;
         match verb {
             Verb::Data(words) if words.listing().is_some() => {
@@ -92,7 +92,7 @@ impl<B: Backend> Batch<B> {
         }
     }
 
-    async fn list(&self, words: DataWords, timeout: Duration) -> Result<Answer, Failure> {
+    async fn list(&self, words: DataWords, timeout: Duration) -> Result<CommandResult, Failure> {
         let (executor, asked) = (&self.executor, &words.asked);
         executor.admit_counted(&self.access, asked)?;
         let _turn = self.lists.acquire().await;
@@ -102,7 +102,7 @@ impl<B: Backend> Batch<B> {
         }
         let listed = executor.run_list(&self.access, asked, deadline, self.output.holder()).await;
         executor.count(data::name(asked), started, listed.as_ref().err());
-        Ok(Answer::of(words.asked.request, listed?, words.raw))
+        Ok(CommandResult::of(words.asked.request, listed?, words.raw))
     }
 
     /// Appends a large response to `out`.
@@ -134,6 +134,6 @@ impl<B: Backend> Batch<B> {
     }
 }
 
-fn size_of(result: &Option<Result<Answer, Failure>>) -> Size {
+fn size_of(result: &Option<Result<CommandResult, Failure>>) -> Size {
     result.iter().flatten().next().map(Size::of_answer).unwrap_or_default()
 }

@@ -18,7 +18,7 @@ use crate::transport::client_threads::Mailbox;
 use crate::transport::server::session::Output;
 use crate::transport::shortcut::SHORTCUT_BYTES_MAX;
 use crate::wire::error::Failure;
-use crate::wire::show::answer::{Answer, LineId, write_line};
+use crate::wire::show::answer::{CommandResult, LineId, write_line};
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::line::ParsedCommand;
 use crate::wire::words::request::Verb;
@@ -32,14 +32,14 @@ use tokio::sync::{Notify, Semaphore};
 const SMALL_BYTES: usize = 1024;
 
 /// The approximate size of a response, excluding its value.
-const ANSWER_BYTES: usize = 192;
+const RESPONSE_BYTES: usize = 192;
 
 /// A request whose response has not been written yet.
 pub(super) struct Entry {
     pub(super) id: LineId,
     is_done: bool,
     /// `None` while the request is running, or if the response was dropped to save memory.
-    pub(super) result: Option<Result<Answer, Failure>>,
+    pub(super) result: Option<Result<CommandResult, Failure>>,
     /// The input line, if the request is read-only. A large response to a read may be dropped to
     /// save memory while it waits to be written. The line is then executed again.
     pub(super) read: Option<Vec<u8>>,
@@ -218,7 +218,8 @@ impl<B: Backend> Batch<B> {
         self.executor.hand_on(&self.access, asked, deadline, move |result| {
             let Some(batch) = batch.upgrade() else { return };
             let mailbox = batch.mailbox.clone().filter(|mailbox| !mailbox.is_own());
-            let end = move || batch.end(ticket, result.map(|it| Answer::of(request, it, raw)));
+            let end =
+                move || batch.end(ticket, result.map(|it| CommandResult::of(request, it, raw)));
             match mailbox {
                 Some(mailbox) => mailbox.post(Box::new(end)),
                 None => end(),
@@ -227,7 +228,7 @@ impl<B: Backend> Batch<B> {
     }
 
     /// Completes a request. Does nothing if the request has already timed out.
-    pub(super) fn end(&self, ticket: u64, result: Result<Answer, Failure>) {
+    pub(super) fn end(&self, ticket: u64, result: Result<CommandResult, Failure>) {
         let (window, holder) = (&mut *self.lock(), self.output.holder());
         let is_alone = window.entries.len() == 1
             && !(window.has_more || window.has_ended || window.is_writing);
@@ -239,7 +240,7 @@ impl<B: Backend> Batch<B> {
             self.executor.count(call.name, call.started, result.as_ref().err());
         }
         let size = result.as_ref().map(Size::of_answer).unwrap_or_default();
-        if is_alone && self.send_at_once(&entry.id, &result, ANSWER_BYTES + size.total()) {
+        if is_alone && self.send_at_once(&entry.id, &result, RESPONSE_BYTES + size.total()) {
             window.pop();
             return;
         }
@@ -256,7 +257,12 @@ impl<B: Backend> Batch<B> {
         }
     }
 
-    fn send_at_once(&self, id: &LineId, result: &Result<Answer, Failure>, bytes: usize) -> bool {
+    fn send_at_once(
+        &self,
+        id: &LineId,
+        result: &Result<CommandResult, Failure>,
+        bytes: usize,
+    ) -> bool {
         self.output.has_shortcut() && bytes <= SHORTCUT_BYTES_MAX && {
             let mut out = Vec::with_capacity(bytes);
             write_line(&mut out, Some(id), result.as_ref());
@@ -274,7 +280,7 @@ impl<B: Backend> Batch<B> {
             window.alarm.ring(now, calls.map(|(ticket, it)| (it.overdue, (ticket, it.writes))))
         };
         for (ticket, writes) in late {
-            self.end(ticket, Err(data::unanswered(writes)));
+            self.end(ticket, Err(data::no_response(writes)));
         }
     }
 }

@@ -33,12 +33,12 @@ const CONNECTION_TIME_MAX: Duration = Duration::from_secs(600);
 const BUSY_LOOK_EVERY: Duration = Duration::from_secs(7);
 
 /// How long the request in progress may take when the server stops.
-const STOP_ANSWER_MAX: Duration = Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a request may still take after the server has decided to close its connection because
 /// of the connection's age. This exceeds the longest request timeout, so the response is sent
 /// before the connection closes.
-const LAST_ANSWER_MAX: Duration = Duration::from_secs(75);
+const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// The maximum size of the request line and headers. hyper requires at least 8 KiB.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -81,19 +81,19 @@ pub(super) async fn serve(served: Served) {
 }
 
 async fn converse(served: &Served) {
-    let answer = service_fn(|request| answer(served, request));
+    let service = service_fn(|request| handle(served, request));
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_WAIT_MAX)
         .max_buf_size(HEAD_BYTES_MAX)
         .half_close(true)
-        .serve_connection(TokioIo::new(served.peer.clone()), answer);
+        .serve_connection(TokioIo::new(served.peer.clone()), service);
     let mut connection = pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        answer_max = ends(served) => {
+        limit = ends(served) => {
             connection.as_mut().graceful_shutdown();
-            let last = tokio::time::timeout(answer_max, connection).await;
+            let last = tokio::time::timeout(limit, connection).await;
             last.unwrap_or(Ok(()))
         }
     };
@@ -108,14 +108,14 @@ async fn ends(served: &Served) -> Duration {
     let mut wait = CONNECTION_TIME_MAX;
     while tokio::time::timeout(wait, served.stop.cancelled()).await.is_err() {
         if Arc::strong_count(&served.busy) == 1 {
-            return LAST_ANSWER_MAX;
+            return LAST_RESPONSE_TIMEOUT;
         }
         wait = BUSY_LOOK_EVERY;
     }
-    STOP_ANSWER_MAX
+    SHUTDOWN_TIMEOUT
 }
 
-async fn answer(
+async fn handle(
     served: &Served,
     request: hyper::Request<Incoming>,
 ) -> Result<hyper::Response<Outgoing>, Infallible> {
@@ -187,7 +187,7 @@ fn forward(served: &Served, mut messages: mpsc::Receiver<Vec<Bytes>>, busy: Arc<
                 message = messages.recv() => message,
             };
             let Some(message) = message else { return };
-            if pass.send_timeout(message, LAST_ANSWER_MAX).await.is_err() {
+            if pass.send_timeout(message, LAST_RESPONSE_TIMEOUT).await.is_err() {
                 return;
             }
         }

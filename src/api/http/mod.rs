@@ -82,12 +82,12 @@ impl Grace {
 /// The accounts (byte counters with limits) that track the memory of a listener's request bodies
 /// and response bodies.
 ///
-/// Each client has its own account within `answers`. The server passes that account to the
+/// Each client has its own account within `responses`. The server passes that account to the
 /// `Service` in the `extensions()` of each request.
 #[derive(Debug, Clone)]
 pub(crate) struct Accounts {
     pub(crate) requests: Arc<Account>,
-    pub(crate) answers: Arc<Account>,
+    pub(crate) responses: Arc<Account>,
 }
 
 /// The limits of one listener.
@@ -157,7 +157,7 @@ pub async fn serve(
     stop: CancellationToken,
 ) {
     let unlimited = Account::new(usize::MAX);
-    let accounts = Accounts { requests: Arc::clone(&unlimited), answers: unlimited };
+    let accounts = Accounts { requests: Arc::clone(&unlimited), responses: unlimited };
     serve_within(listener, (limits, Grace::FOR_PROBES, accounts), service, stop).await;
 }
 
@@ -187,7 +187,7 @@ pub(crate) async fn serve_within<L: Listener>(
                     limits,
                     grace,
                     requests: Arc::clone(&accounts.requests),
-                    unread: accounts.answers.client(),
+                    unread: accounts.responses.client(),
                     permit: Arc::new(permit),
                     stop: stop.clone(),
                     busy: Arc::default(),
@@ -276,11 +276,11 @@ mod tests {
         let served = tokio::spawn(serve(listener, limits, Arc::new(Echo), stop.clone()));
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
         stop.cancel();
         served.await.unwrap();
-        answer
+        response
     }
 
     const FEW: Limits = Limits { connections_max: 1, body_bytes_max: 4 };
@@ -289,9 +289,9 @@ mod tests {
     async fn requests_are_answered_with_their_body_read() {
         let request = "POST /a%20b HTTP/1.1\r\nhost: x\r\ncontent-length: 4\r\n\
                        connection: close\r\n\r\nbody";
-        let answer = ask(FEW, request).await;
-        assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
-        assert!(answer.ends_with("\r\n\r\n/a%20b 4"), "{answer}");
+        let response = ask(FEW, request).await;
+        assert!(response.starts_with("HTTP/1.1 200 OK\r\n"), "{response}");
+        assert!(response.ends_with("\r\n\r\n/a%20b 4"), "{response}");
     }
 
     /// Both kinds of idle connection are evicted: those that never sent a request, and those that
@@ -308,9 +308,9 @@ mod tests {
         for _ in 0..5 {
             let mut stream = TcpStream::connect(address).await.unwrap();
             stream.write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
-            let mut answer = [0; 15];
-            stream.read_exact(&mut answer).await.unwrap();
-            assert_eq!(&answer, b"HTTP/1.1 200 OK");
+            let mut response = [0; 15];
+            stream.read_exact(&mut response).await.unwrap();
+            assert_eq!(&response, b"HTTP/1.1 200 OK");
             held.push(stream);
         }
         assert_eq!(first.read(&mut [0]).await.unwrap(), 0, "the idlest was closed");
@@ -321,13 +321,13 @@ mod tests {
     async fn a_body_above_the_limit_is_refused() {
         let request = "POST / HTTP/1.1\r\nhost: x\r\ncontent-length: 5\r\nconnection: close\r\n\r\n\
                        body!";
-        let answer = ask(FEW, request).await;
-        assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
+        let response = ask(FEW, request).await;
+        assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
     }
 
     #[tokio::test]
     async fn what_is_no_http_is_refused() {
-        let answer = ask(FEW, "SSH-2.0-OpenSSH_9.2\r\n\r\n").await;
-        assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
+        let response = ask(FEW, "SSH-2.0-OpenSSH_9.2\r\n\r\n").await;
+        assert!(response.starts_with("HTTP/1.1 400 "), "{response}");
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::store::request::{Request, Response};
 use crate::store::txn::OpResult;
-use crate::wire::show::answer::{Answer, Page};
+use crate::wire::show::answer::{CommandResult, Page};
 
 /// The fixed memory overhead of each element of a request, and of each key in a response.
 pub(in crate::api) const ITEM_BYTES: usize = 192;
@@ -14,7 +14,7 @@ pub(in crate::api) const INLINE_REQUEST_BYTES_MAX: usize = 64 << 10;
 
 /// The largest response that is encoded on the connection's thread. A larger response is encoded on
 /// another thread, once memory has been reserved for it.
-pub(in crate::api) const INLINE_ANSWER_BYTES_MAX: usize = 256 << 10;
+pub(in crate::api) const INLINE_RESPONSE_BYTES_MAX: usize = 256 << 10;
 
 /// The assumed size of a report about the node, such as its status.
 const REPORT_BYTES: usize = 16 << 10;
@@ -36,7 +36,7 @@ impl Size {
     }
 
     pub(in crate::api) fn is_large(self) -> bool {
-        self.total() > INLINE_ANSWER_BYTES_MAX
+        self.total() > INLINE_RESPONSE_BYTES_MAX
     }
 
     pub(in crate::api) fn of(response: &Response) -> Size {
@@ -51,24 +51,24 @@ impl Size {
         Size { shared: response.bytes(), own: items * ITEM_BYTES }
     }
 
-    pub(in crate::api) fn of_answer(answer: &Answer) -> Size {
+    pub(in crate::api) fn of_answer(answer: &CommandResult) -> Size {
         let own = |own| Size { shared: 0, own };
         match answer {
-            Answer::Written { .. } | Answer::Short(..) => Size::default(),
-            Answer::Value { record, .. } => {
+            CommandResult::Written { .. } | CommandResult::Short(..) => Size::default(),
+            CommandResult::Value { record, .. } => {
                 Size { shared: record.value.as_ref().map_or(0, |value| value.len()), own: 0 }
             }
-            Answer::Item(item) => Size { shared: item.value.len(), own: 0 },
-            Answer::Listed(Page { items, .. }) => {
+            CommandResult::Item(item) => Size { shared: item.value.len(), own: 0 },
+            CommandResult::Listed(Page { items, .. }) => {
                 let keys = items.iter().map(|item| item.key.len());
                 let values = items.iter().flat_map(|item| &item.value).map(|value| value.len());
                 Size { shared: keys.chain(values).sum(), own: items.len() * ITEM_BYTES }
             }
-            Answer::Text { text, .. } => own(text.len()),
-            Answer::Lines(lines) => own(lines.iter().map(String::len).sum()),
-            Answer::Users(report, _) => own(report.users.len() * 2 * ITEM_BYTES),
-            Answer::Events(events) => own(events.len() * ITEM_BYTES),
-            Answer::Response(both) => Size::of(&both.1),
+            CommandResult::Text { text, .. } => own(text.len()),
+            CommandResult::Lines(lines) => own(lines.iter().map(String::len).sum()),
+            CommandResult::Users(report, _) => own(report.users.len() * 2 * ITEM_BYTES),
+            CommandResult::Events(events) => own(events.len() * ITEM_BYTES),
+            CommandResult::Response(both) => Size::of(&both.1),
             _ => own(REPORT_BYTES),
         }
     }

@@ -9,7 +9,7 @@ use crate::node::observe::recorder::Recalled;
 use crate::node::observe::trace::Traced;
 use crate::node::runtime::handle::{SnapshotStream, Stored};
 use crate::node::state::caller::Caller;
-use crate::node::state::events::{Answered, Reply, RequestError};
+use crate::node::state::events::{CallResult, Reply, RequestError};
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
 use crate::store::KeyValue;
@@ -37,7 +37,7 @@ use std::time::{Duration, Instant};
 
 const VALUE_BYTES: usize = 512 << 10;
 
-type Asked = (Request, Reply<Answered>);
+type Asked = (Request, Reply<CallResult>);
 type Read = Box<dyn FnOnce(Stored) + Send>;
 
 #[derive(Clone, Default)]
@@ -79,7 +79,7 @@ impl Backend for Node {
         _: &Caller,
         asked: ClientRequest,
         _: Instant,
-        reply: impl FnOnce(Result<Answered, RequestError>) + Send + 'static,
+        reply: impl FnOnce(Result<CallResult, RequestError>) + Send + 'static,
     ) {
         self.requests.lock().unwrap().push((asked.request, Box::new(reply)));
     }
@@ -175,14 +175,14 @@ impl Node {
     /// Completes each pending read with a separately allocated value, as if the key were
     /// overwritten between reads. Returns weak references, with which a test can count the values
     /// that are still in memory.
-    fn answer_reads(&self) -> Vec<Weak<[u8]>> {
+    fn complete_reads(&self) -> Vec<Weak<[u8]>> {
         let reads = std::mem::take(&mut *self.reads.lock().unwrap());
-        let answer = |reply: Read| {
+        let complete = |reply: Read| {
             let value: Arc<[u8]> = vec![b'v'; VALUE_BYTES].into();
             reply(Ok(Some(stored(Bytes::from_owner(Arc::clone(&value))))));
             Arc::downgrade(&value)
         };
-        reads.into_iter().map(answer).collect()
+        reads.into_iter().map(complete).collect()
     }
 
     /// Closes the input and collects all output, completing reads as they arrive.
@@ -190,7 +190,7 @@ impl Node {
         let mut out = Vec::new();
         far.end();
         loop {
-            self.answer_reads();
+            self.complete_reads();
             match tokio::time::timeout(Duration::from_millis(1), far.next()).await {
                 Ok(Some(OutputEvent::Stdout(bytes))) => out.extend_from_slice(&bytes),
                 Ok(other) => break assert_eq!(other, Some(OutputEvent::Exit(0))),
@@ -216,7 +216,7 @@ fn frames(requests: impl IntoIterator<Item = Request>) -> Vec<u8> {
     out
 }
 
-fn answers(mut bytes: &[u8]) -> Vec<Response> {
+fn responses(mut bytes: &[u8]) -> Vec<Response> {
     let mut decoder = FrameDecoder::new();
     let frames = std::iter::from_fn(|| decoder.next(&mut bytes).unwrap());
     frames.map(|frame| rpc::decode_response(&frame.body).unwrap().1.unwrap()).collect()
@@ -257,7 +257,7 @@ async fn read_late(command: &str, input: &[u8]) -> Vec<u8> {
     let mut far = node.open(command).await;
     far.push(input).await;
     settle().await;
-    let values = node.answer_reads();
+    let values = node.complete_reads();
     settle().await;
     let kept = values.iter().filter(|value| value.strong_count() > 0).count();
     assert_eq!(values.len(), 100);
@@ -270,7 +270,7 @@ async fn unread_answers_to_frames_keep_few_values_and_all_arrive() {
     let consistency = Consistency::Linearizable;
     let get = Request::Get { key: "k".into(), consistency, at: At::Newest };
     let out = read_late(RPC_SUBSYSTEM, &frames(vec![get; 100])).await;
-    assert!(answers(&out).iter().map(Response::bytes).eq([VALUE_BYTES; 100]));
+    assert!(responses(&out).iter().map(Response::bytes).eq([VALUE_BYTES; 100]));
 }
 
 #[tokio::test]
@@ -288,7 +288,7 @@ async fn a_page_of_short_keys_fits_into_a_frame() {
     let node = Node::default();
     let mut far = node.open(RPC_SUBSYSTEM).await;
     far.push(&frames([Request::List(Scan::default())])).await;
-    let answers = answers(&node.output(&mut far).await);
-    let [Response::Listed(page)] = &answers[..] else { panic!("no list") };
+    let responses = responses(&node.output(&mut far).await);
+    let [Response::Listed(page)] = &responses[..] else { panic!("no list") };
     assert_eq!((page.items.len(), page.more), (128 * 1024, true));
 }

@@ -88,7 +88,7 @@ impl Samples {
         status.members.sort_by_key(|member| member.roles.is_empty());
         status.members.truncate(ROWS_MAX);
         let count = |gauge: i64| u64::try_from(gauge).unwrap_or_default();
-        let failed = |verb: &&'static str| FAILURES.map(|code| api.answers(verb, code.name()));
+        let failed = |verb: &&'static str| FAILURES.map(|code| api.responses(verb, code.name()));
         Sample {
             status,
             member_count,

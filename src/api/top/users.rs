@@ -97,10 +97,10 @@ async fn shared_census(samples: &Samples, backend: &impl Backend) -> Option<Arc<
 /// itself. If the cost were attributed to the operator who requests the report, the report would
 /// show that operator as the busiest tenant.
 async fn count_leases(backend: &impl Backend) -> Option<Vec<LeaseCount>> {
-    let ((sender, answer), deadline) = (oneshot::channel(), Instant::now() + LEASES_LIMIT);
-    let reply = |answer| drop(sender.send(answer));
+    let ((sender, response), deadline) = (oneshot::channel(), Instant::now() + LEASES_LIMIT);
+    let reply = |response| drop(sender.send(response));
     backend.start_request(&Caller::named(""), Request::CountLeases.into(), deadline, reply);
-    match tokio::time::timeout(LEASES_LIMIT, answer).await.ok()?.ok()? {
+    match tokio::time::timeout(LEASES_LIMIT, response).await.ok()?.ok()? {
         Ok(Ok(Response::LeaseCounts(counts))) => Some(counts),
         _ => None,
     }

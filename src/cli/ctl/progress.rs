@@ -123,11 +123,11 @@ pub(crate) fn interrupted(signal: &str) {
 }
 
 /// Adds `"event": "done"` to the final JSON result if progress events preceded it.
-pub(crate) fn answer(mut answer: Value) -> Value {
+pub(crate) fn final_result(mut final_result: Value) -> Value {
     if EVENTS.load(Ordering::Relaxed) {
-        answer["event"] = json!("done");
+        final_result["event"] = json!("done");
     }
-    answer
+    final_result
 }
 
 fn event(event: &Value) {

@@ -1,6 +1,6 @@
 //! Prints the result or error of a `paxos-ctl` command.
 
-use super::progress::answer;
+use super::progress::final_result;
 use crate::cli::output;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::harmless;
@@ -19,7 +19,7 @@ pub(crate) fn print(reply: &Reply, format: Format) -> u8 {
     let text = match format {
         // A null result means that the command has already printed its output while it ran.
         Format::Json if reply.json.is_null() => String::new(),
-        Format::Json => format!("{}\n", answer(reply.json.clone())),
+        Format::Json => format!("{}\n", final_result(reply.json.clone())),
         Format::Table => harmless(&reply.text),
     };
     match output::stdout(text.as_bytes()) {

@@ -9,7 +9,7 @@
 //! * On SIGTSTP, the ear resumes the group, because a suspended command would hold the lock and the
 //!   terminal forever.
 
-use super::spawn::{self, ANSWER_LIMIT, YES};
+use super::spawn::{self, HELPER_TIMEOUT, YES};
 use super::terminal::WANTED;
 use crate::ctrl_c::Interrupts;
 use nix::sys::signal::{SigSet, Signal};
@@ -37,7 +37,7 @@ impl Ear {
     pub(super) async fn has_heard(mut self) -> bool {
         let asking =
             async { self.0.shutdown().await.is_ok() && spawn::says_yes(&mut self.0).await };
-        tokio::time::timeout(ANSWER_LIMIT, asking).await.unwrap_or(false)
+        tokio::time::timeout(HELPER_TIMEOUT, asking).await.unwrap_or(false)
     }
 }
 

@@ -14,7 +14,7 @@
 //!
 //! Abstract sockets exist only on Linux, so on other systems the guards are not connected.
 
-use super::spawn::{self, ANSWER_LIMIT, YES};
+use super::spawn::{self, HELPER_TIMEOUT, YES};
 use crate::recipes::clock::Moment;
 use nix::unistd::{Pid, getsid};
 use std::ffi::OsStr;
@@ -70,7 +70,7 @@ impl Outer {
             return Ok(None);
         }
         let mut lines = BufReader::new(link).lines();
-        let first = tokio::time::timeout(ANSWER_LIMIT, lines.next_line()).await?;
+        let first = tokio::time::timeout(HELPER_TIMEOUT, lines.next_line()).await?;
         let deadline = first.ok().flatten().and_then(|line| Moment::parse(&line));
         Ok(deadline.map(|deadline| Outer { lines, deadline, is_closed: false }))
     }
@@ -127,7 +127,8 @@ impl Inners {
     /// process group has exited. Call this after the deadline has passed. The inner guards know the
     /// deadline, so they stop their commands without a further request.
     pub(super) async fn are_gone(&mut self) -> bool {
-        let ending = tokio::time::timeout(ANSWER_LIMIT, std::mem::take(&mut self.links).join_all());
+        let ending =
+            tokio::time::timeout(HELPER_TIMEOUT, std::mem::take(&mut self.links).join_all());
         ending.await.is_ok_and(|gone| !self.has_lost_one && !gone.contains(&false))
     }
 

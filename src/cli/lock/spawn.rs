@@ -15,7 +15,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
 /// The timeout for a helper to start or respond. It allows for a heavily loaded machine.
-pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+pub(super) const HELPER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The only message that helpers send. Every helper sends it once to report that it is ready. A
 /// helper may send it again later to report an event that is specific to its job, such as having
@@ -40,7 +40,7 @@ pub(super) async fn start(mut command: Command) -> io::Result<UnixStream> {
     // that reads from `near` return end-of-file when the helper exits.
     drop(command);
     let mut link = for_runtime(near)?;
-    match tokio::time::timeout(ANSWER_LIMIT, says_yes(&mut link)).await {
+    match tokio::time::timeout(HELPER_TIMEOUT, says_yes(&mut link)).await {
         Ok(true) => Ok(link),
         _ => Err(io::Error::other("a helper process did not start")),
     }

@@ -33,7 +33,7 @@ use crate::controller::host::process::SUPERVISED;
 use crate::transport::client::config_text::ANY_NODE;
 use crate::wire::build::Build;
 use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::words::grammar::asks_for_json;
 use crate::wire::words::help;
 use crate::wire::words::line::{self, ParsedCommand};
@@ -82,7 +82,7 @@ pub fn run(args: Vec<OsString>) -> u8 {
     }
     sockets::claim_own_login();
     let ended = prepare(words).and_then(|plan| match plan {
-        Plan::Say(answer) => Ok(output::print_answer(&answer, format)),
+        Plan::Say(response) => Ok(output::print_response(&response, format)),
         Plan::Ask(nodes, ParsedCommand { verb: Verb::Recipe(recipe, _), timeout, .. }) => {
             let client = Client::over(nodes.endpoints);
             let client = if nodes.are_chosen { client } else { client.following_members() };
@@ -105,7 +105,7 @@ pub fn run(args: Vec<OsString>) -> u8 {
 /// The action selected by the arguments.
 enum Plan {
     /// Print a result that does not require a node.
-    Say(Answer),
+    Say(CommandResult),
     /// Send the request to the first reachable node.
     Ask(Nodes, ParsedCommand),
     /// Verify a backup file.
@@ -128,8 +128,8 @@ fn prepare(words: Vec<Vec<u8>>) -> Result<Plan, Failure> {
     let (route, typed, words) = split_way(words)?;
     with_invocation(|invocation| invocation.connection_flags = typed);
     let mut request = line::of_words(&words)?;
-    if let Some(answer) = answer_here(&request.verb)? {
-        return Ok(Plan::Say(answer));
+    if let Some(response) = run_locally(&request.verb)? {
+        return Ok(Plan::Say(response));
     }
     let route = match &request.verb {
         Verb::Recipe(Recipe::Export { prefix, file: Some(file), .. }, _) => {
@@ -151,20 +151,20 @@ fn prepare(words: Vec<Vec<u8>>) -> Result<Plan, Failure> {
 }
 
 /// Returns the result of a command that runs locally, or `None` if the command needs a node.
-fn answer_here(verb: &Verb) -> Result<Option<Answer>, Failure> {
+fn run_locally(verb: &Verb) -> Result<Option<CommandResult>, Failure> {
     match verb {
         Verb::Version => return Ok(Some(version())),
         Verb::Help(about) => {
             let text = about.map_or_else(|| help::overview_with(LOCAL_HELP), help::about);
-            return Ok(Some(Answer::Text { name: "help", text }));
+            return Ok(Some(CommandResult::Text { name: "help", text }));
         }
         Verb::Config(ConfigVerb::Explain { key }) => {
-            return Ok(Some(Answer::SettingHelp(Box::new(settings::explain(key)?))));
+            return Ok(Some(CommandResult::SettingHelp(Box::new(settings::explain(key)?))));
         }
         Verb::Config(ConfigVerb::Check { file }) => {
             let path = PathBuf::from(OsString::from_vec(file.to_vec()));
             let text = settings::check(&path).map_err(|error| Failure::from(&error))?;
-            return Ok(Some(Answer::Text { name: "checked", text }));
+            return Ok(Some(CommandResult::Text { name: "checked", text }));
         }
         Verb::Snapshot(SnapshotCommand::Save { .. }) => drop(private_stdout()?),
         _ => {}
@@ -172,8 +172,8 @@ fn answer_here(verb: &Verb) -> Result<Option<Answer>, Failure> {
     Ok(None)
 }
 
-fn version() -> Answer {
-    Answer::Text { name: "version", text: Build::own().version.clone() }
+fn version() -> CommandResult {
+    CommandResult::Text { name: "version", text: Build::own().version.clone() }
 }
 
 /// Extracts the connection flags that precede the subcommand, using environment variables as

@@ -36,11 +36,11 @@ struct Patient {
 
 impl Ask for Patient {
     async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        let answer = self.client.ask(&mut request.into(), timeout).await;
-        if answer.is_ok() && self.is_waiting.swap(false, Ordering::Relaxed) {
+        let response = self.client.ask(&mut request.into(), timeout).await;
+        if response.is_ok() && self.is_waiting.swap(false, Ordering::Relaxed) {
             output::stderr(b"paxos: the cluster answers again\n");
         }
-        answer
+        response
     }
 
     fn cluster_id(&self) -> Option<ClusterId> {

@@ -31,7 +31,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 
 /// Extra time after the request's timeout for the node's response to arrive.
-const ANSWER_GRACE: Duration = Duration::from_secs(2);
+const RESPONSE_GRACE: Duration = Duration::from_secs(2);
 
 /// The minimum time that a connected node gets to accept the command. It allows for one round trip
 /// on a slow link.
@@ -123,7 +123,7 @@ async fn ask(endpoints: &[NodeEndpoint], mut request: ParsedCommand) -> Result<u
         let given = value.clone().map(Input::Value).or_else(|| input.take());
         // Open-ended commands, such as a batch or `logs --follow`, have no overall timeout. SSH
         // detects a dead node, and the user can press Ctrl-C.
-        let limit = (!is_endless).then_some(left + ANSWER_GRACE);
+        let limit = (!is_endless).then_some(left + RESPONSE_GRACE);
         let end = tokio::select! {
             end = converse(stream, given.unwrap_or(Input::Nothing), limit, printer) => end,
             () = output::unread(), if matches!(request.verb, Verb::Logs(_)) => End::Unread,
@@ -131,7 +131,7 @@ async fn ask(endpoints: &[NodeEndpoint], mut request: ParsedCommand) -> Result<u
         match end {
             End::Exit(exit) => return Ok(exit),
             End::Unread => return unread(&request.verb),
-            End::Refused(answer) => search.trouble.refusal = Some(answer),
+            End::Refused(response) => search.trouble.refusal = Some(response),
             End::Lost { reason, was_shown } => {
                 let reason = format!("{}: {reason}", endpoint.name());
                 if was_shown || !request.verb.is_repeatable() {
@@ -336,8 +336,8 @@ impl Trouble {
 
     fn into_result(mut self, endpoints: &[NodeEndpoint], tried: Duration) -> Result<u8, Failure> {
         match self.refusal.take().filter(|_| !self.may_be_applied) {
-            Some(mut answer) => {
-                answer.flush();
+            Some(mut response) => {
+                response.flush();
                 Ok(Code::NoQuorum.exit())
             }
             None => Err(self.into_failure(endpoints, tried)),

@@ -65,13 +65,13 @@ pub(crate) fn look_up(
         Who::User(name) => format!("{question}passwd/{name}"),
         Who::All => format!("{question}passwd/0"),
     }));
-    let answers = host.find(paths, &Wanted { executable: None, files: &files })?.files;
-    for ((question, who), answer) in asked.zip(answers) {
-        let Some(answer) = answer.and_then(|it| String::from_utf8(it).ok()) else { continue };
+    let results = host.find(paths, &Wanted { executable: None, files: &files })?.files;
+    for ((question, who), result) in asked.zip(results) {
+        let Some(result) = result.and_then(|it| String::from_utf8(it).ok()) else { continue };
         if question == names::NAME_OF {
-            numbers.insert(who.called(answer), who.clone());
-        } else if answer.parse::<u32>().is_ok() {
-            numbers.insert(who.clone(), who.called(answer));
+            numbers.insert(who.called(result), who.clone());
+        } else if result.parse::<u32>().is_ok() {
+            numbers.insert(who.clone(), who.called(result));
         }
     }
     Ok(Some(numbers).filter(|numbers| named.is_empty() || numbers.contains_key(&Who::All)))

@@ -76,13 +76,13 @@ pub(crate) fn gather(
 }
 
 fn unresolved(node: &NodeSpec, members: &Membership) -> Option<String> {
-    let (address, (sender, answer)) = (node.address(), std::sync::mpsc::sync_channel(1));
+    let (address, (sender, response)) = (node.address(), std::sync::mpsc::sync_channel(1));
     let is_known = members.member(&node.name).is_some_and(|member| member.address == address);
     if is_known || node.dials_out() || node.connection.proxy_command().is_some() {
         return None;
     }
     std::thread::spawn(move || sender.send(crate::names::resolve_address(&address).err()));
-    Some(answer.recv_timeout(RESOLVE_LIMIT).ok()??.to_string())
+    Some(response.recv_timeout(RESOLVE_LIMIT).ok()??.to_string())
 }
 
 /// Collects the facts that depend only on the topology. Unlike `gather`, this skips sidecars,
@@ -300,17 +300,17 @@ fn ask_running_nodes(
     let node_client = NodeClient::new(keys, &cluster.topology.cluster)?;
     let mut running = cluster.contacts();
     running.retain(|node| facts.nodes.get(&node.name).is_some_and(|n| n.running.is_some()));
-    let (answers, notes) = node_client.ask_with_notes(&running, ASK_LIMIT);
-    facts.leader = leader(&answers);
-    facts.told = Membership::reported(&answers);
+    let (responses, notes) = node_client.ask_with_notes(&running, ASK_LIMIT);
+    facts.leader = leader(&responses);
+    facts.told = Membership::reported(&responses);
     if let Some(members) = facts.told.clone() {
-        let found = ClusterFaults::reported(members, &answers, &notes.margins, |_| false);
+        let found = ClusterFaults::reported(members, &responses, &notes.margins, |_| false);
         facts.faulty = found.faulty_nodes();
     }
-    let seen = facts.leader.iter().filter_map(|leader| answers.get(leader)?.as_ref().ok());
+    let seen = facts.leader.iter().filter_map(|leader| responses.get(leader)?.as_ref().ok());
     let down = seen.flat_map(|status| &status.members).filter(|member| member.state == "down");
     facts.down = down.map(|member| member.name.clone()).collect();
-    facts.voteless = voteless(&answers, facts.leader.as_deref());
+    facts.voteless = voteless(&responses, facts.leader.as_deref());
     // The leader may report a node as connected although that node is stopped on its host. The
     // leader must then be connected to a clone of the node. If the leader lists the node as unable
     // to vote, this describes the clone, so remove the node from the list.
@@ -321,13 +321,13 @@ fn ask_running_nodes(
     });
     let epoch = keys.trust_bundle().epoch;
     for (name, found) in &mut facts.nodes {
-        let answer = answers.get(name).and_then(|answer| answer.as_ref().ok());
-        found.version = answer.map(|status| status.version.clone());
-        let active = answer.and_then(|status| status.bundle.as_ref());
+        let response = responses.get(name).and_then(|response| response.as_ref().ok());
+        found.version = response.map(|status| status.version.clone());
+        let active = response.and_then(|status| status.bundle.as_ref());
         found.behind =
             active.is_some_and(|bundle| bundle.epoch < epoch || bundle.problem.is_some());
     }
-    let version = answers.values().flatten().filter_map(|status| status.cluster_version);
+    let version = responses.values().flatten().filter_map(|status| status.cluster_version);
     facts.version = version.max();
     if let Some(version) = facts.version {
         find_unfit(cluster, facts, version);

@@ -146,7 +146,7 @@ impl Sidecar {
         match cluster.host.call(call)? {
             Answer::Sidecar(found) => Ok(*found),
             Answer::Refused(failure) => Err(failure),
-            answer => Err(unexpected(&paths, what, &answer).into()),
+            response => Err(unexpected(&paths, what, &response).into()),
         }
     }
 

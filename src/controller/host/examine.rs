@@ -50,11 +50,11 @@ impl Examined {
     ) -> Result<Examined, Unexamined> {
         let failed = |error| Unexamined { failed_at: FailedAt::Look, error };
         let asked = wall_clock();
-        let answer = call(Call::Probe(paths.clone())).map_err(failed)?;
+        let response = call(Call::Probe(paths.clone())).map_err(failed)?;
         let answered = wall_clock();
-        match answer {
+        match response {
             Answer::Probed(probed) => Ok(Examined { probed: *probed, asked, answered }),
-            answer => Err(failed(unexpected(paths, "look at the host", &answer))),
+            response => Err(failed(unexpected(paths, "look at the host", &response))),
         }
     }
 }

@@ -85,8 +85,12 @@ macro_rules! ask {
 }
 
 /// Returns the error for a response whose type does not match the call.
-pub(crate) fn unexpected(paths: &NodePaths, what: impl Into<String>, answer: &Answer) -> HostError {
-    let reason = format!("the agent answered something else: {answer:?}");
+pub(crate) fn unexpected(
+    paths: &NodePaths,
+    what: impl Into<String>,
+    response: &Answer,
+) -> HostError {
+    let reason = format!("the agent answered something else: {response:?}");
     HostError::new(paths, what, reason, REPORT_DEFECT)
 }
 

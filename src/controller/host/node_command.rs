@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// The size limit for a response. It is large enough for the status of a thousand members, or for
 /// all the events that a node has recorded.
-const ANSWER_BYTES_MAX: usize = 32 << 20;
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 /// Runs one command and returns its output. The timeout `limit` applies separately to connecting
 /// and to receiving the response.
@@ -34,8 +34,8 @@ pub(crate) async fn say(
                     None => return Err(reason),
                 },
             }
-            if said.stdout.len() + said.stderr.len() > ANSWER_BYTES_MAX {
-                return Err(format!("its answer has more than {ANSWER_BYTES_MAX} bytes"));
+            if said.stdout.len() + said.stderr.len() > RESPONSE_BYTES_MAX {
+                return Err(format!("its answer has more than {RESPONSE_BYTES_MAX} bytes"));
             }
         }
     };

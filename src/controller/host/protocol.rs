@@ -303,7 +303,7 @@ pub(crate) enum Answer {
 /// convention, and simply prints that name.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Reply {
-    pub(crate) answer: Answer,
+    pub(crate) response: Answer,
     /// See [`Host::missing_addresses`](super::interface::Host::missing_addresses).
     pub(crate) missing_addresses: Vec<String>,
 }
@@ -327,26 +327,26 @@ impl Reply {
     }
 
     pub(crate) fn encode(self) -> Answer {
-        let Reply { mut answer, missing_addresses } = self;
+        let Reply { mut response, missing_addresses } = self;
         let process = || Some((0, "no such address".to_owned()));
         let missing = missing_addresses.into_iter();
         let missing = missing.map(|address| PortHolder { address, process: process(), node: None });
-        if let Some(held) = held_in(&mut answer) {
+        if let Some(held) = held_in(&mut response) {
             held.splice(..0, missing);
         }
-        answer
+        response
     }
 
-    pub(crate) fn decode(mut answer: Answer) -> Reply {
+    pub(crate) fn decode(mut response: Answer) -> Reply {
         let is_missing = |holder: &mut PortHolder| matches!(holder.process, Some((0, _)));
-        let missing = held_in(&mut answer).map(|held| held.extract_if(.., is_missing));
+        let missing = held_in(&mut response).map(|held| held.extract_if(.., is_missing));
         let missing_addresses = missing.into_iter().flatten().map(|it| it.address).collect();
-        Reply { answer, missing_addresses }
+        Reply { response, missing_addresses }
     }
 }
 
-fn held_in(answer: &mut Answer) -> Option<&mut Vec<PortHolder>> {
-    match answer {
+fn held_in(response: &mut Answer) -> Option<&mut Vec<PortHolder>> {
+    match response {
         Answer::Found(found) => Some(&mut found.held),
         Answer::Probed(probed) => Some(&mut probed.found.held),
         _ => None,
@@ -401,7 +401,7 @@ mod tests {
         let taken = PortHolder { address: "[::1]:1".to_owned(), process: None, node: None };
         let found = HostState { held: vec![taken], ..HostState::default() };
         let missing_addresses = vec!["192.0.2.1:1".to_owned()];
-        let reply = Reply { answer: Answer::Found(Box::new(found)), missing_addresses };
+        let reply = Reply { response: Answer::Found(Box::new(found)), missing_addresses };
         let sent = reply.clone().encode();
         let first = &to_value(&sent).unwrap()["Found"]["held"][0];
         assert_eq!(first["process"], json!([0, "no such address"]));

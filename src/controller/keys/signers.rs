@@ -68,12 +68,12 @@ pub(crate) struct Signers {
     /// The ssh-agent's key list, or the error from fetching it. Fetched once per run.
     agent: OnceLock<Result<Agent, String>>,
     /// The results of the passphrase prompts in this run.
-    answers: Mutex<Answers>,
+    cache: Mutex<PromptCache>,
 }
 
 /// Answers to passphrase prompts, by the key's fingerprint.
 #[derive(Default)]
-struct Answers {
+struct PromptCache {
     open: BTreeMap<String, Unlocked>,
     /// Keys that stayed locked, and why. The operator is not asked for them again in this run.
     locked: BTreeMap<String, String>,
@@ -99,7 +99,7 @@ pub(crate) struct KeyAt {
 impl Signers {
     pub(crate) fn of(directory: &Path, ask: AskPassphrase) -> Signers {
         let directory = directory.to_owned();
-        Signers { directory, ask, agent: OnceLock::new(), answers: Mutex::default() }
+        Signers { directory, ask, agent: OnceLock::new(), cache: Mutex::default() }
     }
 
     /// Returns the private key for `wanted`. Fails if the key is neither in a file nor in the
@@ -186,16 +186,16 @@ impl Signers {
     }
 
     fn unlocked(&self, key: &PrivateKey) -> Option<Unlocked> {
-        self.answers().open.get(&print_of(key)).cloned()
+        self.cache().open.get(&print_of(key)).cloned()
     }
 
     fn keep(&self, key: &PrivateKey, passphrase: &Passphrase) {
-        self.answers().open.insert(print_of(key), (key.clone(), passphrase.clone()));
+        self.cache().open.insert(print_of(key), (key.clone(), passphrase.clone()));
     }
 
-    fn answers(&self) -> MutexGuard<'_, Answers> {
+    fn cache(&self) -> MutexGuard<'_, PromptCache> {
         // Poisoning is harmless, because a panic cannot leave a partial entry.
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Decrypts a key with a passphrase that was entered earlier, or else prompts for the
@@ -212,29 +212,29 @@ impl Signers {
         }
         let locked = |why| KeysError::Locked { path: path.clone(), why, next };
         // Like ssh-add, try known passphrases first, because keys often share a passphrase.
-        let known: Vec<_> = self.answers().open.values().map(|(_, known)| known.clone()).collect();
+        let known: Vec<_> = self.cache().open.values().map(|(_, known)| known.clone()).collect();
         for known in known {
             if let Ok(key) = key.decrypt(&*known) {
                 self.keep(&key, &known);
                 return Ok((key, known));
             }
         }
-        if let Some(why) = self.answers().locked.get(&print_of(key)) {
+        if let Some(why) = self.cache().locked.get(&print_of(key)) {
             return Err(locked(why.clone()));
         }
         let mut reason = String::new();
         for attempt in 0..PASSPHRASE_TRIES {
-            if self.answers().is_over {
+            if self.cache().is_over {
                 return Err(KeysError::Interrupted);
             }
             let given = (self.ask)(path, attempt > 0).map_err(|unasked| match unasked {
                 Unasked::Nobody(unasked) => {
                     let why = format!("{why}, and {unasked}");
-                    self.answers().locked.insert(print_of(key), why.clone());
+                    self.cache().locked.insert(print_of(key), why.clone());
                     locked(why)
                 }
                 Unasked::Interrupted => {
-                    self.answers().is_over = true;
+                    self.cache().is_over = true;
                     KeysError::Interrupted
                 }
             })?;
@@ -247,7 +247,7 @@ impl Signers {
             }
         }
         let why = format!("what was given {PASSPHRASE_TRIES} times is not it ({reason})");
-        self.answers().locked.insert(print_of(key), why.clone());
+        self.cache().locked.insert(print_of(key), why.clone());
         Err(locked(why))
     }
 

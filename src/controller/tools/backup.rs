@@ -105,7 +105,7 @@ fn sources<'a>(
     consistency: Consistency,
 ) -> (Vec<&'a NodeSpec>, Failure) {
     let all: Vec<&NodeSpec> = cluster.topology.nodes.iter().collect();
-    let answers = client.ask(&all, ASK_LIMIT);
+    let responses = client.ask(&all, ASK_LIMIT);
     // Prefer followers. With local consistency, prefer the most up-to-date node instead.
     let rank = |status: &StatusReport| {
         let (leads, behind) = (u64::from(status.state == "leader"), u64::MAX - status.applied_slot);
@@ -115,7 +115,7 @@ fn sources<'a>(
     let mut sources: Vec<((u64, u64), &NodeSpec)> = Vec::new();
     let mut why = "no node of the inventory keeps a store".to_owned();
     for node in all {
-        match answers.get(&node.name) {
+        match responses.get(&node.name) {
             Some(Ok(status)) if keeps_store(status) => sources.push((rank(status), node)),
             Some(Err(error)) => why = format!("no node with a store answers ({error})"),
             _ => {}

@@ -203,7 +203,7 @@ fn a_node_that_ends_at_once_passes_its_own_failure_on() {
         let folder = tempfile::tempdir().unwrap();
         let cluster = staged(folder.path(), Stage { running: None, last_words });
         let node = cluster.topology.node("n1").unwrap();
-        let failure = NodeManager::of(&cluster).unwrap().wait_for_answers(&[node]).unwrap_err();
+        let failure = NodeManager::of(&cluster).unwrap().wait_responsive(&[node]).unwrap_err();
         assert_eq!((failure.code, &*failure.message), (code, message));
         assert!(failure.hint.starts_with(hint), "{}", failure.hint);
     }

@@ -315,9 +315,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Event::Lookup(lookup) => self.upstream.look_up(lookup),
             Event::Leave(token) => self.upstream.leave(token, network),
             Event::StoreCall(from, call) => self.on_store_call(from, call, now),
-            Event::StoreAnswer(from, answer) => {
+            Event::StoreResponse(from, response) => {
                 network.outlook.alive(from, now);
-                self.upstream.on_answer(from, answer, node, handout, network);
+                self.upstream.on_response(from, response, node, handout, network);
             }
             Event::Transfer(transfer) => self.transfers.request(transfer, Reason::Operator, node),
             Event::ChangeMembers(asked) => self.members.request(asked, node, network),
@@ -360,10 +360,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         network.outlook.alive(from, now);
         if let StoreCall::Ask { token, patience, question } = call {
             if let Some(job) = downstreams.question(from, token, patience, question, node) {
-                self.answer_peer(job);
+                self.on_peer_query(job);
             }
-        } else if let Some(answer) = downstreams.on_call(from, call, node, &mut handout.requests) {
-            downstreams.send(from, answer, network);
+        } else if let Some(response) = downstreams.on_call(from, call, node, &mut handout.requests)
+        {
+            downstreams.send(from, response, network);
         }
     }
 
@@ -395,7 +396,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.questions.watches.serve(self.node.applied.store(), self.node.now());
         self.downstreams.serve(&self.node, &mut self.network);
         self.upstream.call(&self.node, &self.handout, &mut self.network);
-        self.transfers.answer(&self.node);
+        self.transfers.complete(&self.node);
         self.log.learned(self.applied(), self.node.effects.end(), self.now());
         self.end_turn();
     }
@@ -498,7 +499,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let why = match own_cause {
             _ if is_idle => String::new(),
             Some(cause) => cause.to_string(),
-            None => self.node.why_unanswered(),
+            None => self.node.timeout_reason(),
         };
         self.removal.follow(&self.node);
         // Once this node has been removed from the cluster, it waits one election timeout before it
@@ -555,7 +556,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 self.log.sync();
             }
             self.measures.applied(self.now());
-            self.handout.answer(&self.node.applied);
+            self.handout.respond(&self.node.applied);
             for (Token(token), why) in rejected {
                 self.handout.rejected(token, why, self.node.now());
             }

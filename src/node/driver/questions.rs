@@ -61,14 +61,14 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         for next in mail {
             match next {
                 Next::Ask(job) => self.ask_store(job),
-                Next::Answer(job) => self.questions.answer(job, &self.node, &mut self.upstream),
+                Next::Serve(job) => self.questions.serve(job, &self.node, &mut self.upstream),
                 Next::Version(version) => self.node.applied.learn_version(version),
                 Next::Write(write) => self.enter_gate(write, self.now()),
                 Next::Verdict(ticket, verdict) => {
                     self.gate.judged(ticket, verdict);
                     self.leave_gate(self.now());
                 }
-                Next::Cleared { is_answered } => self.handout.requests.end_clearing(is_answered),
+                Next::Cleared { has_response } => self.handout.requests.end_clearing(has_response),
             }
         }
         has_mail
@@ -104,7 +104,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             self.questions.clear_window(now);
         }
         let Driver { node, questions, .. } = self;
-        if questions.renewals.expire(now, || node.why_unanswered()) {
+        if questions.renewals.expire(now, || node.timeout_reason()) {
             self.handout.requests.latencies.write_timeout.get_or_insert_default();
         }
         questions.reads.expire(now);

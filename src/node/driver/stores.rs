@@ -82,6 +82,6 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if !is_later {
             self.handout.installed(&mut self.node);
         }
-        self.handout.answer(&self.node.applied);
+        self.handout.respond(&self.node.applied);
     }
 }

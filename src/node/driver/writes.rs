@@ -80,7 +80,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     /// Handles a query from a peer that has no store. If the peer asks whether there is enough
     /// space for a write, that check is made here.
-    pub(super) fn answer_peer(&mut self, job: Job) {
+    pub(super) fn on_peer_query(&mut self, job: Job) {
         let is_understood = self.node.applied.cluster_version() >= TENANTS_VERSION;
         match self.admission.verdict(&job, &self.node, &self.network.outlook) {
             Ok(()) => self.ask_store(job),

@@ -45,7 +45,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         }
         let delay = |id| match network.outlook.peer(id) {
             _ if id == node.id() => Duration::ZERO,
-            Some(peer) if network.answers(id, now) => peer.extra_delay().min(FAILS_AFTER),
+            Some(peer) if network.responds(id, now) => peer.extra_delay().min(FAILS_AFTER),
             _ => FAILS_AFTER,
         };
         let mut delays: Vec<Duration> = governing.acceptors().map(delay).collect();

@@ -83,9 +83,9 @@ pub(super) fn unreached(
         };
         Some(Seen { id, member, reach, dialled })
     };
-    let answering =
-        next.participants().filter(|id| *id == node.id() || network.answers(*id, node.now()));
-    let seen: Vec<Seen<'_>> = answering.filter_map(see).collect();
+    let responsive =
+        next.participants().filter(|id| *id == node.id() || network.responds(*id, node.now()));
+    let seen: Vec<Seen<'_>> = responsive.filter_map(see).collect();
     // If the change gives a node a new address and that address works, allow the change even if
     // other addresses are still wrong.
     if seen.iter().any(|it| moves(it.id) && it.reach == Reach::Reached) {
@@ -107,7 +107,7 @@ pub(super) fn unreached(
     // The remaining nodes must stay connected if the leader fails. Check this only for a change
     // that can break a connection: one that changes an address or removes a live acceptor. Any
     // other change may be an attempt to repair connectivity, and must not be blocked.
-    let leaves = |id| network.answers(id, node.now()) && next.acceptors().all(|stays| stays != id);
+    let leaves = |id| network.responds(id, node.now()) && next.acceptors().all(|stays| stays != id);
     let may_unlink = any_moves || now.acceptors().any(leaves);
     let failure = absent(&seen, &needs)
         .or_else(|| unlinked(&seen, &needs, ""))

@@ -159,9 +159,9 @@ impl Autopilot {
         network: &Network<impl Peers>,
     ) {
         let now = node.now();
-        let answers = |id: NodeId| id == node.id() || network.answers(id, now);
-        self.silent_since.retain(|id, _| newest.member(*id).is_some() && !answers(*id));
-        for id in newest.participants().filter(|id| !answers(*id)) {
+        let responds = |id: NodeId| id == node.id() || network.responds(id, now);
+        self.silent_since.retain(|id, _| newest.member(*id).is_some() && !responds(*id));
+        for id in newest.participants().filter(|id| !responds(*id)) {
             self.silent_since.entry(id).or_insert(now);
         }
     }

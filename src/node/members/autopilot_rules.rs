@@ -77,7 +77,7 @@ pub(crate) struct Replacement {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Idle {
     /// Every acceptor responds.
-    AllAnswer,
+    AllRespond,
     /// These acceptors are unresponsive or cannot vote.
     SeveralMissing(Vec<String>),
     /// More than half of the nodes that have a role are unresponsive. Holds the number of
@@ -107,7 +107,7 @@ pub(super) fn span(time: Duration) -> String {
 impl fmt::Display for Idle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Idle::AllAnswer => f.write_str("every acceptor answers"),
+            Idle::AllRespond => f.write_str("every acceptor answers"),
             Idle::SeveralMissing(names) => write!(
                 f,
                 "several acceptors do not answer or have no vote ({}): check the network; to \
@@ -156,7 +156,7 @@ pub(crate) fn decide(view: &View<'_>, settings: &AutopilotSettings) -> Result<Re
         |id: &NodeId| view.members.get(id).is_none_or(|seen| seen.silent.is_some() || !seen.votes);
     let acceptors: Vec<NodeId> = configuration.acceptors().collect();
     let dead = acceptors.iter().find_map(|id| Some((*id, silent(id)?)));
-    let Some((dead, silence)) = dead else { return Err(Idle::AllAnswer) };
+    let Some((dead, silence)) = dead else { return Err(Idle::AllRespond) };
     let missing: Vec<NodeId> = acceptors.iter().copied().filter(is_missing).collect();
     if missing.len() > 1 {
         let names = missing.into_iter().map(|id| name(configuration, id));
@@ -303,7 +303,7 @@ mod tests {
     #[test]
     fn a_learner_takes_the_place_of_a_dead_acceptor_in_two_changes() {
         let three = configuration("aaal");
-        assert_eq!(decided(&view(&three)), Err(Idle::AllAnswer));
+        assert_eq!(decided(&view(&three)), Err(Idle::AllRespond));
         let dead = silent(view(&three), &[3], LONG);
         assert_eq!(decided(&dead), Ok(promote(4, VOTER)));
         // The second change does not depend on who leads, or on the time since the first change.
@@ -311,7 +311,7 @@ mod tests {
         let dead = View { replaced: Some(MINUTE), ..silent(view(&four), &[3], LONG) };
         assert_eq!(decided(&dead), Ok(demote(3, true)));
         let after = configuration("aala");
-        assert_eq!(decided(&silent(view(&after), &[3], LONG)), Err(Idle::AllAnswer));
+        assert_eq!(decided(&silent(view(&after), &[3], LONG)), Err(Idle::AllRespond));
         // Here the dead node has only the acceptor role. Demoting it does not make it a learner,
         // and its successor does not become a proposer.
         let acceptor = RoleSet { acceptor: true, ..RoleSet::default() };

@@ -22,7 +22,7 @@ pub(super) fn objection(
     network: &Network<impl Peers>,
 ) -> Option<Failure> {
     let now = node.newest()?;
-    let answers = |id: NodeId| id == node.id() || network.answers(id, node.now());
+    let responds = |id: NodeId| id == node.id() || network.responds(id, node.now());
     let takes_part_anew = |(id, member): &(&NodeId, &Member)| {
         let before = now.member(**id).map_or(Roles::default(), |member| member.roles);
         let Roles { acceptor, proposer, .. } = member.roles;
@@ -30,10 +30,10 @@ pub(super) fn objection(
             || (proposer.is_some() && before.proposer.is_none())
     };
     let mut anew = next.members().iter().filter(takes_part_anew);
-    anew.find_map(|(id, member)| unready(*id, member, answers(*id), now, node, network))
-        .or_else(|| no_quorum(next, &answers, node, network))
+    anew.find_map(|(id, member)| unready(*id, member, responds(*id), now, node, network))
+        .or_else(|| no_quorum(next, &responds, node, network))
         .or_else(|| last_store(now, next, node, network))
-        .or_else(|| no_successor(next, &answers))
+        .or_else(|| no_successor(next, &responds))
 }
 
 fn refused(message: String, hint: impl Into<String>) -> Failure {
@@ -73,13 +73,13 @@ fn lag(id: NodeId, node: &Node<impl World>, network: &Network<impl Peers>) -> Op
 fn unready(
     id: NodeId,
     member: &Member,
-    answers: bool,
+    responds: bool,
     now: &Configuration,
     node: &Node<impl World>,
     network: &Network<impl Peers>,
 ) -> Option<Failure> {
     let name = &member.name;
-    if !answers {
+    if !responds {
         return Some(silent(id, name, node, network));
     }
     let (lacks, window) = lag(id, node, network)?;
@@ -124,7 +124,7 @@ pub(super) fn idle_voter(
 /// operator cannot override this check.
 fn no_quorum(
     next: &Configuration,
-    answers: &impl Fn(NodeId) -> bool,
+    responds: &impl Fn(NodeId) -> bool,
     node: &Node<impl World>,
     network: &Network<impl Peers>,
 ) -> Option<Failure> {
@@ -132,7 +132,7 @@ fn no_quorum(
         let told = network.outlook.peer(id).and_then(|peer| peer.votes_as);
         id == node.id() || told.is_none_or(|told| told == Some(generation))
     };
-    let voters = next.voters().filter(|(id, generation)| answers(*id) && votes(*id, *generation));
+    let voters = next.voters().filter(|(id, generation)| responds(*id) && votes(*id, *generation));
     let (voters, needed) = (voters.count(), next.quorums().campaign());
     (voters < needed).then(|| {
         let all = next.quorums().acceptors();
@@ -169,7 +169,7 @@ fn last_store(
         // changed, assume that it does, because all initial learners start with a store.
         let is_silent = network.outlook.peer(*id).is_none_or(|peer| peer.keeps_store.is_none());
         let has_one = network.outlook.has_reported_store(*id) || (is_silent && now.number.0 == 1);
-        has_one && network.answers(*id, node.now())
+        has_one && network.responds(*id, node.now())
     };
     let staying = || next.learners().filter(|id| now.keeps_store(*id));
     let is_disputed = network.copies.disputed.contains(&leaves);
@@ -232,10 +232,10 @@ fn holds(id: NodeId, slot: Slot, node: &Node<impl World>, network: &Network<impl
 
 /// Returns an error if `next` has no responsive proposer. A leader that loses the proposer role
 /// must first transfer leadership to such a node.
-fn no_successor(next: &Configuration, answers: &impl Fn(NodeId) -> bool) -> Option<Failure> {
+fn no_successor(next: &Configuration, responds: &impl Fn(NodeId) -> bool) -> Option<Failure> {
     let proposes = |(_, member): &(&NodeId, &Member)| member.roles.proposer.is_some();
     let mut proposers = next.members().iter().filter(proposes);
-    (!proposers.any(|(id, _)| answers(*id))).then(|| {
+    (!proposers.any(|(id, _)| responds(*id))).then(|| {
         let message = "no proposer that answers would be left to lead".to_owned();
         refused(message, "start another proposer, or promote another member to proposer")
     })

@@ -265,8 +265,8 @@ impl Members {
         // A configuration lists each voter with its voter generation, the id of the voter's log.
         // Use the generation that a node last reported only if the node is still responding. A
         // silent node may have lost its log in the meantime.
-        let answers = |id: NodeId| id == node.id() || network.answers(id, node.now());
-        let voter = |id| replica.generation_of(id).filter(|_| answers(id));
+        let responds = |id: NodeId| id == node.id() || network.responds(id, node.now());
+        let voter = |id| replica.generation_of(id).filter(|_| responds(id));
         let next = match change.next(replica.configurations(), voter) {
             Ok(Some(next)) => match self.removed.record(next, node) {
                 Ok(next) => next,
@@ -372,7 +372,7 @@ fn make_voter(
     }
     if id == node.id() {
         node.become_voter();
-    } else if network.answers(id, node.now()) {
+    } else if network.responds(id, node.now()) {
         network.send(&[id], PeerMessage::Members(MemberMessage::BecomeVoter));
     } else {
         return ChangeProgress::Refused(silent(id, &node.name(id), node, network));

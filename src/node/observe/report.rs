@@ -395,13 +395,13 @@ fn diagnose_cluster(
     advice: &dyn Fn() -> String,
 ) -> (Health, String, String) {
     let missing: Vec<&str> =
-        members.iter().filter(|m| !may_answer(m)).map(|m| m.name.as_str()).collect();
+        members.iter().filter(|m| !may_respond(m)).map(|m| m.name.as_str()).collect();
     if leader.is_some() && missing.is_empty() {
         return (Health::Healthy, String::new(), String::new());
     }
     if leader.is_some() {
         let mut why = format!("not all members can be reached{}", list(&missing));
-        if !members.iter().any(|m| m.roles.contains(&RoleName::Learner) && may_answer(m)) {
+        if !members.iter().any(|m| m.roles.contains(&RoleName::Learner) && may_respond(m)) {
             why.push_str("; no node that keeps a store is among the others, so requests wait");
             return (Health::NoQuorum, why, advice());
         }
@@ -435,7 +435,7 @@ fn diagnose_cluster(
 }
 
 /// Returns whether the member may be reachable, as far as this node knows.
-fn may_answer(member: &MemberStatus) -> bool {
+fn may_respond(member: &MemberStatus) -> bool {
     matches!(member.state, PeerState::Up | PeerState::Unknown)
 }
 

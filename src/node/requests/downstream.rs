@@ -9,8 +9,8 @@
 //! away uses no memory here. All state is bounded: there is one entry per member, and each member
 //! may pin a limited number of views.
 
-use super::answer_budget::AnswerBudget;
 use super::job::Job;
+use super::response_budget::ResponseBudget;
 use super::waiting::{PROBE_KEY, Requests};
 use crate::disk::engine::MemoryEngine;
 use crate::disk::engine::old_views::{OldView, VIEW_ENDED};
@@ -132,8 +132,8 @@ pub(crate) struct Downstreams {
     /// cannot borrow `self`.
     ready: Arc<Mutex<Vec<Awaited>>>,
     /// Completed queries, pushed by their reply callbacks: the node, the token and the response.
-    answers: Arc<Mutex<Vec<(NodeId, u64, StoreAnswer)>>>,
-    budget: AnswerBudget,
+    responses: Arc<Mutex<Vec<(NodeId, u64, StoreAnswer)>>>,
+    budget: ResponseBudget,
 }
 
 impl Downstreams {
@@ -207,13 +207,13 @@ impl Downstreams {
         // the number of a local client's connection.
         let caller = Caller::on(!from.0, question.requester.clone(), question.insight.clone());
         self.askers.insert((from, token), caller.clone());
-        let answers = Arc::clone(&self.answers);
-        let reply = Box::new(move |answer| {
-            let answer = match answer {
-                Ok(answer) => StoreAnswer::Answered { token, answer },
+        let responses = Arc::clone(&self.responses);
+        let reply = Box::new(move |response| {
+            let response = match response {
+                Ok(response) => StoreAnswer::Answered { token, answer: response },
                 Err(error) => PagePosition { token, page: 0 }.failed(&error),
             };
-            answers.lock().unwrap_or_else(PoisonError::into_inner).push((from, token, answer));
+            responses.lock().unwrap_or_else(PoisonError::into_inner).push((from, token, response));
         });
         Some(Job { question, caller, deadline: node.now() + patience.min(TIMEOUT_MAX), reply })
     }
@@ -246,7 +246,7 @@ impl Downstreams {
                     // This listing has already pinned a view. Use that view even for a retry of the
                     // first page, so that all pages show the same revision.
                     Some(match kept.view.with(|view| Arc::clone(view)) {
-                        Some(view) => self.answer_lookup(from, position, &query, &view, now),
+                        Some(view) => self.serve_lookup(from, position, &query, &view, now),
                         None => position.unreadable(true, VIEW_ENDED),
                     })
                 } else if page > 0 {
@@ -271,7 +271,7 @@ impl Downstreams {
                     None
                 } else {
                     let view = Arc::new(node.applied.view()?);
-                    Some(self.answer_lookup(from, position, &query, &view, now))
+                    Some(self.serve_lookup(from, position, &query, &view, now))
                 }
             }
             // The driver passes these queries to `Downstreams::question` instead.
@@ -323,11 +323,11 @@ impl Downstreams {
     pub(crate) fn send(
         &mut self,
         to: NodeId,
-        answer: StoreAnswer,
+        response: StoreAnswer,
         network: &mut Network<impl Peers>,
     ) {
-        if self.budget.admits(&answer) {
-            network.send(&[to], PeerMessage::Answer(answer));
+        if self.budget.admits(&response) {
+            network.send(&[to], PeerMessage::Answer(response));
         }
     }
 
@@ -339,30 +339,31 @@ impl Downstreams {
         {
             for Awaited { from, position, query, allowed } in ready {
                 self.awaited.remove(&(from, position.token));
-                let answer = match allowed {
+                let response = match allowed {
                     Ok(()) if self.left.contains_key(&(from, position.token)) => continue,
-                    Ok(()) => self.answer_lookup(from, position, &query, &view, node.now()),
+                    Ok(()) => self.serve_lookup(from, position, &query, &view, node.now()),
                     Err(error) => position.failed(&error),
                 };
-                self.send(from, answer, network);
+                self.send(from, response, network);
             }
         }
-        let answers = std::mem::take(&mut *self.answers.lock().unwrap_or_else(|e| e.into_inner()));
-        for (to, token, answer) in answers {
+        let responses =
+            std::mem::take(&mut *self.responses.lock().unwrap_or_else(|e| e.into_inner()));
+        for (to, token, response) in responses {
             self.askers.remove(&(to, token));
-            self.send(to, answer, network);
+            self.send(to, response, network);
         }
-        self.budget = AnswerBudget::default();
+        self.budget = ResponseBudget::default();
         for (id, downstream) in self.nodes.iter_mut().filter(|(_, node)| node.is_due) {
             downstream.is_due = false;
             let (nonce, session) = (downstream.nonce, downstream.session);
             let outcomes = std::mem::take(&mut downstream.news);
-            let answer = StoreAnswer::Outcomes { nonce, session, outcomes };
-            network.send(&[*id], PeerMessage::Answer(answer));
+            let response = StoreAnswer::Outcomes { nonce, session, outcomes };
+            network.send(&[*id], PeerMessage::Answer(response));
         }
     }
 
-    fn answer_lookup(
+    fn serve_lookup(
         &mut self,
         to: NodeId,
         position: PagePosition,

@@ -1,7 +1,7 @@
 //! A query to a store, together with the client that is waiting for the response.
 
 use crate::node::state::caller::Caller;
-use crate::node::state::events::{Answered, Asked, Reply, RequestError};
+use crate::node::state::events::{Asked, CallResult, Reply, RequestError};
 use crate::store::answer::{Answer, Purpose, Question};
 use crate::store::leases::holders::Insight;
 use crate::store::request::Request;
@@ -32,7 +32,7 @@ impl Job {
 
     /// Creates the job for a client's read, watch or lease renewal.
     pub(crate) fn of(Asked { caller, request, deadline, reply, .. }: Asked) -> Job {
-        let reply = Box::new(move |answer: Result<_, _>| reply(answer.and_then(answered)));
+        let reply = Box::new(move |result: Result<_, _>| reply(result.and_then(client_result)));
         Job::new(request, Purpose::Respond, caller, deadline, reply)
     }
 
@@ -46,8 +46,8 @@ impl Job {
 ///
 /// A store responds with `Passed` or `NoSpace` only when it is asked whether a write would be
 /// allowed. A client's query never asks that, so these two responses become an internal error.
-pub(super) fn answered(answer: Answer) -> Result<Answered, RequestError> {
-    match answer {
+pub(super) fn client_result(result: Answer) -> Result<CallResult, RequestError> {
+    match result {
         Answer::Response(response) => Ok(Ok(response)),
         Answer::Refused(refusal) => Ok(Err(refusal.into())),
         Answer::Passed { .. } | Answer::NoSpace(_) => {

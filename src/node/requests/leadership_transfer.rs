@@ -124,7 +124,7 @@ impl Transfers {
 
     /// Completes the transfers whose target is now the leader. A transfer without a target
     /// completes on any change of leader.
-    pub(crate) fn answer(&mut self, node: &Node<impl World>) {
+    pub(crate) fn complete(&mut self, node: &Node<impl World>) {
         let Some(replica) = node.replica().filter(|_| !self.waiting.is_empty()) else { return };
         let Some(leader) = replica.status().leader else { return };
         let is_done = |Waiting { transfer, before, .. }: &Waiting| {
@@ -142,7 +142,7 @@ impl Transfers {
     /// Resends each request whose retry delay has elapsed, unless the leader has changed since the
     /// request was made.
     pub(crate) fn repeat(&mut self, election_timeout: Duration, node: &mut Node<impl World>) {
-        self.answer(node);
+        self.complete(node);
         let now = node.now();
         let Some((replica, effects)) = node.protocol() else { return };
         for (_, waiting) in self.waiting.rows_mut() {

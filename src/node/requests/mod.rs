@@ -11,7 +11,6 @@
 //! * `upstream` forwards requests from a node without a store to a node that has a store.
 //!   `downstream` serves the forwarded requests on the receiving node.
 
-mod answer_budget;
 pub(crate) mod compaction;
 pub(crate) mod downstream;
 pub(crate) mod job;
@@ -23,6 +22,7 @@ pub(crate) mod questions;
 pub(crate) mod reads;
 pub(crate) mod removal;
 mod renewals;
+mod response_budget;
 pub(crate) mod rest;
 mod session;
 pub(crate) mod submit;

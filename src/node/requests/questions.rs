@@ -15,14 +15,14 @@
 //!   or use a lease without permission. From version 5 on, the store rejects such a write when it
 //!   applies it, so no earlier check is needed.
 
-use super::job::{Job, answered};
+use super::job::{Job, client_result};
 use super::reads::Reads;
 use super::renewals::Renewals;
 use super::upstream::Upstream;
 use super::waiting::Requests;
 use super::watches::Watches;
 use crate::node::state::caller::Caller;
-use crate::node::state::events::{Answered, Asked, Read, Reply, RequestError, Write};
+use crate::node::state::events::{Asked, CallResult, Read, Reply, RequestError, Write};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::store::answer::{Answer, Purpose};
@@ -57,7 +57,7 @@ pub(crate) type Ticket = (u64, u64);
 pub(crate) enum Next {
     Ask(Job),
     /// Run the query now: the store includes every write acknowledged before the query arrived.
-    Answer(Job),
+    Serve(Job),
     /// A store has reported this cluster version.
     Version(u16),
     /// The write has passed its check.
@@ -67,7 +67,7 @@ pub(crate) enum Next {
     Verdict(Ticket, Result<(), RequestError>),
     /// The read started by `clear_window` has finished.
     Cleared {
-        is_answered: bool,
+        has_response: bool,
     },
 }
 
@@ -153,12 +153,12 @@ impl Check {
     fn ask(self, request: Request, purpose: Purpose, stage: Stage) {
         let (caller, deadline) = (self.subject.caller().clone(), self.subject.deadline());
         let mailbox = self.mailbox.clone();
-        let reply = Box::new(move |answer| self.on_answer(stage, answer));
+        let reply = Box::new(move |response| self.on_response(stage, response));
         mailbox.push(Next::Ask(Job::new(request, purpose, caller, deadline, reply)));
     }
 
-    fn on_answer(self, stage: Stage, answer: Result<Answer, RequestError>) {
-        match (stage, answer) {
+    fn on_response(self, stage: Stage, response: Result<Answer, RequestError>) {
+        match (stage, response) {
             (_, Err(error)) => self.fail(error),
             (_, Ok(Answer::NoSpace(why))) => self.fail(RequestError::parse_no_space(&why)),
             (Stage::Verdict, Ok(Answer::Passed { cluster_version })) => {
@@ -211,7 +211,7 @@ struct PendingWrite {
     caller: Caller,
     request: Request,
     deadline: Duration,
-    reply: Reply<Answered>,
+    reply: Reply<CallResult>,
 }
 
 impl PendingWrite {
@@ -234,7 +234,7 @@ impl PendingWrite {
 
     fn ask_results(self, purpose: Purpose) {
         let PendingWrite { mailbox, caller, request, deadline, reply } = self;
-        let reply = Box::new(move |answer| reply(results_in(answer)));
+        let reply = Box::new(move |response| reply(results_in(response)));
         mailbox.push(Next::Ask(Job::new(request, purpose, caller, deadline, reply)));
     }
 }
@@ -242,8 +242,8 @@ impl PendingWrite {
 /// Converts the response to a query for a write's results. Any error is reported as an unknown
 /// outcome. The write has already been applied, so the client must not get an error that implies
 /// otherwise.
-fn results_in(answer: Result<Answer, RequestError>) -> Result<Answered, RequestError> {
-    answer.and_then(answered).map_err(|error| {
+fn results_in(response: Result<Answer, RequestError>) -> Result<CallResult, RequestError> {
+    response.and_then(client_result).map_err(|error| {
         RequestError::unknown_outcome(&format!("the write's results could not be read ({error})"))
     })
 }
@@ -290,8 +290,8 @@ impl Questions {
     pub(crate) fn ask_for_room(&self, ticket: Ticket, write: &Write) {
         let Some(request) = write.operation.request().cloned() else { return };
         let mailbox = self.mailbox.clone();
-        let reply = Box::new(move |answer: Result<Answer, RequestError>| {
-            let verdict = match answer {
+        let reply = Box::new(move |response: Result<Answer, RequestError>| {
+            let verdict = match response {
                 Ok(Answer::NoSpace(why)) => Err(RequestError::parse_no_space(&why)),
                 other => other.map(drop),
             };
@@ -310,8 +310,8 @@ impl Questions {
     /// the read. The timed-out writes can then be removed from the window.
     pub(crate) fn clear_window(&self, now: Duration) {
         let mailbox = self.mailbox.clone();
-        let reply = Box::new(move |answer: Result<Answer, RequestError>| {
-            mailbox.push(Next::Cleared { is_answered: answer.is_ok() });
+        let reply = Box::new(move |response: Result<Answer, RequestError>| {
+            mailbox.push(Next::Cleared { has_response: response.is_ok() });
         });
         let (request, caller) = (Request::txn(Txn::default()), Caller::named(""));
         let job = Job::new(request, Purpose::Respond, caller, now + CLEARING_TIMEOUT, reply);
@@ -346,18 +346,18 @@ impl Questions {
             job.question.revisions().is_some_and(|(_, highest)| store.revision() < highest)
                 || store.cluster_version() < HISTORY_VERSION;
         if !is_linearizable && !may_lag {
-            return self.answer(job, node, upstream);
+            return self.serve(job, node, upstream);
         }
         let (mailbox, deadline) = (self.mailbox.clone(), job.deadline);
         let reply = Box::new(move |confirmed| match confirmed {
-            Ok(()) => mailbox.push(Next::Answer(job)),
+            Ok(()) => mailbox.push(Next::Serve(job)),
             Err(error) => (job.reply)(Err(error)),
         });
         requests.push_read(Read { deadline, reply });
     }
 
     /// Serves a query from the current state of the store.
-    pub(crate) fn answer(&mut self, job: Job, node: &Node<impl World>, upstream: &mut Upstream) {
+    pub(crate) fn serve(&mut self, job: Job, node: &Node<impl World>, upstream: &mut Upstream) {
         let Some(store) = node.applied.store() else { return self.pass_on(job, node, upstream) };
         let version = store.cluster_version();
         match (job.question.request.facts().effect, &job.question.purpose) {
@@ -366,8 +366,9 @@ impl Questions {
             }
             (Effect::Watch(poll), Purpose::Respond) => {
                 let reply = job.reply;
-                let reply =
-                    Box::new(move |answer: Result<Answered, _>| reply(answer.map(answer_of_watch)));
+                let reply = Box::new(move |response: Result<CallResult, _>| {
+                    reply(response.map(watch_response))
+                });
                 self.watches.poll(
                     poll,
                     job.caller.tenant(),
@@ -392,8 +393,8 @@ impl Questions {
     }
 }
 
-fn answer_of_watch(answered: Answered) -> Answer {
-    match answered {
+fn watch_response(result: CallResult) -> Answer {
+    match result {
         Ok(response) => Answer::Response(response),
         Err(Outcome::Refused(refusal)) => Answer::Refused(refusal),
         Err(_) => unreachable!("a watch writes nothing"),

@@ -123,12 +123,12 @@ impl Reads {
 
     fn try_small(&mut self, job: Job, view: &StoreView) {
         let meter = Meter::new(&|work| work > SMALL_WORK_MAX);
-        let answer = view.answer(&job.question, &meter);
+        let response = view.execute(&job.question, &meter);
         let work = meter.work().max(job.question.request.part_count());
         self.work += work;
         job.caller.activity().worked(work.saturating_sub(1));
-        match answer {
-            Some(answer) => (job.reply)(Ok(answer)),
+        match response {
+            Some(response) => (job.reply)(Ok(response)),
             None => self.queue_large(job),
         }
     }
@@ -235,12 +235,12 @@ impl Reads {
 fn run(job: Job, view: OldView<StoreView>, control: Arc<Control>) {
     let must_stop = |_| control.must_stop.load(Relaxed) || job.caller.is_gone() || view.has_ended();
     let meter = Meter::new(&must_stop);
-    let answer = view.with(|view| view.answer(&job.question, &meter)).flatten();
+    let response = view.with(|view| view.execute(&job.question, &meter)).flatten();
     job.caller.activity().worked(meter.work());
     let has_lost_view = view.has_ended();
     drop(view);
-    match answer {
-        Some(answer) => (job.reply)(Ok(answer)),
+    match response {
+        Some(response) => (job.reply)(Ok(response)),
         None if has_lost_view => (job.reply)(Err(RequestError::Busy(VIEW_ENDED.to_owned()))),
         None => *control.stopped.lock().unwrap_or_else(PoisonError::into_inner) = Some(job),
     }

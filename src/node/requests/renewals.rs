@@ -69,7 +69,7 @@ struct Batch {
     tried: Option<Duration>,
 }
 
-fn answer(lease: LeaseId, store: &Store<MemoryEngine>) -> Answer {
+fn response(lease: LeaseId, store: &Store<MemoryEngine>) -> Answer {
     store.lease(lease).map(Response::Lease).ok_or(Refusal::NoLease).into()
 }
 
@@ -93,7 +93,7 @@ impl Renewals {
     pub(crate) fn push(&mut self, lease: LeaseId, job: Job, store: &Store<MemoryEngine>) {
         let Job { caller, deadline, reply, .. } = job;
         if planted!(RenewalFromMemory) && store.lease(lease).is_some() {
-            return reply(Ok(answer(lease, store)));
+            return reply(Ok(response(lease, store)));
         }
         let client = caller.requester();
         let is_allowed = client.scope.is_none() || store.may_renew(lease, client) == Some(true);
@@ -160,7 +160,7 @@ impl Renewals {
             match waiting.unjudged.as_ref().and_then(|it| store.may_renew(lease, it.requester())) {
                 Some(true) => self.unsent.push_back(Waiting { unjudged: None, ..waiting }),
                 Some(false) => (waiting.reply)(Ok(Answer::Refused(Refusal::ForeignLease(lease)))),
-                None => (waiting.reply)(Ok(answer(lease, store))),
+                None => (waiting.reply)(Ok(response(lease, store))),
             }
         }
     }

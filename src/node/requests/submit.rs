@@ -65,7 +65,7 @@ pub(crate) struct Handout {
     leadership: Option<(NodeId, Ballot)>,
     /// Completed writes whose clients have not had a reply yet. The replies wait until the writes
     /// are visible to readers.
-    answers: Vec<(Reply<Outcome>, Outcome)>,
+    completed: Vec<(Reply<Outcome>, Outcome)>,
 }
 
 impl Handout {
@@ -77,7 +77,7 @@ impl Handout {
             session: NodeSession::new(principal),
             late: LateWrites::default(),
             leadership: None,
-            answers: Vec::new(),
+            completed: Vec::new(),
         }
     }
 
@@ -460,7 +460,7 @@ impl Handout {
                 self.session.settle(sequence);
                 if let Some(waiting) = self.requests.end_write(token, node.now()) {
                     self.session.used(waiting.first_tried.unwrap_or_default());
-                    self.answers.push((waiting.write.reply, outcome));
+                    self.completed.push((waiting.write.reply, outcome));
                 }
             }
         }
@@ -468,12 +468,12 @@ impl Handout {
 
     /// Replies to the completed writes. The store's new state is made visible to readers first, so
     /// that a client that reads after the reply sees its own write.
-    pub(crate) fn answer(&mut self, applied: &Applied) {
-        if self.answers.is_empty() {
+    pub(crate) fn respond(&mut self, applied: &Applied) {
+        if self.completed.is_empty() {
             return;
         }
         applied.publish();
-        for (reply, outcome) in self.answers.drain(..) {
+        for (reply, outcome) in self.completed.drain(..) {
             reply(Ok(outcome));
         }
     }

@@ -50,7 +50,7 @@ const UPSTREAM_PATIENCE: Duration = Duration::from_millis(175);
 const UPSTREAM_PATIENCE_MAX: Duration = Duration::from_secs(4);
 
 /// The silence timeout is this many times the upstream's last response time.
-const ANSWERS_PER_PATIENCE: u32 = 4;
+const SILENCE_FACTOR: u32 = 4;
 
 /// The lower bound of the *stuck timeout*: an upstream that delivers no result for that long counts
 /// as stuck. The bound is long enough to send a full page over a slow link. It is short enough that
@@ -105,7 +105,7 @@ struct Begun {
 /// A request for the upstream, with the callback for its response.
 enum Wanted {
     Page { query: Query, linearizable: bool, reply: Reply<Found> },
-    Answer { question: Question, caller: Caller, reply: Reply<Answer>, permit: Option<Permit> },
+    Query { question: Question, caller: Caller, reply: Reply<Answer>, permit: Option<Permit> },
 }
 
 struct Waiting {
@@ -125,7 +125,7 @@ impl Waiting {
             &Wanted::Page { ref query, linearizable, .. } => {
                 StoreCall::Read { token, page, linearizable, patience, query: query.clone() }
             }
-            Wanted::Answer { question, .. } => {
+            Wanted::Query { question, .. } => {
                 StoreCall::Ask { token, patience, question: question.clone() }
             }
         }
@@ -134,7 +134,7 @@ impl Waiting {
     /// Returns whether to send or resend the request. Watches with long keys are resent less often.
     fn is_due(&self, now: Duration) -> bool {
         let permits = match &self.wanted {
-            Wanted::Answer { permit: Some(permit), .. } => permit.amount() as u32,
+            Wanted::Query { permit: Some(permit), .. } => permit.amount() as u32,
             _ => 1,
         };
         self.tried.is_none_or(|tried| now.saturating_sub(tried) > LOOKUP_RETRY * permits.isqrt())
@@ -142,7 +142,7 @@ impl Waiting {
 
     /// Returns whether the request may be slow because it, or a read ahead of it, scans many keys.
     fn may_take_long(&self) -> bool {
-        matches!(&self.wanted, Wanted::Answer { question, .. }
+        matches!(&self.wanted, Wanted::Query { question, .. }
             if !matches!(question.request, Request::RenewLease(_) | Request::Watch(_)))
     }
 
@@ -153,7 +153,7 @@ impl Waiting {
     fn fail(self, error: RequestError) {
         match self.wanted {
             Wanted::Page { reply, .. } => reply(Err(error)),
-            Wanted::Answer { reply, .. } => reply(Err(error)),
+            Wanted::Query { reply, .. } => reply(Err(error)),
         }
     }
 }
@@ -164,7 +164,7 @@ impl Waits for Waiting {
 
     fn is_over(&self, now: Duration) -> bool {
         self.deadline <= now
-            || matches!(&self.wanted, Wanted::Answer { caller, .. } if caller.is_gone())
+            || matches!(&self.wanted, Wanted::Query { caller, .. } if caller.is_gone())
     }
 }
 
@@ -178,7 +178,7 @@ pub(crate) struct Upstream {
     id: Option<NodeId>,
     asked: Option<Duration>,
     /// How long the upstream has left polls unanswered.
-    unanswered: Stopwatch,
+    silence: Stopwatch,
     patience: Duration,
     lookups: Table<Waiting>,
     polls: Polls,
@@ -242,7 +242,7 @@ impl Upstream {
             let needs_leader = !matches!(waiting.wanted, Wanted::Page { linearizable: false, .. });
             let mut floor = if needs_leader { self.leaderless } else { Duration::ZERO };
             if waiting.may_take_long() {
-                floor = floor.max(self.probes.answered);
+                floor = floor.max(self.probes.responded);
             }
             waiting.page == 0 && waiting.asked.is_some_and(|asked| waited(asked.max(floor)))
         };
@@ -279,7 +279,7 @@ impl Upstream {
                  learner: `paxos members` lists them"
             ))));
         }
-        let wanted = Wanted::Answer { question, caller, reply, permit: poll.flatten() };
+        let wanted = Wanted::Query { question, caller, reply, permit: poll.flatten() };
         self.wait_for(token, wanted, 0, deadline);
     }
 
@@ -334,7 +334,7 @@ impl Upstream {
             self.unsettled = None;
         }
         if !awaits_outcomes && self.lookups.is_empty() {
-            self.unanswered.rests(now);
+            self.silence.rests(now);
             return;
         }
         if awaits_outcomes || !self.protects_listing(now) {
@@ -351,7 +351,7 @@ impl Upstream {
         }
         if self.asked.is_none_or(|asked| now.saturating_sub(asked) >= ASK_EVERY) {
             self.asked = Some(now);
-            self.unanswered.goes_on(now);
+            self.silence.goes_on(now);
             network.send(&[upstream], PeerMessage::Call(handout.ask_outcomes()));
             if let Some(probe) = self.probe(now) {
                 network.send(&[upstream], PeerMessage::Call(probe));
@@ -387,7 +387,7 @@ impl Upstream {
     fn choose(&mut self, node: &Node<impl World>, network: &Network<impl Peers>) {
         let now = node.now();
         let patience = self.patience.max(UPSTREAM_PATIENCE);
-        let silent = self.unanswered.lasted(now) > patience;
+        let silent = self.silence.lasted(now) > patience;
         let link = |id: NodeId| network.outlook.link(id);
         let Some(newest) = node.newest() else { return };
         let keeps_store = |id: &NodeId| {
@@ -429,7 +429,7 @@ impl Upstream {
         } else if is_stuck {
             self.stuck += 1;
         }
-        self.unanswered = Stopwatch::default();
+        self.silence = Stopwatch::default();
         self.unsettled = None;
         if next != self.id {
             self.id = next;
@@ -457,34 +457,34 @@ impl Upstream {
                 reply(Ok(found));
             }
             // The upstream's version does not support `StoreCall::Ask`.
-            Some(Wanted::Answer { reply, .. }) => {
+            Some(Wanted::Query { reply, .. }) => {
                 reply(Ok(Answer::Refused(Refusal::Version(SNAPSHOTS_VERSION))));
             }
             None => {}
         }
     }
 
-    fn on_answered(&mut self, token: u64, answer: Answer, is_upstream: bool, now: Duration) {
+    fn on_query_result(&mut self, token: u64, response: Answer, is_upstream: bool, now: Duration) {
         if is_upstream {
-            self.probes.on_answer(token, now);
+            self.probes.on_response(token, now);
         }
-        let is_question = |waiting: &Waiting| matches!(waiting.wanted, Wanted::Answer { .. });
+        let is_question = |waiting: &Waiting| matches!(waiting.wanted, Wanted::Query { .. });
         if self.lookups.get(&token).is_some_and(|it| is_question(it))
-            && let Some(Wanted::Answer { reply, .. }) =
+            && let Some(Wanted::Query { reply, .. }) =
                 self.lookups.remove(&token).map(|it| it.wanted)
         {
             if is_upstream {
                 self.got_on();
             }
-            reply(Ok(answer));
+            reply(Ok(response));
         }
     }
 
     /// Handles a response from the current upstream or from a previous upstream.
-    pub(crate) fn on_answer(
+    pub(crate) fn on_response(
         &mut self,
         from: NodeId,
-        answer: StoreAnswer,
+        response: StoreAnswer,
         node: &mut Node<impl World>,
         handout: &mut Handout,
         network: &mut Network<impl Peers>,
@@ -495,10 +495,10 @@ impl Upstream {
         }
         let is_upstream = self.id == Some(from);
         let now = node.now();
-        match answer {
+        match response {
             StoreAnswer::Outcomes { nonce, session, outcomes } => {
-                if is_upstream && let Some(took) = self.unanswered.ends(now) {
-                    self.patience = (took * ANSWERS_PER_PATIENCE).min(UPSTREAM_PATIENCE_MAX);
+                if is_upstream && let Some(took) = self.silence.ends(now) {
+                    self.patience = (took * SILENCE_FACTOR).min(UPSTREAM_PATIENCE_MAX);
                 }
                 if node.applied.store().is_some() {
                     // Ignore the peer, which may be ahead. If it reported the session as expired,
@@ -512,7 +512,7 @@ impl Upstream {
                 for (sequence, outcome) in outcomes {
                     handout.settle_by_code(session, sequence, outcome, node);
                 }
-                handout.answer(&node.applied);
+                handout.respond(&node.applied);
             }
             StoreAnswer::Found { token, page, found } => {
                 let token = token.wrapping_sub(self.base);
@@ -531,8 +531,8 @@ impl Upstream {
                 }
                 self.on_found(token, found, handout);
             }
-            StoreAnswer::Answered { token, answer } => {
-                self.on_answered(token.wrapping_sub(self.base), answer, is_upstream, now);
+            StoreAnswer::Answered { token, answer: response } => {
+                self.on_query_result(token.wrapping_sub(self.base), response, is_upstream, now);
             }
             StoreAnswer::Unreadable { token, page, busy, why } => {
                 let token = token.wrapping_sub(self.base);
@@ -597,15 +597,15 @@ mod tests {
     use crate::store::range::LeaseId;
 
     /// Returns whether the upstream counts as stuck after this request has waited for ten seconds.
-    fn is_stuck_with(request: Request, answers_probes: bool) -> bool {
+    fn is_stuck_with(request: Request, serves_probes: bool) -> bool {
         let (mut upstream, end) = (Upstream::new(0), Duration::from_secs(10));
         let job = Job::new(request, Purpose::Respond, Caller::named(""), end, Box::new(drop));
         upstream.ask(1, job);
         upstream.lookups.get_mut(&1).unwrap().asked = Some(Duration::ZERO);
         for now in (0..=200).map(|step| ASK_EVERY * step) {
             if let Some(StoreCall::Ask { token, .. }) = upstream.probe(now) {
-                let answer = Answer::Refused(Refusal::NoLease);
-                upstream.on_answered(token, answer, answers_probes, now);
+                let response = Answer::Refused(Refusal::NoLease);
+                upstream.on_query_result(token, response, serves_probes, now);
             }
         }
         upstream.is_stuck(STUCK_AFTER, end)

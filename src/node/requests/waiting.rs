@@ -252,8 +252,8 @@ impl Requests {
     }
 
     /// Records the end of the read that `begin_clearing` requested.
-    pub(crate) fn end_clearing(&mut self, is_answered: bool) {
-        self.window.end_clearing(is_answered);
+    pub(crate) fn end_clearing(&mut self, has_response: bool) {
+        self.window.end_clearing(has_response);
     }
 
     /// Queues a write, or replies with `busy` if the queue is full. Returns the write's token if it

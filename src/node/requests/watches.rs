@@ -14,7 +14,7 @@ use super::pools::WATCHES_MAX;
 use super::watch_index::Span;
 use super::watch_matcher::{Budget, Hit, Matcher, TURN_WORK, WATCH_WORK};
 use crate::disk::engine::MemoryEngine;
-use crate::node::state::events::{Answered, Reply, RequestError};
+use crate::node::state::events::{CallResult, Reply, RequestError};
 use crate::paxos::depths::Depth;
 use crate::store::Store;
 use crate::store::events::{Events, Poll, Position, Reading, key_work};
@@ -50,7 +50,7 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(1);
 
 /// The processing time that the throttle (`Pace`) assumes for one response. It is deliberately
 /// higher than the real cost, so that the event loop has time left for writes.
-const ANSWER_COST: Duration = Duration::from_micros(500);
+const RESPONSE_COST: Duration = Duration::from_micros(500);
 
 /// Responses are throttled only while `Pace::spent_until` is more than this far in the future.
 const BURST: Duration = Duration::from_millis(8);
@@ -62,7 +62,7 @@ const REST_MAX: Duration = Duration::from_millis(20);
 /// response, a throttled watch must wait for a *cooldown*, so it gets fewer and larger pages.
 #[derive(Default)]
 struct Pace {
-    /// The time at which all responses so far would be finished, if each took `ANSWER_COST`.
+    /// The time at which all responses so far would be finished, if each took `RESPONSE_COST`.
     spent_until: Duration,
     /// The watches that have events but are cooling down, ordered by the end of their cooldown.
     resting: BTreeSet<(Duration, u64)>,
@@ -70,8 +70,8 @@ struct Pace {
 
 impl Pace {
     /// Accounts for one response to a watch, and returns when that watch's cooldown ends.
-    fn count_answer(&mut self, now: Duration) -> Duration {
-        self.spent_until = (self.spent_until.max(now) + ANSWER_COST).min(now + BURST + REST_MAX);
+    fn count_response(&mut self, now: Duration) -> Duration {
+        self.spent_until = (self.spent_until.max(now) + RESPONSE_COST).min(now + BURST + REST_MAX);
         self.spent_until.saturating_sub(BURST)
     }
 }
@@ -115,7 +115,7 @@ struct Cursor {
     given: Position,
     progress: Progress,
     /// The callback of the pending poll, if any.
-    reply: Option<Reply<Answered>>,
+    reply: Option<Reply<CallResult>>,
     /// If set, the pending poll fails with this error when the cursor is next served.
     refusal: Option<fn() -> RequestError>,
     /// If a poll is pending, the time at which the poll times out and returns an empty page. If no
@@ -163,17 +163,17 @@ impl Cursor {
         }
     }
 
-    fn answer(&mut self, answer: Result<Answered, RequestError>, now: Duration) {
+    fn respond(&mut self, response: Result<CallResult, RequestError>, now: Duration) {
         if let Some(reply) = self.reply.take() {
             self.until = now + CURSOR_KEPT;
-            reply(self.refusal.take().map_or(answer, |refusal| Err(refusal())));
+            reply(self.refusal.take().map_or(response, |refusal| Err(refusal())));
         }
     }
 
     /// Completes the pending poll with an empty page, after which the client polls again.
     fn release(&mut self, now: Duration) {
         let page = Events { events: Vec::new(), next: self.given };
-        self.answer(Ok(Ok(Response::Events(page))), now);
+        self.respond(Ok(Ok(Response::Events(page))), now);
     }
 
     /// Moves the cursor to `given`, and removes it from the matcher.
@@ -200,7 +200,7 @@ impl Cursor {
             (page, work) = match history.events(&reading, &matcher.runs, &mut matcher.order) {
                 Ok(read) => read,
                 Err(refusal) => {
-                    self.answer(Ok(Err(refusal.into())), now);
+                    self.respond(Ok(Err(refusal.into())), now);
                     return 0;
                 }
             };
@@ -213,11 +213,11 @@ impl Cursor {
         }
         let has_more = page.next < end;
         if !page.events.is_empty() && !has_more {
-            self.rests_until = pace.count_answer(now);
+            self.rests_until = pace.count_response(now);
         }
         if !page.events.is_empty() || has_more || self.until <= now {
             self.given = page.next;
-            self.answer(Ok(Ok(Response::Events(page))), now);
+            self.respond(Ok(Ok(Response::Events(page))), now);
         }
         work
     }
@@ -284,7 +284,7 @@ impl Watches {
         poll: &Poll,
         user: &Tenant,
         deadline: Duration,
-        reply: Reply<Answered>,
+        reply: Reply<CallResult>,
         store: &Store<MemoryEngine>,
         now: Duration,
     ) {
@@ -529,7 +529,7 @@ mod tests {
     struct Rig {
         store: Store<MemoryEngine>,
         watches: Watches,
-        answers: Arc<Mutex<Vec<(u64, Events)>>>,
+        responses: Arc<Mutex<Vec<(u64, Events)>>>,
         seen: Vec<Vec<u64>>,
         /// The tenant used for subsequent polls.
         tenant: Tenant,
@@ -539,9 +539,9 @@ mod tests {
     impl Rig {
         fn new(watchers: u64) -> Rig {
             let store = Store::new(MemoryEngine::default()).begin_anew(4);
-            let (watches, answers, tenant, now) = Default::default();
+            let (watches, responses, tenant, now) = Default::default();
             let seen = vec![Vec::new(); watchers as usize];
-            let mut rig = Rig { store, watches, answers, seen, tenant, now };
+            let mut rig = Rig { store, watches, responses, seen, tenant, now };
             rig.apply(SessionId::NONE, Operation::OpenSession { nonce: 1 });
             (0..watchers).for_each(|watcher| rig.poll(watcher, Position::at(1)));
             rig
@@ -568,10 +568,10 @@ mod tests {
         }
 
         fn poll_keys(&mut self, watcher: u64, keys: KeyRange, from: Position) {
-            let answers = Arc::clone(&self.answers);
-            let reply = Box::new(move |answer| {
-                let Ok(Ok(Response::Events(page))) = answer else { panic!("{answer:?}") };
-                answers.lock().unwrap().push((watcher, page));
+            let responses = Arc::clone(&self.responses);
+            let reply = Box::new(move |response| {
+                let Ok(Ok(Response::Events(page))) = response else { panic!("{response:?}") };
+                responses.lock().unwrap().push((watcher, page));
             });
             let poll = Poll { watcher, keys, from, previous: false, wait_millis: 600_000 };
             self.watches.poll(&poll, &self.tenant, Duration::MAX, reply, &self.store, self.now);
@@ -585,12 +585,12 @@ mod tests {
                 self.apply(SessionId(1), Operation::put(key, value, condition));
             }
             self.watches.serve(Some(&self.store), self.now);
-            let answers = std::mem::take(&mut *self.answers.lock().unwrap());
-            for (watcher, page) in &answers {
+            let responses = std::mem::take(&mut *self.responses.lock().unwrap());
+            for (watcher, page) in &responses {
                 self.seen[*watcher as usize].extend(page.events.iter().map(|event| event.revision));
                 self.poll(*watcher, page.next);
             }
-            answers.len()
+            responses.len()
         }
     }
 
@@ -603,8 +603,8 @@ mod tests {
     #[test]
     fn many_busy_watches_get_all_events_in_fewer_answers() {
         let mut rig = Rig::new(100);
-        let answers: usize = (0..200).map(|_| rig.step(true)).sum();
-        assert!(answers < 100 * 200 / 10, "{answers}");
+        let responses: usize = (0..200).map(|_| rig.step(true)).sum();
+        assert!(responses < 100 * 200 / 10, "{responses}");
         (0..REST_MAX.as_millis()).for_each(|_| _ = rig.step(false));
         assert!(rig.seen.iter().all(|seen| seen.iter().copied().eq(1..=200)));
     }
@@ -615,7 +615,7 @@ mod tests {
         ranges: Vec<KeyRange>,
         /// For each watch, the keys of the events that it has received.
         got: Vec<Vec<Bytes>>,
-        answers: usize,
+        responses: usize,
     }
 
     fn key(number: usize) -> String {
@@ -627,7 +627,7 @@ mod tests {
         fn new(keys: usize, ranges: impl Iterator<Item = KeyRange>) -> Crowd {
             let ranges: Vec<KeyRange> = ranges.collect();
             let got = vec![Vec::new(); ranges.len()];
-            let mut crowd = Crowd { rig: Rig::new(0), ranges, got, answers: 0 };
+            let mut crowd = Crowd { rig: Rig::new(0), ranges, got, responses: 0 };
             for first in (0..keys).step_by(100) {
                 let puts = (first..first + 100).map(|number| Op::put(key(number), ""));
                 crowd.write(Request::txn(Txn::of(puts.collect())));
@@ -674,14 +674,14 @@ mod tests {
         fn turn(&mut self) -> usize {
             self.rig.now += REST_MAX;
             self.rig.watches.serve(Some(&self.rig.store), self.rig.now);
-            let answers = std::mem::take(&mut *self.rig.answers.lock().unwrap());
-            for (watcher, page) in &answers {
+            let responses = std::mem::take(&mut *self.rig.responses.lock().unwrap());
+            for (watcher, page) in &responses {
                 self.got[*watcher as usize]
                     .extend(page.events.iter().map(|event| event.key.clone()));
                 self.poll(*watcher, page.next);
             }
-            self.answers += answers.len();
-            answers.iter().map(|(_, page)| page.events.len()).sum()
+            self.responses += responses.len();
+            responses.iter().map(|(_, page)| page.events.len()).sum()
         }
 
         /// Runs turns until no work is left, and returns the largest number of events sent in one
@@ -689,9 +689,9 @@ mod tests {
         fn settle(&mut self) -> usize {
             let mut most = 0;
             loop {
-                let before = self.answers;
+                let before = self.responses;
                 most = most.max(self.turn());
-                if self.answers == before && !self.rig.watches.has_work() {
+                if self.responses == before && !self.rig.watches.has_work() {
                     return most;
                 }
             }
@@ -711,8 +711,8 @@ mod tests {
     fn polls_that_arrive_together_are_served_over_several_turns() {
         let mut crowd = Crowd::new(1000, (0..100).map(|_| KeyRange::prefix("k/")));
         (0..100).for_each(|watcher| crowd.poll(watcher, Position::at(1)));
-        let answers = std::mem::take(&mut *crowd.rig.answers.lock().unwrap());
-        let events: usize = answers.iter().map(|(_, page)| page.events.len()).sum();
+        let responses = std::mem::take(&mut *crowd.rig.responses.lock().unwrap());
+        let events: usize = responses.iter().map(|(_, page)| page.events.len()).sum();
         assert!(events <= 10_000, "{events} events in one turn");
     }
 
@@ -722,7 +722,7 @@ mod tests {
         let mut crowd = Crowd::new(20_000, (0..20_000).step_by(400).map(ten));
         crowd.delete_all();
         crowd.settle();
-        assert_eq!(crowd.answers, 50);
+        assert_eq!(crowd.responses, 50);
         for (got, first) in crowd.got.iter().zip((0..).step_by(400)) {
             assert_eq!(*got, (first..first + 10).map(key).collect::<Vec<_>>());
         }
@@ -761,9 +761,9 @@ mod tests {
             let (keys, from) = (KeyRange::Prefix(buffer.slice(..4096)), Position::at(1));
             let poll = Poll { watcher, keys, from, previous: false, wait_millis: 600_000 };
             let refused = Arc::clone(&refused);
-            let reply = Box::new(move |answer| {
+            let reply = Box::new(move |response| {
                 *refused.lock().unwrap() +=
-                    usize::from(matches!(answer, Err(RequestError::Busy(_))));
+                    usize::from(matches!(response, Err(RequestError::Busy(_))));
             });
             rig.watches.poll(&poll, &Tenant::default(), Duration::MAX, reply, &rig.store, rig.now);
         }
@@ -812,14 +812,14 @@ mod tests {
         // later rounds check that the index still works after compactions.
         for (round, from) in [1, 1, 1, 150, 400].into_iter().enumerate() {
             crowd.apply(&Contents { upkeep: Some(Upkeep::Compact(from)), ..Contents::default() });
-            let (watchers, before) = (round * 50..(round + 1) * 50, crowd.answers);
+            let (watchers, before) = (round * 50..(round + 1) * 50, crowd.responses);
             for watcher in watchers.clone() {
                 crowd.ranges.push(three(watcher * 250));
                 crowd.got.push(Vec::new());
                 crowd.poll(watcher as u64, Position::at(from));
             }
             crowd.settle();
-            assert!(round < 2 || crowd.answers - before <= 50, "{}", crowd.answers - before);
+            assert!(round < 2 || crowd.responses - before <= 50, "{}", crowd.responses - before);
             for watcher in watchers {
                 let kept = written[(from as usize - 1) * 100..].iter();
                 let wanted = kept.filter(|it| (watcher * 250..watcher * 250 + 3).contains(it));
@@ -844,7 +844,7 @@ mod tests {
     fn a_watch_from_a_later_revision_is_not_woken_before_it() {
         let mut crowd = Crowd::new(0, [KeyRange::prefix("a")].into_iter());
         crowd.poll(0, Position::at(3));
-        crowd.rig.answers.lock().unwrap().clear();
+        crowd.rig.responses.lock().unwrap().clear();
         for key in ["a1", "a2"] {
             crowd.put(key);
             assert!(!crowd.rig.watches.has_work());

@@ -165,8 +165,8 @@ impl WriteWindow {
 
     /// Records the end of the read that `begin_clearing` requested, and releases the work if it
     /// succeeded.
-    pub(super) fn end_clearing(&mut self, is_answered: bool) {
-        self.abandoned -= self.clearing.take().filter(|_| is_answered).unwrap_or(0);
+    pub(super) fn end_clearing(&mut self, has_response: bool) {
+        self.abandoned -= self.clearing.take().filter(|_| has_response).unwrap_or(0);
     }
 
     /// Adapts the window to a write that completed or timed out after `took`. Call this before

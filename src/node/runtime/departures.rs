@@ -143,7 +143,7 @@ mod tests {
     use crate::wire::client_request::{LeaseId, LeaseInfo};
 
     #[test]
-    fn the_answer_to_a_renewal_passes_those_to_reads() {
+    fn a_renewal_response_overtakes_read_responses() {
         let lease = Response::Lease(LeaseInfo::fresh(LeaseId(1), 5));
         let lanes = [lease, Response::Written { revision: 1 }].map(|response| {
             let answer = Answer::Response(response);

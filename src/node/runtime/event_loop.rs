@@ -64,7 +64,7 @@ fn work(event: &Event) -> Work {
         Event::Peer(..)
         | Event::RollbackCheck(..)
         | Event::StoreCall(..)
-        | Event::StoreAnswer(..)
+        | Event::StoreResponse(..)
         | Event::TraceMessage(..)
         | Event::SnapshotMessage(..)
         | Event::Condition(..)

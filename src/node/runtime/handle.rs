@@ -27,8 +27,8 @@ use crate::node::requests::upstream::list_lost;
 use crate::node::state::applied::StoreView;
 use crate::node::state::caller::Caller;
 use crate::node::state::events::{
-    Answered, Asked, ChangeMembers, Event, Lookup, Read, Recall, Reply, RequestError, TakeSnapshot,
-    Trace, Transfer, Write,
+    Asked, CallResult, ChangeMembers, Event, Lookup, Read, Recall, Reply, RequestError,
+    TakeSnapshot, Trace, Transfer, Write,
 };
 use crate::paxos::ballot::{ClusterId, NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
@@ -154,7 +154,7 @@ impl NodeHandle {
         request_id: Option<String>,
         deadline: Instant,
     ) -> Result<Outcome, RequestError> {
-        let (reply, answer) = channel();
+        let (reply, receiver) = channel();
         let write = Write {
             caller: Caller::named(principal),
             operation,
@@ -164,7 +164,7 @@ impl NodeHandle {
         };
         self.push(Event::Write(write))?;
         // No timer here; see the module's documentation.
-        answer.await.map_err(|_| {
+        receiver.await.map_err(|_| {
             RequestError::unknown_outcome("the node stopped while the write was under way")
         })?
     }
@@ -196,14 +196,14 @@ impl NodeHandle {
         caller: &Caller,
         ClientRequest { request, request_id }: ClientRequest,
         deadline: Instant,
-        reply: impl FnOnce(Result<Answered, RequestError>) + Send + 'static,
+        reply: impl FnOnce(Result<CallResult, RequestError>) + Send + 'static,
     ) {
         let activity = Arc::clone(caller.activity());
-        let reply = move |answer: Result<Answered, RequestError>| {
-            if let Ok(Ok(response)) = &answer {
-                activity.answered(response.bytes());
+        let reply = move |result: Result<CallResult, RequestError>| {
+            if let Ok(Ok(response)) = &result {
+                activity.responded(response.bytes());
             }
-            reply(answer);
+            reply(result);
         };
         let Some(reply) = holding(self.pools.take(caller, &request), reply) else { return };
         let (caller, deadline, reply) =
@@ -230,7 +230,7 @@ impl NodeHandle {
         activity.requested(key.len());
         let reply = move |stored: Stored| {
             if let Ok(Some(stored)) = &stored {
-                activity.answered(stored.value.len());
+                activity.responded(stored.value.len());
             }
             reply(stored);
         };
@@ -249,9 +249,9 @@ impl NodeHandle {
         if let Some(view) = self.views.load_full() {
             return Ok(Some(view));
         }
-        let (reply, answer) = channel();
+        let (reply, receiver) = channel();
         self.push(Event::View(reply))?;
-        answered(answer, deadline).await.unwrap_or_else(|why| Err(why.into()))
+        receive(receiver, deadline).await.unwrap_or_else(|why| Err(why.into()))
     }
 
     /// Returns a view of the local store, or of a peer's store if this node has none. If
@@ -303,18 +303,18 @@ impl NodeHandle {
         if linearizable {
             self.read_barrier(deadline).await?;
         }
-        let (reply, answer) = channel();
+        let (reply, receiver) = channel();
         self.push(Event::TakeSnapshot(TakeSnapshot { reply }))?;
-        let taken = answered(answer, deadline).await.unwrap_or_else(|why| Err(why.into()))?;
+        let taken = receive(receiver, deadline).await.unwrap_or_else(|why| Err(why.into()))?;
         Ok(taken.map(SnapshotStream::new))
     }
 
     /// Resolves once the view shows everything that was acknowledged before the call.
     async fn read_barrier(&self, deadline: Instant) -> Result<(), RequestError> {
-        let (reply, answer) = channel();
+        let (reply, receiver) = channel();
         self.push(Event::Read(Read { deadline: self.on_node_clock(deadline), reply }))?;
         // No timer here; see the module's documentation.
-        answer.await.map_err(|_| RequestError::from(Unanswered::Stopped))?
+        receiver.await.map_err(|_| RequestError::from(NoResponse::Stopped))?
     }
 
     pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
@@ -364,10 +364,10 @@ impl NodeHandle {
         to: Option<NodeId>,
         deadline: Instant,
     ) -> Result<NodeId, RequestError> {
-        let (reply, answer) = channel();
+        let (reply, receiver) = channel();
         let by = self.on_node_clock(deadline);
         self.push(Event::Transfer(Transfer { to, deadline: by, reply }))?;
-        answered(answer, deadline).await.unwrap_or_else(|why| {
+        receive(receiver, deadline).await.unwrap_or_else(|why| {
             let text = format!("{}; leadership may still move: check which node leads", why.says());
             Err(RequestError::UnknownOutcome(text))
         })
@@ -383,10 +383,10 @@ impl NodeHandle {
         change: MemberChange,
         deadline: Instant,
     ) -> Result<Result<MembersChanged, Failure>, RequestError> {
-        let (reply, answer) = channel();
+        let (reply, receiver) = channel();
         let by = self.on_node_clock(deadline);
         self.push(Event::ChangeMembers(ChangeMembers { change, deadline: by, reply }))?;
-        answered(answer, deadline).await.unwrap_or_else(|why| {
+        receive(receiver, deadline).await.unwrap_or_else(|why| {
             let text = format!("{}; the members may have been changed", why.says());
             Err(RequestError::UnknownOutcome(text))
         })
@@ -397,11 +397,11 @@ impl NodeHandle {
     /// # Errors
     /// Fails if the node is overloaded or has stopped.
     pub(crate) async fn recorded_events(&self, since: u64) -> Result<Recalled, RequestError> {
-        let (reply, answer) = channel();
+        let (reply, receiver) = channel();
         self.push(Event::Recall(Recall { since, reply }))?;
         // The driver responds in its next loop iteration, so use the current time as the deadline.
-        // `answered` still waits for `STUCK_AFTER` beyond that.
-        answered(answer, Instant::now()).await.unwrap_or_else(|why| Err(why.into()))
+        // `receive` still waits for `STUCK_AFTER` beyond that.
+        receive(receiver, Instant::now()).await.unwrap_or_else(|why| Err(why.into()))
     }
 
     /// Returns the slot that produced a recent revision, if this node applied that slot itself.
@@ -410,9 +410,9 @@ impl NodeHandle {
         revision: u64,
         deadline: Instant,
     ) -> Result<Option<Slot>, RequestError> {
-        let (reply, answer) = channel();
+        let (reply, receiver) = channel();
         self.push(Event::FindSlot(revision, reply))?;
-        answered(answer, deadline).await.unwrap_or_else(|why| Err(why.into()))
+        receive(receiver, deadline).await.unwrap_or_else(|why| Err(why.into()))
     }
 
     /// Collects the events that the members recorded while a slot was being chosen.
@@ -424,10 +424,10 @@ impl NodeHandle {
         slot: u64,
         deadline: Instant,
     ) -> Result<Traced, RequestError> {
-        let (reply, answer) = channel();
+        let (reply, receiver) = channel();
         let by = self.on_node_clock(deadline);
         self.push(Event::Trace(Trace { slot: Slot(slot), deadline: by, reply }))?;
-        answered(answer, deadline).await.unwrap_or_else(|why| Err(why.into()))
+        receive(receiver, deadline).await.unwrap_or_else(|why| Err(why.into()))
     }
 
     /// Renders the metrics as text.
@@ -447,9 +447,9 @@ fn holding<T, F: FnOnce(Result<T, RequestError>)>(
     reply: F,
 ) -> Option<impl FnOnce(Result<T, RequestError>) + use<T, F>> {
     match permits {
-        Ok(permits) => Some(move |answer| {
+        Ok(permits) => Some(move |result| {
             drop(permits);
-            reply(answer);
+            reply(result);
         }),
         Err(busy) => {
             reply(Err(busy));
@@ -490,7 +490,7 @@ impl Borrowed {
     /// # Errors
     /// Fails if no node with a store responds in time.
     pub(crate) async fn query(&self, query: Query) -> Result<Found, RequestError> {
-        let (reply, answer) = channel();
+        let (reply, receiver) = channel();
         let page = self.page.load(Ordering::Relaxed);
         let deadline = if page > 0 { Instant::now() + PAGE_WAIT_MAX } else { self.deadline };
         let lookup = Lookup {
@@ -502,7 +502,7 @@ impl Borrowed {
             reply,
         };
         self.node.push(Event::Lookup(lookup))?;
-        let found = answered(answer, deadline).await.unwrap_or_else(|why| Err(why.into()))?;
+        let found = receive(receiver, deadline).await.unwrap_or_else(|why| Err(why.into()))?;
         let before = self.revision.swap(found.revision, Ordering::Relaxed);
         if page > 0 && before != found.revision {
             // This page comes from a different view than the previous page. That can happen if this
@@ -528,44 +528,44 @@ impl Drop for Borrowed {
 
 /// Why the driver did not respond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Unanswered {
+enum NoResponse {
     /// The driver has exited.
     Stopped,
     /// The driver did not respond within the grace period after the deadline.
     Stuck,
 }
 
-impl Unanswered {
+impl NoResponse {
     fn says(self) -> &'static str {
         match self {
-            Unanswered::Stopped => "the node stopped",
-            Unanswered::Stuck => "the node's thread did not answer in time (see `paxos status`)",
+            NoResponse::Stopped => "the node stopped",
+            NoResponse::Stuck => "the node's thread did not answer in time (see `paxos status`)",
         }
     }
 }
 
 /// Converts to the error for a read-only request, which is safe to retry on another node.
-impl From<Unanswered> for RequestError {
-    fn from(why: Unanswered) -> RequestError {
+impl From<NoResponse> for RequestError {
+    fn from(why: NoResponse) -> RequestError {
         RequestError::NoQuorum(format!("{}; ask another node", why.says()))
     }
 }
 
 /// Returns a reply callback for the driver, and the receiver that gets its result.
 fn channel<T: Send + 'static>() -> (Reply<T>, oneshot::Receiver<Result<T, RequestError>>) {
-    let (sender, answer) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let reply = move |result| {
         // The receiver is gone when the client went away.
         let _ = sender.send(result);
     };
-    (Box::new(reply), answer)
+    (Box::new(reply), receiver)
 }
 
 /// Waits for the driver's response, until `STUCK_AFTER` past the deadline.
-async fn answered<T>(answer: oneshot::Receiver<T>, deadline: Instant) -> Result<T, Unanswered> {
+async fn receive<T>(response: oneshot::Receiver<T>, deadline: Instant) -> Result<T, NoResponse> {
     let limit = tokio::time::Instant::from_std(deadline + STUCK_AFTER);
-    match tokio::time::timeout_at(limit, answer).await {
-        Ok(answer) => answer.map_err(|_| Unanswered::Stopped),
-        Err(_elapsed) => Err(Unanswered::Stuck),
+    match tokio::time::timeout_at(limit, response).await {
+        Ok(response) => response.map_err(|_| NoResponse::Stopped),
+        Err(_elapsed) => Err(NoResponse::Stuck),
     }
 }

@@ -70,16 +70,16 @@ impl KeyReads {
         let reads = Arc::clone(self);
         // This closure runs on the driver's thread, so no slot is being applied. A missing view
         // therefore means that this node has dropped its store.
-        let answer = move |allowed: Result<(), RequestError>| match (allowed, &*reads.views.load())
+        let respond = move |allowed: Result<(), RequestError>| match (allowed, &*reads.views.load())
         {
             (Err(error), _) => reply(Err(error)),
             (Ok(()), Some(view)) => reply(Ok(view.get(&key))),
             (Ok(()), None) => reads.pass_on(key, linearizable, deadline, Box::new(reply)),
         };
         self.inbox.push_admitted(if linearizable {
-            Event::Read(Read { deadline, reply: Box::new(answer) })
+            Event::Read(Read { deadline, reply: Box::new(respond) })
         } else {
-            Event::View(Box::new(move |view| answer(view.map(drop))))
+            Event::View(Box::new(move |view| respond(view.map(drop))))
         });
     }
 

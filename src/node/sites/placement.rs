@@ -230,7 +230,7 @@ fn is_sound(id: NodeId, survey: &Survey, evidence: &Evidence<'_, impl World, imp
         } == Condition::default()
     };
     let mut all = network.outlook.conditions(now).map(|(_, it)| it).chain([evidence.own]);
-    network.answers(id, now)
+    network.responds(id, now)
         && evidence.node.replica().is_some_and(|it| it.followed_by().contains(&id))
         && survey.sites.get(&id).is_some_and(|site| !site.latest.has_slow_links)
         && network.outlook.condition(id, now).is_none_or(is_faultless)

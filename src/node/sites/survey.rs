@@ -56,7 +56,7 @@ pub(super) struct Site {
     /// One entry per survey response, newest first: when the response arrived, and how many reads
     /// and writes it reported.
     loads: VecDeque<(Duration, Load)>,
-    answered: Duration,
+    responded: Duration,
     /// Whether the latest response came through a relay.
     is_relayed: bool,
 }
@@ -150,7 +150,7 @@ impl Survey {
             return;
         }
         self.looked = now;
-        self.sites.retain(|_, site| is_recent(Some(site.answered), now));
+        self.sites.retain(|_, site| is_recent(Some(site.responded), now));
         self.requesters.retain(|_, asked| now < *asked + REQUESTER_COUNTS);
         let is_understood = node.applied.cluster_version() >= SITES_VERSION;
         if let Some((relay, leader)) = relay_and_leader(node, network).filter(|_| is_understood) {
@@ -296,7 +296,7 @@ impl Survey {
         let load = Load { writes: distances.writes as f64, reads: distances.reads as f64 };
         site.loads.truncate(LOADS_MAX - 1);
         site.loads.push_front((now, load));
-        (site.latest, site.answered, site.is_relayed) = (distances, now, is_relayed);
+        (site.latest, site.responded, site.is_relayed) = (distances, now, is_relayed);
         if load != Load::default() {
             self.last_clients = self.loads(Duration::ZERO..REQUESTER_COUNTS, now);
             self.last_clients.retain(|_, load| *load != Load::default());

@@ -350,7 +350,7 @@ impl Comparison {
             if id == node.id() {
                 return node.applied.store().is_some();
             }
-            network.answers(id, node.now()) && !network.lacks_store(id) && chosen >= Some(newest)
+            network.responds(id, node.now()) && !network.lacks_store(id) && chosen >= Some(newest)
         };
         let has_told = |id| self.held.all().any(|(of, held)| of == id && held.slot == newest);
         self.held.stores().iter().any(|id| keeps_up(*id) && !has_told(*id))

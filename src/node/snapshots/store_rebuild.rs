@@ -58,7 +58,7 @@ pub(crate) struct Replay {
     /// would arrive. The new store would then never catch up while clients write.
     recent: Vec<(Slot, Arc<Entry<Bytes>>)>,
     asked: Option<Duration>,
-    unanswered: u32,
+    attempts: u32,
 }
 
 impl StoreRebuild {
@@ -69,7 +69,7 @@ impl StoreRebuild {
     ) -> StoreRebuild {
         let base = from.as_ref().map(|(newest, _)| *newest);
         let applied = node.applied.anew(from.map(|(_, loaded)| loaded));
-        let replay = Replay { applied, base, recent: Vec::new(), asked: None, unanswered: 0 };
+        let replay = Replay { applied, base, recent: Vec::new(), asked: None, attempts: 0 };
         StoreRebuild::Replaying(Box::new(replay))
     }
 
@@ -103,12 +103,12 @@ impl StoreRebuild {
         {
             return None;
         }
-        if replay.unanswered == READS_MAX {
+        if replay.attempts == READS_MAX {
             free_elsewhere(std::mem::replace(self, StoreRebuild::Fetching(first)));
             return None;
         }
         replay.asked = Some(now);
-        replay.unanswered += 1;
+        replay.attempts += 1;
         replay.recent.clear();
         Some(LogRead { to: node.id(), first, chosen, pieces: 1 })
     }
@@ -116,12 +116,12 @@ impl StoreRebuild {
     /// Queues the entries from a completed log read. Late and duplicate results are ignored.
     pub(crate) fn read_back(&mut self, read: ReadBack) {
         let StoreRebuild::Replaying(replay) = self else { return };
-        let Replay { applied, recent, asked, unanswered, .. } = &mut **replay;
+        let Replay { applied, recent, asked, attempts, .. } = &mut **replay;
         let read = (read.first.0..).map(Slot).zip(read.entries);
         for (slot, entry) in read.chain(recent.drain(..)) {
             if slot == applied.backlog.last().unwrap_or(applied.slot()).next() {
                 applied.backlog.push(slot, entry);
-                (*asked, *unanswered) = (None, 0);
+                (*asked, *attempts) = (None, 0);
             }
         }
     }

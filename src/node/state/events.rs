@@ -156,7 +156,7 @@ impl Write {
 
 /// The result of a request. If the store refused the request, `Err` holds the `Outcome` that gives
 /// the reason.
-pub type Answered = Result<Response, Outcome>;
+pub type CallResult = Result<Response, Outcome>;
 
 /// A request of any kind from a client of this node.
 pub struct Asked {
@@ -169,7 +169,7 @@ pub struct Asked {
     /// The deadline, on the node's clock.
     pub deadline: Duration,
     /// Receives the response. It may be called on a thread other than the driver's.
-    pub reply: Reply<Answered>,
+    pub reply: Reply<CallResult>,
 }
 
 /// A linearizable read from a client of this node.
@@ -284,7 +284,7 @@ pub enum Event {
     /// A request from a node that has no store.
     StoreCall(NodeId, StoreCall),
     /// The response to a `StoreCall` that this node sent.
-    StoreAnswer(NodeId, StoreAnswer),
+    StoreResponse(NodeId, StoreAnswer),
     /// A leadership transfer, requested by a client or because this node is shutting down.
     Transfer(Transfer),
     /// A client's request for a membership change.
@@ -345,7 +345,7 @@ impl Event {
             PeerMessage::Paxos(message) => Event::Peer(from, message),
             PeerMessage::RollbackCheck(seen) => Event::RollbackCheck(from, seen),
             PeerMessage::Call(call) => Event::StoreCall(from, call),
-            PeerMessage::Answer(answer) => Event::StoreAnswer(from, answer),
+            PeerMessage::Answer(response) => Event::StoreResponse(from, response),
             PeerMessage::Trace(message) => Event::TraceMessage(from, message),
             PeerMessage::Snapshot(message) => Event::SnapshotMessage(from, message),
             PeerMessage::Members(message) => Event::Members(from, message),

@@ -126,7 +126,7 @@ impl<P: Peers> Network<P> {
                 _ => replica.is_leading(),
             };
             if is_current {
-                self.outlook.answers(from, now);
+                self.outlook.mark_responsive(from, now);
                 replica.step(from, Message::Statement(statement), effects);
             }
         }
@@ -204,7 +204,7 @@ impl<P: Peers> Network<P> {
     }
 
     /// Returns whether a peer is responding. Meaningful only on the leader.
-    pub(crate) fn answers(&self, id: NodeId, now: Duration) -> bool {
+    pub(crate) fn responds(&self, id: NodeId, now: Duration) -> bool {
         let limit = self.election_timeout() * SILENT_ELECTIONS;
         let state = |peer: &Peer| peer.state(now, limit, Silence::AfterQuestion);
         self.outlook.peer(id).map(state) == Some(PeerState::Up)

@@ -309,7 +309,7 @@ impl<W: World> Node<W> {
     }
 
     /// Describes the likely reason why a request timed out.
-    pub(crate) fn why_unanswered(&self) -> String {
+    pub(crate) fn timeout_reason(&self) -> String {
         let Some(replica) = &self.replica else { return "this node holds no log".to_owned() };
         match replica.status().leader {
             Some(leader) if leader == self.id => {

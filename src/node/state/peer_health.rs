@@ -155,7 +155,7 @@ impl Peer {
     /// The round trip is measured even if the pre-vote has timed out. The timeout is derived from
     /// measured round trips, and on a slow network every pre-vote times out at first. If late
     /// responses were ignored, the timeout would never grow, and no leader could be elected.
-    fn answered(&mut self, asked: Duration, now: Duration) {
+    fn on_response(&mut self, asked: Duration, now: Duration) {
         let took = now.saturating_sub(asked);
         self.latest = took;
         if took <= self.shortest.unwrap_or(DISTANCE_MAX) {
@@ -229,7 +229,7 @@ impl PeerTable {
     }
 
     /// Records that a peer is alive and has no response outstanding.
-    pub(super) fn answers(&mut self, from: NodeId, now: Duration) {
+    pub(super) fn mark_responsive(&mut self, from: NodeId, now: Duration) {
         let peer = self.peers.entry(from).or_default();
         (peer.last_heard, peer.asked) = (Some(now), None);
     }
@@ -258,13 +258,13 @@ impl PeerTable {
                     && let Some((_, _, sent)) =
                         self.heartbeats.iter().rfind(|(b, r, _)| r == round && b == ballot)
                 {
-                    peer.answered(*sent, now);
+                    peer.on_response(*sent, now);
                 }
             }
             Message::Statement(Statement::PreVoteAnswer { round, chosen, .. }) => {
                 peer.chosen = Some(*chosen);
                 if let Some((_, sent)) = self.pre_votes.iter().find(|(asked, _)| asked == round) {
-                    peer.answered(*sent, now);
+                    peer.on_response(*sent, now);
                 }
             }
             Message::Statement(

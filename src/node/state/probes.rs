@@ -25,7 +25,7 @@ pub(crate) struct Probes {
     count: u64,
     sent: Duration,
     /// When the upstream last responded to a probe.
-    pub(crate) answered: Duration,
+    pub(crate) responded: Duration,
 }
 
 impl Probes {
@@ -42,9 +42,9 @@ impl Probes {
     }
 
     /// Records a response from the upstream if `token` belongs to a probe.
-    pub(crate) fn on_answer(&mut self, token: u64, now: Duration) {
+    pub(crate) fn on_response(&mut self, token: u64, now: Duration) {
         if (1..=self.count).contains(&token.wrapping_sub(FIRST_TOKEN)) {
-            self.answered = now;
+            self.responded = now;
         }
     }
 }

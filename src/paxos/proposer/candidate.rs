@@ -59,7 +59,7 @@ pub(crate) struct Preparing<V> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GivenUp {
     /// Too few acceptors responded.
-    Unanswered,
+    NoResponse,
     /// Enough acceptors responded, but their promises did not become durable in time.
     Unwritten,
 }
@@ -241,11 +241,11 @@ impl<V: Value> Proposer<V> {
             return None;
         }
         let governing = configurations.governing(preparing.first);
-        let answers = |acceptor: &(NodeId, VoterGeneration)| {
+        let responds = |acceptor: &(NodeId, VoterGeneration)| {
             preparing.has_promised(acceptor) || preparing.under_way.contains(&acceptor.0)
         };
-        if !is_quorum(governing, answers) || planted!(SlowPromiseGivenUp) {
-            return Some(GivenUp::Unanswered);
+        if !is_quorum(governing, responds) || planted!(SlowPromiseGivenUp) {
+            return Some(GivenUp::NoResponse);
         }
         // An acceptor in `under_way` may have sent its promise by now, and the message may have
         // been lost. Remove the acceptor from the set, so that it must confirm again that it is

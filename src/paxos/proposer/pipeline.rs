@@ -69,12 +69,12 @@ pub(crate) struct Batch<V> {
     pub(crate) bytes_ahead: usize,
     pub(super) capacity: Capacity,
     /// The acceptors that have not voted for the whole batch yet.
-    unanswered: BTreeMap<NodeId, Unanswered>,
+    pending: BTreeMap<NodeId, PendingVote>,
 }
 
 /// The retransmission state of one batch for one acceptor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Unanswered {
+struct PendingVote {
     /// Ticks since the batch was last sent.
     age: u32,
     /// Whether the batch was sent more than once. If so, it is unknown which transmission a vote
@@ -92,7 +92,7 @@ struct Unanswered {
     wait: u32,
 }
 
-impl Unanswered {
+impl PendingVote {
     /// Estimates the acceptor's response time for this batch. `voting` is the previous estimate.
     ///
     /// The time is measured from the last transmission. If it were measured from the first, it
@@ -118,13 +118,13 @@ impl<V> Batch<V> {
 
     /// Returns whether the vote of `acceptor` is still missing.
     pub(crate) fn awaits(&self, acceptor: NodeId) -> bool {
-        self.unanswered.contains_key(&acceptor)
+        self.pending.contains_key(&acceptor)
     }
 
     /// Schedules the batch to be sent to `acceptor` unless it votes within `wait` ticks.
     pub(super) fn await_vote(&mut self, acceptor: NodeId, wait: u32, is_under_way: bool) {
-        let unanswered = Unanswered { age: 0, is_repeated: false, is_under_way, left: wait, wait };
-        self.unanswered.insert(acceptor, unanswered);
+        let pending = PendingVote { age: 0, is_repeated: false, is_under_way, left: wait, wait };
+        self.pending.insert(acceptor, pending);
     }
 
     /// Advances the timers by one tick, and returns the acceptors to which the batch must be
@@ -136,22 +136,22 @@ impl<V> Batch<V> {
         spared: &BTreeSet<NodeId>,
     ) -> Vec<NodeId> {
         let mut due = Vec::new();
-        for (acceptor, unanswered) in &mut self.unanswered {
-            unanswered.age = unanswered.age.saturating_add(1);
-            let may_wait = unanswered.is_under_way || spared.contains(acceptor);
+        for (acceptor, pending) in &mut self.pending {
+            pending.age = pending.age.saturating_add(1);
+            let may_wait = pending.is_under_way || spared.contains(acceptor);
             if may_wait && backlogged.contains(acceptor) && !planted!(SentTwiceAtOnce) {
                 continue;
             }
-            unanswered.left = unanswered.left.saturating_sub(1);
-            if unanswered.left == 0 {
-                let longest = request.saturating_mul(RESEND_REQUESTS_MAX).max(unanswered.wait);
-                unanswered.wait = unanswered.wait.saturating_mul(2).min(longest);
+            pending.left = pending.left.saturating_sub(1);
+            if pending.left == 0 {
+                let longest = request.saturating_mul(RESEND_REQUESTS_MAX).max(pending.wait);
+                pending.wait = pending.wait.saturating_mul(2).min(longest);
                 if planted!(SentTwiceAtOnce) {
-                    unanswered.wait = request;
+                    pending.wait = request;
                 }
-                (unanswered.left, unanswered.is_under_way) = (unanswered.wait, true);
+                (pending.left, pending.is_under_way) = (pending.wait, true);
                 if !planted!(LossesTakenForSlowness) {
-                    (unanswered.age, unanswered.is_repeated) = (0, true);
+                    (pending.age, pending.is_repeated) = (0, true);
                 }
                 due.push(*acceptor);
             }
@@ -170,15 +170,7 @@ impl<V: Value> Batch<V> {
     ) -> Batch<V> {
         let bytes = entries.iter().map(|entry| entry.weight()).sum();
         let (first, bytes_ahead) = (leading.next, leading.bytes_in_flight());
-        Batch {
-            first,
-            entries,
-            proposed,
-            bytes,
-            bytes_ahead,
-            capacity,
-            unanswered: BTreeMap::new(),
-        }
+        Batch { first, entries, proposed, bytes, bytes_ahead, capacity, pending: BTreeMap::new() }
     }
 
     pub(super) fn ends_with_large_value(&self) -> bool {
@@ -250,14 +242,14 @@ impl<V: Value> Proposer<V> {
         if leading.ballot != ballot {
             return;
         }
-        let answered = |batch: &&mut Batch<V>| first <= batch.first && batch.last() <= last;
-        for batch in leading.batches.iter_mut().filter(answered) {
-            if let Some(unanswered) = batch.unanswered.remove(&from)
+        let is_covered = |batch: &&mut Batch<V>| first <= batch.first && batch.last() <= last;
+        for batch in leading.batches.iter_mut().filter(is_covered) {
+            if let Some(pending) = batch.pending.remove(&from)
                 && let Some(follower) = leading.followers.get_mut(&from)
             {
                 let before = follower.voting - follower.voting.div_ceil(VOTING_DECAY);
                 // Use at least one tick, because zero means that there is no measurement.
-                follower.voting = before.max(unanswered.took(follower.voting)).max(1);
+                follower.voting = before.max(pending.took(follower.voting)).max(1);
             }
         }
     }
@@ -267,8 +259,8 @@ impl<V: Value> Proposer<V> {
     pub(crate) fn send_anew(&mut self, peer: NodeId) {
         let Phase::Leading(leading) = &mut self.phase else { return };
         for batch in &mut leading.batches {
-            if let Some(unanswered) = batch.unanswered.get_mut(&peer) {
-                (unanswered.left, unanswered.is_under_way) = (1, false);
+            if let Some(pending) = batch.pending.get_mut(&peer) {
+                (pending.left, pending.is_under_way) = (1, false);
             }
         }
     }

@@ -12,7 +12,7 @@ use crate::recipes::watch::Pages;
 use crate::recipes::{Ask, txn};
 use crate::wire::client_request::{Item, KeyRange, TXN_OPERATIONS_MAX, Txn};
 use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::show::escape::{one_line, printable, visible};
 use crate::wire::show::fields::Fields;
 use crate::wire::words::recipe::EtcdSource;
@@ -170,7 +170,10 @@ async fn check_unchanged(
     if keys == exported { Ok(()) } else { Err(still_in_use("a key was deleted")) }
 }
 
-pub(crate) async fn export(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answer, Failure> {
+pub(crate) async fn export(
+    cluster: &impl Ask,
+    plan: &EtcdSource,
+) -> Result<CommandResult, Failure> {
     let etcd = Source::open(cluster, plan).await?;
     // The count is not used. The request checks that the user may read the keys, before anything is
     // written to etcd.
@@ -193,5 +196,5 @@ pub(crate) async fn export(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answ
     let leased = Vec::from_iter(leased.into_iter().map(|key| Fields::default().with("key", key)));
     let fields = Fields::default().with("exported", keys).with("left_out", leased);
     let fields = fields.with("revision", revision).with("etcd_revision", etcd_revision);
-    Ok(Answer::Short(fields, lines.join("\n")))
+    Ok(CommandResult::Short(fields, lines.join("\n")))
 }

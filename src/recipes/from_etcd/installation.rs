@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// The timeout for each probe. etcd serves these requests from memory.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Installation {
     pub(super) list: MemberListResponse,
@@ -43,7 +43,7 @@ pub(super) struct Installation {
 
 async fn page(source: &Source<'_>, files: &TlsFiles, path: &str) -> Option<(u16, Value)> {
     let (status, body) =
-        timeout(ANSWER_MAX, client::page(&source.plan.endpoint, files, path)).await.ok()??;
+        timeout(PROBE_TIMEOUT, client::page(&source.plan.endpoint, files, path)).await.ok()??;
     Some((status, serde_json::from_slice(&body).unwrap_or_default()))
 }
 
@@ -66,8 +66,8 @@ async fn trusts_name(source: &Source<'_>) -> bool {
     let mut client = source.client().await;
     client.token = None;
     let read = RangeRequest { key: "/".into(), count_only: true, ..RangeRequest::default() };
-    let answer = timeout(ANSWER_MAX, client.call_at::<Done>(Method::Range.grpc_path(), &read));
-    answer.await.is_ok_and(|it| it.err().is_none_or(|status| status == Status::DENIED))
+    let response = timeout(PROBE_TIMEOUT, client.call_at::<Done>(Method::Range.grpc_path(), &read));
+    response.await.is_ok_and(|it| it.err().is_none_or(|status| status == Status::DENIED))
 }
 
 impl Installation {

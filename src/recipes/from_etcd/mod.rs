@@ -34,7 +34,7 @@ use crate::wire::client_request::{
 };
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::show::escape::printable;
 use crate::wire::show::fields::Fields;
 use crate::wire::words::recipe::EtcdSource;
@@ -191,7 +191,10 @@ async fn record(cluster: &impl Ask, source: &Source<'_>, version: u16) -> Result
     Ok(())
 }
 
-pub(crate) async fn import(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answer, Failure> {
+pub(crate) async fn import(
+    cluster: &impl Ask,
+    plan: &EtcdSource,
+) -> Result<CommandResult, Failure> {
     let cluster = &Paced::new(cluster);
     check_empty(cluster, plan).await?;
     let mut source = Source::open(cluster, plan).await?;
@@ -234,5 +237,5 @@ pub(crate) async fn import(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answ
     let fields = fields.with("expired", ended).with("etcd_revision", at).with("revision", revision);
     let fields = fields.with_some("note", plan.adds.then_some(AFTER_ADDING));
     line.extend(users.text.iter().map(|text| format!("\n{text}")));
-    Ok(Answer::Short(fields.with_some("users", users.text), line))
+    Ok(CommandResult::Short(fields.with_some("users", users.text), line))
 }

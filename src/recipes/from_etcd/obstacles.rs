@@ -6,7 +6,7 @@ use super::IMPORT_SOURCES_VERSION;
 use super::installation::Installation;
 use super::inventory::{self, Url};
 use crate::wire::client_request::TXN_OPERATIONS_MAX;
-use crate::wire::show::answer::Answer;
+use crate::wire::show::answer::CommandResult;
 use crate::wire::show::escape::one_line;
 use crate::wire::show::fields::Fields;
 use std::collections::BTreeSet;
@@ -76,7 +76,12 @@ impl Installation {
 
     /// Builds the output of `paxos import --dry-run`. It starts with the summary in `fields` and
     /// `line`, and adds the obstacles, etcd's users, and a suggested inventory for the deployment.
-    pub(super) fn report(self, fields: Fields, line: String, version: Option<u16>) -> Answer {
+    pub(super) fn report(
+        self,
+        fields: Fields,
+        line: String,
+        version: Option<u16>,
+    ) -> CommandResult {
         let obstacles = self.obstacles(version);
         let inventory =
             Vec::from_iter(inventory::lines(&self).iter().map(|it| one_line(it))).join("\n");
@@ -96,6 +101,6 @@ impl Installation {
             .with("obstacles", Vec::from_iter(obstacles))
             .with("note", WEBSOCKET)
             .with("inventory", inventory);
-        Answer::Short(fields, lines.join("\n"))
+        CommandResult::Short(fields, lines.join("\n"))
     }
 }

@@ -169,14 +169,14 @@ impl Source<'_> {
         let has_ended = |status: &Status| {
             self.login.is_some() && [Status::INVALID_TOKEN, Status::OLD_LOGIN].contains(status)
         };
-        let mut answer = self.once(path, request).await;
+        let mut response = self.once(path, request).await;
         for _ in 0..LOGINS_MAX {
-            if answer.as_ref().is_err_and(has_ended) {
+            if response.as_ref().is_err_and(has_ended) {
                 self.log_in().await?;
-                answer = self.once(path, request).await;
+                response = self.once(path, request).await;
             }
         }
-        answer
+        response
     }
 
     async fn call<A: Message>(&self, method: Method, request: &impl Message) -> Result<A, Failure> {

@@ -231,7 +231,7 @@ pub mod nodes {
 
         /// Waits until each of the nodes responds.
         pub fn wait_answers(&self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
-            Ok(Manager::of(&self.0.current())?.wait_for_answers(nodes)?)
+            Ok(Manager::of(&self.0.current())?.wait_responsive(nodes)?)
         }
     }
 

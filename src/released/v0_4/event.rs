@@ -353,7 +353,7 @@ impl From<Event> for new::Event {
             Event::Lookup(it) => Self::Lookup(it.into()),
             Event::Leave(it) => Self::Leave(it),
             Event::StoreCall(first, second) => Self::StoreCall(first, second),
-            Event::StoreAnswer(first, second) => Self::StoreAnswer(first, second),
+            Event::StoreAnswer(first, second) => Self::StoreResponse(first, second),
             Event::Transfer(it) => Self::Transfer(it.into()),
             Event::ChangeMembers(it) => Self::ChangeMembers(it.into()),
             Event::Members(first, second) => Self::Members(first, second),

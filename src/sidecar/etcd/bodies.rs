@@ -189,7 +189,7 @@ impl Sink {
 }
 
 /// The body of a response.
-pub(super) struct Answer {
+pub(super) struct ResponseBody {
     format: Format,
     ready: VecDeque<Bytes>,
     stream: Option<mpsc::Receiver<Queued>>,
@@ -206,8 +206,8 @@ fn error_in_stream(status: &Status) -> Value {
     }})
 }
 
-impl Answer {
-    fn respond(self, status: StatusCode) -> Response<Answer> {
+impl ResponseBody {
+    fn respond(self, status: StatusCode) -> Response<ResponseBody> {
         let media_type = match self.format {
             Format::Grpc => "application/grpc",
             Format::Json => "application/json",
@@ -219,30 +219,39 @@ impl Answer {
     }
 
     /// Builds a plain HTTP response whose body is `text` instead of an etcd API message.
-    pub(super) fn page(status: StatusCode, text: String) -> Response<Answer> {
+    pub(super) fn page(status: StatusCode, text: String) -> Response<ResponseBody> {
         let (format, ready) = (Format::Json, [text.into()].into());
-        Answer { format, ready, stream: None, end: None }.respond(status)
+        ResponseBody { format, ready, stream: None, end: None }.respond(status)
     }
 
-    pub(super) fn one(format: Format, account: &Arc<Account>, bytes: Vec<u8>) -> Response<Answer> {
+    pub(super) fn one(
+        format: Format,
+        account: &Arc<Account>,
+        bytes: Vec<u8>,
+    ) -> Response<ResponseBody> {
         let end = (format == Format::Grpc).then_some(Status::SUCCESS);
         let ready = in_chunks(account, bytes);
-        Answer { format, ready, stream: None, end }.respond(StatusCode::OK)
+        ResponseBody { format, ready, stream: None, end }.respond(StatusCode::OK)
     }
 
-    pub(super) fn error(format: Format, status: &Status, is_stream: bool) -> Response<Answer> {
+    pub(super) fn error(
+        format: Format,
+        status: &Status,
+        is_stream: bool,
+    ) -> Response<ResponseBody> {
         let Status { code, message } = status;
         let body = match format {
             Format::Json if is_stream => error_in_stream(status),
             Format::Json => json!({"error": message, "code": code, "message": message}),
             Format::Grpc => {
-                let empty = Answer { format, ready: VecDeque::new(), stream: None, end: None };
+                let empty =
+                    ResponseBody { format, ready: VecDeque::new(), stream: None, end: None };
                 let mut response = empty.respond(StatusCode::OK);
                 response.headers_mut().extend(status.to_headers());
                 return response;
             }
         };
-        Answer::page(status.http(), body.to_string())
+        ResponseBody::page(status.http(), body.to_string())
     }
 
     /// Builds a streaming response. For JSON, this first waits for the stream's first message or
@@ -250,24 +259,24 @@ impl Answer {
     pub(super) async fn stream(
         format: Format,
         mut queued: mpsc::Receiver<Queued>,
-    ) -> Response<Answer> {
+    ) -> Response<ResponseBody> {
         let first = if format == Format::Json { queued.recv().await } else { None };
         let ready = match first.transpose() {
             Ok(ready) => ready.unwrap_or_default(),
             Err(status) if status.code == OK => VecDeque::new(),
-            Err(status) => return Answer::error(format, &status, true),
+            Err(status) => return ResponseBody::error(format, &status, true),
         };
         let stream = (format == Format::Grpc || !ready.is_empty()).then_some(queued);
-        Answer { format, ready, stream, end: None }.respond(StatusCode::OK)
+        ResponseBody { format, ready, stream, end: None }.respond(StatusCode::OK)
     }
 }
 
-impl Body for Answer {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = Infallible;
 
     fn poll_frame(
-        mut self: Pin<&mut Answer>,
+        mut self: Pin<&mut ResponseBody>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         if self.ready.is_empty()

@@ -5,7 +5,7 @@
 //! user on one connection share a permit. The number of permits is limited. When they run out, the
 //! sidecar can take a permit from a user who holds many, and give it to another user.
 
-use super::bodies::{Answer, Input, Sink};
+use super::bodies::{Input, ResponseBody, Sink};
 use super::memory::{Account, CALL_BYTES, Charge};
 use super::server::{Connection, InUse};
 use super::share::{DISPLACED, Share};
@@ -45,14 +45,14 @@ const LATE: Status = Status::fixed(DEADLINE_EXCEEDED, "context deadline exceeded
 const USER_CHANGED: Status =
     Status::fixed(UNAVAILABLE, "paxos: the entry of this user has changed");
 
-pub(super) async fn answer(
+pub(super) async fn handle(
     connection: Arc<Connection>,
     request: Request<Incoming>,
-) -> Response<Answer> {
+) -> Response<ResponseBody> {
     let media_type = request.headers().get(CONTENT_TYPE).map(|it| it.as_bytes());
     let is_grpc = media_type.is_some_and(|it| it.starts_with(b"application/grpc"));
     let format = if is_grpc { Format::Grpc } else { Format::Json };
-    let refuse = |status: Status| Answer::error(format, &status, false);
+    let refuse = |status: Status| ResponseBody::error(format, &status, false);
     let Some(call) = InUse::of(connection) else { return refuse(Status::STOPPED) };
     let (head, body) = request.into_parts();
     if let Some(response) = by_head(&head, format) {
@@ -77,7 +77,7 @@ pub(super) async fn answer(
         Err(status) => {
             let status = passing(status, method, format);
             door.etcd.series.count_call(method, &status);
-            return Answer::error(format, &status, method.is_stream());
+            return ResponseBody::error(format, &status, method.is_stream());
         }
     };
     let Some(call) = call.admitted() else { return refuse(Status::STOPPED) };
@@ -85,9 +85,9 @@ pub(super) async fn answer(
     let is_small = method.is_stream() || is_open(method);
     let mut input = Input::new(Arc::clone(&share.etcd), body, format, is_small, charge);
     if method.is_stream() {
-        let (sink, queued) = Sink::new(format, &share.answers, method == Method::KeepAlive);
+        let (sink, queued) = Sink::new(format, &share.responses, method == Method::KeepAlive);
         tokio::spawn(stream((call, permit), share, method, needs_leader, input, sink));
-        return Answer::stream(format, queued).await;
+        return ResponseBody::stream(format, queued).await;
     }
     let serving = serve_one(&call.0, &share, method, &head.headers, format, &mut input);
     let serving = while_admitted(serving, &call.0, &share, permit.as_deref());
@@ -97,7 +97,7 @@ pub(super) async fn answer(
     };
     share.etcd.series.count_call(method, served.as_ref().err().unwrap_or(&Status::SUCCESS));
     match served {
-        Ok(bytes) => Answer::one(format, &share.answers, bytes),
+        Ok(bytes) => ResponseBody::one(format, &share.responses, bytes),
         Err(status) => refuse(passing(status, method, format)),
     }
 }
@@ -125,8 +125,8 @@ async fn while_admitted(
 
 /// Returns an immediate response if the request head shows that this is not a valid API call: a
 /// request from a web page, an unsupported body encoding, or `OPTIONS *`.
-fn by_head(head: &Parts, format: Format) -> Option<Response<Answer>> {
-    let refuse = |status: Status| Answer::error(format, &status, false);
+fn by_head(head: &Parts, format: Format) -> Option<Response<ResponseBody>> {
+    let refuse = |status: Status| ResponseBody::error(format, &status, false);
     if head.headers.contains_key(ORIGIN) {
         let status = Status::fixed(PERMISSION_DENIED, "paxos: web pages may not use etcd's API");
         return Some(refuse(status));
@@ -139,7 +139,7 @@ fn by_head(head: &Parts, format: Format) -> Option<Response<Answer>> {
         return Some(response);
     }
     let is_probe = head.method == hyper::Method::OPTIONS && head.uri == "*";
-    is_probe.then(|| Answer::page(StatusCode::OK, String::new()))
+    is_probe.then(|| ResponseBody::page(StatusCode::OK, String::new()))
 }
 
 /// Parses the `grpc-timeout` header. The server enforces this timeout too, because a client that
@@ -348,7 +348,7 @@ async fn serve_one(
     format: Format,
     input: &mut Input,
 ) -> Result<Vec<u8>, Status> {
-    let (door, etcd, room) = (&connection.door, &share.etcd, &share.answers);
+    let (door, etcd, room) = (&connection.door, &share.etcd, &share.responses);
     let call = (format, input);
     let serving = match method {
         Method::Range => reply(call, |it| etcd.range(it, room)),

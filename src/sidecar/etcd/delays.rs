@@ -107,12 +107,12 @@ mod tests {
     fn a_source_that_guesses_gets_ten_answers_a_second_and_slows_no_other() {
         let (delays, now) = (Delays::default(), Instant::now());
         let [guesser, other] = [1, 2].map(|last| Some(IpAddr::from([10, 0, 0, last])));
-        let answers =
+        let admitted =
             |at| (0..1000).filter(|_| delays.try_pass(guesser, false, at).is_ok()).count();
-        assert_eq!(answers(now), 61);
+        assert_eq!(admitted(now), 61);
         assert_eq!(delays.try_pass(guesser, true, now), Err(now + COST));
         assert_eq!(delays.try_pass(other, true, now), Ok(()));
-        assert_eq!(answers(now + Duration::from_secs(1)), 10);
+        assert_eq!(admitted(now + Duration::from_secs(1)), 10);
     }
 
     #[tokio::test]

@@ -1,6 +1,6 @@
 //! Serves etcd's HTTP endpoints for version, health and metrics, and the gRPC health service.
 
-use super::bodies::{Answer, Input, Sink};
+use super::bodies::{Input, ResponseBody, Sink};
 use super::member::VERSION;
 use super::{Etcd, LOOK_EVERY};
 use crate::api::http::preferences::truth;
@@ -42,7 +42,7 @@ impl Etcd {
 
     /// Serves the endpoint at `target`, or returns `None` if the path is unknown. These endpoints
     /// need no authentication.
-    pub(super) async fn page(&self, target: &Uri) -> Option<Response<Answer>> {
+    pub(super) async fn page(&self, target: &Uri) -> Option<Response<ResponseBody>> {
         // As in etcd, `serializable=true` only checks that the member responds, and needs no
         // quorum.
         let mut parameters = target.query().unwrap_or_default().split('&');
@@ -69,15 +69,17 @@ impl Etcd {
             }
             "/metrics" => {
                 let of_etcd = Box::pin(self.series.render(&self.cluster, self.serves())).await;
-                let mut page =
-                    Answer::page(StatusCode::OK, to_prometheus(&self.metrics.render()) + &of_etcd);
+                let mut page = ResponseBody::page(
+                    StatusCode::OK,
+                    to_prometheus(&self.metrics.render()) + &of_etcd,
+                );
                 page.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(METRICS));
                 return Some(page);
             }
             _ => return None,
         };
         let status = if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-        Some(Answer::page(status, text))
+        Some(ResponseBody::page(status, text))
     }
 
     /// Serves a gRPC health check. As in etcd, the request must have an empty service name, which

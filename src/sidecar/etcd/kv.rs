@@ -9,7 +9,7 @@ use crate::etcd::messages::{
     RangeResponse, RequestOp, ResponseOp, TxnRequest, TxnResponse,
 };
 use crate::etcd::status::Status;
-use crate::store::answer::ANSWER_BYTES_MAX;
+use crate::store::answer::RESPONSE_BYTES_MAX;
 use crate::store::command::{Condition, LARGE_VALUE_BYTES_MAX};
 use crate::store::request::{Consistency, Request, Response, bytes_of_results};
 use crate::store::txn::{Op, OpResult, Txn};
@@ -122,10 +122,10 @@ impl Etcd {
             let mut results = result.results.ok_or(Status::TIMED_OUT)?;
             let (bytes, last) = (bytes_of_results(&results), result.revision);
             let mut before = last - u64::from(wrote(&results));
-            needs_turn = bytes >= ANSWER_BYTES_MAX;
+            needs_turn = bytes >= RESPONSE_BYTES_MAX;
             if !may_write && bytes > KEPT_BYTES_MAX {
-                if needs_turn && turn.is_none() && self.answers.has_room() {
-                    turn = self.large_answers.try_take(&self.tenant, 1);
+                if needs_turn && turn.is_none() && self.responses.has_room() {
+                    turn = self.large_responses.try_take(&self.tenant, 1);
                 }
                 if !room.has_room() || (needs_turn && turn.is_none()) {
                     turn = None;
@@ -152,9 +152,9 @@ impl Etcd {
     /// Waits for a permit to assemble a very large response, which a node sends in several pages.
     /// Then waits until there is free memory for responses.
     pub(super) async fn turn(&self) -> Result<Permit, Status> {
-        let turn = self.large_answers.wait_for(&self.tenant, ROOM_WAIT_MAX).await;
+        let turn = self.large_responses.wait_for(&self.tenant, ROOM_WAIT_MAX).await;
         let turn = turn.ok_or(Status::TOO_MANY_REQUESTS)?;
-        self.room_in(&self.answers).await.map(|()| turn)
+        self.room_in(&self.responses).await.map(|()| turn)
     }
 
     async fn execute_one(

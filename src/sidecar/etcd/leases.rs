@@ -27,8 +27,8 @@ const RENEWALS_MAX: usize = 1024;
 const RENEWAL_BYTES: usize = 2 << 10;
 
 /// Extracts the lease from a response. Returns `None` if the lease does not exist.
-fn lease_in(answer: Result<Response, Failure>) -> Result<Option<LeaseInfo>, Failure> {
-    match answer {
+fn lease_in(result: Result<Response, Failure>) -> Result<Option<LeaseInfo>, Failure> {
+    match result {
         Ok(Response::Lease(lease)) => Ok(Some(lease)),
         Ok(_) => Err(mismatch()),
         Err(failure) if failure.code == Code::NoLease => Ok(None),

@@ -19,7 +19,7 @@ pub(super) struct Limits {
 }
 
 pub(super) const REQUESTS: Limits = Limits { sidecar: 256 << 20, connection: 96 << 20 };
-pub(super) const ANSWERS: Limits = Limits { sidecar: 128 << 20, connection: 32 << 20 };
+pub(super) const RESPONSES: Limits = Limits { sidecar: 128 << 20, connection: 32 << 20 };
 
 /// The memory that each user may use even when the sidecar's account is full. It is enough for a
 /// few requests of the maximum size.
@@ -28,7 +28,7 @@ pub(super) const USER_RESERVE_BYTES: usize = 4 << 20;
 /// Returns the memory that each connection may use even when the sidecar's account is full. The
 /// reserve is smaller if the listener allows thousands of connections.
 pub(super) fn reserve_bytes(connections_max: usize) -> usize {
-    (ANSWERS.sidecar / connections_max).clamp(64 << 10, 512 << 10)
+    (RESPONSES.sidecar / connections_max).clamp(64 << 10, 512 << 10)
 }
 
 /// Each connection has a separate reserve for requests that renew a lease or release a lock. Its

@@ -93,7 +93,7 @@ const WATCHES_MAX: usize = 30_000;
 
 /// How many oversized results may be assembled concurrently. A result is oversized if it takes
 /// several responses from a node: a large read, or a revision with many watch events.
-const LARGE_ANSWERS_MAX: usize = 2;
+const LARGE_RESPONSES_MAX: usize = 2;
 
 /// Values for etcd's response headers. A sidecar reports `MEMBER_ID` unless it runs with
 /// `--etcd-advertise`. Every sidecar reports the constant `RAFT_TERM`.
@@ -126,9 +126,9 @@ pub(super) struct Etcd {
     served: Arc<AtomicU64>,
     requests: Arc<Account>,
     strangers: Arc<Account>,
-    answers: Arc<Account>,
+    responses: Arc<Account>,
     watches: Arc<Loans>,
-    large_answers: Arc<Pool>,
+    large_responses: Arc<Pool>,
 }
 
 impl Etcd {
@@ -152,9 +152,9 @@ impl Etcd {
             served: Arc::default(),
             requests: Account::new(memory::REQUESTS.sidecar),
             strangers: Account::new(memory::STRANGERS.sidecar),
-            answers: Account::new(memory::ANSWERS.sidecar),
+            responses: Account::new(memory::RESPONSES.sidecar),
             watches: Loans::new(Resource::Watches, WATCHES_MAX),
-            large_answers: Pool::new(Resource::LargeMessages, LARGE_ANSWERS_MAX),
+            large_responses: Pool::new(Resource::LargeMessages, LARGE_RESPONSES_MAX),
         }
     }
 
@@ -167,7 +167,7 @@ impl Etcd {
             revoked: CancellationToken::new(),
             removed,
             requests: part(&self.requests),
-            answers: part(&self.answers),
+            responses: part(&self.responses),
             ..self.clone()
         }
     }
@@ -179,14 +179,14 @@ impl Etcd {
         Status::TOO_MANY_REQUESTS
     }
 
-    /// Waits until the memory account `answers` is below its limit, so that it can hold another
+    /// Waits until the memory account `responses` is below its limit, so that it can hold another
     /// response.
-    async fn room_in(&self, answers: &Account) -> Result<(), Status> {
-        if answers.has_room() {
+    async fn room_in(&self, responses: &Account) -> Result<(), Status> {
+        if responses.has_room() {
             return Ok(());
         }
         Resource::Buffers.count_full();
-        let waited = tokio::time::timeout(ROOM_WAIT_MAX, answers.room()).await;
+        let waited = tokio::time::timeout(ROOM_WAIT_MAX, responses.room()).await;
         waited.map_err(|_| self.refuse(Resource::Buffers))
     }
 
@@ -242,15 +242,15 @@ impl Etcd {
             let _permit = self.room.wait(&self.tenant, &request, QUEUE_WAIT_MAX).await?;
             self.begin().await?;
             let left = TIMEOUT.saturating_sub(started.elapsed());
-            let answer =
+            let result =
                 keys::ask_for(&self.cluster, self.user.as_deref(), &mut request.into(), left).await;
-            answer.inspect_err(|failure| keys::log_refusal(&self.tenant, failure))
+            result.inspect_err(|failure| keys::log_refusal(&self.tenant, failure))
         };
         let has_leader = self.has_leader.subscribe();
-        let mut answer = asking.await;
+        let mut result = asking.await;
         // A timeout is reported as `NoQuorum`. If the cluster had a quorum the whole time, the real
         // cause was a long queue, so change the error to `Busy`.
-        if let Err(Failure { code: code @ Code::NoQuorum, .. }) = &mut answer
+        if let Err(Failure { code: code @ Code::NoQuorum, .. }) = &mut result
             && started.elapsed() >= QUEUE_WAIT_MAX
             && *has_leader.borrow()
             && has_leader.has_changed().is_ok_and(|has| !has)
@@ -259,14 +259,14 @@ impl Etcd {
             self.refuse(Resource::Requests);
         }
         if let Some(write) = &mut write {
-            let code = answer.as_ref().err().map(|failure| failure.code);
+            let code = result.as_ref().err().map(|failure| failure.code);
             write.has_outcome = !matches!(code, Some(Code::NoQuorum | Code::UnknownOutcome));
         }
-        if needs_quorum && answer.is_ok() {
+        if needs_quorum && result.is_ok() {
             self.served.fetch_add(1, Ordering::Relaxed);
         }
-        self.metrics.count_answer(Interface::Etcd, answer.as_ref().err(), started.elapsed());
-        answer
+        self.metrics.count_response(Interface::Etcd, result.as_ref().err(), started.elapsed());
+        result
     }
 
     /// Advances an empty store to revision 1. An empty etcd starts at revision 1, and Kubernetes

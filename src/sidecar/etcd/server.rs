@@ -1,7 +1,7 @@
 //! Accepts the connections of etcd's clients: HTTP/2 for gRPC, and HTTP/1.1 for the JSON gateway.
 
 use super::authority::AnyAuthority;
-use super::bodies::Answer;
+use super::bodies::ResponseBody;
 use super::gate::{Entrance, Guard, Visitor};
 use super::memory::{Account, CALL_BYTES, Charge, STRANGER_BYTES, STRANGERS};
 use super::share::Share;
@@ -234,17 +234,17 @@ async fn attend(peer: Peer, connection: Arc<Connection>, distrusted: BoxFuture<'
 
 /// Handles one call. An HTTP/1 client may close its sending side after the request, and still wait
 /// for the response.
-async fn answer(
+async fn handle(
     peer: Peer,
     connection: Arc<Connection>,
     request: Request<Incoming>,
-) -> Result<Response<Answer>, Infallible> {
+) -> Result<Response<ResponseBody>, Infallible> {
     let version = request.version();
     let is_http1 = version != Version::HTTP_2;
     if is_http1 {
         peer.waits(Some(Filler::StatusLine));
     }
-    let mut response = calls::answer(Arc::clone(&connection), request).await;
+    let mut response = calls::handle(Arc::clone(&connection), request).await;
     if is_http1 {
         let is_stream = response.body().size_hint().exact().is_none();
         peer.waits(is_stream.then(|| Filler::of_stream(version, false)));
@@ -273,7 +273,7 @@ async fn converse(peer: &Peer, connection: &Arc<Connection>) {
     // exits may cancel all of its calls at once.
     builder.http2().max_pending_accept_reset_streams(STREAMS_MAX as usize);
     let service =
-        service_fn(|request| Box::pin(answer(peer.clone(), Arc::clone(connection), request)));
+        service_fn(|request| Box::pin(handle(peer.clone(), Arc::clone(connection), request)));
     let stream = tokio::io::join(AnyAuthority::new(peer.clone()), peer.clone());
     let mut serving = Box::pin(builder.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {

@@ -8,7 +8,7 @@
 //!   new client).
 
 use super::Etcd;
-use super::memory::{ANSWERS, Account, HOLDER_RESERVES, REQUESTS, reserve_bytes};
+use super::memory::{Account, HOLDER_RESERVES, REQUESTS, RESPONSES, reserve_bytes};
 use super::server::{Connection, Door};
 use crate::etcd::status::{Status, UNAVAILABLE};
 use crate::sidecar::waits::Waits;
@@ -35,7 +35,7 @@ pub(super) struct Share {
     pub(super) requests: Arc<Account>,
     /// The part of `requests` that is set aside for lease renewals and lock releases.
     pub(super) of_holders: Arc<Account>,
-    pub(super) answers: Arc<Account>,
+    pub(super) responses: Arc<Account>,
     /// The single wait permit that all of the user's long-lived calls on this connection share.
     waiting: Mutex<Weak<Loan>>,
     /// A flag that tasks can wait for. The token is cancelled to signal that the user has renewed a
@@ -49,7 +49,7 @@ impl Share {
         let Connection { door, closing, cut, .. } = connection;
         let reserve = reserve_bytes(door.waits.connections_max());
         let requests = etcd.requests.part(REQUESTS.connection, reserve);
-        let answers = etcd.answers.part(ANSWERS.connection, reserve);
+        let responses = etcd.responses.part(RESPONSES.connection, reserve);
         let (watched, protected) = (CancellationToken::new(), CancellationToken::new());
         if etcd.user.is_some() {
             let keeping = hold_permit(Arc::clone(door), Arc::clone(&etcd), protected.clone());
@@ -59,7 +59,7 @@ impl Share {
                 closing.cancel();
             }));
         }
-        let (unread, all) = (Arc::clone(&answers), Arc::clone(&door.etcd.answers));
+        let (unread, all) = (Arc::clone(&responses), Arc::clone(&door.etcd.responses));
         let (tenant, cut) = (etcd.tenant.clone(), cut.clone());
         tokio::spawn(watched.clone().run_until_cancelled_owned(async move {
             unread.stalled(reserve, STALL_MAX, || !all.has_room()).await;
@@ -70,7 +70,7 @@ impl Share {
             etcd,
             of_holders: requests.part(REQUESTS.connection, HOLDER_RESERVES * reserve),
             requests,
-            answers,
+            responses,
             waiting: Mutex::default(),
             protected,
             _watched: watched.drop_guard(),

@@ -222,7 +222,7 @@ impl Stream<'_> {
             matches!(&self.progress, Progress::At { behind, .. } if behind.contains(&id));
         let wait = if is_behind { wait.min(PROGRESS_PAUSE) } else { wait };
         if let Some(watcher) = self.watchers.get_mut(&id) {
-            let poll = watcher.poll(id, wait, self.etcd.through(), &self.etcd.large_answers);
+            let poll = watcher.poll(id, wait, self.etcd.through(), &self.etcd.large_responses);
             self.polls.push(poll);
         }
     }

@@ -4,7 +4,7 @@
 use super::filter::{LeaseCount, LeaseFilter, bytes_of};
 use super::holders::tenant_of;
 use super::{each_after, key_count};
-use crate::store::answer::ANSWER_BYTES_MAX;
+use crate::store::answer::RESPONSE_BYTES_MAX;
 use crate::store::cost::Meter;
 use crate::store::engine::ReadEngine;
 use crate::store::range::LeaseId;
@@ -59,7 +59,7 @@ pub(in crate::store) fn count(rows: &impl ReadEngine, meter: &Meter<'_>) -> Vec<
     let mut bytes = 0;
     counts.retain(|count| {
         bytes += bytes_of(count);
-        bytes <= ANSWER_BYTES_MAX
+        bytes <= RESPONSE_BYTES_MAX
     });
     counts
 }

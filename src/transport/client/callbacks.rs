@@ -178,7 +178,7 @@ impl Handler for Callbacks {
         _session: &mut Session,
     ) -> Result<(), russh::Error> {
         if let Some(inbox) = self.shared.inbox(id) {
-            inbox.answer(true);
+            inbox.set_accepted(true);
         }
         Ok(())
     }
@@ -189,7 +189,7 @@ impl Handler for Callbacks {
         _session: &mut Session,
     ) -> Result<(), russh::Error> {
         if let Some(inbox) = self.shared.inbox(id) {
-            inbox.answer(false);
+            inbox.set_accepted(false);
         }
         Ok(())
     }

@@ -99,7 +99,7 @@ impl Inbox {
         true
     }
 
-    pub(crate) fn answer(&self, accepted: bool) {
+    pub(crate) fn set_accepted(&self, accepted: bool) {
         self.lock().accepted = Some(accepted);
         self.arrived.notify_one();
     }
@@ -145,7 +145,7 @@ impl Inbox {
 
     /// Waits for the response to the channel's exec or subsystem request, and returns whether the
     /// request was accepted. Fails if the channel closes first.
-    pub(crate) async fn answered(&self) -> Result<bool, String> {
+    pub(crate) async fn wait_accepted(&self) -> Result<bool, String> {
         loop {
             let arrived = self.arrived.notified();
             {

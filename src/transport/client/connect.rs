@@ -137,15 +137,15 @@ async fn connect_to_pod(
 async fn look_up<T>(
     host: &str,
     limit: Duration,
-    answer: impl Future<Output = io::Result<T>>,
+    lookup: impl Future<Output = io::Result<T>>,
 ) -> Result<T, DialError> {
     let limit = limit.mul_f64(LOOK_UP_SHARE);
     let silent = |_| {
         let what = format!("the name service did not answer within {limit:?}");
         Err(io::Error::new(io::ErrorKind::TimedOut, what))
     };
-    let answer = tokio::time::timeout(limit, answer).await.unwrap_or_else(silent);
-    answer.map_err(|source| DialError::Resolve { host: host.to_owned(), source })
+    let lookup = tokio::time::timeout(limit, lookup).await.unwrap_or_else(silent);
+    lookup.map_err(|source| DialError::Resolve { host: host.to_owned(), source })
 }
 
 /// Tries the addresses in order and returns the first connection. If an attempt is slow, the next

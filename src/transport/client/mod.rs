@@ -430,8 +430,8 @@ impl Connection {
     /// Sends a request containing `padding` and waits for the response, which confirms that the
     /// host has received all earlier data. Returns `false` if the connection closes first.
     pub(crate) async fn receipt(&self, padding: &[u8]) -> bool {
-        let answer = self.handle.send_global_request(RECEIPT_REQUEST, padding, true).await;
-        matches!(answer, Ok(_) | Err(russh::Error::RequestDenied))
+        let response = self.handle.send_global_request(RECEIPT_REQUEST, padding, true).await;
+        matches!(response, Ok(_) | Err(russh::Error::RequestDenied))
     }
 
     /// Returns the host certificate that was accepted during the handshake.
@@ -477,7 +477,7 @@ impl Connection {
             Request::Subsystem(name) => write.request_subsystem(true, name).await,
         }
         .map_err(from_russh)?;
-        if inbox.answered().await.map_err(gone)? {
+        if inbox.wait_accepted().await.map_err(gone)? {
             return Ok((RawChannel { write, inbox }, read));
         }
         let _gone = write.close().await;

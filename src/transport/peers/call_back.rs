@@ -127,12 +127,12 @@ impl Caller {
                 return "the peer sent something other than a ticket".to_owned();
             };
             if let Some(peer) = peer {
-                tickets.into_iter().for_each(|ticket| self.answer(ticket, peer, limit));
+                tickets.into_iter().for_each(|ticket| self.call_back(ticket, peer, limit));
             }
         }
     }
 
-    fn answer(&self, ticket: Ticket, peer: SocketAddr, limit: Duration) {
+    fn call_back(&self, ticket: Ticket, peer: SocketAddr, limit: Duration) {
         let call_backs = Arc::clone(&self.call_backs);
         let permit = Arc::clone(&self.unfinished).try_acquire_owned();
         let Some(unfinished) = permit.ok().filter(|_| *call_backs.dials_out.borrow()) else {

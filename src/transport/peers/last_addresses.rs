@@ -45,7 +45,7 @@ impl LastAddresses {
         let file = data_dir.join(FILE);
         let known = parse(&std::fs::read_to_string(&file).unwrap_or_default());
         for (host, addresses) in known.values().flatten() {
-            names::restore_answer(host, addresses.clone());
+            names::seed_cache(host, addresses.clone());
         }
         Arc::new(LastAddresses { file, state: Mutex::new(State { known, ..State::default() }) })
     }
@@ -58,16 +58,16 @@ impl LastAddresses {
     /// peer, `at` is where the peer was reached. If `node` is this node, `at` holds its listen
     /// addresses. The file is written in the background.
     pub(super) fn found(self: &Arc<Self>, node: NodeId, at: &[&str]) {
-        let answer = |address: &&str| {
+        let resolved = |address: &&str| {
             let (host, _) = parse_address(address).ok()?;
-            let mut addresses = names::last_answer(&host);
+            let mut addresses = names::cached_addresses(&host);
             // Name servers rotate the order of addresses. Sort them, so that a different order does
             // not look like a change and cause the file to be rewritten.
             addresses.sort_unstable();
             (!addresses.is_empty()).then_some((host, addresses))
         };
         let (entry, mut state) =
-            (at.iter().filter_map(answer).collect::<BTreeMap<_, _>>(), self.state());
+            (at.iter().filter_map(resolved).collect::<BTreeMap<_, _>>(), self.state());
         if entry.is_empty() || state.known.get(&node) == Some(&entry) {
             return;
         }

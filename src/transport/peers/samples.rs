@@ -29,18 +29,18 @@ const AFTER_REFUSAL: Duration = Duration::from_secs(30);
 
 /// The maximum age of a sample that `SampleLinks::ask` returns. If a peer does not respond in time,
 /// its previous sample is returned instead, unless that sample is older than this.
-const ANSWER_AGE_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// The size limit of a response. Even a sample from the largest possible cluster is much smaller.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-type Answer = Option<(Instant, Bytes)>;
+type LatestSample = Option<(Instant, Bytes)>;
 
 /// The connections to peers for `paxos top`.
 pub(crate) struct SampleLinks {
     context: Arc<LinkContext>,
     runtime: Handle,
-    links: BTreeMap<NodeId, (mpsc::Sender<PeerAddress>, watch::Receiver<Answer>)>,
+    links: BTreeMap<NodeId, (mpsc::Sender<PeerAddress>, watch::Receiver<LatestSample>)>,
 }
 
 impl SampleLinks {
@@ -58,20 +58,21 @@ impl SampleLinks {
         self.links.retain(|_, (questions, _)| !questions.is_closed());
         let mut waiting = Vec::new();
         for peer in peers {
-            let (questions, answers) = self.links.entry(peer.id).or_insert_with(|| {
-                let ((questions, asked), (answer, answers)) =
+            let (questions, responses) = self.links.entry(peer.id).or_insert_with(|| {
+                let ((questions, asked), (responder, responses)) =
                     (mpsc::channel(1), watch::channel(None));
-                self.runtime.spawn(serve(Arc::clone(&self.context), asked, answer));
-                (questions, answers)
+                self.runtime.spawn(serve(Arc::clone(&self.context), asked, responder));
+                (questions, responses)
             });
-            answers.mark_unchanged();
+            responses.mark_unchanged();
             let _asked_already = questions.try_send(peer.clone());
-            waiting.push((peer.name.clone(), answers.clone()));
+            waiting.push((peer.name.clone(), responses.clone()));
         }
         let (deadline, mut found) = (tokio::time::Instant::now() + limit, Vec::new());
-        for (name, mut answers) in waiting {
-            let _late = tokio::time::timeout_at(deadline, answers.changed()).await;
-            let fresh = answers.borrow().clone().filter(|(at, _)| at.elapsed() < ANSWER_AGE_MAX);
+        for (name, mut responses) in waiting {
+            let _late = tokio::time::timeout_at(deadline, responses.changed()).await;
+            let fresh =
+                responses.borrow().clone().filter(|(at, _)| at.elapsed() < RESPONSE_AGE_MAX);
             found.extend(fresh.map(|(_, bytes)| (name, bytes)));
         }
         found
@@ -82,7 +83,7 @@ impl SampleLinks {
 async fn serve(
     context: Arc<LinkContext>,
     mut asked: mpsc::Receiver<PeerAddress>,
-    answer: watch::Sender<Answer>,
+    responder: watch::Sender<LatestSample>,
 ) {
     let (mut connection, mut refused_at) = (None, None::<Instant>);
     while let Ok(Some(peer)) = tokio::time::timeout(IDLE_MAX, asked.recv()).await {
@@ -91,17 +92,17 @@ async fn serve(
             let asking = Box::pin(ask(&context, &peer, &mut connection));
             match tokio::time::timeout(ASK_LIMIT, asking).await {
                 Ok(Ok(bytes)) => sample = Some((Instant::now(), bytes)),
-                Ok(Err(Unanswered::Refused)) => refused_at = Some(Instant::now()),
-                Ok(Err(Unanswered::Broken)) | Err(_) => {}
+                Ok(Err(SampleError::Refused)) => refused_at = Some(Instant::now()),
+                Ok(Err(SampleError::Broken)) | Err(_) => {}
             }
         }
         connection.take_if(|_| sample.is_none()).inspect(Connection::cut);
-        answer.send_replace(sample);
+        responder.send_replace(sample);
     }
     connection.inspect(Connection::cut);
 }
 
-enum Unanswered {
+enum SampleError {
     Refused,
     Broken,
 }
@@ -110,21 +111,21 @@ async fn ask(
     context: &LinkContext,
     peer: &PeerAddress,
     connection: &mut Option<Connection>,
-) -> Result<Bytes, Unanswered> {
+) -> Result<Bytes, SampleError> {
     let connection = match connection {
         Some(connection) => connection,
         None => {
             let logged_in = context.log_in(peer, Ways::Both, &context.settings.load_full()).await;
-            connection.insert(logged_in.map_err(|_| Unanswered::Broken)?.0)
+            connection.insert(logged_in.map_err(|_| SampleError::Broken)?.0)
         }
     };
     let opened = connection.subsystem(SAMPLE_SUBSYSTEM).await;
     let mut channel = opened.map_err(|error| match error {
-        ChannelError::Refused { .. } => Unanswered::Refused,
-        ChannelError::Gone { .. } => Unanswered::Broken,
+        ChannelError::Refused { .. } => SampleError::Refused,
+        ChannelError::Gone { .. } => SampleError::Broken,
     })?;
     let mut sample = Vec::new();
-    while sample.len() <= ANSWER_BYTES_MAX {
+    while sample.len() <= RESPONSE_BYTES_MAX {
         match channel.next().await {
             ChannelEvent::Stdout(bytes) => sample.extend_from_slice(&bytes),
             ChannelEvent::Stderr(_) => {}
@@ -132,5 +133,5 @@ async fn ask(
             ChannelEvent::Exit(_) | ChannelEvent::Closed(_) => break,
         }
     }
-    Err(Unanswered::Broken)
+    Err(SampleError::Broken)
 }

@@ -249,8 +249,8 @@ impl<'a> Writer<'a> {
     async fn next_receipt_or<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
-            Some(is_answered) = self.awaited.next() => {
-                if is_answered {
+            Some(is_confirmed) = self.awaited.next() => {
+                if is_confirmed {
                     self.outbox.receipts().received(Instant::now());
                 }
                 None

@@ -27,7 +27,7 @@ const LIST_LIMIT: Duration = Duration::from_secs(5);
 const SIGN_LIMIT: Duration = Duration::from_secs(60);
 
 /// The maximum size of a response from OpenSSH's agent (`AGENT_MAX_LEN` in ssh-agent.c).
-const ANSWER_BYTES_MAX: u32 = 256 << 10;
+const RESPONSE_BYTES_MAX: u32 = 256 << 10;
 
 /// Message numbers of the agent protocol, from sections 3.1 and 6.1 of the draft.
 const FAILURE: u8 = 5;
@@ -80,8 +80,8 @@ impl Agent {
     /// # Errors
     /// Returns a message for the user if the agent is not running or does not respond.
     pub fn look(socket: &Path) -> Result<Agent, String> {
-        let answer = ask(socket, &[REQUEST_IDENTITIES], LIST_LIMIT)?;
-        let keys = match answer.split_first() {
+        let response = ask(socket, &[REQUEST_IDENTITIES], LIST_LIMIT)?;
+        let keys = match response.split_first() {
             Some((&IDENTITIES_ANSWER, list)) => identities(list),
             _ => None,
         };
@@ -118,8 +118,8 @@ impl AgentKey {
         }
         // The flags are zero, because they only apply to RSA.
         request.extend(0_u32.to_be_bytes());
-        let answer = ask(&self.socket, &request, SIGN_LIMIT)?;
-        let signature = match answer.split_first() {
+        let response = ask(&self.socket, &request, SIGN_LIMIT)?;
+        let signature = match response.split_first() {
             Some((&SIGN_RESPONSE, mut rest)) => field(&mut rest).map(Signature::try_from),
             Some((&FAILURE, _)) => {
                 let why = "did not sign: the request was declined, or the agent is locked or lost \
@@ -189,12 +189,12 @@ fn exchange(agent: &mut UnixStream, request: &[u8], limit: Duration) -> io::Resu
     let mut length = [0; 4];
     read_until(agent, &mut length, deadline)?;
     let length = u32::from_be_bytes(length);
-    if length > ANSWER_BYTES_MAX {
+    if length > RESPONSE_BYTES_MAX {
         return Err(io::Error::other(format!("an answer of {length} bytes")));
     }
-    let mut answer = vec![0; length as usize];
-    read_until(agent, &mut answer, deadline)?;
-    Ok(answer)
+    let mut response = vec![0; length as usize];
+    read_until(agent, &mut response, deadline)?;
+    Ok(response)
 }
 
 /// Fills `bytes`, or fails at `deadline` even if data is still trickling in.
@@ -251,17 +251,17 @@ mod tests {
     use std::os::unix::net::UnixListener;
 
     /// Starts a mock agent that sends these responses in order, and returns its socket path.
-    fn agent(folder: &Path, answers: Vec<Vec<u8>>) -> PathBuf {
+    fn agent(folder: &Path, responses: Vec<Vec<u8>>) -> PathBuf {
         let socket = folder.join("agent");
         let listener = UnixListener::bind(&socket).unwrap();
         std::thread::spawn(move || {
-            for answer in answers {
+            for response in responses {
                 let (mut caller, _) = listener.accept().unwrap();
                 let mut length = [0; 4];
                 caller.read_exact(&mut length).unwrap();
                 let mut request = vec![0; u32::from_be_bytes(length) as usize];
                 caller.read_exact(&mut request).unwrap();
-                caller.write_all(&framed(&answer)).unwrap();
+                caller.write_all(&framed(&response)).unwrap();
             }
         });
         socket
@@ -294,9 +294,9 @@ mod tests {
         let mut short = list(&[b"a key"]);
         short.pop();
         let endless = [&[IDENTITIES_ANSWER][..], &u32::MAX.to_be_bytes()].concat();
-        for answer in [vec![], vec![FAILURE], short, endless] {
+        for response in [vec![], vec![FAILURE], short, endless] {
             let folder = tempfile::tempdir().unwrap();
-            let socket = agent(folder.path(), vec![answer]);
+            let socket = agent(folder.path(), vec![response]);
             let why = Agent::look(&socket).unwrap_err();
             assert!(why.contains("does not list its keys"), "{why}");
         }
@@ -313,21 +313,21 @@ mod tests {
             let signature = Vec::try_from(key.try_sign(message).unwrap()).unwrap();
             [vec![SIGN_RESPONSE], framed(&signature)].concat()
         };
-        let asked = |answer: Vec<u8>| {
+        let asked = |response: Vec<u8>| {
             let folder = tempfile::tempdir().unwrap();
-            let socket = agent(folder.path(), vec![list(&[&bytes]), answer]);
+            let socket = agent(folder.path(), vec![list(&[&bytes]), response]);
             let held = Agent::look(&socket).unwrap().key(key.public_key()).unwrap();
             let held = CaKey::InAgent(held);
             held.try_sign(b"this").map_err(|_| held.refusal().unwrap())
         };
         assert!(asked(signed(b"this")).is_ok());
-        for (answer, why) in [
+        for (response, why) in [
             (signed(b"that"), "does not match this key"),
             (vec![FAILURE], "did not sign"),
             (vec![SIGN_RESPONSE, 0, 0], "no signature"),
             (vec![SIGN_RESPONSE, 0, 0, 0, 1, 7], "no signature"),
         ] {
-            let said = asked(answer).unwrap_err();
+            let said = asked(response).unwrap_err();
             assert!(said.contains(why), "{said}");
         }
     }

@@ -141,9 +141,9 @@ impl Output {
 
     /// Sends a liveness probe and waits for the client's response. Never returns if the session has
     /// closed.
-    pub(crate) async fn answered_probe(&self) {
+    pub(crate) async fn ping(&self) {
         if let Some(probe) = &self.probe {
-            probe.answered().await;
+            probe.ping().await;
         }
         if self.life.is_closed() {
             std::future::pending::<()>().await;

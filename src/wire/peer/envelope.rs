@@ -52,7 +52,7 @@ pub fn encode_peer(message: &PeerMessage, protocol: u16) -> Bytes {
         PeerMessage::Paxos(message) => return encode_message(message),
         PeerMessage::RollbackCheck(seen) => rollback::encode_rollback_check(*seen, &mut out),
         PeerMessage::Call(call) => store_call::encode_call(call, protocol, &mut out),
-        PeerMessage::Answer(answer) => store_call::encode_answer(answer, protocol, &mut out),
+        PeerMessage::Answer(answer) => store_call::encode_response(answer, protocol, &mut out),
         PeerMessage::Trace(message) => trace_call::encode_trace(message, &mut out),
         PeerMessage::Snapshot(message) => snapshot_call::encode_snapshot(message, &mut out),
         PeerMessage::Members(message) => member_call::encode_members(message, &mut out),
@@ -71,10 +71,10 @@ pub fn encode_peer(message: &PeerMessage, protocol: u16) -> Bytes {
 pub fn decode_peer(input: &Bytes) -> Result<PeerMessage, DecodeError> {
     match input.get(1) {
         Some(
-            store_call::FIRST_KIND..=store_call::LAST_KIND | store_call::ASK..=store_call::ANSWERED,
+            store_call::FIRST_KIND..=store_call::LAST_KIND | store_call::ASK..=store_call::RESPONSE,
         ) => store_call::decode_either(input).map(|either| match either {
             Either::Call(call) => PeerMessage::Call(call),
-            Either::Answer(answer) => PeerMessage::Answer(answer),
+            Either::Response(answer) => PeerMessage::Answer(answer),
         }),
         Some(trace_call::FIRST_KIND..=trace_call::LAST_KIND) => {
             trace_call::decode_trace(input).map(PeerMessage::Trace)

@@ -28,7 +28,7 @@ const CHOSEN: u8 = 5;
 const HEARTBEAT: u8 = 6;
 const HEARTBEAT_ACK: u8 = 7;
 const PRE_VOTE_REQUEST: u8 = 8;
-const PRE_VOTE_ANSWER: u8 = 9;
+const PRE_VOTE_RESPONSE: u8 = 9;
 const TRANSFER_LEADERSHIP: u8 = 10;
 const FORWARD: u8 = 11;
 const READ_INDEX_REQUEST: u8 = 12;
@@ -180,7 +180,7 @@ fn encode_statement(statement: &Statement<Bytes>, out: &mut Vec<u8>) {
             let generation = generation.map(|generation| generation.0);
             let hears = hears.as_ref().map(wire);
             let fields = WireReport(*round, generation, wire(promised), hears, chosen.0);
-            put.fields(PRE_VOTE_ANSWER, &fields);
+            put.fields(PRE_VOTE_RESPONSE, &fields);
         }
         Statement::TransferLeadership { ballot } => put.fields(TRANSFER_LEADERSHIP, &wire(ballot)),
         Statement::RequestTransfer { to } => put.fields(REQUEST_TRANSFER, &to.map(|to| to.0)),
@@ -259,7 +259,7 @@ fn decode_statement(
         HEARTBEAT => flat::decode::<WireHeartbeat>(MESSAGE, fields)?.statement(),
         HEARTBEAT_ACK => flat::decode::<WireHeartbeatAck>(MESSAGE, fields)?.check()?,
         PRE_VOTE_REQUEST => Statement::PreVoteRequest { round: read(fields)? },
-        PRE_VOTE_ANSWER => {
+        PRE_VOTE_RESPONSE => {
             let WireReport(round, generation, promised, hears, chosen) = read(fields)?;
             Statement::PreVoteAnswer {
                 round,

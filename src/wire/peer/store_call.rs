@@ -9,7 +9,7 @@
 //! the log, so every learner reports the same outcome. A learner serves a forwarded read by the
 //! same rules as its own reads.
 
-use super::store_question::{self, WireAnswer, WireQuestion};
+use super::store_question::{self, WireQuestion, WireResponse};
 use crate::store::answer::{Answer, Question};
 use crate::store::command::SessionId;
 use crate::store::outcome::Refusal;
@@ -49,11 +49,11 @@ const OUTCOMES: u8 = 35;
 const FOUND: u8 = 36;
 const UNREADABLE: u8 = 37;
 const KEEP: u8 = 38;
-/// `ASK` and `ANSWERED` require peer protocol 3.
+/// `ASK` and `RESPONSE` require peer protocol 3.
 pub(super) const ASK: u8 = 80;
-pub(super) const ANSWERED: u8 = 81;
+pub(super) const RESPONSE: u8 = 81;
 
-/// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`], plus `ASK` and `ANSWERED`.
+/// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`], plus `ASK` and `RESPONSE`.
 pub(super) const FIRST_KIND: u8 = ASK_OUTCOMES;
 pub(super) const LAST_KIND: u8 = KEEP;
 
@@ -316,7 +316,7 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
     }
 }
 
-pub(crate) fn encode_answer(answer: &StoreAnswer, protocol: u16, out: &mut Vec<u8>) {
+pub(crate) fn encode_response(answer: &StoreAnswer, protocol: u16, out: &mut Vec<u8>) {
     match answer {
         StoreAnswer::Outcomes { nonce, session, outcomes } => {
             let (high, low) = halves(*nonce);
@@ -341,10 +341,10 @@ pub(crate) fn encode_answer(answer: &StoreAnswer, protocol: u16, out: &mut Vec<u
         }
         StoreAnswer::Answered { token, answer } if protocol < QUESTIONS_PROTOCOL => {
             let (token, found) = (*token, store_question::as_record(answer));
-            encode_answer(&StoreAnswer::Found { token, page: 0, found }, protocol, out);
+            encode_response(&StoreAnswer::Found { token, page: 0, found }, protocol, out);
         }
         StoreAnswer::Answered { token, answer } => {
-            encode(VERSION, ANSWERED, &(token, WireAnswer::new(answer, protocol)), out);
+            encode(VERSION, RESPONSE, &(token, WireResponse::new(answer, protocol)), out);
         }
         StoreAnswer::Unreadable { token, page, busy, why } => {
             encode(VERSION, UNREADABLE, &(token, page, busy, why), out);
@@ -355,7 +355,7 @@ pub(crate) fn encode_answer(answer: &StoreAnswer, protocol: u16, out: &mut Vec<u
 /// A decoded request or response.
 pub(crate) enum Either {
     Call(StoreCall),
-    Answer(StoreAnswer),
+    Response(StoreAnswer),
 }
 
 /// Decodes a request or a response. Keys and values share the buffer of `input`.
@@ -373,9 +373,9 @@ pub(super) fn decode_either(input: &Bytes) -> Result<Either, DecodeError> {
             let (patience, question) = (Duration::from_micros(micros), question.into());
             Either::Call(StoreCall::Ask { token, patience, question })
         }
-        ANSWERED => {
-            let (token, answer): (u64, WireAnswer) = decode(STORE_CALL, fields)?;
-            Either::Answer(StoreAnswer::Answered { token, answer: answer.check()? })
+        RESPONSE => {
+            let (token, answer): (u64, WireResponse) = decode(STORE_CALL, fields)?;
+            Either::Response(StoreAnswer::Answered { token, answer: answer.check()? })
         }
         KEEP => Either::Call(StoreCall::Keep { token: decode(STORE_CALL, fields)? }),
         LEAVE => Either::Call(StoreCall::Leave { token: decode(STORE_CALL, fields)? }),
@@ -384,7 +384,7 @@ pub(super) fn decode_either(input: &Bytes) -> Result<Either, DecodeError> {
             let outcomes = outcomes
                 .into_iter()
                 .map(|(sequence, outcome)| outcome.check().map(|outcome| (sequence, outcome)));
-            Either::Answer(StoreAnswer::Outcomes {
+            Either::Response(StoreAnswer::Outcomes {
                 nonce: whole(high, low),
                 session: SessionId(session),
                 outcomes: outcomes.collect::<Result<_, _>>()?,
@@ -394,11 +394,11 @@ pub(super) fn decode_either(input: &Bytes) -> Result<Either, DecodeError> {
             let WireFound(token, page, revision, records, ended) = decode(STORE_CALL, fields)?;
             let records = records.into_iter().map(|record| record.check(input)).collect();
             let found = Found { revision, records, ended };
-            Either::Answer(StoreAnswer::found(token, page, found))
+            Either::Response(StoreAnswer::found(token, page, found))
         }
         UNREADABLE => {
             let (token, page, busy, why) = decode(STORE_CALL, fields)?;
-            Either::Answer(StoreAnswer::Unreadable { token, page, busy, why })
+            Either::Response(StoreAnswer::Unreadable { token, page, busy, why })
         }
         found => return Err(DecodeError::Kind { what: STORE_CALL, found }),
     })

@@ -31,7 +31,7 @@ const QUESTION: &str = "question to a store";
 /// The version and kind bytes of a question or answer in the legacy form.
 const VERSION: u8 = 1;
 const ASKED: u8 = 0;
-const ANSWERED: u8 = 1;
+const RESPONSE: u8 = 1;
 const REFUSED: u8 = 2;
 
 /// The encoding of a `Question`. The fields are:
@@ -110,7 +110,7 @@ impl From<WireQuestion> for Question {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum WireAnswer {
+pub(super) enum WireResponse {
     Response(#[serde(with = "ResponseMirror")] Response),
     Refused {
         kind: u8,
@@ -125,33 +125,33 @@ pub(super) enum WireAnswer {
     WithLeases(#[serde(with = "ResponseMirror")] Response, u64, u64),
 }
 
-impl WireAnswer {
-    pub(super) fn new(answer: &Answer, protocol: u16) -> WireAnswer {
+impl WireResponse {
+    pub(super) fn new(answer: &Answer, protocol: u16) -> WireResponse {
         if let Answer::Response(response @ Response::Usage(usage)) = answer
             && let Some(leases) = usage.leases.filter(|_| protocol >= HEALTH_PROTOCOL)
         {
-            return WireAnswer::WithLeases(response.clone(), leases.count, leases.bytes);
+            return WireResponse::WithLeases(response.clone(), leases.count, leases.bytes);
         }
         match answer.clone() {
-            Answer::Response(response) => WireAnswer::Response(response),
+            Answer::Response(response) => WireResponse::Response(response),
             Answer::Refused(refusal) => {
                 let (kind, number) = refusal.numbers();
-                WireAnswer::Refused { kind, number }
+                WireResponse::Refused { kind, number }
             }
-            Answer::Passed { cluster_version } => WireAnswer::Passed { cluster_version },
-            Answer::NoSpace(why) => WireAnswer::NoSpace(why),
+            Answer::Passed { cluster_version } => WireResponse::Passed { cluster_version },
+            Answer::NoSpace(why) => WireResponse::NoSpace(why),
         }
     }
 
     pub(super) fn check(self) -> Result<Answer, DecodeError> {
         match self {
-            WireAnswer::Response(response) => Ok(Answer::Response(response)),
-            WireAnswer::Refused { kind, number } => Refusal::from_numbers(kind, number)
+            WireResponse::Response(response) => Ok(Answer::Response(response)),
+            WireResponse::Refused { kind, number } => Refusal::from_numbers(kind, number)
                 .map(Answer::Refused)
                 .ok_or(DecodeError::Kind { what: "refusal", found: kind }),
-            WireAnswer::Passed { cluster_version } => Ok(Answer::Passed { cluster_version }),
-            WireAnswer::NoSpace(why) => Ok(Answer::NoSpace(why)),
-            WireAnswer::WithLeases(mut response, count, bytes) => {
+            WireResponse::Passed { cluster_version } => Ok(Answer::Passed { cluster_version }),
+            WireResponse::NoSpace(why) => Ok(Answer::NoSpace(why)),
+            WireResponse::WithLeases(mut response, count, bytes) => {
                 if let Response::Usage(usage) = &mut response {
                     usage.leases = Some(LeaseUsage { count, bytes });
                 }
@@ -196,7 +196,7 @@ pub(super) fn in_list(query: &Query) -> Option<Question> {
 
 pub(crate) fn as_record(answer: &Answer) -> Found {
     let value = Some(match answer {
-        Answer::Response(response) => encoded(ANSWERED, &Recorded(response.clone())),
+        Answer::Response(response) => encoded(RESPONSE, &Recorded(response.clone())),
         // These answers only result from `Purpose::Check`, which the legacy form cannot express.
         Answer::Passed { .. } | Answer::NoSpace(_) => {
             return Found { ended: true, ..Found::default() };
@@ -211,7 +211,7 @@ pub(crate) fn as_record(answer: &Answer) -> Found {
 pub(super) fn in_record(found: &Found) -> Option<Answer> {
     let [Record { key, value: Some(value), .. }] = &found.records[..] else { return None };
     match split(QUESTION, VERSION, value).ok().filter(|_| key.is_empty())? {
-        (ANSWERED, fields) => {
+        (RESPONSE, fields) => {
             decode(QUESTION, fields).ok().map(|Recorded(response)| Answer::Response(response))
         }
         (REFUSED, fields) => Refusal::unpacked(decode(QUESTION, fields).ok()?).map(Answer::Refused),
@@ -228,7 +228,10 @@ mod tests {
     fn an_older_peer_gets_a_usage_report_without_the_leases() {
         let sent = |leases: Option<LeaseUsage>, protocol: u16| {
             let usage = Box::new(Usage { leases, ..Usage::default() });
-            encoded(ANSWERED, &WireAnswer::new(&Answer::Response(Response::Usage(usage)), protocol))
+            encoded(
+                RESPONSE,
+                &WireResponse::new(&Answer::Response(Response::Usage(usage)), protocol),
+            )
         };
         let leases = Some(LeaseUsage { count: 1, bytes: 500 });
         assert_eq!(sent(leases, HEALTH_PROTOCOL - 1), sent(None, HEALTH_PROTOCOL - 1));

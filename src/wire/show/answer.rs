@@ -1,4 +1,4 @@
-//! `Answer`, the result of a `paxos` command, and its rendering as text or JSON.
+//! `CommandResult`, the result of a `paxos` command, and its rendering as text or JSON.
 //!
 //! Rendering does no I/O. `get` returns a value exactly as it was stored: text output has the raw
 //! bytes, and JSON output has the field `value` if they are UTF-8, or `value_base64` otherwise.
@@ -28,7 +28,7 @@ use std::io::Write;
 
 /// The result of a successful command.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Answer {
+pub(crate) enum CommandResult {
     /// The result of `status`: the basic report, followed by its optional sections.
     Status(
         Box<StatusReport>,
@@ -118,15 +118,19 @@ pub enum LineId {
     Number(u64),
 }
 
-impl Answer {
+impl CommandResult {
     /// Converts a response from the store. If `raw` is set, a value is printed without a newline.
-    pub(crate) fn of(request: Request, response: Response, raw: bool) -> Answer {
+    pub(crate) fn of(request: Request, response: Response, raw: bool) -> CommandResult {
         let key = request.facts().key.clone();
         match response {
-            Response::Written { revision } if !key.is_empty() => Answer::Written { key, revision },
-            Response::Value(stored) => Answer::Value { record: Record::new(key, stored), raw },
-            Response::Listed(page) => Answer::Listed(page),
-            other => Answer::Response(Box::new((request, other))),
+            Response::Written { revision } if !key.is_empty() => {
+                CommandResult::Written { key, revision }
+            }
+            Response::Value(stored) => {
+                CommandResult::Value { record: Record::new(key, stored), raw }
+            }
+            Response::Listed(page) => CommandResult::Listed(page),
+            other => CommandResult::Response(Box::new((request, other))),
         }
     }
 
@@ -134,16 +138,16 @@ impl Answer {
     /// transaction's comparisons failed, or `config diff` found changes.
     pub(crate) fn exit(&self) -> u8 {
         match self {
-            Answer::Status(report, ..) => report::status_exit(&report.health),
-            Answer::Response(both) => match &both.1 {
+            CommandResult::Status(report, ..) => report::status_exit(&report.health),
+            CommandResult::Response(both) => match &both.1 {
                 Response::Txn(result) if !result.succeeded => Code::ConditionFailed.exit(),
                 _ => 0,
             },
-            Answer::Health(report) => report::health_exit(&report.health),
-            Answer::Probed(report) => report.exit(),
+            CommandResult::Health(report) => report::health_exit(&report.health),
+            CommandResult::Probed(report) => report.exit(),
             // `config diff` exits with 2 if there are changes. `paxos-ctl` uses the same status for
             // a deployment plan that has changes.
-            Answer::SettingChanges { report, taken_up: false } => {
+            CommandResult::SettingChanges { report, taken_up: false } => {
                 2 * u8::from(!report.changes.is_empty())
             }
             _ => 0,
@@ -164,41 +168,41 @@ impl Answer {
 
     fn to_table(&self) -> Bytes {
         let text = match self {
-            Answer::Status(report, more, backup, placement, margin, relay) => {
+            CommandResult::Status(report, more, backup, placement, margin, relay) => {
                 let backup = backup.map(|backup| ("backup", backup.to_string()));
                 let placed = placement.as_ref().map(|it| ("placed", it.to_string()));
                 let rows = more.iter().flat_map(|it| it.rows()).chain(backup).chain(placed);
                 let rows = rows.chain(relay.clone().map(|name| ("relay", name)));
                 report.table_with(rows.chain(margin.as_ref().and_then(|it| it.row())).collect())
             }
-            Answer::Response(both) => return coordination::table(&both.0, &both.1).into(),
-            Answer::Users(report, _) => report.to_table(),
-            Answer::Short(_, line) => format!("{line}\n"),
-            Answer::Health(report) => format!("{}\n", report.health),
-            Answer::Probed(report) => report.lines(),
-            Answer::Members(members) => report::members_table(members),
-            Answer::MembersChanged(changed) => changed.to_text(),
-            Answer::Written { revision, .. } => format!("revision {revision}\n"),
-            Answer::Value { record, raw } => return value_with_newline(record, *raw),
-            Answer::Item(item) => return [&item.value[..], b"\n"].concat().into(),
-            Answer::Listed(page) => {
+            CommandResult::Response(both) => return coordination::table(&both.0, &both.1).into(),
+            CommandResult::Users(report, _) => report.to_table(),
+            CommandResult::Short(_, line) => format!("{line}\n"),
+            CommandResult::Health(report) => format!("{}\n", report.health),
+            CommandResult::Probed(report) => report.lines(),
+            CommandResult::Members(members) => report::members_table(members),
+            CommandResult::MembersChanged(changed) => changed.to_text(),
+            CommandResult::Written { revision, .. } => format!("revision {revision}\n"),
+            CommandResult::Value { record, raw } => return value_with_newline(record, *raw),
+            CommandResult::Item(item) => return [&item.value[..], b"\n"].concat().into(),
+            CommandResult::Listed(page) => {
                 let mut out = Vec::new();
                 for record in &page.items {
                     write_row(&mut out, record);
                 }
                 return out.into();
             }
-            Answer::Leader { name, .. } => format!("{name}\n"),
-            Answer::Text { text, .. } if text.ends_with('\n') => text.clone(),
-            Answer::Text { text, .. } => format!("{text}\n"),
-            Answer::Lines(lines) => lines.iter().map(|line| format!("{line}\n")).collect(),
-            Answer::Trace(report) => report.to_table(),
-            Answer::Snapshot(report) => format!("{}\n", report.to_text()),
-            Answer::SnapshotFile(report) => report.to_text(),
-            Answer::Settings(report) => report.to_table(),
-            Answer::SettingHelp(help) => help.to_text(),
-            Answer::SettingChanges { report, .. } => report.to_table(),
-            Answer::Events(events) => {
+            CommandResult::Leader { name, .. } => format!("{name}\n"),
+            CommandResult::Text { text, .. } if text.ends_with('\n') => text.clone(),
+            CommandResult::Text { text, .. } => format!("{text}\n"),
+            CommandResult::Lines(lines) => lines.iter().map(|line| format!("{line}\n")).collect(),
+            CommandResult::Trace(report) => report.to_table(),
+            CommandResult::Snapshot(report) => format!("{}\n", report.to_text()),
+            CommandResult::SnapshotFile(report) => report.to_text(),
+            CommandResult::Settings(report) => report.to_table(),
+            CommandResult::SettingHelp(help) => help.to_text(),
+            CommandResult::SettingChanges { report, .. } => report.to_table(),
+            CommandResult::Events(events) => {
                 events.iter().map(|event| event.to_line(Columns::default())).collect()
             }
         };
@@ -232,9 +236,9 @@ pub fn write_row(out: &mut Vec<u8>, record: &Record) {
 pub(crate) fn write_line(
     out: &mut impl Write,
     id: Option<&LineId>,
-    result: Result<&Answer, &Failure>,
+    result: Result<&CommandResult, &Failure>,
 ) {
-    let line = AnswerLine { id, result };
+    let line = ResultLine { id, result };
     serde_json::to_writer(&mut *out, &line).expect("strings and numbers into memory cannot fail");
     out.write_all(b"\n").expect("writing into memory cannot fail");
 }
@@ -269,18 +273,18 @@ pub(crate) fn write_record_with_lease(out: &mut Vec<u8>, record: &Record, lease:
         .expect("strings and numbers into memory cannot fail");
 }
 
-struct AnswerLine<'a> {
+struct ResultLine<'a> {
     id: Option<&'a LineId>,
-    result: Result<&'a Answer, &'a Failure>,
+    result: Result<&'a CommandResult, &'a Failure>,
 }
 
-impl Serialize for AnswerLine<'_> {
+impl Serialize for ResultLine<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         write_head(self.id, self.result.is_ok(), &mut map)?;
         match self.result {
             Err(failure) => map.serialize_entry("error", failure)?,
-            Ok(answer) => write_answer(answer, self.id.is_some(), &mut map)?,
+            Ok(result) => write_result(result, self.id.is_some(), &mut map)?,
         }
         map.end()
     }
@@ -302,14 +306,14 @@ fn write_head<M: SerializeMap>(
 
 /// Writes the result's JSON fields. In a batch, `id` identifies the input line, so a node's id is
 /// written as `node_id` instead.
-fn write_answer<M: SerializeMap>(
-    answer: &Answer,
+fn write_result<M: SerializeMap>(
+    result: &CommandResult,
     in_batch: bool,
     map: &mut M,
 ) -> Result<(), M::Error> {
     let node_id = if in_batch { "node_id" } else { "id" };
-    match answer {
-        Answer::Status(report, more, backup, placement, margin, relay) => {
+    match result {
+        CommandResult::Status(report, more, backup, placement, margin, relay) => {
             write_status(report, node_id, map)?;
             backup.iter().try_for_each(|backup| map.serialize_entry("last_backup", backup))?;
             relay.iter().try_for_each(|it| map.serialize_entry("relay", it))?;
@@ -317,58 +321,58 @@ fn write_answer<M: SerializeMap>(
             placement.iter().try_for_each(|it| map.serialize_entry("placement", it))?;
             more.iter().try_for_each(|more| map.serialize_entry("coordination", more))
         }
-        Answer::Response(both) => coordination::fields(&both.0, &both.1).write(map),
-        Answer::Users(report, caller) => report.write_fields(caller, map),
-        Answer::Short(fields, _) => fields.write(map),
-        Answer::Health(report) => {
+        CommandResult::Response(both) => coordination::fields(&both.0, &both.1).write(map),
+        CommandResult::Users(report, caller) => report.write_fields(caller, map),
+        CommandResult::Short(fields, _) => fields.write(map),
+        CommandResult::Health(report) => {
             map.serialize_entry("health", &report.health)?;
             map.serialize_entry("why", &report.why)?;
             map.serialize_entry("stalled", &report.stalled)
         }
-        Answer::Probed(report) => {
+        CommandResult::Probed(report) => {
             map.serialize_entry("passed", &report.passed())?;
             map.serialize_entry("checks", &report.checks)
         }
-        Answer::Members(members) => map.serialize_entry("members", members),
-        Answer::MembersChanged(MembersChanged { configuration, restart }) => {
+        CommandResult::Members(members) => map.serialize_entry("members", members),
+        CommandResult::MembersChanged(MembersChanged { configuration, restart }) => {
             map.serialize_entry("configuration", &configuration.0)?;
             map.serialize_entry("restart", restart)
         }
-        Answer::Written { key, revision } => {
+        CommandResult::Written { key, revision } => {
             write_bytes("key", key, map)?;
             map.serialize_entry("revision", revision)
         }
-        Answer::Value { record, .. } => write_record_fields(record, map),
-        Answer::Item(item) => coordination::item_fields(item, true).write(map),
-        Answer::Listed(page) => {
+        CommandResult::Value { record, .. } => write_record_fields(record, map),
+        CommandResult::Item(item) => coordination::item_fields(item, true).write(map),
+        CommandResult::Listed(page) => {
             map.serialize_entry("revision", &page.revision)?;
             map.serialize_entry("items", &page.items)?;
             map.serialize_entry("more", &page.more)
         }
-        Answer::Leader { name, id } => {
+        CommandResult::Leader { name, id } => {
             map.serialize_entry("leader", name)?;
             map.serialize_entry(node_id, &JsonId(*id))
         }
-        Answer::Text { name, text } => map.serialize_entry(name, text),
-        Answer::Lines(lines) => map.serialize_entry("lines", lines),
-        Answer::Events(events) => map.serialize_entry("events", events),
-        Answer::Settings(report) => {
+        CommandResult::Text { name, text } => map.serialize_entry(name, text),
+        CommandResult::Lines(lines) => map.serialize_entry("lines", lines),
+        CommandResult::Events(events) => map.serialize_entry("events", events),
+        CommandResult::Settings(report) => {
             map.serialize_entry("file", &report.file)?;
             map.serialize_entry("problem", &report.problem)?;
             map.serialize_entry("settings", &report.settings)
         }
-        Answer::SettingHelp(help) => map.serialize_entry("setting", help),
-        Answer::SettingChanges { report, .. } => {
+        CommandResult::SettingHelp(help) => map.serialize_entry("setting", help),
+        CommandResult::SettingChanges { report, .. } => {
             map.serialize_entry("file", &report.file)?;
             map.serialize_entry("changes", &report.changes)
         }
-        Answer::Snapshot(SnapshotReport { slot, age_seconds, bytes }) => {
+        CommandResult::Snapshot(SnapshotReport { slot, age_seconds, bytes }) => {
             map.serialize_entry("slot", slot)?;
             map.serialize_entry("age_seconds", age_seconds)?;
             map.serialize_entry("bytes", bytes)
         }
-        Answer::SnapshotFile(report) => report.write_fields(map),
-        Answer::Trace(report) => write_trace(report, map),
+        CommandResult::SnapshotFile(report) => report.write_fields(map),
+        CommandResult::Trace(report) => write_trace(report, map),
     }
 }
 

@@ -187,9 +187,9 @@ fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<ParsedCommand, 
     if request.format == Some(Format::Table) {
         return Err(Failure::usage("a batch answers in JSON only", "leave out -o table"));
     }
-    let has_one_answer = matches!(&request.verb, Verb::Recipe(it, _) if !it.is_stream());
+    let has_one_response = matches!(&request.verb, Verb::Recipe(it, _) if !it.is_stream());
     let is_view = matches!(request.verb, Verb::Top(..));
-    if is_view || (request.verb.is_endless() && !has_one_answer) {
+    if is_view || (request.verb.is_endless() && !has_one_response) {
         let message = "a line of a batch has one answer, and what is streamed has no such end";
         return Err(Failure::usage(message, "do this by itself, outside of the batch"));
     }

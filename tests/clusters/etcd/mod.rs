@@ -22,7 +22,7 @@ mod users;
 mod watches;
 
 use crate::harness::{Cluster, Guarded, PATIENCE, free_port, poll_until};
-use api::client::{Answers, Client, TlsFiles};
+use api::client::{Client, ResponseStream, TlsFiles};
 use api::frames::{Format, Message};
 use api::messages::{
     PutRequest, PutResponse, RangeRequest, RangeResponse, WatchCreate, WatchRequest, WatchResponse,
@@ -166,7 +166,7 @@ fn block_on<T>(test: impl Future<Output = T>) -> T {
 /// A call with streams in both directions.
 struct Stream {
     requests: mpsc::UnboundedSender<Vec<u8>>,
-    answers: Answers,
+    answers: ResponseStream,
 }
 
 impl Stream {

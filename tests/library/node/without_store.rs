@@ -212,7 +212,7 @@ impl Client {
         let codes = outcomes.iter().map(|(sequence, outcome)| (*sequence, outcome_code(*outcome)));
         let (nonce, outcomes) = (self.nonce, codes.collect());
         let answer = StoreAnswer::Outcomes { nonce, session, outcomes };
-        self.hear(Event::StoreAnswer(from, answer));
+        self.hear(Event::StoreResponse(from, answer));
     }
 
     /// Delivers write outcomes from the upstream.
@@ -364,7 +364,7 @@ fn an_upstream_that_answers_no_reads_is_replaced_though_it_reports_outcomes() {
     let token = asked.expect("the next one is not asked");
     let found = Found { revision: 1, records: Vec::new(), ended: true };
     let answer = StoreAnswer::Found { token, page: 0, found: found.clone() };
-    client.hear(Event::StoreAnswer(next, answer));
+    client.hear(Event::StoreResponse(next, answer));
     assert_eq!(told(&read), Some(Ok(found)));
 }
 
@@ -449,8 +449,10 @@ fn a_list_that_was_read_to_its_end_is_released() {
         assert!(!left, "page {page} is not the last one");
         let found = Found { revision: 1, records: Vec::new(), ended: page == 2 };
         let token = token.expect("the host is asked");
-        client
-            .hear(Event::StoreAnswer(client.upstream(), StoreAnswer::Found { token, page, found }));
+        client.hear(Event::StoreResponse(
+            client.upstream(),
+            StoreAnswer::Found { token, page, found },
+        ));
         assert!(matches!(told(&read), Some(Ok(_))));
     }
     let left = StoreCall::Leave { token: token.unwrap() };
@@ -468,8 +470,10 @@ fn the_view_of_a_list_that_is_read_slowly_is_kept() {
     });
     let token = token.expect("the host is asked");
     let found = Found { revision: 1, records: Vec::new(), ended: false };
-    client
-        .hear(Event::StoreAnswer(client.upstream(), StoreAnswer::Found { token, page: 0, found }));
+    client.hear(Event::StoreResponse(
+        client.upstream(),
+        StoreAnswer::Found { token, page: 0, found },
+    ));
     let kept = |seconds: u64, client: &mut Client| {
         for _ in 0..seconds {
             client.pass(Duration::from_secs(1));

@@ -9,7 +9,7 @@ use crate::world::requests::{Pending, TIMEOUT, put};
 use paxos_ssh::client::{Attach, Compare, KeyRange, Op, Relation, Target, Txn};
 use paxos_ssh::disk::Log;
 use paxos_ssh::disk::log::writer::Step;
-use paxos_ssh::internal::node::Answered;
+use paxos_ssh::internal::node::CallResult;
 use paxos_ssh::paxos::record::Record;
 use paxos_ssh::store::cost::LARGE_WORK;
 use paxos_ssh::store::outcome::Outcome;
@@ -119,7 +119,7 @@ impl World {
         }
     }
 
-    fn send_as(&mut self, name: &str, to: Machine, request: Request) -> Pending<Answered> {
+    fn send_as(&mut self, name: &str, to: Machine, request: Request) -> Pending<CallResult> {
         self.send_request_of(user(name), to, request, None, self.in_time(to, TIMEOUT))
     }
 

@@ -55,10 +55,10 @@ pub(crate) fn must_be_meant(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>,
 
 /// Returns the members that the running nodes report, except members that never got a certificate.
 fn reported_members(cluster: &Cluster) -> Option<Vec<KnownMember>> {
-    let answers = cluster.node_client().ok()?.ask_all(&cluster.contacts(), ASK_LIMIT);
+    let responses = cluster.node_client().ok()?.ask_all(&cluster.contacts(), ASK_LIMIT);
     // Ignore the report of a node that has no leader, because it may have missed membership
     // changes.
-    let status = newest(&answers).filter(|status| status.leader.is_some())?;
+    let status = newest(&responses).filter(|status| status.leader.is_some())?;
     let mut members = KnownMembers::from(status).members;
     members.retain(|member| cluster.keys_dir.join("nodes").join(&member.name).is_dir());
     Some(members)

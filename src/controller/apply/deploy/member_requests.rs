@@ -10,7 +10,7 @@
 use crate::controller::apply::nodes::NodeManager;
 use crate::controller::apply::nodes::guard::Disruption;
 use crate::controller::desired::NodeSpec;
-use crate::controller::facts::observe::client::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader};
+use crate::controller::facts::observe::client::{ASK_LIMIT, NodeResponse, ROUND_TRIP, leader};
 use crate::controller::facts::observe::membership::{Membership, newest};
 use crate::controller::host::node_command::say;
 use crate::controller::host::reach::run::CommandOutput;
@@ -59,7 +59,7 @@ struct Changed {
     error: Option<Failure>,
 }
 
-fn read_answer(node: &str, said: &CommandOutput) -> Result<Option<String>, Failure> {
+fn parse_response(node: &str, said: &CommandOutput) -> Result<Option<String>, Failure> {
     match serde_json::from_slice::<Changed>(&said.stdout) {
         Ok(Changed { error: Some(failure), .. }) => Err(failure.received()),
         Ok(Changed { restart, .. }) => Ok(restart),
@@ -107,10 +107,10 @@ struct Lack {
 /// a store is enough.
 fn lacking_copies(
     members: &Membership,
-    answers: &BTreeMap<String, NodeAnswer>,
+    responses: &BTreeMap<String, NodeResponse>,
     leaving: &str,
 ) -> Option<Lack> {
-    let first_kept = answers.values().flatten().map(|status| status.log_first_slot).max();
+    let first_kept = responses.values().flatten().map(|status| status.log_first_slot).max();
     let dropped = first_kept.unwrap_or(0).saturating_sub(1);
     let mut staying = members.having("learner");
     staying.retain(|name| *name != leaving);
@@ -118,8 +118,8 @@ fn lacking_copies(
     let holds = |status: &&StatusReport| {
         status.revision.is_some() && status.applied_slot.min(status.durable_slot) >= dropped
     };
-    let answering = staying.iter().filter_map(|name| answers.get(*name)?.as_ref().ok());
-    let (holding, behind): (Vec<&StatusReport>, Vec<&StatusReport>) = answering.partition(holds);
+    let responding = staying.iter().filter_map(|name| responses.get(*name)?.as_ref().ok());
+    let (holding, behind): (Vec<&StatusReport>, Vec<&StatusReport>) = responding.partition(holds);
     let slots = behind.iter().map(|status| status.applied_slot.min(status.durable_slot)).sum();
     let transfers = behind.iter().filter_map(|status| status.snapshot_transfer.as_ref());
     let (holding, bytes) = (holding.len(), transfers.map(|t| t.received_bytes).sum());
@@ -141,7 +141,7 @@ impl NodeManager<'_> {
                 last = Some(failure);
                 Ok(None)
             }
-            answer => answer.map(Some),
+            response => response.map(Some),
         };
         let changed = poll_unless_stopped(STOP_GRACE, CHANGE_LIMIT, ASK_EVERY, look)?;
         changed.ok_or_else(|| {
@@ -164,8 +164,8 @@ impl NodeManager<'_> {
         let verb = Verb::ChangeMembers(change.clone());
         let request = ParsedCommand { verb, timeout: ASK_LIMIT, format: Some(Format::Json) };
         let line = String::from_utf8_lossy(&request.to_line()).into_owned();
-        let answers = self.ask_all();
-        let Some(node) = self.best_to_ask(&answers) else {
+        let responses = self.ask_all();
+        let Some(node) = self.best_to_ask(&responses) else {
             let message = "no node of the inventory knows a leader";
             return Err(Failure::new(Code::NoQuorum, message, ctl_hint!("see {}", "status")));
         };
@@ -173,7 +173,7 @@ impl NodeManager<'_> {
             let message = format!("{}: {why}", node.name);
             Failure::new(Code::UnknownOutcome, message, ctl_hint!("see {}", "status"))
         })?;
-        read_answer(&node.name, &said)
+        parse_response(&node.name, &said)
     }
 
     /// Sends a command to a node, trying each of its known addresses.
@@ -191,9 +191,9 @@ impl NodeManager<'_> {
 
     /// Picks the node to send a request to: the leader if it is in the inventory, otherwise a node
     /// that knows the leader.
-    fn best_to_ask(&self, answers: &BTreeMap<String, NodeAnswer>) -> Option<&NodeSpec> {
+    fn best_to_ask(&self, responses: &BTreeMap<String, NodeResponse>) -> Option<&NodeSpec> {
         let rank = |node: &&NodeSpec| {
-            let status = answers.get(&node.name)?.as_ref().ok()?;
+            let status = responses.get(&node.name)?.as_ref().ok()?;
             let leader = status.leader.as_ref()?;
             Some((*leader == node.name, status.chosen_slot))
         };
@@ -245,7 +245,7 @@ impl NodeManager<'_> {
             // be down.
             return demote().map(|_restart| ());
         }
-        self.wait_for_answers(&[node])?;
+        self.wait_responsive(&[node])?;
         let mut has = self.roles_of(&node.name)?;
         if has == RoleSet::default() && wanted != has {
             self.promote(node, LEARNER)?;
@@ -274,8 +274,8 @@ impl NodeManager<'_> {
         self.follow(node, "learn its roles", |status| {
             status.roles.iter().any(|role| role == "learner")
         })?;
-        let answers = self.client.ask(&[node], ASK_LIMIT);
-        if answers.values().flatten().any(|status| status.log_first_slot > 1) {
+        let responses = self.client.ask(&[node], ASK_LIMIT);
+        if responses.values().flatten().any(|status| status.log_first_slot > 1) {
             let name = &node.name;
             let message = format!(
                 "{name} is a learner now and can keep no store: its log does not hold the beginning"
@@ -308,8 +308,8 @@ impl NodeManager<'_> {
         loop {
             let before = reached;
             let look = || -> Result<Option<bool>, Failure> {
-                let answers = self.client.ask(&[node], ASK_LIMIT);
-                let Some(status) = answers.values().flatten().next() else { return Ok(None) };
+                let responses = self.client.ask(&[node], ASK_LIMIT);
+                let Some(status) = responses.values().flatten().next() else { return Ok(None) };
                 let received =
                     status.snapshot_transfer.as_ref().map(|t| (t.slot, t.received_bytes));
                 reached = Some((status.chosen_slot, status.applied_slot, received));
@@ -336,7 +336,7 @@ impl NodeManager<'_> {
     /// cause.
     fn lacking_copies(&self, leaving: &str) -> Option<Lack> {
         match self.ask_members() {
-            Ok((Some(members), answers)) => lacking_copies(&members, &answers, leaving),
+            Ok((Some(members), responses)) => lacking_copies(&members, &responses, leaving),
             _ => Some(Lack::default()),
         }
     }
@@ -378,13 +378,13 @@ impl NodeManager<'_> {
     /// Each entry was stored by a quorum when it was chosen. But a member of that quorum may have
     /// been removed since, which can leave too few copies among the current acceptors.
     pub(super) fn wait_until_held(&self) -> Result<(), Failure> {
-        let answers = self.ask_all();
-        let members = newest(&answers).into_iter().flat_map(|status| &status.members);
+        let responses = self.ask_all();
+        let members = newest(&responses).into_iter().flat_map(|status| &status.members);
         let chosen = members.filter_map(|member| member.chosen_slot).max().unwrap_or(0);
         let held = || -> Result<Option<()>, Failure> {
-            let (Some(members), answers) = self.ask_members()? else { return Ok(None) };
+            let (Some(members), responses) = self.ask_members()? else { return Ok(None) };
             let holds = |name: &&str| {
-                let status = answers.get(*name).and_then(|answer| answer.as_ref().ok());
+                let status = responses.get(*name).and_then(|response| response.as_ref().ok());
                 status.is_some_and(|status| status.durable_slot >= chosen)
             };
             let holding = members.having("acceptor").iter().filter(|name| holds(name)).count();
@@ -409,7 +409,7 @@ mod tests {
     #[test]
     fn answers_of_nodes_are_understood() {
         let said = |text: &str| {
-            read_answer("n1", &CommandOutput { stdout: text.into(), ..CommandOutput::default() })
+            parse_response("n1", &CommandOutput { stdout: text.into(), ..CommandOutput::default() })
         };
         let done = r#"{"ok":true,"configuration":5,"restart":"n4"}"#;
         assert_eq!(said(done).unwrap().as_deref(), Some("n4"));
@@ -436,13 +436,13 @@ mod tests {
                 log_first_slot: 1,
                 ..sample()
             };
-            let answers = [
+            let responses = [
                 ("a", Some(StatusReport { log_first_slot, ..sample() })),
                 ("l1", Some(learner((100, 100, Some(9))))),
                 ("l2", second.map(learner)),
             ];
-            let answers = answers.into_iter().filter_map(|(n, s)| Some((n.to_owned(), Ok(s?))));
-            lacking_copies(&members, &answers.collect(), "gone").map(|lack| lack.holding)
+            let responses = responses.into_iter().filter_map(|(n, s)| Some((n.to_owned(), Ok(s?))));
+            lacking_copies(&members, &responses.collect(), "gone").map(|lack| lack.holding)
         };
         assert_eq!(holding(101, Some((100, 100, Some(9)))), None);
         assert_eq!(holding(101, None), Some(1), "it does not answer");

@@ -75,7 +75,7 @@ impl Deployer<'_> {
             Action::SetRoles(roles) => self.manager()?.set_roles(node, *roles)?,
             Action::Replace => {
                 let manager = self.manager()?;
-                manager.wait_for_answers(&[node])?;
+                manager.wait_responsive(&[node])?;
                 manager.wait_for_log(node)?;
                 manager.change(MemberChange::Replace { name })?;
             }
@@ -172,8 +172,8 @@ impl Deployer<'_> {
     /// Saves the current membership in the state file. A later deployment uses this copy if no node
     /// is running that it could query.
     pub(super) fn remember_members(&mut self) -> Result<(), Failure> {
-        let answers = self.manager()?.ask_all();
-        if let (Some(status), Some(state)) = (newest(&answers), &mut self.state)
+        let responses = self.manager()?.ask_all();
+        if let (Some(status), Some(state)) = (newest(&responses), &mut self.state)
             && state.note(status.into())
         {
             state.save(&self.cluster.keys_dir)?;

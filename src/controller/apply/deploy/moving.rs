@@ -51,9 +51,9 @@ impl NodeManager<'_> {
     pub(crate) fn comes_to_serve(&self) -> bool {
         let mut serves = false;
         comes_true(FIND_LIMIT, LOOK_EVERY, || {
-            let answers = self.ask_all();
-            serves = answers.values().flatten().any(takes_part);
-            serves && answers.values().flatten().all(takes_part)
+            let responses = self.ask_all();
+            serves = responses.values().flatten().any(takes_part);
+            serves && responses.values().flatten().all(takes_part)
         });
         serves
     }
@@ -139,7 +139,7 @@ impl Deployer<'_> {
             self.restart_to_move(node)?;
         }
         let manager = self.manager()?;
-        manager.wait_for_answers(&[node])?;
+        manager.wait_responsive(&[node])?;
         manager.change(change)?;
         manager.wait(&[node])?;
         manager.wait_caught_up(node)?;

@@ -11,7 +11,7 @@
 use crate::controller::apply::nodes::NodeManager;
 use crate::controller::apply::nodes::exclusive::Exclusive;
 use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::client::{ASK_LIMIT, NodeAnswer};
+use crate::controller::facts::observe::client::{ASK_LIMIT, NodeResponse};
 use crate::controller::facts::observe::membership::Membership;
 use crate::controller::host::wait::in_parallel;
 use crate::controller::host::{NodePaths, Wanted, names};
@@ -20,11 +20,11 @@ use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
 
 /// Returns the highest cluster version that any node reports.
-pub(crate) fn cluster_version(answers: &BTreeMap<String, NodeAnswer>) -> Result<u16, Failure> {
+pub(crate) fn cluster_version(responses: &BTreeMap<String, NodeResponse>) -> Result<u16, Failure> {
     let version = |status: &StatusReport| status.cluster_version;
-    answers.values().flatten().filter_map(version).max().ok_or_else(|| {
-        let why = answers.iter().find_map(|(node, answer)| {
-            answer.as_ref().err().map(|error| format!(" ({node}: {error})"))
+    responses.values().flatten().filter_map(version).max().ok_or_else(|| {
+        let why = responses.iter().find_map(|(node, response)| {
+            response.as_ref().err().map(|error| format!(" ({node}: {error})"))
         });
         let message = "no node with a store reports the cluster version".to_owned();
         let hint = ctl_hint!("see {}", "status");
@@ -39,8 +39,8 @@ pub(crate) fn cluster_version(answers: &BTreeMap<String, NodeAnswer>) -> Result<
 /// accepted the last version change, so at least one of the disks holds the latest version.
 pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failure> {
     let members = Membership::from(&cluster.formed()?);
-    let answers = NodeManager::of(cluster)?.ask_all();
-    let mut message = match cluster_version(&answers) {
+    let responses = NodeManager::of(cluster)?.ask_all();
+    let mut message = match cluster_version(&responses) {
         Ok(version) => return Ok(version),
         Err(failure) => failure.message,
     };
@@ -53,7 +53,7 @@ pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failu
             // The node is running but does not respond. The deployment would later try to restart
             // it as part of a rolling restart, which requires a quorum. There is no quorum, so fail
             // now.
-            Ok((Some(_), _)) if !answers.get(name).is_some_and(Result::is_ok) => {
+            Ok((Some(_), _)) if !responses.get(name).is_some_and(Result::is_ok) => {
                 let hint =
                     ctl_hint!("if the nodes hang or keep crashing, stop them first: {}", "stop");
                 return Err(Failure::new(Code::NoQuorum, message, hint));
@@ -73,10 +73,11 @@ pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failu
 /// Returns the cluster version, and a flag that is true if all nodes respond and none supports a
 /// newer version.
 pub(crate) fn version(cluster: &Cluster) -> Result<(u16, bool), Failure> {
-    let answers = NodeManager::of(cluster)?.ask_all();
-    let version = cluster_version(&answers)?;
+    let responses = NodeManager::of(cluster)?.ask_all();
+    let version = cluster_version(&responses)?;
     let supports_no_newer = |status: &StatusReport| status.cluster_versions.1 <= version;
-    let is_newest = answers.values().all(|answer| answer.as_ref().is_ok_and(supports_no_newer));
+    let is_newest =
+        responses.values().all(|response| response.as_ref().is_ok_and(supports_no_newer));
     Ok((version, is_newest))
 }
 
@@ -106,20 +107,20 @@ impl NodeManager<'_> {
     }
 
     fn raise(&self, next: u16) -> Result<(), Failure> {
-        let answers = self.ask_all();
-        let version = cluster_version(&answers)?;
+        let responses = self.ask_all();
+        let version = cluster_version(&responses)?;
         if version >= next {
             return Ok(());
         }
-        let members = Membership::reported(&answers).into_iter().flat_map(|told| told.members);
-        let stranger = members.map(|member| member.name).find(|name| !answers.contains_key(name));
+        let members = Membership::reported(&responses).into_iter().flat_map(|told| told.members);
+        let stranger = members.map(|member| member.name).find(|name| !responses.contains_key(name));
         if let Some(name) = stranger {
             let message = format!("{name} is a member and not in the inventory: it was not asked");
             let hint = "put it back into the inventory, and raise the version then";
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
-        for (node, answer) in &answers {
-            let why = match answer {
+        for (node, response) in &responses {
+            let why = match response {
                 Ok(status) if status.cluster_versions.1 >= next => continue,
                 Ok(status) => format!("its program, {}, does not know it", status.version),
                 Err(error) => format!("it does not answer: {error}"),

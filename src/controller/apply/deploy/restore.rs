@@ -76,8 +76,8 @@ pub(crate) fn planned_limit(cluster: &Cluster) -> Option<u64> {
 
 /// Returns the smallest `store_bytes_max` that the running nodes report.
 pub(crate) fn reported_limit(cluster: &Cluster) -> Option<u64> {
-    let answers = NodeManager::of(cluster).ok()?.ask_all();
-    answers.values().flatten().filter_map(|status| Some(status.store.as_ref()?.bytes_max)).min()
+    let responses = NodeManager::of(cluster).ok()?.ask_all();
+    responses.values().flatten().filter_map(|status| Some(status.store.as_ref()?.bytes_max)).min()
 }
 
 /// Returns whether every node's binary supports starting at a higher revision than the backup's.

@@ -163,9 +163,9 @@ pub(crate) fn warnings_before_stop(cluster: &Cluster, nodes: &[&NodeSpec]) -> Ve
     let Ok(client) = keys.and_then(|keys| NodeClient::new(&keys, &cluster.topology.cluster)) else {
         return Vec::new();
     };
-    let (answers, notes) = client.ask_with_notes(&cluster.contacts(), WARNING_LIMIT);
-    let Some(members) = Membership::reported(&answers) else { return Vec::new() };
-    let found = ClusterFaults::reported(members, &answers, &notes.margins, |_| false);
+    let (responses, notes) = client.ask_with_notes(&cluster.contacts(), WARNING_LIMIT);
+    let Some(members) = Membership::reported(&responses) else { return Vec::new() };
+    let found = ClusterFaults::reported(members, &responses, &notes.margins, |_| false);
     let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
     let damaged = names.iter().filter(|name| found.has(name, Cause::LogDamaged));
     let mut warnings = Vec::from_iter(damaged.map(|name| {

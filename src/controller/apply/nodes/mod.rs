@@ -12,7 +12,7 @@ use super::nodes::stop::stop_node;
 use crate::controller::desired::{Connection, NodeSpec};
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::observe::client::{
-    ASK_LIMIT, Contact, NodeAnswer, NodeClient, leader,
+    ASK_LIMIT, Contact, NodeClient, NodeResponse, leader,
 };
 use crate::controller::facts::observe::faults::{ClusterFaults, takes_part};
 use crate::controller::facts::observe::membership::Membership;
@@ -29,7 +29,7 @@ use std::time::Duration;
 
 /// The timeout for a node's first response after startup. The node may have to read gigabytes of
 /// its log before it can respond.
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout for electing a leader. Allows a few elections at the longest election timeout.
 const LEADER_LIMIT: Duration = Duration::from_secs(30);
@@ -59,7 +59,7 @@ pub(crate) struct NodeManager<'a> {
 /// node name.
 struct Survey {
     membership: Option<Membership>,
-    answers: BTreeMap<String, NodeAnswer>,
+    responses: BTreeMap<String, NodeResponse>,
     margins: BTreeMap<String, MarginReport>,
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn restart_in_turn(
         if nodes.get(at + 1).is_some_and(|next| blocking.contains(&next.name)) {
             manager.must_spare(&node.name, Disruption::Restart)?;
             manager.stop_and_start(node)?;
-            manager.wait_for_answers(&[node])?;
+            manager.wait_responsive(&[node])?;
         } else {
             manager.restart(node)?;
         }
@@ -119,7 +119,7 @@ impl<'a> NodeManager<'a> {
     }
 
     /// Returns the status of every node.
-    pub(crate) fn ask_all(&self) -> BTreeMap<String, NodeAnswer> {
+    pub(crate) fn ask_all(&self) -> BTreeMap<String, NodeResponse> {
         self.client.ask_all(&self.cluster.contacts(), ASK_LIMIT)
     }
 
@@ -172,8 +172,8 @@ impl<'a> NodeManager<'a> {
         let target = self.client.ask(&everybody, ASK_LIMIT).values().flatten().map(chosen).max();
         // There is no overall timeout, because transferring a large store takes minutes.
         let caught_up = poll_while_advancing(CATCH_UP_LIMIT, LOOK_EVERY, || {
-            let answers = self.client.ask(&[node], ASK_LIMIT);
-            let status = answers.values().flatten().next();
+            let responses = self.client.ask(&[node], ASK_LIMIT);
+            let status = responses.values().flatten().next();
             let applied = status.map(|status| status.applied_slot);
             let transfer = status.and_then(|status| status.snapshot_transfer.as_ref());
             let received = transfer.map(|transfer| transfer.received_bytes);
@@ -197,18 +197,19 @@ impl<'a> NodeManager<'a> {
     /// queried too.
     pub(crate) fn ask_members(
         &self,
-    ) -> Result<(Option<Membership>, BTreeMap<String, NodeAnswer>), Failure> {
-        self.survey().map(|survey| (survey.membership, survey.answers))
+    ) -> Result<(Option<Membership>, BTreeMap<String, NodeResponse>), Failure> {
+        self.survey().map(|survey| (survey.membership, survey.responses))
     }
 
     /// Returns the members and their faults, or `None` if the members are unknown. Uses the members
     /// that the nodes report, because the inventory may have been edited since the last deployment.
     pub(crate) fn ask_faults(&self) -> Result<Option<ClusterFaults>, Failure> {
-        let Survey { membership, answers, margins } = self.survey()?;
+        let Survey { membership, responses, margins } = self.survey()?;
         let may_run = |name: &str| {
             self.cluster.known_node(name).and_then(|node| self.cluster.runs(node)).unwrap_or(true)
         };
-        Ok(membership.map(|members| ClusterFaults::reported(members, &answers, &margins, may_run)))
+        Ok(membership
+            .map(|members| ClusterFaults::reported(members, &responses, &margins, may_run)))
     }
 
     fn survey(&self) -> Result<Survey, Failure> {
@@ -228,16 +229,17 @@ impl<'a> NodeManager<'a> {
             }
             contacts.extend((!node.is_some_and(NodeSpec::dials_out)).then_some(direct));
         }
-        let (mut answers, notes) = self.client.ask_with_notes(&contacts, ASK_LIMIT);
-        let membership = Membership::reported(&answers).or_else(|| state.as_ref().map(Into::into));
+        let (mut responses, notes) = self.client.ask_with_notes(&contacts, ASK_LIMIT);
+        let membership =
+            Membership::reported(&responses).or_else(|| state.as_ref().map(Into::into));
         let known = |name: &str| contacts.iter().any(|contact| contact.name == name);
         let members = membership.iter().flat_map(|membership| &membership.members);
         let strangers = members.filter(|member| !known(&member.name));
         let strangers = strangers.filter_map(|member| Contact::at(&member.name, &member.address));
         let (more, more_notes) = self.client.ask_with_notes(&Vec::from_iter(strangers), ASK_LIMIT);
-        answers.extend(more);
+        responses.extend(more);
         let margins = notes.margins.into_iter().chain(more_notes.margins).collect();
-        Ok(Survey { membership, answers, margins })
+        Ok(Survey { membership, responses, margins })
     }
 
     /// Waits until all of `nodes` respond and at least one knows a leader.
@@ -251,17 +253,21 @@ impl<'a> NodeManager<'a> {
         nodes: &[&NodeSpec],
         grace: Duration,
     ) -> Result<(), Failure> {
-        self.answers_with_grace(nodes, grace)?;
+        self.wait_responsive_with_grace(nodes, grace)?;
         if nodes.is_empty() { Ok(()) } else { self.wait_leader(nodes, grace) }
     }
 
     /// Waits until all of `nodes` respond. The timeout is extended while a node makes progress
     /// reading its log. If a node exits, the error includes its last output.
-    pub(crate) fn wait_for_answers(&self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
-        self.answers_with_grace(nodes, STOP_GRACE)
+    pub(crate) fn wait_responsive(&self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
+        self.wait_responsive_with_grace(nodes, STOP_GRACE)
     }
 
-    fn answers_with_grace(&self, nodes: &[&NodeSpec], grace: Duration) -> Result<(), Failure> {
+    fn wait_responsive_with_grace(
+        &self,
+        nodes: &[&NodeSpec],
+        grace: Duration,
+    ) -> Result<(), Failure> {
         let mut waiting = nodes.to_vec();
         let mut last = None;
         // Consider a node dead only if its process is not found in two consecutive polls. One poll
@@ -271,8 +277,8 @@ impl<'a> NodeManager<'a> {
         let mut progress = Vec::new();
         loop {
             let look = || -> Result<Option<()>, Failure> {
-                let answers = self.client.ask(&waiting, ASK_LIMIT);
-                waiting.retain(|node| !answers.get(&node.name).is_some_and(Result::is_ok));
+                let responses = self.client.ask(&waiting, ASK_LIMIT);
+                waiting.retain(|node| !responses.get(&node.name).is_some_and(Result::is_ok));
                 let before = std::mem::take(&mut missing);
                 for node in &waiting {
                     if !self.cluster.runs(node)? {
@@ -282,10 +288,10 @@ impl<'a> NodeManager<'a> {
                 if let Some(node) = missing.iter().find(|node| before.contains(node)) {
                     return Err(self.died(node));
                 }
-                last = waiting.first().map(|node| (*node, answers.get(&node.name).cloned()));
+                last = waiting.first().map(|node| (*node, responses.get(&node.name).cloned()));
                 Ok(waiting.is_empty().then_some(()))
             };
-            if poll_unless_stopped(grace, ANSWER_LIMIT, LOOK_EVERY, look)?.is_some() {
+            if poll_unless_stopped(grace, STARTUP_TIMEOUT, LOOK_EVERY, look)?.is_some() {
                 return Ok(());
             }
             let now: Vec<String> =
@@ -295,10 +301,10 @@ impl<'a> NodeManager<'a> {
             }
             progress = now;
         }
-        let Some((node, answer)) = last else { return Ok(()) };
-        let why = answer.and_then(Result::err).unwrap_or_else(|| "no reason is known".to_owned());
+        let Some((node, response)) = last else { return Ok(()) };
+        let why = response.and_then(Result::err).unwrap_or_else(|| "no reason is known".to_owned());
         let message =
-            format!("{} runs but did not answer within {ANSWER_LIMIT:?}: {why}", node.name);
+            format!("{} runs but did not answer within {STARTUP_TIMEOUT:?}: {why}", node.name);
         let hint = format!("see its log: {}", where_its_log_is(node));
         Err(Failure::new(Code::Internal, message, hint))
     }
@@ -339,21 +345,21 @@ impl<'a> NodeManager<'a> {
     /// Waits until one of `nodes` reports a leader and a quorum. After a stop signal, waits at most
     /// `grace`.
     pub(crate) fn wait_leader(&self, nodes: &[&NodeSpec], grace: Duration) -> Result<(), Failure> {
-        let mut answers = BTreeMap::new();
+        let mut responses = BTreeMap::new();
         let look = || -> Result<Option<()>, Failure> {
-            answers = self.client.ask(nodes, ASK_LIMIT);
-            Ok(answers.values().flatten().any(takes_part).then_some(()))
+            responses = self.client.ask(nodes, ASK_LIMIT);
+            Ok(responses.values().flatten().any(takes_part).then_some(()))
         };
         if poll_unless_stopped(grace, LEADER_LIMIT, LOOK_EVERY, look)?.is_some() {
             return Ok(());
         }
-        let why = answers.iter().map(|(name, answer)| match answer {
+        let why = responses.iter().map(|(name, response)| match response {
             Ok(status) => format!("{name}: {}", status.why),
             Err(error) => format!("{name}: {error}"),
         });
         let why = why.collect::<Vec<_>>().join("\n  ");
         let message = format!("the nodes run, but have no leader after {LEADER_LIMIT:?}:\n  {why}");
-        let responds = |node: &NodeSpec| answers.get(&node.name).is_some_and(Result::is_ok);
+        let responds = |node: &NodeSpec| responses.get(&node.name).is_some_and(Result::is_ok);
         let hint = if self.cluster.topology.nodes.iter().all(responds) {
             ctl_hint!("test the links between them ({}), or see their logs ({})", "check", "logs")
         } else {

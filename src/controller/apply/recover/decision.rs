@@ -132,12 +132,12 @@ impl<'a> Recovery<'a> {
         let Some((name, _)) = best else { return Ok(None) };
         let node = self.cluster.known_node(name)?;
         if seen.running.contains(name) || self.waiting_recovery(node)?.is_some() {
-            return Ok(seen.answers.get(name).and_then(|answer| of(answer.as_ref().ok()?)));
+            return Ok(seen.responses.get(name).and_then(|response| of(response.as_ref().ok()?)));
         }
         say(&format!("{name}: start, to read the revision of its store"))?;
         self.start(node)?;
         let manager = NodeManager::of(self.cluster)?;
-        manager.wait_for_answers(&[node])?;
+        manager.wait_responsive(&[node])?;
         Ok(manager.client.ask(&[node], ASK_LIMIT).values().flatten().find_map(of))
     }
 

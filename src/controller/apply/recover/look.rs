@@ -9,7 +9,7 @@ use super::{Recovery, Survivor, SurvivorReport, undecided};
 use crate::controller::apply::nodes::NodeManager;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::client::{ASK_LIMIT, NodeAnswer};
+use crate::controller::facts::observe::client::{ASK_LIMIT, NodeResponse};
 use crate::controller::facts::observe::faults::takes_part;
 use crate::controller::facts::observe::membership::newest;
 use crate::controller::facts::placement::homes::must_be_here;
@@ -37,7 +37,7 @@ pub(crate) struct Survivors<'a> {
     pub(super) held: BTreeMap<String, Remains>,
     pub(super) extents: BTreeMap<String, Extent>,
     /// The status of the running nodes.
-    pub(super) answers: BTreeMap<String, NodeAnswer>,
+    pub(super) responses: BTreeMap<String, NodeResponse>,
     /// The cluster state, updated with the membership from the survivors' logs or status reports.
     pub(super) state: ClusterState,
 }
@@ -93,7 +93,8 @@ pub(crate) fn look_at_survivors(
             name,
         }
     };
-    let version = seen.answers.values().flatten().filter_map(|status| status.cluster_version).max();
+    let version =
+        seen.responses.values().flatten().filter_map(|status| status.cluster_version).max();
     Ok(SurvivorReport {
         survivors: names.into_iter().map(survivor).collect(),
         loses_nothing: open.is_none_or(|open| open.loses_nothing)
@@ -227,22 +228,22 @@ impl<'a> Recovery<'a> {
         let running: Vec<&NodeSpec> = running.map(|(node, _)| *node).collect();
         let mut contacts = cluster.contacts();
         contacts.retain(|contact| running.iter().any(|node| node.name == contact.name));
-        let answers = cluster.node_client()?.ask_all(&contacts, ASK_LIMIT);
+        let responses = cluster.node_client()?.ask_all(&contacts, ASK_LIMIT);
         let (mut held, mut silent) = (BTreeMap::new(), Vec::new());
         let stopped = nodes.iter().filter(|node| !running.iter().any(|runs| runs == *node));
         for node in stopped {
             held.insert(node.name.clone(), self.survey(node)?);
         }
-        let known = if held.is_empty() { as_reported(state, &answers) } else { None };
+        let known = if held.is_empty() { as_reported(state, &responses) } else { None };
         let known = known.unwrap_or_else(|| as_logged(state, &held));
         let of_log = |(name, log): (&String, &Remains)| (name.clone(), Extent::of_log(log));
         let mut extents: BTreeMap<String, Extent> = held.iter().map(of_log).collect();
-        let statuses = || answers.values().flatten();
+        let statuses = || responses.values().flatten();
         let led = statuses().filter(|status| status.leader.is_some());
         let led_to = led.map(|status| status.chosen_slot).max().unwrap_or(0);
         let serves = statuses().any(takes_part);
         for node in &running {
-            let told = answers.get(&node.name).and_then(|answer| answer.as_ref().ok());
+            let told = responses.get(&node.name).and_then(|response| response.as_ref().ok());
             silent.extend(told.is_none().then(|| node.name.clone()));
             // For each node that knows a leader, use the highest chosen slot among those nodes.
             // Their reported slots differ only because they were queried at different times.
@@ -257,7 +258,7 @@ impl<'a> Recovery<'a> {
             held.insert(node.name.clone(), remains);
         }
         let running = running.iter().map(|node| node.name.clone()).collect();
-        Ok(Survivors { nodes, running, silent, held, extents, answers, state: known })
+        Ok(Survivors { nodes, running, silent, held, extents, responses, state: known })
     }
 
     fn survivors(&self) -> Result<(Vec<&'a NodeSpec>, Vec<HostState>), Failure> {
@@ -335,10 +336,10 @@ impl<'a> Recovery<'a> {
 /// this function is used only if all survivors are running.
 fn as_reported(
     state: &ClusterState,
-    answers: &BTreeMap<String, NodeAnswer>,
+    responses: &BTreeMap<String, NodeResponse>,
 ) -> Option<ClusterState> {
     let mut reported = state.clone();
-    reported.note(newest(answers)?.into());
+    reported.note(newest(responses)?.into());
     Some(reported.with_known_members())
 }
 

@@ -290,7 +290,7 @@ impl<'a> Recovery<'a> {
                 say(&format!("{}: start", node.name))?;
                 self.start(node)?;
             }
-            manager.wait_for_answers(&[node])?;
+            manager.wait_responsive(&[node])?;
         }
         say("wait until they serve")?;
         manager.wait_leader(&order, STOP_GRACE)?;
@@ -299,12 +299,12 @@ impl<'a> Recovery<'a> {
             let learner = members.member(&node.name).is_some_and(|member| member.has("learner"));
             manager.wait_caught_up(&NodeSpec { learner, ..(*node).clone() })?;
         }
-        let answers = manager.client.ask(&order, ASK_LIMIT);
-        let stores = answers.values().flatten();
+        let responses = manager.client.ask(&order, ASK_LIMIT);
+        let stores = responses.values().flatten();
         let jumped = stores.filter(|status| status.cluster_version >= Some(COORDINATION_VERSION));
         let revision = jumped.filter_map(|status| status.revision).max();
         // Verify that the new configuration contains only survivors.
-        let told = Membership::reported(&answers);
+        let told = Membership::reported(&responses);
         let mut told = told.into_iter().flat_map(|told| told.members);
         match told.find(|member| survivors.iter().all(|node| node.name != member.name)) {
             None => Ok(revision),

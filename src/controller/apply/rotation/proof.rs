@@ -6,7 +6,7 @@
 
 use super::commands::KeyManager;
 use crate::controller::desired::NodeSpec;
-use crate::controller::facts::observe::client::{ASK_LIMIT, NodeAnswer, NodeClient, leader};
+use crate::controller::facts::observe::client::{ASK_LIMIT, NodeClient, NodeResponse, leader};
 use crate::controller::host::NodePaths;
 use crate::controller::host::probed::{Dial, Outcome};
 use crate::controller::host::wait::{STOP_GRACE, in_parallel, poll_unless_stopped};
@@ -41,9 +41,9 @@ impl KeyManager<'_> {
         nodes: &[&NodeSpec],
         others: &[&NodeSpec],
     ) -> Result<Option<String>, String> {
-        let answers = node_client.ask(nodes, ASK_LIMIT);
+        let responses = node_client.ask(nodes, ASK_LIMIT);
         let refused =
-            answers.iter().find_map(|(node, answer)| Some((node, answer.as_ref().err()?)));
+            responses.iter().find_map(|(node, response)| Some((node, response.as_ref().err()?)));
         if let Some((node, why)) = refused {
             return Err(format!("login at {node} with a new certificate failed: {why}"));
         }
@@ -79,7 +79,7 @@ impl KeyManager<'_> {
                 }
             }
         }
-        Ok(leader(&answers))
+        Ok(leader(&responses))
     }
 
     /// Waits until `node` and the leader have each received a message from the other after the
@@ -116,7 +116,7 @@ impl KeyManager<'_> {
 fn missing_since(
     since: Instant,
     node: &str,
-    ask: impl FnOnce() -> BTreeMap<String, NodeAnswer>,
+    ask: impl FnOnce() -> BTreeMap<String, NodeResponse>,
 ) -> Option<String> {
     // A message arrived after `since` if its reported age is less than `within`. Compute `within`
     // before the query. Otherwise it would include the duration of the query, and a message from
@@ -129,7 +129,7 @@ fn missing_since(
 /// link to the leader. For the leader, checks its links to all responding nodes. Links between
 /// followers are mostly idle and are not checked.
 fn missing_link(
-    answers: &BTreeMap<String, NodeAnswer>,
+    responses: &BTreeMap<String, NodeResponse>,
     node: &str,
     within: Duration,
 ) -> Option<String> {
@@ -139,19 +139,20 @@ fn missing_link(
         // Status reports cover only members, so do not wait for a non-member.
         member.is_none() || heard.is_some_and(|seconds| seconds < within.as_secs_f64())
     };
-    let own = match answers.get(node) {
+    let own = match responses.get(node) {
         Some(Ok(status)) => status,
         Some(Err(why)) => return Some(format!("it did not answer: {why}")),
         None => return Some("it did not answer".to_owned()),
     };
-    let Some(leader) = leader(answers) else { return Some("there is no leader".to_owned()) };
-    if let Some(Err(why)) = answers.get(&leader) {
+    let Some(leader) = leader(responses) else { return Some("there is no leader".to_owned()) };
+    if let Some(Err(why)) = responses.get(&leader) {
         return Some(format!("{leader}, which leads, did not answer: {why}"));
     }
     let concerned = |name: &str| name != node && (leader == node || leader == name);
-    let others = answers.iter().filter(|(name, _)| concerned(name));
-    let mut answering = others.filter_map(|(name, answer)| Some((name, answer.as_ref().ok()?)));
-    answering.find_map(|(name, status)| match (receives(own, name), receives(status, node)) {
+    let others = responses.iter().filter(|(name, _)| concerned(name));
+    let mut responding =
+        others.filter_map(|(name, response)| Some((name, response.as_ref().ok()?)));
+    responding.find_map(|(name, status)| match (receives(own, name), receives(status, node)) {
         (true, true) => None,
         (false, _) => Some(format!("it has no connection from {name}")),
         (true, false) => Some(format!("{name} has no connection from it")),
@@ -165,9 +166,9 @@ mod tests {
 
     /// Returns the status of three nodes that last heard from each other `seconds` ago. n1 is the
     /// leader.
-    fn answers(seconds: f64) -> BTreeMap<String, NodeAnswer> {
+    fn responses(seconds: f64) -> BTreeMap<String, NodeResponse> {
         let names = ["n1", "n2", "n3"];
-        let answer = |name: &str| {
+        let response = |name: &str| {
             let mut status = sample();
             status.leader = Some("n1".to_owned());
             let one = status.members[0].clone();
@@ -180,32 +181,32 @@ mod tests {
             }
             (name.to_owned(), Ok(status))
         };
-        names.into_iter().map(answer).collect()
+        names.into_iter().map(response).collect()
     }
 
     #[test]
     fn the_leader_and_a_node_must_have_exchanged_messages_since() {
         let second = Duration::from_secs(1);
-        let all = answers(0.5);
+        let all = responses(0.5);
         for node in ["n1", "n2", "n3"] {
             assert_eq!(missing_link(&all, node, second), None);
-            assert!(missing_link(&answers(1.5), node, second).is_some(), "before the moment");
+            assert!(missing_link(&responses(1.5), node, second).is_some(), "before the moment");
         }
         let missing = |at: &str, of: &str, node: &str| {
-            let mut answers = answers(0.5);
-            let members = &mut answers.get_mut(at).unwrap().as_mut().unwrap().members;
+            let mut responses = responses(0.5);
+            let members = &mut responses.get_mut(at).unwrap().as_mut().unwrap().members;
             members.iter_mut().find(|member| member.name == of).unwrap().last_heard_seconds = None;
-            missing_link(&answers, node, second)
+            missing_link(&responses, node, second)
         };
         assert_eq!(missing("n2", "n1", "n2").as_deref(), Some("it has no connection from n1"));
         assert_eq!(missing("n1", "n2", "n2").as_deref(), Some("n1 has no connection from it"));
         assert_eq!(missing("n3", "n1", "n1").as_deref(), Some("n3 has no connection from it"));
         assert_eq!(missing("n2", "n3", "n2"), None, "neither leads");
-        let mut gone = answers(0.5);
+        let mut gone = responses(0.5);
         gone.insert("n1".to_owned(), Err("it is gone".to_owned()));
         let why = missing_link(&gone, "n2", second);
         assert_eq!(why.as_deref(), Some("n1, which leads, did not answer: it is gone"));
-        let mut lost = answers(0.5);
+        let mut lost = responses(0.5);
         lost.insert("n2".to_owned(), Err("it is gone".to_owned()));
         assert_eq!(
             missing_link(&lost, "n1", second),
@@ -223,12 +224,12 @@ mod tests {
         let since = Instant::now();
         let slow = |seconds: f64| {
             move || {
-                let answers = answers(seconds);
+                let responses = responses(seconds);
                 // Simulate a query that takes twice as long as the reported message age.
                 while since.elapsed().as_secs_f64() < 2.0 * seconds {
                     std::hint::spin_loop();
                 }
-                answers
+                responses
             }
         };
         assert!(missing_since(since, "n2", slow(0.02)).is_some());

@@ -305,8 +305,8 @@ impl KeyManager<'_> {
     fn in_turn(&self, keys: &ClusterKeys, phase: Phase) -> Result<Vec<String>, Failure> {
         let mut nodes = self.nodes_not_left_out();
         let manager = NodeManager { cluster: self.cluster, client: self.strict_client(keys)? };
-        let answers = manager.client.ask(&nodes, ASK_LIMIT);
-        let leader = leader(&answers);
+        let responses = manager.client.ask(&nodes, ASK_LIMIT);
+        let leader = leader(&responses);
         if leader.is_none() && phase == Phase::DroppingNew {
             // This is a rollback, so no node depends on the CA that is being dropped. Without a
             // leader, there is also no service to interrupt. Return an empty list, which makes all
@@ -315,7 +315,7 @@ impl KeyManager<'_> {
         }
         let epoch = keys.trust_bundle().epoch;
         let has_dropped = |name: &str| {
-            let status = answers.get(name).and_then(|answer| answer.as_ref().ok());
+            let status = responses.get(name).and_then(|response| response.as_ref().ok());
             let active = status.and_then(|status| status.bundle.as_ref());
             phase.drops_ca() && active.is_some_and(|bundle| bundle.epoch == epoch)
         };

@@ -30,7 +30,7 @@ pub const ASK_LIMIT: Duration = Duration::from_secs(5);
 pub(crate) const ROUND_TRIP: Duration = Duration::from_secs(1);
 
 /// A node's status, or the reason why the query failed.
-pub type NodeAnswer = Result<StatusReport, String>;
+pub type NodeResponse = Result<StatusReport, String>;
 
 /// The details needed to connect to a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -151,7 +151,7 @@ impl NodeClient {
     }
 
     /// Queries the status of all `nodes` concurrently, with the timeout `limit`.
-    pub fn ask(&self, nodes: &[&NodeSpec], limit: Duration) -> BTreeMap<String, NodeAnswer> {
+    pub fn ask(&self, nodes: &[&NodeSpec], limit: Duration) -> BTreeMap<String, NodeResponse> {
         let contacts: Vec<Contact> = nodes.iter().map(|node| Contact::of(node)).collect();
         self.ask_all(&contacts, limit)
     }
@@ -159,7 +159,7 @@ impl NodeClient {
     /// Like [`NodeClient::ask`], but the nodes do not have to be in the inventory. The result has
     /// one entry per node name. If several contacts have the same name, the entry is an error only
     /// if all of them failed.
-    pub fn ask_all(&self, contacts: &[Contact], limit: Duration) -> BTreeMap<String, NodeAnswer> {
+    pub fn ask_all(&self, contacts: &[Contact], limit: Duration) -> BTreeMap<String, NodeResponse> {
         self.ask_with_notes(contacts, limit).0
     }
 
@@ -168,7 +168,7 @@ impl NodeClient {
         &self,
         contacts: &[Contact],
         limit: Duration,
-    ) -> (BTreeMap<String, NodeAnswer>, ClusterNotes) {
+    ) -> (BTreeMap<String, NodeResponse>, ClusterNotes) {
         let ask = |node: &Contact| {
             let (name, endpoint) = (node.name.clone(), self.endpoint(node));
             async move {
@@ -180,14 +180,14 @@ impl NodeClient {
         let all = || asked.iter().filter_map(|(_, notes, _)| notes.as_ref());
         let last_backup = LastBackupReport::newest(all().filter_map(|it| it.last_backup));
         let placement = all().find_map(|it| it.placement.clone());
-        let (mut answers, mut margins) = (BTreeMap::new(), BTreeMap::new());
-        for (name, notes, answer) in asked {
+        let (mut responses, mut margins) = (BTreeMap::new(), BTreeMap::new());
+        for (name, notes, response) in asked {
             margins.extend(notes.and_then(|it| it.margin).map(|margin| (name.clone(), margin)));
-            if answer.is_ok() || !answers.contains_key(&name) {
-                answers.insert(name, answer);
+            if response.is_ok() || !responses.contains_key(&name) {
+                responses.insert(name, response);
             }
         }
-        (answers, ClusterNotes { last_backup, placement, margins })
+        (responses, ClusterNotes { last_backup, placement, margins })
     }
 
     /// Runs a `paxos` command on a node as the operator. If the command fails, returns its standard
@@ -226,7 +226,7 @@ fn read_notes(said: &CommandOutput) -> Option<NodeNotes> {
 
 /// Parses a status response. The exit status is ignored, because a node without a quorum prints a
 /// valid status but exits with 69.
-fn read_status(said: CommandOutput) -> NodeAnswer {
+fn read_status(said: CommandOutput) -> NodeResponse {
     serde_json::from_slice(&said.stdout).map_err(|error| {
         let told = if said.stdout.is_empty() { &said.stderr } else { &said.stdout };
         let told = String::from_utf8_lossy(&told[..told.len().min(300)]).trim().to_owned();
@@ -235,9 +235,9 @@ fn read_status(said: CommandOutput) -> NodeAnswer {
 }
 
 /// Returns the current leader according to the nodes' responses.
-pub fn leader(answers: &BTreeMap<String, NodeAnswer>) -> Option<String> {
+pub fn leader(responses: &BTreeMap<String, NodeResponse>) -> Option<String> {
     let mut votes: BTreeMap<&str, (usize, u64)> = BTreeMap::new();
-    for status in answers.values().flatten() {
+    for status in responses.values().flatten() {
         if let Some(leader) = &status.leader {
             let vote = votes.entry(leader).or_default();
             *vote = (vote.0 + 1, vote.1.max(status.ballot.number.0));

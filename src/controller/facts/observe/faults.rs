@@ -1,7 +1,7 @@
 //! Combines the status responses of all nodes into one list of faults. The controller uses the list
 //! to decide whether a node can be stopped without making the cluster unavailable.
 
-use super::client::{NodeAnswer, leader};
+use super::client::{NodeResponse, leader};
 use super::membership::Membership;
 use crate::paxos::members::margin::{Availability, Estimate, Impairment};
 use crate::wire::show::margin::{Cause, MarginReport, MemberFault};
@@ -29,17 +29,17 @@ impl ClusterFaults {
     /// members that did not respond might still form a quorum behind a network partition.
     pub(crate) fn reported(
         members: Membership,
-        answers: &BTreeMap<String, NodeAnswer>,
+        responses: &BTreeMap<String, NodeResponse>,
         margins: &BTreeMap<String, MarginReport>,
         may_run: impl Fn(&str) -> bool,
     ) -> ClusterFaults {
-        let statuses = || answers.values().flatten();
-        let leader = leader(answers).filter(|_| statuses().any(takes_part));
+        let statuses = || responses.values().flatten();
+        let leader = leader(responses).filter(|_| statuses().any(takes_part));
         let with_role = members.members.iter().filter(|member| !member.roles.is_empty());
         let names: Vec<&str> = with_role.map(|member| member.name.as_str()).collect();
         let mut faults = BTreeSet::new();
         for &name in &names {
-            let Some(Ok(status)) = answers.get(name) else {
+            let Some(Ok(status)) = responses.get(name) else {
                 let mut seen = statuses().flat_map(|status| &status.members);
                 let may_work = seen.any(|it| it.name == name && it.state == "up")
                     || (leader.is_none() && may_run(name));
@@ -166,13 +166,13 @@ mod tests {
             member.state = "up".into();
             member.roles = ["proposer", "acceptor", "learner"].map(str::to_owned).into();
         }
-        let answers = NAMES.into_iter().zip(whys).map(|(name, why)| {
+        let responses = NAMES.into_iter().zip(whys).map(|(name, why)| {
             let state = if name == "node1" { "leader" } else { "follower" }.into();
             let status =
                 StatusReport { node: name.into(), why: why.into(), state, ..status.clone() };
             (name.to_owned(), Ok(status))
         });
-        ClusterFaults::reported((&status).into(), &answers.collect(), &BTreeMap::new(), |_| true)
+        ClusterFaults::reported((&status).into(), &responses.collect(), &BTreeMap::new(), |_| true)
     }
 
     #[test]

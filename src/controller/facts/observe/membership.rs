@@ -1,7 +1,7 @@
 //! A common representation of cluster membership, which can be built from a node's status, the
 //! controller's saved state, or an inventory.
 
-use super::client::NodeAnswer;
+use super::client::NodeResponse;
 use crate::controller::desired::{NodeSpec, Topology, role_names};
 use crate::controller::facts::state::{ClusterState, KnownMember, KnownMembers};
 use crate::paxos::members::change::RoleSet;
@@ -95,8 +95,8 @@ impl From<&StatusReport> for Membership {
 }
 
 /// Returns the status with the highest chosen slot, ignoring nodes that report no members.
-pub(crate) fn newest(answers: &BTreeMap<String, NodeAnswer>) -> Option<&StatusReport> {
-    let knowing = answers.values().flatten().filter(|status| !status.members.is_empty());
+pub(crate) fn newest(responses: &BTreeMap<String, NodeResponse>) -> Option<&StatusReport> {
+    let knowing = responses.values().flatten().filter(|status| !status.members.is_empty());
     knowing.max_by_key(|status| status.chosen_slot)
 }
 
@@ -105,11 +105,11 @@ pub(crate) fn newest(answers: &BTreeMap<String, NodeAnswer>) -> Option<&StatusRe
 /// The list is taken from the leader's status, because the leader is in contact with every
 /// acceptor. If that status is unavailable, the status with the highest chosen slot is used.
 pub(crate) fn voteless(
-    answers: &BTreeMap<String, NodeAnswer>,
+    responses: &BTreeMap<String, NodeResponse>,
     leader: Option<&str>,
 ) -> Vec<String> {
-    let leader = leader.and_then(|leader| answers.get(leader)?.as_ref().ok());
-    leader.or_else(|| newest(answers)).map_or_else(Vec::new, |status| status.voteless.clone())
+    let leader = leader.and_then(|leader| responses.get(leader)?.as_ref().ok());
+    leader.or_else(|| newest(responses)).map_or_else(Vec::new, |status| status.voteless.clone())
 }
 
 /// The desired and the actual state of a member, in that order. `None` means that the node is not a
@@ -119,8 +119,8 @@ pub(crate) type Difference<'a> = (Option<&'a MemberRoles>, Option<&'a MemberRole
 impl Membership {
     /// Returns the membership reported by the node with the highest chosen slot, or `None` if no
     /// node reports members.
-    pub(crate) fn reported(answers: &BTreeMap<String, NodeAnswer>) -> Option<Membership> {
-        newest(answers).map(Membership::from)
+    pub(crate) fn reported(responses: &BTreeMap<String, NodeResponse>) -> Option<Membership> {
+        newest(responses).map(Membership::from)
     }
 
     /// Returns the member with this name.
@@ -181,16 +181,16 @@ mod tests {
             let voteless = voteless.iter().map(|name| (*name).to_owned()).collect();
             Ok(StatusReport { chosen_slot, voteless, ..sample() })
         };
-        let answers: BTreeMap<String, NodeAnswer> = [
+        let responses: BTreeMap<String, NodeResponse> = [
             ("node1".to_owned(), status(7, &["node3"])),
             ("node2".to_owned(), status(8, &[])),
             ("node3".to_owned(), Err("gone".to_owned())),
         ]
         .into();
-        assert_eq!(voteless(&answers, Some("node1")), ["node3"]);
+        assert_eq!(voteless(&responses, Some("node1")), ["node3"]);
         let none = [""; 0];
-        assert_eq!(voteless(&answers, Some("node3")), none, "it did not answer");
-        assert_eq!(voteless(&answers, None), none);
+        assert_eq!(voteless(&responses, Some("node3")), none, "it did not answer");
+        assert_eq!(voteless(&responses, None), none);
     }
 
     #[test]
@@ -198,13 +198,13 @@ mod tests {
         let mut old = sample();
         (old.chosen_slot, old.quorum.phase1, old.members[0].id) = (1, 9, JsonId(9));
         let blank = StatusReport { members: Vec::new(), ..sample() };
-        let answers: BTreeMap<String, NodeAnswer> = [
+        let responses: BTreeMap<String, NodeResponse> = [
             ("node1".to_owned(), Ok(old)),
             ("node2".to_owned(), Ok(sample())),
             ("node3".to_owned(), Ok(blank.clone())),
         ]
         .into();
-        let told = Membership::reported(&answers).unwrap();
+        let told = Membership::reported(&responses).unwrap();
         assert_eq!((told.phase1, told.phase2, told.members.len()), (2, 2, 3));
         assert_eq!(told.members[0].roles, ["proposer", "acceptor", "learner"]);
         let nobody = [("n1".to_owned(), Ok(blank)), ("n2".to_owned(), Err("gone".to_owned()))];

@@ -35,7 +35,7 @@ use std::{fmt, fs, io};
 const NOTE: &str = "directory";
 
 /// The timeout for checking whether an apparently missing node responds at its address.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A set of nodes that were found at the same unexpected location.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,7 +106,7 @@ pub(crate) fn elsewhere(cluster: &Cluster, seen: &[(&NodeSpec, &HostState)]) -> 
             None => {}
         }
     }
-    that_answer(cluster, &missing).into_iter().for_each(|node| add(node, Location::Unseen));
+    responding(cluster, &missing).into_iter().for_each(|node| add(node, Location::Unseen));
     all
 }
 
@@ -140,13 +140,13 @@ fn place(cluster: &Cluster, node: &NodeSpec, found: &HostState) -> Option<Locati
 }
 
 /// Returns the nodes that respond with a host certificate of this cluster.
-fn that_answer<'a>(cluster: &Cluster, nodes: &[&'a NodeSpec]) -> Vec<&'a NodeSpec> {
+fn responding<'a>(cluster: &Cluster, nodes: &[&'a NodeSpec]) -> Vec<&'a NodeSpec> {
     let keys = if nodes.is_empty() { None } else { cluster.open_keys().ok().flatten() };
     let client = keys.and_then(|keys| NodeClient::new(&keys, &cluster.topology.cluster).ok());
     let Some(client) = client else { return Vec::new() };
-    let answers = client.ask(nodes, ANSWER_LIMIT);
-    let answers = |node: &&&NodeSpec| answers.get(&node.name).is_some_and(Result::is_ok);
-    nodes.iter().filter(answers).copied().collect()
+    let responses = client.ask(nodes, RESPONSE_TIMEOUT);
+    let responses = |node: &&&NodeSpec| responses.get(&node.name).is_some_and(Result::is_ok);
+    nodes.iter().filter(responses).copied().collect()
 }
 
 fn note_path(cluster: &Cluster, node: &str) -> PathBuf {

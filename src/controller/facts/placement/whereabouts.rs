@@ -163,7 +163,7 @@ pub(crate) fn stray(cluster: &Cluster, name: &str, address: Option<&str>) -> Opt
         (Some(Ok(Some(there))), None) if there.running.is_some() => stray(Evidence::Runs, location),
         (Some(Ok(Some(_))), None) => stray(Evidence::HasData, location),
         (_, Some(_)) => None,
-        _ if address.is_some_and(|address| answers(cluster, name, address)) => {
+        _ if address.is_some_and(|address| responds(cluster, name, address)) => {
             stray(Evidence::Runs, at_address?)
         }
         (Some(Ok(None)), None) => None,
@@ -173,7 +173,7 @@ pub(crate) fn stray(cluster: &Cluster, name: &str, address: Option<&str>) -> Opt
 }
 
 /// Returns whether the node responds at `address` with a host certificate of this cluster.
-fn answers(cluster: &Cluster, name: &str, address: &str) -> bool {
+fn responds(cluster: &Cluster, name: &str, address: &str) -> bool {
     let (Ok(client), Some(contact)) = (cluster.node_client(), Contact::at(name, address)) else {
         return false;
     };

@@ -77,9 +77,8 @@ impl Host for LocalHost {
                 test_listener::dismiss(&paths);
                 Answer::Done
             }
-            Call::Sidecar(call) => {
-                actions::answer(&call).map_or_else(Answer::Refused, |it| Answer::Sidecar(it.into()))
-            }
+            Call::Sidecar(call) => actions::execute(&call)
+                .map_or_else(Answer::Refused, |it| Answer::Sidecar(it.into())),
             Call::Dial { paths, to } => Answer::Dialled(trial_login::dial_all(&paths, &to)?),
         })
     }

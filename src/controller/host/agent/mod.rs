@@ -68,9 +68,9 @@ pub fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
             agent.works.store(true, Ordering::Relaxed);
             let missing_addresses =
                 Reply::asks_for_addresses(&call).map_or_else(Vec::new, look::missing_addresses);
-            let answer = agent.answer(call).unwrap_or_else(Answer::from);
+            let response = agent.execute(call).unwrap_or_else(Answer::from);
             agent.works.store(false, Ordering::Relaxed);
-            write_frame(&mut output, &Reply { answer, missing_addresses }.encode())?;
+            write_frame(&mut output, &Reply { response, missing_addresses }.encode())?;
         }
     })
 }
@@ -99,7 +99,7 @@ impl Agent {
 
     /// Executes a call. Rejects a call that changes the host if another controller has taken over
     /// the host lock.
-    fn answer(&self, call: Call) -> Result<Answer, HostError> {
+    fn execute(&self, call: Call) -> Result<Answer, HostError> {
         if call.is_change() {
             self.host.renew(&call.subject().0)?;
         }

@@ -57,11 +57,11 @@ pub(crate) fn survey<T: DeserializeOwned>(paths: &NodePaths, word: &str) -> Resu
     let child = command.spawn().map_err(|error| {
         failed(format!("{} cannot be run: {error}", paths.executable().display()))
     })?;
-    answer(child, READ_LIMIT).map_err(failed)
+    read_response(child, READ_LIMIT).map_err(failed)
 }
 
 /// Waits up to `limit` for the child's response, and then kills the child.
-fn answer<T: DeserializeOwned>(mut child: Child, limit: Duration) -> Result<T, String> {
+fn read_response<T: DeserializeOwned>(mut child: Child, limit: Duration) -> Result<T, String> {
     let (Some(output), Some(errors)) = (child.stdout.take(), child.stderr.take()) else {
         return Err("its program has no pipes".to_owned());
     };
@@ -93,7 +93,8 @@ mod tests {
     fn a_program_that_does_not_answer_is_not_waited_for() {
         let mut command = Command::new("sleep");
         command.arg("600").stdout(Stdio::piped()).stderr(Stdio::piped());
-        let why = answer::<()>(command.spawn().unwrap(), Duration::from_millis(50)).unwrap_err();
+        let why =
+            read_response::<()>(command.spawn().unwrap(), Duration::from_millis(50)).unwrap_err();
         assert!(why.contains("within 50ms"), "{why}");
     }
 }

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 const GREETING_LIMIT: Duration = Duration::from_secs(30);
 
 /// The timeout for a one-line response from the script.
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout for transferring an executable. It allows for 50 MB at 100 kB/s.
 const UPLOAD_LIMIT: Duration = Duration::from_secs(600);
@@ -206,7 +206,7 @@ impl Bootstrap {
                 _ => explained.into(),
             }
         })?;
-        ssh.answered = true;
+        ssh.responded = true;
         let user = &machine.user;
         if !fault.is_empty() {
             let reason = format!("{user} cannot become root: {}", fault.trim());
@@ -225,8 +225,9 @@ impl Bootstrap {
 
     fn ask(&mut self, words: &str) -> Result<String, ConnectError> {
         let sent = self.ssh.send(format!("{words}\n").as_bytes());
-        let answer = sent.and_then(|()| self.ssh.output.read_line(Instant::now() + ANSWER_LIMIT));
-        answer.map_err(|error| self.ssh.explain(&error))
+        let response =
+            sent.and_then(|()| self.ssh.output.read_line(Instant::now() + RESPONSE_TIMEOUT));
+        response.map_err(|error| self.ssh.explain(&error))
     }
 
     /// Returns whether `directory` exists, and whether it contains a write-ahead log.
@@ -234,8 +235,8 @@ impl Bootstrap {
     /// # Errors
     /// Fails if the connection is lost or the directory is inaccessible.
     pub fn look(&mut self, directory: &Path) -> Result<(bool, bool), ConnectError> {
-        let answer = self.ask(&format!("look - - {}", directory.display()))?;
-        let (directory, log) = answer.split_once(' ').unwrap_or_default();
+        let response = self.ask(&format!("look - - {}", directory.display()))?;
+        let (directory, log) = response.split_once(' ').unwrap_or_default();
         if directory == "closed" {
             let user = &self.machine.user;
             return Err(ConnectError::new(
@@ -291,8 +292,8 @@ impl Bootstrap {
             left -= chunk as u64;
             sent(size - left, size);
         }
-        let answer = self.ssh.output.read_line(deadline);
-        match answer.map_err(|error| self.ssh.explain(&error))?.as_str() {
+        let response = self.ssh.output.read_line(deadline);
+        match response.map_err(|error| self.ssh.explain(&error))?.as_str() {
             "ok" => Ok(()),
             "noexec" => Err(ConnectError::new(
                 format!(

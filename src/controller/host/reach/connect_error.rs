@@ -37,10 +37,10 @@ pub(crate) enum SshEnd {
 impl SshEnd {
     /// Classifies `said`, the standard error of `ssh`.
     ///
-    /// `answered` is true if the host has already responded, which shows that the login succeeded.
+    /// `responded` is true if the host has already responded, which shows that the login succeeded.
     /// A message such as "Permission denied" must then come from a remote command and not from
     /// `ssh`.
-    pub(crate) fn of(said: &str, answered: bool) -> SshEnd {
+    pub(crate) fn of(said: &str, responded: bool) -> SshEnd {
         let Some(last) = last_line(said) else { return SshEnd::Silent };
         let no_client = format!("{}{SSH}", child::NOT_FOUND);
         let known = [
@@ -56,7 +56,7 @@ impl SshEnd {
         ];
         let hung_up =
             ["Connection closed by", "Connection reset by", "kex_exchange_identification"];
-        match known.into_iter().find(|(words, _)| !answered && said.contains(words)) {
+        match known.into_iter().find(|(words, _)| !responded && said.contains(words)) {
             Some((_, end)) => end,
             None if hung_up.iter().any(|words| last.starts_with(words)) => SshEnd::Crowded,
             None => SshEnd::Other,
@@ -101,11 +101,11 @@ impl ConnectError {
         login: &Login,
         said: &str,
         error: &io::Error,
-        answered: bool,
+        responded: bool,
     ) -> ConnectError {
         let last = last_line(said).unwrap_or_default();
         let or_try = |hint: &str| format!("{hint}: {}", login.to_command());
-        match SshEnd::of(said, answered) {
+        match SshEnd::of(said, responded) {
             SshEnd::HostKeyChanged => {
                 let line = said.lines().find(|line| line.starts_with("Offending"));
                 let line = line.map_or(String::new(), |line| format!(" ({})", line.trim()));

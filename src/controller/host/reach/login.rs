@@ -154,13 +154,13 @@ impl Login {
     /// The test opens a new SSH connection. Over a shared (`ControlMaster`) connection, `ssh` would
     /// not print why the forwarding failed.
     pub(crate) fn forbids_forwarding(&self, port: u16) -> bool {
-        type Answers = HashMap<(Login, u16), Arc<OnceLock<bool>>>;
-        static KNOWN: LazyLock<Mutex<Answers>> = LazyLock::new(Mutex::default);
+        type Results = HashMap<(Login, u16), Arc<OnceLock<bool>>>;
+        static KNOWN: LazyLock<Mutex<Results>> = LazyLock::new(Mutex::default);
         let mut known = KNOWN.lock().expect("no holder of this lock panics");
-        let answer = Arc::clone(known.entry((self.clone(), port)).or_default());
+        let result = Arc::clone(known.entry((self.clone(), port)).or_default());
         drop(known);
         let is_refusal = |said: String| said.contains("administratively prohibited");
-        *answer.get_or_init(|| self.try_forwarding(port).is_some_and(is_refusal))
+        *result.get_or_init(|| self.try_forwarding(port).is_some_and(is_refusal))
     }
 
     /// Tries to forward a connection to `port`. Returns the error output of `ssh`, or `None` on a

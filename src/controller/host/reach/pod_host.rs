@@ -88,7 +88,7 @@ impl PodHost {
         let call = Call::Find { paths: paths.clone(), executable: None, files: Vec::new() };
         match self.agent.call(call)? {
             Answer::Found(found) => Ok(*found),
-            answer => Err(unexpected(paths, "look at the pod", &answer)),
+            response => Err(unexpected(paths, "look at the pod", &response)),
         }
     }
 

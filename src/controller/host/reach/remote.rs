@@ -67,8 +67,8 @@ impl Host for RemoteHost {
             Call::Renew(_) => self.renew(&call),
             Call::Release(paths) => self.release(paths, &call),
             _ => match self.ask(&call)? {
-                Some(answer) => Ok(answer),
-                None => self.answer_bare(&call),
+                Some(response) => Ok(response),
+                None => self.respond_without_agent(&call),
             },
         }
     }
@@ -203,9 +203,9 @@ impl RemoteHost {
             let (paths, what) = call.subject();
             let found = match (Session::ask(session, call)?, session.as_mut(), &about.action) {
                 (Some(Answer::Sidecar(found)), ..) => Ok(*found),
-                (Some(answer), ..) => {
+                (Some(response), ..) => {
                     *session = None;
-                    return Ok(answer);
+                    return Ok(response);
                 }
                 (None, Some(Session::Bare(shell)), Task::Look(_) | Task::Remove) => {
                     let looked = shell.look(&about.paths.settings_directory());
@@ -243,7 +243,7 @@ impl RemoteHost {
                     return Err(HostError::new(paths, what, reason, hint));
                 }
                 Some(Answer::Held(None)) => self.note_held(&at, &holder, true),
-                Some(answer) => return Err(unexpected(paths, what, &answer)),
+                Some(response) => return Err(unexpected(paths, what, &response)),
                 None => {}
             }
         }
@@ -267,11 +267,11 @@ impl RemoteHost {
         let before = self.holders().remove(&paths.directory);
         let comes_again = before.is_some_and(|(_, own)| own.run == holder.run && own.comes_again);
         let asked = LockOwner { comes_again, ..holder.clone() };
-        let answer = self.ask(&Call::Acquire(paths.clone(), asked.clone()))?;
-        if matches!(answer, None | Some(Answer::Held(None))) {
-            self.note_held(paths, &asked, answer.is_some());
+        let response = self.ask(&Call::Acquire(paths.clone(), asked.clone()))?;
+        if matches!(response, None | Some(Answer::Held(None))) {
+            self.note_held(paths, &asked, response.is_some());
         }
-        Ok(answer.unwrap_or(Answer::Held(None)))
+        Ok(response.unwrap_or(Answer::Held(None)))
     }
 
     /// Renews the lock if the connection is open and idle. If the connection is busy with a call,
@@ -295,7 +295,7 @@ impl RemoteHost {
     }
 
     /// Builds the response to a call for a host that has no `paxos` binary, and therefore no agent.
-    fn answer_bare(&self, call: &Call) -> Result<Answer, HostError> {
+    fn respond_without_agent(&self, call: &Call) -> Result<Answer, HostError> {
         let (ref paths, what) = call.subject();
         let none = match call {
             Call::Find { files, .. } => {

@@ -40,7 +40,7 @@ pub(crate) struct RemoteProcess {
     complaints: Complaints,
     /// Whether an SSH host has responded yet. Until it has, any error output comes from `ssh`
     /// itself.
-    pub(crate) answered: bool,
+    pub(crate) responded: bool,
     /// The login account's home directory on an SSH host.
     pub(crate) home: Option<PathBuf>,
     /// The output of `uname -m` on an SSH host.
@@ -84,7 +84,7 @@ impl RemoteProcess {
             input,
             output,
             complaints,
-            answered: false,
+            responded: false,
             home: None,
             architecture: None,
         })
@@ -154,14 +154,14 @@ impl RemoteProcess {
             return ConnectError::new("it did not answer in time", hint);
         }
         match &self.target {
-            Destination::Host(login) => ConnectError::explain(login, &said, error, self.answered),
+            Destination::Host(login) => ConnectError::explain(login, &said, error, self.responded),
             Destination::Pod(pod) => ConnectError::of_pod(pod, &said, error),
         }
     }
 
     /// Returns the reason why `ssh` exited. Call [`RemoteProcess::explain`] first.
     pub(super) fn end(&self) -> SshEnd {
-        SshEnd::of(&self.complaints.text(), self.answered)
+        SshEnd::of(&self.complaints.text(), self.responded)
     }
 
     /// Returns the last line of the process's standard error.

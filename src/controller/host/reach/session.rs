@@ -155,7 +155,7 @@ impl Session {
         session: &mut Option<Session>,
         call: &Call,
     ) -> Result<Option<Answer>, HostError> {
-        Ok(Session::exchange(session, call)?.map(|reply| reply.answer))
+        Ok(Session::exchange(session, call)?.map(|reply| reply.response))
     }
 
     /// Like [`Session::ask`], but returns the full `Reply`.
@@ -178,10 +178,10 @@ impl Session {
             _ => CALL_LIMIT,
         };
         let resolved = agent.home.as_deref().and_then(|home| call.resolved(home));
-        let answer: io::Result<Answer> = agent.exchange(resolved.as_ref().unwrap_or(call), limit);
+        let response: io::Result<Answer> = agent.exchange(resolved.as_ref().unwrap_or(call), limit);
         let (ref paths, what) = call.subject();
-        match answer {
-            Ok(answer) => Ok(Some(Reply::decode(answer.into_result(paths)?))),
+        match response {
+            Ok(response) => Ok(Some(Reply::decode(response.into_result(paths)?))),
             Err(error) => {
                 let error = agent.explain(&error).on_host(paths, what);
                 *session = None;

@@ -53,9 +53,9 @@ mod tests {
             heard.reverse();
             stream.write_all(&heard).unwrap();
         });
-        let mut answer = Vec::new();
-        run(port, &b"\x00\x01abc"[..], &mut answer).unwrap();
-        assert_eq!(answer, b"cba\x01\x00");
+        let mut response = Vec::new();
+        run(port, &b"\x00\x01abc"[..], &mut response).unwrap();
+        assert_eq!(response, b"cba\x01\x00");
         node.join().unwrap();
         assert!(run(port, io::empty(), io::sink()).is_err(), "nothing listens any more");
     }

@@ -29,7 +29,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// last, so once a sidecar reports the new certificate, it has also loaded the other files.
 const SENT: [&str; 3] = [SSH_CONFIG, KNOWN_HOSTS, CERTIFICATE];
 
-pub(crate) fn answer(
+pub(crate) fn execute(
     SidecarCall { paths, owners, action, .. }: &SidecarCall,
 ) -> Result<SidecarState, Failure> {
     must_be_ours(paths, owners)?;

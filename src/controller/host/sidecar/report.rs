@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The timeout for HTTP requests. It is short because the sidecar serves these endpoints from
 /// memory.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The size limit for a response. The metrics page is much smaller.
 const PAGE_BYTES_MAX: u64 = 1 << 20;
@@ -87,8 +87,8 @@ fn page(paths: &SidecarPaths, path: &str) -> io::Result<String> {
     // use a link to redirect this request to another socket.
     let (socket, _held) = Confined::open_own(&paths.run_directory())?.socket(HTTP_SOCKET)?;
     let mut stream = UnixStream::connect(socket)?;
-    stream.set_read_timeout(Some(ANSWER_LIMIT))?;
-    stream.set_write_timeout(Some(ANSWER_LIMIT))?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+    stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes())?;
     let mut text = String::new();
     stream.take(PAGE_BYTES_MAX).read_to_string(&mut text)?;

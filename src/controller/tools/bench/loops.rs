@@ -101,7 +101,7 @@ struct Ended {
     kind: Kind,
     due: Instant,
     latency: Duration,
-    answer: Result<(), Failure>,
+    result: Result<(), Failure>,
 }
 
 impl Measured {
@@ -113,7 +113,7 @@ impl Measured {
             Kind::Put => &mut self.puts,
             Kind::Get => &mut self.gets,
         };
-        match ended.answer {
+        match ended.result {
             Ok(()) => counted.latencies.add(ended.latency),
             Err(failure) => {
                 counted.failures.entry(failure.code.name()).or_insert((0, failure)).0 += 1;
@@ -146,8 +146,8 @@ impl Requests {
 }
 
 async fn send(mut client: impl Client, (kind, key): (Kind, u64), due: Instant) -> Ended {
-    let answer = client.request(kind, key).await;
-    Ended { kind, due, latency: due.elapsed(), answer }
+    let result = client.request(kind, key).await;
+    Ended { kind, due, latency: due.elapsed(), result }
 }
 
 /// Runs a load in which each client sends its next request as soon as it gets a response.
@@ -157,8 +157,8 @@ pub async fn closed_loop<C: Client>(clients: Vec<C>, load: Load) -> Measured {
         while Instant::now() < load.end() && !(load.is_stopped)() {
             let (kind, key) = requests.draw();
             let due = Instant::now();
-            let answer = client.request(kind, key).await;
-            measured.add(&load, Ended { kind, due, latency: due.elapsed(), answer });
+            let result = client.request(kind, key).await;
+            measured.add(&load, Ended { kind, due, latency: due.elapsed(), result });
         }
         measured
     };

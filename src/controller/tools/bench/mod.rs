@@ -152,7 +152,7 @@ pub(crate) fn run(
     let measured = written.and_then(|()| {
         say(&format!("send requests for {:.1} s", options.length.as_secs_f64()))?;
         let measured = runtime.block_on(measure(clients.clone(), options, is_stopped));
-        must_have_answers(measured, options)
+        must_have_successes(measured, options)
     });
     // Printing progress with `say` returns an error once the user has pressed Ctrl-C. Ignore the
     // error, because the keys must still be deleted.
@@ -254,7 +254,7 @@ async fn measure(
 }
 
 /// Fails with the most frequent error if no request succeeded.
-fn must_have_answers(measured: Measured, options: &BenchOptions) -> Result<Measured, Failure> {
+fn must_have_successes(measured: Measured, options: &BenchOptions) -> Result<Measured, Failure> {
     let kinds = [&measured.puts, &measured.gets];
     if kinds.iter().any(|counted| counted.latencies.count() > 0) {
         return Ok(measured);
@@ -321,18 +321,18 @@ mod tests {
         let mut measured = Measured { took: options().length, ..Measured::default() };
         measured.puts.failures.insert("busy", (2, failure(Code::Busy)));
         measured.gets.failures.insert("no_quorum", (3, failure(Code::NoQuorum)));
-        let failed = must_have_answers(measured.clone(), &options()).unwrap_err();
+        let failed = must_have_successes(measured.clone(), &options()).unwrap_err();
         assert_eq!((failed.code, failed.hint.as_str()), (Code::NoQuorum, "mend it"));
         assert!(failed.message.ends_with("3 failed: it broke"), "{failed:?}");
         measured.puts.latencies.add(Duration::from_millis(1));
-        assert!(must_have_answers(measured, &options()).is_ok());
+        assert!(must_have_successes(measured, &options()).is_ok());
     }
 
     #[test]
     fn a_run_without_requests_says_why() {
         let code = |took| {
             let measured = Measured { took, ..Measured::default() };
-            must_have_answers(measured, &options()).unwrap_err().code
+            must_have_successes(measured, &options()).unwrap_err().code
         };
         assert_eq!(code(Duration::ZERO), Code::Interrupted);
         assert_eq!(code(options().length), Code::Usage);

@@ -21,16 +21,16 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
     let (mut wiped, mut unreached, mut all_run) = (Vec::new(), Vec::new(), true);
     let names: Vec<String> = remembered_members(cluster).into_iter().map(|m| m.name).collect();
     for name in names.iter().cloned() {
-        let answers = seen.answers.get(&name).is_some_and(Result::is_ok);
+        let responds = seen.responses.get(&name).is_some_and(Result::is_ok);
         match seen.found.get(&name) {
             Some(Ok(HostState { running: None, log: false, genesis: false, .. })) => {
                 wiped.push(name)
             }
-            Some(Err(_)) if !answers => unreached.push(name),
-            found => all_run &= answers && found.is_some_and(Result::is_ok),
+            Some(Err(_)) if !responds => unreached.push(name),
+            found => all_run &= responds && found.is_some_and(Result::is_ok),
         }
     }
-    let members = Membership::reported(&seen.answers).unwrap_or_else(|| Membership::from(&state));
+    let members = Membership::reported(&seen.responses).unwrap_or_else(|| Membership::from(&state));
     if members.having("learner").iter().any(|learner| !names.iter().any(|name| name == *learner)) {
         // The cluster has a learner (a node that stores data) that is missing from our records,
         // perhaps because it was added manually. We have not inspected it, and it may hold all the

@@ -54,7 +54,7 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     let client = cluster.node_client();
     let mut notes = ClusterNotes::default();
     if let Ok(client) = &client {
-        (seen.answers, notes) = client.ask_with_notes(&cluster.contacts(), ASK_LIMIT);
+        (seen.responses, notes) = client.ask_with_notes(&cluster.contacts(), ASK_LIMIT);
     }
     let found = nodes.iter().filter_map(|node| {
         let found = seen.found.get(&node.name)?.as_ref().ok()?;
@@ -72,7 +72,7 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     }
     let is_silent = |node: &&&NodeSpec| {
         seen.found.get(&node.name).is_some_and(runs)
-            && seen.answers.get(&node.name).is_some_and(Result::is_err)
+            && seen.responses.get(&node.name).is_some_and(Result::is_err)
     };
     let silent: Vec<&NodeSpec> = nodes.iter().filter(is_silent).copied().collect();
     let logs = in_parallel(&silent, |node| cluster.host.log_tail(&NodePaths::of(node), LINES));
@@ -108,7 +108,7 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
 /// Suggests raising the cluster version (which determines the enabled features) if the binaries of
 /// all nodes support a higher cluster version.
 fn raise_advice(seen: &Observed) -> Option<String> {
-    let all = || seen.answers.values().flatten();
+    let all = || seen.responses.values().flatten();
     let version = all().filter_map(|status| status.cluster_version).max()?;
     let supported = all().map(|status| status.cluster_versions.1).min()?;
     (supported > version).then(|| {
@@ -180,7 +180,8 @@ fn facts(cluster: &Cluster, seen: &Observed) -> Result<Facts, Failure> {
         (name.clone(), found.as_ref().map_or_else(unknown, NodeFacts::from))
     });
     let (nodes, elsewhere) = (nodes.collect(), seen.elsewhere.clone());
-    let version = seen.answers.values().flatten().filter_map(|status| status.cluster_version).max();
-    let told = Membership::reported(&seen.answers);
+    let version =
+        seen.responses.values().flatten().filter_map(|status| status.cluster_version).max();
+    let told = Membership::reported(&seen.responses);
     Ok(Facts { state, keys, nodes, elsewhere, version, told, ..Facts::default() })
 }

@@ -3,7 +3,7 @@
 //! The JSON fields are a stable interface. Fields may be added, but must not change meaning.
 
 use crate::controller::desired::{NodeSpec, Topology};
-use crate::controller::facts::observe::client::{NodeAnswer, leader};
+use crate::controller::facts::observe::client::{NodeResponse, leader};
 use crate::controller::facts::placement::homes::Elsewhere;
 use crate::controller::host::HostState;
 use crate::controller::plan::Blocker;
@@ -76,7 +76,7 @@ pub struct Observed {
     /// The state of each host, or why it is unknown.
     pub found: BTreeMap<String, Result<HostState, String>>,
     /// Each node's status report, or the error from querying it.
-    pub answers: BTreeMap<String, NodeAnswer>,
+    pub responses: BTreeMap<String, NodeResponse>,
     /// The startup progress of nodes that do not respond yet.
     pub starting: BTreeMap<String, String>,
     /// Nodes installed under another user or home directory.
@@ -109,7 +109,7 @@ impl Observed {
     }
 
     fn status(&self, node: &str) -> Option<&StatusReport> {
-        self.answers.get(node)?.as_ref().ok()
+        self.responses.get(node)?.as_ref().ok()
     }
 
     /// Returns the blocker that keeps a deployment from starting this node.
@@ -146,7 +146,7 @@ impl Observed {
 pub(crate) fn overview(topology: &Topology, seen: &Observed) -> Overview {
     let nodes = topology.nodes.iter().map(|spec| node_overview(spec, seen));
     let nodes: Vec<NodeOverview> = nodes.collect();
-    let serving = seen.answers.values().flatten().any(|status| status.health != "no_quorum");
+    let serving = seen.responses.values().flatten().any(|status| status.health != "no_quorum");
     let conditions = nodes.iter().map(|node| seen.condition(&node.name));
     let conditions: Vec<Condition> = conditions.collect();
     let is = |wanted: Condition| {
@@ -184,7 +184,7 @@ pub(crate) fn overview(topology: &Topology, seen: &Observed) -> Overview {
             advice(&nodes, seen),
         ),
     };
-    let leader = if serving { leader(&seen.answers) } else { None };
+    let leader = if serving { leader(&seen.responses) } else { None };
     let (cluster, health, exists) = (topology.cluster.clone(), health.to_owned(), seen.exists);
     Overview { cluster, leader, health, why, next, exists, nodes }
 }
@@ -247,7 +247,7 @@ fn node_overview(spec: &NodeSpec, seen: &Observed) -> NodeOverview {
 }
 
 fn why_silent(name: &str, pid: Option<u32>, seen: &Observed) -> String {
-    match (seen.found.get(name), seen.answers.get(name), pid) {
+    match (seen.found.get(name), seen.responses.get(name), pid) {
         (Some(Err(error)), _, None) => error.clone(),
         (Some(Ok(found)), _, _) if found.waiting.is_some() => "it waits for credentials".to_owned(),
         _ if !seen.exists => "nothing of it is on its host".to_owned(),
@@ -271,7 +271,7 @@ fn is_are(names: &[&str]) -> String {
 /// Returns advice to check the network if one node reports a peer as down, although that peer
 /// responds to `paxos-ctl`.
 fn link_advice(seen: &Observed) -> Option<String> {
-    let mut members = seen.answers.values().flatten().flat_map(|status| &status.members);
+    let mut members = seen.responses.values().flatten().flat_map(|status| &status.members);
     members.any(|it| it.state == "down" && seen.status(&it.name).is_some()).then(|| {
         ctl_hint!("some running nodes cannot connect to each other; find out why: {}", "check")
     })
@@ -374,7 +374,10 @@ mod tests {
     use crate::wire::show::report::tests::sample;
 
     /// Returns observations of three deployed nodes. Only the nodes in `running` have a process.
-    fn seen(running: &[&str], answers: impl IntoIterator<Item = (String, NodeAnswer)>) -> Observed {
+    fn seen(
+        running: &[&str],
+        responses: impl IntoIterator<Item = (String, NodeResponse)>,
+    ) -> Observed {
         let found = |name: &str| HostState {
             running: running.contains(&name).then_some(77),
             directory: true,
@@ -383,36 +386,36 @@ mod tests {
         };
         Observed {
             found: ["n1", "n2", "n3"].map(|name| (name.to_owned(), Ok(found(name)))).into(),
-            answers: answers.into_iter().collect(),
+            responses: responses.into_iter().collect(),
             exists: true,
             ..Observed::default()
         }
     }
 
-    fn answer(health: &str) -> NodeAnswer {
+    fn response(health: &str) -> NodeResponse {
         let mut status = sample();
         status.health = health.to_owned();
         status.why = if health == "healthy" { String::new() } else { "n3 is gone".to_owned() };
         Ok(status)
     }
 
-    fn all_healthy() -> [(String, NodeAnswer); 3] {
-        ["n1", "n2", "n3"].map(|name| (name.to_owned(), answer("healthy")))
+    fn all_healthy() -> [(String, NodeResponse); 3] {
+        ["n1", "n2", "n3"].map(|name| (name.to_owned(), response("healthy")))
     }
 
     #[test]
     fn health_follows_from_what_the_nodes_can_still_serve() {
         let silent = || Err("it did not answer within 5s".to_owned());
         let table = [
-            ([answer("healthy"), answer("healthy"), answer("healthy")], "healthy", 0),
-            ([answer("degraded"), answer("degraded"), silent()], "degraded", 2),
-            ([answer("healthy"), answer("healthy"), silent()], "degraded", 2),
-            ([answer("no_quorum"), silent(), silent()], "no_quorum", 69),
+            ([response("healthy"), response("healthy"), response("healthy")], "healthy", 0),
+            ([response("degraded"), response("degraded"), silent()], "degraded", 2),
+            ([response("healthy"), response("healthy"), silent()], "degraded", 2),
+            ([response("no_quorum"), silent(), silent()], "no_quorum", 69),
             ([silent(), silent(), silent()], "no_quorum", 69),
         ];
-        for (answers, health, exit) in table {
+        for (responses, health, exit) in table {
             let names = ["n1", "n2", "n3"].map(str::to_owned);
-            let seen = seen(&["n1", "n2"], names.into_iter().zip(answers));
+            let seen = seen(&["n1", "n2"], names.into_iter().zip(responses));
             let overview = overview(&three_nodes(), &seen);
             assert_eq!((overview.health.as_str(), overview.exit()), (health, exit));
             assert_eq!(overview.why.is_empty(), health == "healthy", "{}", overview.why);
@@ -439,7 +442,7 @@ mod tests {
             (&["n1", "n2", "n3"], Ok(vec![]), "paxos-ctl logs NODE shows the log of a node".into()),
         ];
         for (running, deployment, next) in table {
-            let mut seen = seen(running, [("n1".to_owned(), answer("degraded"))]);
+            let mut seen = seen(running, [("n1".to_owned(), response("degraded"))]);
             (seen.blockers, seen.failure) = match deployment {
                 Ok(blockers) => (blockers, None),
                 Err(failure) => (Vec::new(), Some(failure)),
@@ -475,13 +478,13 @@ mod tests {
 
     #[test]
     fn a_node_that_is_not_known_to_be_stopped_is_not_to_be_started() {
-        let mut cut = answer("degraded").unwrap();
+        let mut cut = response("degraded").unwrap();
         (cut.members[0].name, cut.members[0].state) = ("n3".to_owned(), "down".to_owned());
-        let answers = all_healthy().into_iter().chain([("n1".to_owned(), Ok(cut))]);
-        let mut seen = seen(&["n1", "n2", "n3"], answers);
+        let responses = all_healthy().into_iter().chain([("n1".to_owned(), Ok(cut))]);
+        let mut seen = seen(&["n1", "n2", "n3"], responses);
         let next = |seen: &Observed| overview(&three_nodes(), seen).next;
         assert!(next(&seen).starts_with("some running nodes cannot connect"), "{}", next(&seen));
-        seen.answers.remove("n3");
+        seen.responses.remove("n3");
         seen.found.insert("n3".to_owned(), Err("no route to host".to_owned()));
         assert_eq!(next(&seen), "find out why hosts cannot be reached: paxos-ctl check");
     }
@@ -534,7 +537,7 @@ mod tests {
 
     #[test]
     fn the_fields_are_those_of_the_contract() {
-        let seen = seen(&["n1"], [("n1".to_owned(), answer("healthy"))]);
+        let seen = seen(&["n1"], [("n1".to_owned(), response("healthy"))]);
         let overview = overview(&three_nodes(), &seen);
         let json = serde_json::to_value(&overview).unwrap();
         for field in ["cluster", "leader", "health", "nodes"] {

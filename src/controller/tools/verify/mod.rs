@@ -14,7 +14,7 @@ mod traces;
 pub mod transfer;
 pub mod verdict;
 
-use crate::controller::facts::observe::client::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader};
+use crate::controller::facts::observe::client::{ASK_LIMIT, NodeResponse, ROUND_TRIP, leader};
 use crate::controller::facts::observe::membership::Membership;
 use crate::controller::host::wait::{comes_true, poll_until};
 use crate::wire::words::logs::LOG_LINES_MAX;
@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 use traces::{Campaigns, Probe, acceptor_learner, acceptor_receives, election, proposer_acceptor};
 use transfer::{Timed, Transfer, no_leader};
 use verdict::{
-    Check, Counted, Exchange, Findings, LeaderWatch, NodeCommand, ProposerAnswers, Verdict,
+    Check, Counted, Exchange, Findings, LeaderWatch, NodeCommand, ProposerResponses, Verdict,
     client_request, leader_knows, proposer_reachable,
 };
 
@@ -243,7 +243,7 @@ impl Checks<'_> {
         asked.pop().unwrap_or_default()
     }
 
-    fn statuses(&self, names: &[&str]) -> BTreeMap<String, NodeAnswer> {
+    fn statuses(&self, names: &[&str]) -> BTreeMap<String, NodeResponse> {
         let asked = self.each(names, "paxos status -o json");
         asked.into_iter().map(|(name, asked)| (name, status(&asked))).collect()
     }
@@ -310,7 +310,7 @@ impl Checks<'_> {
         key
     }
 
-    fn reach(&self) -> Vec<ProposerAnswers> {
+    fn reach(&self) -> Vec<ProposerResponses> {
         const WORDS: [&str; 4] = [
             "paxos status -o json",
             "paxos health",
@@ -321,14 +321,14 @@ impl Checks<'_> {
         let all = |name: &&str| WORDS.map(|words| Ask::of(name, words));
         let asks: Vec<Ask> = names.iter().flat_map(all).collect();
         let asked = self.nodes.ask(&asks, ASK_LIMIT);
-        let answers = |[said, health, log, recorder]: &[NodeCommand; 4]| ProposerAnswers {
+        let responses = |[said, health, log, recorder]: &[NodeCommand; 4]| ProposerResponses {
             node: said.node.clone(),
             status: status(said),
             health: health.clone(),
             log: log.clone(),
             recorder: recorder.clone(),
         };
-        asked.as_chunks().0.iter().map(answers).collect()
+        asked.as_chunks().0.iter().map(responses).collect()
     }
 
     fn exchange(&self) -> Vec<Exchange> {
@@ -582,7 +582,7 @@ impl Checks<'_> {
 }
 
 /// Parses a status report. Ignores the exit code, which is 69 for a node without a quorum.
-fn status(asked: &NodeCommand) -> NodeAnswer {
+fn status(asked: &NodeCommand) -> NodeResponse {
     serde_json::from_str(&asked.stdout).map_err(|_| asked.words())
 }
 

@@ -237,7 +237,7 @@ async fn over(stream: Result<CommandStream, String>, ask: &Ask, limit: Duration)
     let said = said.unwrap_or_else(|_| Err(format!("it did not answer within {limit:?}")));
     match said {
         Ok(said) => {
-            let line: Option<BatchAnswer> = serde_json::from_str(&said).ok();
+            let line: Option<BatchResponse> = serde_json::from_str(&said).ok();
             let exit = |error: &BatchError| Code::from_name(&error.code).map(Code::exit);
             asked.exit = line.and_then(|line| match (line.ok, &line.error) {
                 (true, _) => Some(0),
@@ -251,7 +251,7 @@ async fn over(stream: Result<CommandStream, String>, ask: &Ask, limit: Duration)
     asked
 }
 
-fn unanswered(sent: Duration) -> Timed {
+fn pending(sent: Duration) -> Timed {
     Timed { sent, answered: None, ok: false, text: String::new() }
 }
 
@@ -281,7 +281,7 @@ struct Flow {
 
 /// The relevant fields of a `paxos batch` response.
 #[derive(Deserialize)]
-struct BatchAnswer {
+struct BatchResponse {
     id: String,
     ok: bool,
     #[serde(default)]
@@ -328,7 +328,7 @@ impl Flow {
                 0 => format!("@{number} put {key} {number}\n"),
                 _ => format!("@{number} get {key}\n"),
             };
-            self.sent.borrow_mut().push(unanswered(self.begun.elapsed()));
+            self.sent.borrow_mut().push(pending(self.begun.elapsed()));
             self.open.set(self.open.get() + 1);
             if input.send(line.into_bytes().into()).await.is_err() {
                 // The request was never sent, so do not count it.
@@ -399,14 +399,14 @@ impl Flow {
             }
             while let Some(end) = waiting.iter().position(|&byte| byte == b'\n') {
                 let line: Vec<u8> = waiting.drain(..=end).collect();
-                self.answered(&line);
+                self.on_response(&line);
                 drop(began.take());
             }
         }
     }
 
-    fn answered(&self, line: &[u8]) {
-        let Ok(line) = serde_json::from_slice::<BatchAnswer>(line) else { return };
+    fn on_response(&self, line: &[u8]) {
+        let Ok(line) = serde_json::from_slice::<BatchResponse>(line) else { return };
         let Ok(number) = line.id.parse::<usize>() else { return };
         let mut sent = self.sent.borrow_mut();
         let Some(request) = sent.get_mut(number).filter(|known| known.answered.is_none()) else {

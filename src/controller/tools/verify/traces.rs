@@ -9,7 +9,7 @@
 
 use super::recorded::{Mark, Recording, after, uncovered};
 use super::verdict::{Check, Findings, NodeCommand, Verdict, ms};
-use crate::controller::facts::observe::client::NodeAnswer;
+use crate::controller::facts::observe::client::NodeResponse;
 use crate::controller::facts::observe::membership::Membership;
 use crate::wire::show::event::{Direction, ProtocolEvent, What};
 use crate::wire::show::report::JsonId;
@@ -39,7 +39,7 @@ pub struct Campaigns {
     /// events.
     pub recordings: BTreeMap<String, Recording>,
     /// Each node's status after the election.
-    pub statuses: BTreeMap<String, NodeAnswer>,
+    pub statuses: BTreeMap<String, NodeResponse>,
 }
 
 /// What one proposer did in an election.
@@ -153,7 +153,11 @@ fn judge_candidate(
     }
 }
 
-fn judge_agreement(findings: &mut Findings, winner: &str, statuses: &BTreeMap<String, NodeAnswer>) {
+fn judge_agreement(
+    findings: &mut Findings,
+    winner: &str,
+    statuses: &BTreeMap<String, NodeResponse>,
+) {
     let mut agreed = Vec::new();
     for (node, status) in statuses {
         match status {
@@ -187,7 +191,7 @@ pub struct Probe {
     /// value is `None` if the node's events could not be read at that time.
     pub marks: BTreeMap<String, Option<Mark>>,
     /// Each node's status after the write.
-    pub statuses: BTreeMap<String, NodeAnswer>,
+    pub statuses: BTreeMap<String, NodeResponse>,
     /// The result of reading the key locally on each learner.
     pub reads: BTreeMap<String, NodeCommand>,
     /// Whether `verify` has just triggered an election. If so, the election's events cannot have
@@ -322,12 +326,12 @@ pub fn proposer_acceptor(roster: &Membership, probe: &Probe) -> Verdict {
 fn phase(
     leader: (&str, &[ProtocolEvent]),
     acceptor: (&str, &[ProtocolEvent]),
-    (question, answer): (What, What),
+    (question, response): (What, What),
     about: impl Fn(&ProtocolEvent) -> bool,
 ) -> Vec<String> {
     if leader.0 == acceptor.0 {
-        let (own, what) = (acceptor.0, answer.word());
-        let is_own = |e: &&ProtocolEvent| is(e, Direction::Sent, answer) && with(e, own);
+        let (own, what) = (acceptor.0, response.word());
+        let is_own = |e: &&ProtocolEvent| is(e, Direction::Sent, response) && with(e, own);
         return if acceptor.1.iter().filter(is_own).any(about) {
             Vec::new()
         } else {
@@ -335,7 +339,7 @@ fn phase(
         };
     }
     let there = RecordedMessage { what: question, from: leader, to: acceptor };
-    let back = RecordedMessage { what: answer, from: acceptor, to: leader };
+    let back = RecordedMessage { what: response, from: acceptor, to: leader };
     [there, back].iter().filter_map(|leg| leg.missing(&about)).collect()
 }
 

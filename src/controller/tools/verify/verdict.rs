@@ -4,7 +4,7 @@
 //! Each result has lines of evidence that describe what was observed on which node. A line that
 //! reports a problem starts with "wrong: ", and any such line fails the check.
 
-use crate::controller::facts::observe::client::NodeAnswer;
+use crate::controller::facts::observe::client::NodeResponse;
 use crate::controller::facts::observe::membership::{MemberRoles, Membership};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::{StatusReport, table};
@@ -171,7 +171,7 @@ impl Membership {
 
 /// A node's error response with `-o json`.
 #[derive(Deserialize)]
-struct FailureAnswer {
+struct FailureResponse {
     error: Failure,
 }
 
@@ -200,7 +200,7 @@ impl NodeCommand {
 
     /// Returns the command's output or error as a single, truncated line.
     pub fn words(&self) -> String {
-        let told = serde_json::from_str::<FailureAnswer>(&self.stdout).map(|told| told.error);
+        let told = serde_json::from_str::<FailureResponse>(&self.stdout).map(|told| told.error);
         let told = told.map(|Failure { code, message, .. }| format!("{message} ({})", code.name()));
         let said = match (&told, self.stderr.trim().is_empty()) {
             (Ok(told), _) => told,
@@ -228,9 +228,9 @@ pub(super) fn ms(span: Duration) -> String {
 
 /// A proposer's responses to the status, health and log commands.
 #[derive(Debug, Clone)]
-pub(super) struct ProposerAnswers {
+pub(super) struct ProposerResponses {
     pub node: String,
-    pub status: NodeAnswer,
+    pub status: NodeResponse,
     /// The result of `paxos health`.
     pub health: NodeCommand,
     pub log: NodeCommand,
@@ -239,7 +239,7 @@ pub(super) struct ProposerAnswers {
 
 /// Checks that each proposer reports its status and logs, and that the leader's members, roles and
 /// quorum sizes match the inventory.
-pub(super) fn proposer_reachable(roster: &Membership, reaches: &[ProposerAnswers]) -> Verdict {
+pub(super) fn proposer_reachable(roster: &Membership, reaches: &[ProposerResponses]) -> Verdict {
     let mut findings = Findings::default();
     let told = || reaches.iter().filter_map(|reach| reach.status.as_ref().ok());
     // If there is no leader, use the first node that responded.

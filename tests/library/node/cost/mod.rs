@@ -16,7 +16,7 @@ use paxos_ssh::disk::Log;
 use paxos_ssh::disk::engine::MemoryEngine;
 use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh::disk::snapshots::NoSnapshots;
-use paxos_ssh::internal::node::{Answered, Asked, Event, RequestError, Write, caller};
+use paxos_ssh::internal::node::{Asked, CallResult, Event, RequestError, Write, caller};
 use paxos_ssh::internal::store::Operation;
 use paxos_ssh::node::driver::{Driver, Parts};
 use paxos_ssh::node::state::caller::Caller;
@@ -44,14 +44,14 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A request that was handed to the node.
 #[derive(Clone, Default)]
-struct Pending(Arc<Mutex<Option<Result<Answered, RequestError>>>>);
+struct Pending(Arc<Mutex<Option<Result<CallResult, RequestError>>>>);
 
 impl Pending {
     fn is_answered(&self) -> bool {
         self.0.lock().unwrap().is_some()
     }
 
-    fn take(&self) -> Result<Answered, RequestError> {
+    fn take(&self) -> Result<CallResult, RequestError> {
         self.0.lock().unwrap().take().expect("the request is answered")
     }
 }

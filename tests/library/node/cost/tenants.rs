@@ -46,7 +46,7 @@ impl Node {
         caller: &Caller,
         request: Request,
         id: Option<&str>,
-    ) -> Result<Answered, RequestError> {
+    ) -> Result<CallResult, RequestError> {
         let pending = self.hand_in(caller, request, id, SECOND);
         self.pass_until(|_| pending.is_answered());
         pending.take()

@@ -130,7 +130,7 @@ fn an_upstream_that_is_ahead_of_the_new_store_neither_fails_a_write_nor_repeats_
     chosen.execute(&opens);
     let session = SessionId(chosen.last().0);
     let answer =
-        |outcomes| Event::StoreAnswer(PEER, StoreAnswer::Outcomes { nonce, session, outcomes });
+        |outcomes| Event::StoreResponse(PEER, StoreAnswer::Outcomes { nonce, session, outcomes });
     node.hear(answer(Vec::new()));
     let put = node.forwarded().remove(0);
     chosen.execute(&put);

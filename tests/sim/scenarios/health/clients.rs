@@ -3,7 +3,7 @@
 use crate::world::World;
 use crate::world::requests::{Pending, TIMEOUT, put};
 use paxos_ssh::client::LeaseId;
-use paxos_ssh::internal::node::{Answered, Event, Read};
+use paxos_ssh::internal::node::{CallResult, Event, Read};
 use paxos_ssh::node::state::caller::Caller;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::outcome::Outcome;
@@ -25,7 +25,7 @@ pub struct Clients {
     lease: LeaseId,
     reading: Option<Pending<()>>,
     writing: Option<Pending<Outcome>>,
-    renewing: Option<(Duration, Pending<Answered>)>,
+    renewing: Option<(Duration, Pending<CallResult>)>,
 }
 
 impl Clients {

@@ -18,7 +18,7 @@ use crate::world::coordination::worst::{
 use crate::world::requests::Pending;
 use crate::world::shape::{BULKY_SEGMENT_BYTES, Load, Mix, NEWEST, Shape, Speed};
 use paxos_ssh::client::{Attach, KeyRange, LeaseId, Op};
-use paxos_ssh::internal::node::Answered;
+use paxos_ssh::internal::node::CallResult;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::cost::LARGE_WORK;
 use paxos_ssh::store::request::{Request, Response};
@@ -84,12 +84,12 @@ fn prepared(seed: u64, shape: Shape, tape: &Tape) -> World {
     world
 }
 
-fn send(world: &mut World, to: Machine, name: &str, request: Request) -> Pending<Answered> {
+fn send(world: &mut World, to: Machine, name: &str, request: Request) -> Pending<CallResult> {
     let deadline = world.in_time(to, PATIENCE);
     world.send_request_of(user(name), to, request, None, deadline)
 }
 
-fn wait(world: &mut World, pending: &Pending<Answered>) -> Response {
+fn wait(world: &mut World, pending: &Pending<CallResult>) -> Response {
     world.run(world.now() + PATIENCE, |_| pending.is_over());
     match pending.take() {
         Some(Ok(Ok(response))) => response,

@@ -17,7 +17,7 @@ use crate::random::Random;
 use crate::world::requests::Pending;
 use crate::world::{Action, World};
 use paxos_ssh::client::KeyRange;
-use paxos_ssh::internal::node::{Answered, Asked, Event};
+use paxos_ssh::internal::node::{Asked, CallResult, Event};
 use paxos_ssh::node::state::caller::Caller;
 use paxos_ssh::store::outcome::{Outcome, Refusal};
 use paxos_ssh::store::request::{Request, Response};
@@ -52,7 +52,7 @@ pub struct Desk {
     last_number: Cell<u64>,
     request: RefCell<Option<(Request, Option<String>)>>,
     /// The response. `Some(None)` means that the attempt failed or that its outcome is unknown.
-    answer: RefCell<Option<Option<Answered>>>,
+    answer: RefCell<Option<Option<CallResult>>>,
 }
 
 impl Desk {
@@ -135,7 +135,7 @@ struct Actor {
     must_end: bool,
     machine: Option<Machine>,
     /// The attempt in progress, and its deadline.
-    waiting: Option<(Pending<Answered>, u64)>,
+    waiting: Option<(Pending<CallResult>, u64)>,
 }
 
 /// All actors of a simulation. A finished actor is replaced by `None`.
@@ -254,7 +254,7 @@ impl World {
     }
 
     /// Sends a request of a client that may write all keys.
-    pub fn send_request(&mut self, to: Machine, request: Request) -> Pending<Answered> {
+    pub fn send_request(&mut self, to: Machine, request: Request) -> Pending<CallResult> {
         self.send_request_of(Caller::new("client", None), to, request, None, self.deadline(to))
     }
 
@@ -266,7 +266,7 @@ impl World {
         request: Request,
         request_id: Option<String>,
         deadline: Duration,
-    ) -> Pending<Answered> {
+    ) -> Pending<CallResult> {
         self.checks.validity.requested(&request);
         let (pending, reply) = Pending::new();
         self.event(to, Event::Ask(Asked { caller, request, request_id, deadline, reply }));

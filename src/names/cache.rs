@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 /// How long to wait for a lookup before falling back to the cached result. A healthy name server
 /// responds sooner.
-const LAST_ANSWER_AFTER: Duration = Duration::from_millis(500);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The maximum number of cached names. No cluster has this many hosts. When the cache is full, each
 /// new name evicts an entry.
@@ -34,16 +34,16 @@ struct Name {
 
 /// The running lookups and cached results of this process.
 #[derive(Clone)]
-pub(super) struct Answers {
+pub(super) struct LookupCache {
     resolve: Arc<Resolve>,
     names: Arc<Mutex<BTreeMap<String, Name>>>,
 }
 
-impl Answers {
+impl LookupCache {
     pub(super) fn new(
         resolve: impl Fn(&str) -> io::Result<Addresses> + Send + Sync + 'static,
-    ) -> Answers {
-        Answers { resolve: Arc::new(resolve), names: Arc::default() }
+    ) -> LookupCache {
+        LookupCache { resolve: Arc::new(resolve), names: Arc::default() }
     }
 
     fn names(&self) -> MutexGuard<'_, BTreeMap<String, Name>> {
@@ -73,7 +73,7 @@ impl Answers {
         if last.is_empty() {
             return self.current(host).await;
         }
-        let current = tokio::time::timeout(LAST_ANSWER_AFTER, self.current(host)).await;
+        let current = tokio::time::timeout(LOOKUP_TIMEOUT, self.current(host)).await;
         Ok(current.ok().and_then(Result::ok).unwrap_or(last))
     }
 
@@ -86,11 +86,11 @@ impl Answers {
             names.extract_if(.., |_, name| name.running.is_none()).next();
         }
         let (done, running) = watch::channel(None);
-        let (answers, name) = (self.clone(), host.to_owned());
+        let (cache, name) = (self.clone(), host.to_owned());
         // Do not use `spawn_blocking`: a slow lookup would then delay the shutdown of the runtime.
         std::thread::Builder::new().name("look-up".into()).spawn(move || {
-            let outcome = (answers.resolve)(&name).map_err(Arc::new);
-            if let Some(name) = answers.names().get_mut(&name) {
+            let outcome = (cache.resolve)(&name).map_err(Arc::new);
+            if let Some(name) = cache.names().get_mut(&name) {
                 name.running = None;
                 if let Ok(addresses) = &outcome {
                     name.last.clone_from(addresses);
@@ -110,11 +110,11 @@ mod tests {
     use std::sync::mpsc::{SyncSender, sync_channel};
 
     /// Creates a resolver in which each lookup blocks until the test sends it a result.
-    fn scripted() -> (Answers, SyncSender<io::Result<Addresses>>) {
+    fn scripted() -> (LookupCache, SyncSender<io::Result<Addresses>>) {
         let (sender, outcomes) = sync_channel(1);
         let outcomes = Mutex::new(outcomes);
         let resolve = move |_: &str| outcomes.lock().unwrap().recv().map_err(io::Error::other)?;
-        (Answers::new(resolve), sender)
+        (LookupCache::new(resolve), sender)
     }
 
     fn address(last: u8) -> Addresses {
@@ -123,27 +123,27 @@ mod tests {
 
     #[tokio::test]
     async fn a_look_up_outlasts_its_caller_and_serves_the_next_ones() {
-        let (answers, server) = scripted();
-        assert!(answers.current("node").now_or_never().is_none(), "the first caller gives up");
-        let one_answer = async move { server.send(Ok(address(1))).unwrap() };
+        let (cache, server) = scripted();
+        assert!(cache.current("node").now_or_never().is_none(), "the first caller gives up");
+        let respond_once = async move { server.send(Ok(address(1))).unwrap() };
         let (second, third, ()) =
-            tokio::join!(biased; answers.current("node"), answers.current("node"), one_answer);
+            tokio::join!(biased; cache.current("node"), cache.current("node"), respond_once);
         assert_eq!([second.unwrap(), third.unwrap()], [address(1), address(1)]);
     }
 
     #[tokio::test]
-    async fn the_last_answer_serves_while_a_name_has_none() {
-        let (answers, server) = scripted();
-        answers.set_last("node", address(1));
+    async fn cached_addresses_are_used_while_lookups_fail() {
+        let (cache, server) = scripted();
+        cache.set_last("node", address(1));
         server.send(Err(io::Error::other("no such name"))).unwrap();
-        assert_eq!(answers.current_or_last("node").await.unwrap(), address(1));
-        assert_eq!(answers.current_or_last("node").await.unwrap(), address(1), "it is silent");
+        assert_eq!(cache.current_or_last("node").await.unwrap(), address(1));
+        assert_eq!(cache.current_or_last("node").await.unwrap(), address(1), "it is silent");
         server.send(Ok(address(2))).unwrap();
-        while answers.last("node") != address(2) {
-            answers.current_or_last("node").await.unwrap();
+        while cache.last("node") != address(2) {
+            cache.current_or_last("node").await.unwrap();
         }
         drop(server);
-        assert_eq!(answers.current_or_last("node").await.unwrap(), address(2));
-        assert!(answers.current_or_last("other").await.is_err());
+        assert_eq!(cache.current_or_last("node").await.unwrap(), address(2));
+        assert!(cache.current_or_last("other").await.is_err());
     }
 }

@@ -17,15 +17,15 @@ const TURN_BYTES_MAX: usize = 32 << 20;
 const SMALL_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Debug, Default)]
-pub(crate) struct AnswerBudget {
+pub(crate) struct ResponseBudget {
     spent: usize,
 }
 
-impl AnswerBudget {
+impl ResponseBudget {
     /// Returns whether the response may be sent in this iteration, and if so charges it to the
     /// budget.
-    pub(crate) fn admits(&mut self, answer: &StoreAnswer) -> bool {
-        let bytes = match answer {
+    pub(crate) fn admits(&mut self, message: &StoreAnswer) -> bool {
+        let bytes = match message {
             StoreAnswer::Found { found, .. } => {
                 let records = found.records.iter();
                 records.map(|it| it.key.len() + it.value.as_ref().map_or(0, Bytes::len)).sum()
@@ -55,8 +55,8 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_sends_only_so_many_large_answers_and_every_small_one() {
-        let (mut budget, large) = (AnswerBudget::default(), found(1 << 20));
+    fn only_large_responses_are_limited_per_iteration() {
+        let (mut budget, large) = (ResponseBudget::default(), found(1 << 20));
         assert_eq!((0..1024).filter(|_| budget.admits(&large)).count(), 32);
         assert!(budget.admits(&found(100)));
     }

@@ -21,9 +21,9 @@ use tokio::sync::oneshot;
 
 impl<B: Backend> Executor<B> {
     /// Rejects a request that exceeds a limit or the client's permissions.
-    pub(super) fn admit(&self, access: &Access, asked: &ClientRequest) -> Result<(), Failure> {
-        asked.check()?;
-        access.allow(&asked.request)
+    pub(super) fn admit(&self, access: &Access, request: &ClientRequest) -> Result<(), Failure> {
+        request.check()?;
+        access.allow(&request.request)
     }
 
     /// Starts a request that has passed `admit`, and returns `None`. The `done` callback later
@@ -35,14 +35,14 @@ impl<B: Backend> Executor<B> {
     pub(super) fn start(
         &self,
         access: &Access,
-        asked: ClientRequest,
+        request: ClientRequest,
         deadline: Instant,
         done: impl FnOnce(Result<Response, Failure>) + Send + 'static,
     ) -> Option<Box<ClientRequest>> {
-        if needs_task(access, &asked) {
-            return Some(Box::new(asked));
+        if needs_task(access, &request) {
+            return Some(Box::new(request));
         }
-        self.hand_on(access, asked, deadline, done);
+        self.hand_on(access, request, deadline, done);
         None
     }
 
@@ -103,14 +103,14 @@ impl<B: Backend> Executor<B> {
     pub(super) async fn finish(
         &self,
         access: &Access,
-        asked: ClientRequest,
+        request: ClientRequest,
         deadline: Instant,
     ) -> Result<Response, Failure> {
-        if let Some(scan) = asked.request.facts().scan() {
+        if let Some(scan) = request.request.facts().scan() {
             let listing = list::open(self, access, scan.clone(), deadline).await?;
             return listing.collect().await.map(Response::Listed);
         }
-        let mut response = self.wait_for(access, asked, deadline).await?;
+        let mut response = self.wait_for(access, request, deadline).await?;
         if let Response::Lease(lease) = &mut response {
             lease.keys.retain(|key| access.may_read(key));
         }
@@ -121,38 +121,38 @@ impl<B: Backend> Executor<B> {
     pub(super) async fn wait_for(
         &self,
         access: &Access,
-        asked: ClientRequest,
+        request: ClientRequest,
         deadline: Instant,
     ) -> Result<Response, Failure> {
-        let ((sender, response), writes) = (oneshot::channel(), asked.writes());
-        self.hand_on(access, asked, deadline, |done| _ = sender.send(done));
+        let ((sender, response), writes) = (oneshot::channel(), request.writes());
+        self.hand_on(access, request, deadline, |done| _ = sender.send(done));
         let response = in_time(deadline, async { response.await.map_err(drop) }, || ()).await;
         response.unwrap_or_else(|()| Err(no_response(writes)))
     }
 
     /// Checks a request's limits and permissions, runs it, and returns the response.
-    pub(super) async fn ask(
+    pub(super) async fn request(
         &self,
         access: &Access,
-        asked: ClientRequest,
+        request: ClientRequest,
         deadline: Instant,
     ) -> Result<Response, Failure> {
-        self.admit(access, &asked)?;
-        if needs_task(access, &asked) {
-            return Box::pin(self.finish(access, asked, deadline)).await;
+        self.admit(access, &request)?;
+        if needs_task(access, &request) {
+            return Box::pin(self.finish(access, request, deadline)).await;
         }
-        self.wait_for(access, asked, deadline).await
+        self.wait_for(access, request, deadline).await
     }
 
-    /// Like `ask`, and also records the request in the metrics.
+    /// Like `request`, and also records the request in the metrics.
     pub(super) async fn run_data(
         &self,
         access: &Access,
-        asked: ClientRequest,
+        request: ClientRequest,
         deadline: Instant,
     ) -> Result<Response, Failure> {
-        let (started, name) = (Instant::now(), name(&asked));
-        let result = self.ask(access, asked, deadline).await;
+        let (started, name) = (Instant::now(), name(&request));
+        let result = self.request(access, request, deadline).await;
         self.count(name, started, result.as_ref().err());
         result
     }
@@ -161,13 +161,13 @@ impl<B: Backend> Executor<B> {
 /// Returns whether a request needs an async task. A list needs one to read page after page. A
 /// request for the keys of a lease needs one to remove from the response the keys that the client
 /// may not read.
-pub(super) fn needs_task(access: &Access, asked: &ClientRequest) -> bool {
-    asked.request.facts().scan().is_some() || access.filters_response(&asked.request)
+pub(super) fn needs_task(access: &Access, request: &ClientRequest) -> bool {
+    request.request.facts().scan().is_some() || access.filters_response(&request.request)
 }
 
 /// Returns the command name that labels the request in the metrics.
-pub(super) fn name(asked: &ClientRequest) -> &'static str {
-    data::verb(asked.request.facts().kind).spec.name
+pub(super) fn name(request: &ClientRequest) -> &'static str {
+    data::verb(request.request.facts().kind).spec.name
 }
 
 /// Returns the error for a request that got no response because the node's thread is stuck or has

@@ -149,8 +149,8 @@ async fn serve_command<B: Backend>(
         return batch::serve(executor, access, options, stdin, output).await;
     }
     let ended = if let Verb::Recipe(recipe, _) = &request.verb {
-        let asked = (recipe, request.timeout, format);
-        match Box::pin(recipes::serve(executor, access, asked, stdin, &output)).await {
+        let invocation = (recipe, request.timeout, format);
+        match Box::pin(recipes::serve(executor, access, invocation, stdin, &output)).await {
             Ok(exit) => Ok(exit),
             Err(failure) => match recipe.ending(&failure) {
                 Ending { exit, is_quiet: true } => Ok(exit),
@@ -198,20 +198,20 @@ async fn serve_one<B: Backend>(
     let started = Instant::now();
     let deadline = started + timeout;
     let node = ForClient { executor, access, timeout, output: None };
-    if let Verb::Data(DataWords { asked, .. }) = &verb
-        && matches!((&asked.request, format), (Request::Get { .. }, Format::Json))
+    if let Verb::Data(DataWords { client_request: call, .. }) = &verb
+        && matches!((&call.request, format), (Request::Get { .. }, Format::Json))
     {
-        let result = Box::pin(get_with_lease(&node, asked)).await;
+        let result = Box::pin(get_with_lease(&node, call)).await;
         return respond(executor, access, result, format, output).await;
     }
     if let Verb::Data(words) = &verb
         && let Some(scan) = words.listing()
     {
-        let opened = match executor.admit(access, &words.asked) {
+        let opened = match executor.admit(access, &words.client_request) {
             Ok(()) => list::open(executor, access, scan.clone(), deadline).await,
             Err(failure) => Err(failure),
         };
-        executor.count(data::name(&words.asked), started, opened.as_ref().err());
+        executor.count(data::name(&words.client_request), started, opened.as_ref().err());
         return match opened {
             Ok(listing) => match listing.stream(&node, format, output).await? {
                 Ok(()) => Ok(0),
@@ -245,12 +245,12 @@ async fn serve_one<B: Backend>(
 /// in the metrics like a plain `get`.
 async fn get_with_lease<B: Backend>(
     node: &ForClient<'_, B>,
-    asked: &ClientRequest,
+    request: &ClientRequest,
 ) -> Result<CommandResult, Failure> {
     let started = Instant::now();
-    node.executor.admit_counted(node.access, asked)?;
-    let result = key_leases::get(node, &asked.request).await;
-    node.executor.count(data::name(asked), started, result.as_ref().err());
+    node.executor.admit_counted(node.access, request)?;
+    let result = key_leases::get(node, &request.request).await;
+    node.executor.count(data::name(request), started, result.as_ref().err());
     result
 }
 
@@ -304,14 +304,14 @@ async fn run_with_input<B: Backend>(
     held.set(bytes);
     if bytes <= INLINE_REQUEST_BYTES_MAX {
         words.set_value(input)?;
-        held.set(bytes + size::of_parts(&words.asked.request));
+        held.set(bytes + size::of_parts(&words.client_request.request));
         return executor.run(access, Verb::Data(words), Instant::now() + timeout).await;
     }
     let (node, client) = (Arc::clone(executor), access.clone());
     let parse = move || {
         words.set_value(input)?;
-        node.admit_counted(&client, &words.asked)?;
-        Ok::<_, Failure>((size::of_parts(&words.asked.request), words))
+        node.admit_counted(&client, &words.client_request)?;
+        Ok::<_, Failure>((size::of_parts(&words.client_request.request), words))
     };
     let (parts, words) = executor.workers.run(access.tenant(), parse).await?;
     held.set(bytes + parts);

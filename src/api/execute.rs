@@ -47,9 +47,9 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<CommandResult, Failure> {
         match verb {
-            Verb::Data(DataWords { asked, raw, .. }) => {
-                let request = asked.request.clone();
-                Ok(CommandResult::of(request, self.run_data(access, asked, deadline).await?, raw))
+            Verb::Data(DataWords { client_request: call, raw, .. }) => {
+                let request = call.request.clone();
+                Ok(CommandResult::of(request, self.run_data(access, call, deadline).await?, raw))
             }
             Verb::Recipe(Recipe::Take(plan, lease), _) => {
                 let timeout = deadline.saturating_duration_since(Instant::now());
@@ -83,24 +83,25 @@ impl<B: Backend> Executor<B> {
     pub(super) fn admit_counted(
         &self,
         access: &Access,
-        asked: &ClientRequest,
+        request: &ClientRequest,
     ) -> Result<(), Failure> {
         let started = Instant::now();
-        self.admit(access, asked).inspect_err(|it| self.count(data::name(asked), started, Some(it)))
+        self.admit(access, request)
+            .inspect_err(|it| self.count(data::name(request), started, Some(it)))
     }
 
     /// Runs a data request whose limits and permissions have already been checked.
     pub(super) async fn run_admitted(
         &self,
         access: &Access,
-        DataWords { asked, raw, .. }: DataWords,
+        DataWords { client_request: call, raw, .. }: DataWords,
         deadline: Instant,
     ) -> Result<CommandResult, Failure> {
-        let (request, writes) = (asked.request.clone(), asked.writes());
-        let (name, started) = (data::name(&asked), Instant::now());
+        let (request, writes) = (call.request.clone(), call.writes());
+        let (name, started) = (data::name(&call), Instant::now());
         let (sender, response) = oneshot::channel();
-        let result = match self.start(access, asked, deadline, |done| _ = sender.send(done)) {
-            Some(asked) => self.finish(access, *asked, deadline).await,
+        let result = match self.start(access, call, deadline, |done| _ = sender.send(done)) {
+            Some(call) => self.finish(access, *call, deadline).await,
             None => {
                 let response = in_time(deadline, async { response.await.map_err(drop) }, || ());
                 response.await.unwrap_or_else(|()| Err(data::no_response(writes)))
@@ -115,11 +116,11 @@ impl<B: Backend> Executor<B> {
     pub(super) async fn run_list(
         &self,
         access: &Access,
-        asked: &ClientRequest,
+        request: &ClientRequest,
         deadline: Instant,
         holder: &ConnectionBudget,
     ) -> Result<Response, Failure> {
-        let scan = asked.request.facts().scan().expect("only lists come here").clone();
+        let scan = request.request.facts().scan().expect("only lists come here").clone();
         let listing = list::open(self, access, scan, deadline).await?;
         listing.collect_for(holder).await.map(Response::Listed)
     }

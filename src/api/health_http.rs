@@ -169,7 +169,7 @@ mod tests {
     use crate::api::health::Stage;
     use bytes::Bytes;
 
-    fn ask(method: Method, path: &str, accept: &str) -> (u16, String, String) {
+    fn fetch(method: Method, path: &str, accept: &str) -> (u16, String, String) {
         let stage = Stage::WaitsForKeys("there is no genesis.yaml".to_owned());
         let metrics = Arc::new(Metrics::new("local", "node1"));
         let pages = Pages { health: Arc::new(Health::new(stage)), metrics };
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn probes_are_answered_by_status_and_a_word_or_with_all_checks() {
         let body = |path: &str| {
-            let (status, _, body) = ask(Method::GET, path, "*/*");
+            let (status, _, body) = fetch(Method::GET, path, "*/*");
             (status, body)
         };
         assert_eq!(body("/livez"), (200, "ok\n".to_owned()));
@@ -196,9 +196,9 @@ mod tests {
             assert_eq!(body(path), (503, "failed\n".to_owned()), "{path}");
         }
         assert_eq!(body("/status").0, 404);
-        let options = |path| ask(Method::OPTIONS, path, "*/*").0;
+        let options = |path| fetch(Method::OPTIONS, path, "*/*").0;
         assert_eq!((options("/livez"), options("/readyz")), (200, 503));
-        assert_eq!(ask(Method::POST, "/livez", "*/*").0, 405);
+        assert_eq!(fetch(Method::POST, "/livez", "*/*").0, 405);
     }
 
     #[test]
@@ -207,11 +207,11 @@ mod tests {
         let prometheus = "application/openmetrics-text;version=1.0.0,\
                           application/openmetrics-text;version=0.0.1;q=0.75,\
                           text/plain;version=0.0.4;q=0.5,*/*;q=0.1";
-        let (status, media_type, body) = ask(Method::GET, "/metrics", prometheus);
+        let (status, media_type, body) = fetch(Method::GET, "/metrics", prometheus);
         assert_eq!((status, media_type.starts_with(OPEN_METRICS)), (200, true));
         assert!(body.ends_with("# EOF\n"));
         let (_, media_type, body) =
-            ask(Method::GET, "/metrics", &format!("{OPEN_METRICS};q=0, */*"));
+            fetch(Method::GET, "/metrics", &format!("{OPEN_METRICS};q=0, */*"));
         assert!(media_type.starts_with("text/plain; version=0.0.4"), "{media_type}");
         assert!(body.contains("# TYPE paxos_leader_changes_total counter"), "{body}");
     }

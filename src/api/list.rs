@@ -10,7 +10,7 @@ use super::load::size::{INLINE_RESPONSE_BYTES_MAX, ITEM_BYTES};
 use super::node::{Backend, Reads};
 use super::send;
 use crate::node::runtime::handle::{OldView, VIEW_ENDED};
-use crate::recipes::Ask;
+use crate::recipes::KvClient;
 use crate::recipes::key_leases::{self, KeyLeases};
 use crate::store::range::Detail;
 use crate::store::request::{At, Consistency, Request, Response, Scan};
@@ -99,9 +99,9 @@ impl<B: Backend> Listing<'_, B> {
                 let at = if self.revision > 0 { At::Revision(self.revision) } else { *at };
                 let (prefix, after, limit) = (self.prefix.clone(), self.after.clone(), self.left);
                 let (detail, consistency) = (Detail::of(self.keys_only), *consistency);
-                let asked = Request::List(Scan { prefix, after, limit, detail, consistency, at });
+                let request = Request::List(Scan { prefix, after, limit, detail, consistency, at });
                 let response =
-                    executor.wait_for(self.access, asked.into(), Instant::now() + *timeout);
+                    executor.wait_for(self.access, request.into(), Instant::now() + *timeout);
                 let Response::Listed(page) = response.await? else { return Err(mismatch()) };
                 Found { revision: page.revision, records: page.items, ended: !page.more }
             }
@@ -138,7 +138,7 @@ impl<B: Backend> Listing<'_, B> {
     /// Returns the next page, with the leases of its keys if `format` shows them.
     async fn next_page_in(
         &mut self,
-        node: &impl Ask,
+        node: &impl KvClient,
         format: Format,
     ) -> Result<Option<(Vec<Record>, KeyLeases)>, Failure> {
         let Some(page) = self.next_page().await? else { return Ok(None) };
@@ -192,7 +192,7 @@ impl<B: Backend> Listing<'_, B> {
     /// output is flushed and the error is returned.
     pub(super) async fn stream(
         mut self,
-        node: &impl Ask,
+        node: &impl KvClient,
         format: Format,
         output: &Output,
     ) -> Result<Result<(), Failure>, Gone> {

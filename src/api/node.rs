@@ -54,7 +54,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn start_write(
         &self,
         caller: &Caller,
-        asked: ClientRequest,
+        request: ClientRequest,
         deadline: Instant,
         reply: impl FnOnce(Result<Outcome, RequestError>) + Send + 'static,
     );
@@ -64,7 +64,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn start_request(
         &self,
         caller: &Caller,
-        asked: ClientRequest,
+        request: ClientRequest,
         deadline: Instant,
         reply: impl FnOnce(Result<CallResult, RequestError>) + Send + 'static,
     );
@@ -180,21 +180,21 @@ impl Backend for NodeHandle {
     fn start_write(
         &self,
         caller: &Caller,
-        asked: ClientRequest,
+        request: ClientRequest,
         deadline: Instant,
         reply: impl FnOnce(Result<Outcome, RequestError>) + Send + 'static,
     ) {
-        NodeHandle::start_write(self, caller, asked, deadline, reply);
+        NodeHandle::start_write(self, caller, request, deadline, reply);
     }
 
     fn start_request(
         &self,
         caller: &Caller,
-        asked: ClientRequest,
+        request: ClientRequest,
         deadline: Instant,
         reply: impl FnOnce(Result<CallResult, RequestError>) + Send + 'static,
     ) {
-        NodeHandle::start_request(self, caller, asked, deadline, reply);
+        NodeHandle::start_request(self, caller, request, deadline, reply);
     }
 
     fn start_read(

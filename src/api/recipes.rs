@@ -7,7 +7,7 @@ use super::executor::Executor;
 use super::load::size::Size;
 use super::node::Backend;
 use super::{complain, send};
-use crate::recipes::Ask;
+use crate::recipes::KvClient;
 use crate::recipes::command::{self, Console, Style};
 use crate::store::request::{Request, Response};
 use crate::tenants::Tenant;
@@ -44,13 +44,13 @@ pub(super) struct ForClient<'a, B> {
     pub(super) output: Option<&'a Output>,
 }
 
-impl<B: Backend> Ask for ForClient<'_, B> {
-    async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
+impl<B: Backend> KvClient for ForClient<'_, B> {
+    async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
         // Yield occasionally. Requests can complete without blocking, so a long recipe could
         // otherwise starve the node's event loop, which may share this thread.
         tokio::task::coop::consume_budget().await;
         let response =
-            self.executor.ask(self.access, request.into(), Instant::now() + timeout).await?;
+            self.executor.request(self.access, request.into(), Instant::now() + timeout).await?;
         let size = Size::of(&response);
         if let Some(output) = self.output.filter(|_| size.is_large()) {
             // Wait until the client's memory budget has room for the response. Release the

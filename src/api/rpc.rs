@@ -113,7 +113,7 @@ enum Decoded {
 /// A request that the channel's task must run, because it cannot go directly to the driver.
 struct Deferred {
     ticket: u64,
-    asked: Box<ClientRequest>,
+    request: Box<ClientRequest>,
     deadline: Instant,
 }
 
@@ -283,8 +283,8 @@ impl<B: Backend> Calls<B> {
         now: Instant,
     ) -> Result<(), Failure> {
         let request = rpc::decode_framed(&turn.body).map_err(|error| corrupt(&error))?;
-        let admitted = self.executor.admit(&self.access, &request.asked);
-        let bytes = turn.body.len() + size::of_parts(&request.asked.request);
+        let admitted = self.executor.admit(&self.access, &request.client_request);
+        let bytes = turn.body.len() + size::of_parts(&request.client_request.request);
         self.start(request, turn, bytes, admitted, has_more, now);
         Ok(())
     }
@@ -316,8 +316,8 @@ impl<B: Backend> Calls<B> {
                 return Ok(Decoded::Refused(id, failure));
             }
             let request = Box::new(rpc::decode_framed(&body)?);
-            let admitted = executor.admit(&access, &request.asked);
-            let bytes = body.len() + size::of_parts(&request.asked.request);
+            let admitted = executor.admit(&access, &request.client_request);
+            let bytes = body.len() + size::of_parts(&request.client_request.request);
             Ok::<_, DecodeError>(Decoded::Request(request, bytes, admitted))
         };
         match self.executor.workers.run(self.access.tenant(), decode).await {
@@ -337,14 +337,14 @@ impl<B: Backend> Calls<B> {
 
     fn start(
         self: &Arc<Self>,
-        Framed { id, timeout, asked }: Framed,
+        Framed { id, timeout, client_request: request }: Framed,
         turn: Turn,
         bytes: usize,
         admitted: Result<(), Failure>,
         has_more: bool,
         started: Instant,
     ) {
-        let (deadline, facts) = (started + timeout, asked.request.facts());
+        let (deadline, facts) = (started + timeout, request.request.facts());
         let overdue = facts.scan().is_none().then(|| deadline + GRACE);
         let role = match facts.effect {
             Effect::Write { .. } => Role::Plain,
@@ -354,7 +354,7 @@ impl<B: Backend> Calls<B> {
             _ => Role::Read(turn.body),
         };
         let (name, writes, is_poll) =
-            (data::name(&asked), facts.writes(), matches!(role, Role::Poll(_)));
+            (data::name(&request), facts.writes(), matches!(role, Role::Poll(_)));
         let (bytes, size) = (if is_poll { 0 } else { bytes }, Size::default());
         let ticket =
             self.enter(Call { id, bytes, name, writes, started, overdue, role, size }, has_more);
@@ -374,8 +374,8 @@ impl<B: Backend> Calls<B> {
         // The driver holds `done`. A weak reference lets the channel be freed on a disconnect.
         let calls = Arc::downgrade(self);
         let done = move |result| calls.upgrade().map_or((), |calls| calls.dispatch(ticket, result));
-        if let Some(asked) = self.executor.start(&self.access, asked, deadline, done) {
-            let deferred = Deferred { ticket, asked, deadline };
+        if let Some(request) = self.executor.start(&self.access, request, deadline, done) {
+            let deferred = Deferred { ticket, request, deadline };
             match overdue {
                 None => self.lock().lists.push_back(deferred),
                 Some(_) => self.lock().others.push(deferred),
@@ -505,11 +505,11 @@ impl<B: Backend> Calls<B> {
     }
 
     /// Runs a deferred request on the channel's task, and completes it.
-    async fn finish(&self, Deferred { ticket, asked, deadline }: Deferred) {
+    async fn finish(&self, Deferred { ticket, request, deadline }: Deferred) {
         let (executor, access) = (&self.executor, &self.access);
-        let result = match asked.request.facts().scan() {
-            Some(_) => executor.run_list(access, &asked, deadline, self.output.holder()).await,
-            None => executor.finish(access, *asked, deadline).await,
+        let result = match request.request.facts().scan() {
+            Some(_) => executor.run_list(access, &request, deadline, self.output.holder()).await,
+            None => executor.finish(access, *request, deadline).await,
         };
         self.end(ticket, result);
     }

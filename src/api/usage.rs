@@ -40,7 +40,7 @@ impl<B: Backend> Executor<B> {
     ) -> Result<CommandResult, Failure> {
         let mut quotas = self.quotas_affecting(access, &prefix);
         let request = Request::Usage(prefix);
-        let mut response = self.ask(access, request.clone().into(), deadline).await?;
+        let mut response = self.request(access, request.clone().into(), deadline).await?;
         if let Response::Usage(usage) = &mut response {
             // Spend at most half of the remaining time on quotas, so that the report is still sent
             // in time if their queries are slow.
@@ -85,7 +85,8 @@ impl<B: Backend> Executor<B> {
         quota.bytes = listed_bytes(report, &quota.prefix);
         if quota.bytes.is_none() && Instant::now() < deadline {
             let request = Request::Usage(quota.prefix.clone());
-            if let Ok(Response::Usage(usage)) = self.ask(access, request.into(), deadline).await {
+            if let Ok(Response::Usage(usage)) = self.request(access, request.into(), deadline).await
+            {
                 quota.bytes = Some(usage.total.bytes);
             }
         }

@@ -45,7 +45,7 @@ impl Source for Nodes {
     async fn report(&self, query: &TopQuery) -> Result<Report, Failure> {
         let limits = self.endpoints.iter().map(|node| node.with_start_time(self.timeout));
         let limit = limits.max().unwrap_or(self.timeout);
-        if let Ok(response) = tokio::time::timeout(limit, self.ask_in_turn(query)).await {
+        if let Ok(response) = tokio::time::timeout(limit, self.query_any(query)).await {
             return response;
         }
         let (index, open) = &mut *self.current.lock().await;
@@ -55,7 +55,7 @@ impl Source for Nodes {
 }
 
 impl Nodes {
-    async fn ask_in_turn(&self, query: &TopQuery) -> Result<Report, Failure> {
+    async fn query_any(&self, query: &TopQuery) -> Result<Report, Failure> {
         let (index, open) = &mut *self.current.lock().await;
         let mut last = no_response("no node is known".to_owned());
         for _ in &self.endpoints {
@@ -106,8 +106,8 @@ async fn report_of(
     open: &mut Option<OpenEndpoint>,
     query: &TopQuery,
 ) -> Result<Report, Failure> {
-    let asked = tokio::time::timeout(REPORT_TIMEOUT, ask(open, query.to_line())).await;
-    let response = asked.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
+    let result = tokio::time::timeout(REPORT_TIMEOUT, exec(open, query.to_line())).await;
+    let response = result.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
     read(name, &response.map_err(|why| no_response(format!("{name}: {why}")))?)
 }
 
@@ -117,7 +117,7 @@ fn no_response(why: String) -> Failure {
 
 /// Runs a command on the node and returns its standard output. An SSH connection is reused, but a
 /// local socket is closed after one command.
-async fn ask(open: &mut Option<OpenEndpoint>, line: Vec<u8>) -> Result<Vec<u8>, String> {
+async fn exec(open: &mut Option<OpenEndpoint>, line: Vec<u8>) -> Result<Vec<u8>, String> {
     if let Some(OpenEndpoint::Node(connection)) = open {
         let mut channel = connection.exec(line).await.map_err(|error| error.to_string())?;
         return collect(async || channel.next().await).await;

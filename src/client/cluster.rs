@@ -290,19 +290,19 @@ impl<N: Opens> Cluster<N> {
     /// * `denied` if every node [refused the key](Opens::refused_key).
     /// * `busy` if the last node tried was overloaded.
     /// * `no_quorum` in all other cases.
-    pub(crate) async fn ask(
+    pub(crate) async fn send(
         &self,
         call: &ClientRequest,
         timeout: Duration,
     ) -> Result<Response, Failure> {
         if !matches!(call.request, Request::RenewLease(_)) {
-            return self.ask_in_turn(call, timeout, None).await;
+            return self.try_nodes(call, timeout, None).await;
         }
         let (deadline, (mut slow, mut renewed)) = (Instant::now() + timeout, SlowRenewals::new());
         let failure = tokio::select! {
             biased;
             Some(response) = renewed.recv() => return Ok(response),
-            result = self.ask_in_turn(call, timeout, Some(&mut slow)) => match result {
+            result = self.try_nodes(call, timeout, Some(&mut slow)) => match result {
                 Err(failure) if slow.may_succeed_after(&failure) => failure,
                 result => return result,
             },
@@ -312,7 +312,7 @@ impl<N: Opens> Cluster<N> {
 
     /// Tries one node after another. `slow` is given only for a lease renewal. It keeps an attempt
     /// running while the next node is tried, so that a late response can still be used.
-    async fn ask_in_turn(
+    async fn try_nodes(
         &self,
         call: &ClientRequest,
         timeout: Duration,
@@ -340,7 +340,7 @@ impl<N: Opens> Cluster<N> {
                         let (client, call) = (own.unwrap_or(client), call.clone());
                         slow.attempt(client, connection, call, until, deadline).await
                     } else {
-                        let result = client.ask(call, limit).await;
+                        let result = client.send(call, limit).await;
                         if matches!(result, Ok(_) | Err(RpcError::Failed(_))) {
                             self.link.current().cluster_id = client.cluster_id();
                         }

@@ -162,10 +162,11 @@ impl OpenEndpoint {
     /// The [`AskError`] variant indicates whether the node may have received the command.
     pub async fn ask(self, command: &[u8], limit: Duration) -> Result<CommandStream, AskError> {
         match self {
-            OpenEndpoint::Node(connection) => ask_node(*connection, command, limit).await,
+            OpenEndpoint::Node(connection) => exec_on_node(*connection, command, limit).await,
             OpenEndpoint::Socket(path, stream) => {
-                let asked = tokio::time::timeout(limit, ask_socket(&path, stream, command)).await;
-                asked.unwrap_or_else(|_| {
+                let started =
+                    tokio::time::timeout(limit, exec_on_socket(&path, stream, command)).await;
+                started.unwrap_or_else(|_| {
                     let path = path.display();
                     let message = format!("{path} did not take the command in {limit:?}");
                     Err(AskError::Broken(message))
@@ -186,7 +187,7 @@ async fn dial(node: &Node, limit: Duration) -> Result<client::Connection, AskErr
     super::dialling::dial(node, &settings).await
 }
 
-async fn ask_node(
+async fn exec_on_node(
     connection: client::Connection,
     command: &[u8],
     limit: Duration,
@@ -255,7 +256,7 @@ async fn connect(path: &Path) -> Result<UnixStream, AskError> {
     UnixStream::connect(address.path()).await.map_err(unreachable)
 }
 
-async fn ask_socket(
+async fn exec_on_socket(
     path: &Path,
     stream: UnixStream,
     command: &[u8],

@@ -54,9 +54,10 @@ impl Client {
         let HistoryOptions { since, from_revision, user, values, limit } = options;
         let (from, previous_values) = (from_revision.map(Position::at), values);
         let since_millis = since.map(|since| since.as_millis().try_into().unwrap_or(u64::MAX));
-        let asked =
+        let lookback =
             Lookback { keys, from, last: None, since_millis, user, values, previous_values };
-        let (mut listing, mut changes) = (Listing::new(&HistoryPlan { asked, limit }), Vec::new());
+        let (mut listing, mut changes) =
+            (Listing::new(&HistoryPlan { query: lookback, limit }), Vec::new());
         loop {
             let (page, is_last) = listing.next(self).await?;
             changes.extend(page.changes);

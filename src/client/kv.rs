@@ -12,7 +12,7 @@ use super::login::Login;
 use super::members::{self, Member};
 use super::session::{Session, random_id};
 use super::ssh_config::{ConfigError, HostBlock, Node, SshConfig};
-use crate::recipes::Ask;
+use crate::recipes::KvClient;
 use crate::wire::client_request::{
     At, Attach, ClientRequest, Condition, Consistency, Detail, Request, Response, Scan,
 };
@@ -172,8 +172,8 @@ impl Client {
 
     /// Queries the member list once. A caller that does not use periodic discovery can pass the
     /// result to [`Client::learn`].
-    pub(crate) async fn ask_members(&self) -> Option<Vec<Member>> {
-        self.cluster.ask_members().await
+    pub(crate) async fn query_members(&self) -> Option<Vec<Member>> {
+        self.cluster.query_members().await
     }
 
     /// Uses `members` as additional failover targets.
@@ -278,7 +278,7 @@ impl Client {
     }
 
     async fn read(&self, request: Request, timeout: Duration) -> Result<Response, Error> {
-        self.ask(&mut request.into(), timeout).await.map_err(|failure| Error::new(failure, None))
+        self.send(&mut request.into(), timeout).await.map_err(|failure| Error::new(failure, None))
     }
 
     pub(super) async fn write(&self, request: Request) -> Result<u64, Error> {
@@ -292,9 +292,9 @@ impl Client {
     pub(super) async fn call(&self, request: Request) -> Result<Response, Error> {
         let id = self.request_id.as_deref().filter(|_| request.facts().writes());
         let request_id = id.map(|id| parse_id(id.as_bytes(), "--request-id")).transpose()?;
-        let mut asked = ClientRequest { request, request_id };
-        let result = self.ask(&mut asked, self.timeout).await;
-        result.map_err(|failure| Error::new(failure, asked.request_id))
+        let mut call = ClientRequest { request, request_id };
+        let result = self.send(&mut call, self.timeout).await;
+        result.map_err(|failure| Error::new(failure, call.request_id))
     }
 
     /// Runs a command like `ssh node COMMAND`, on the client's existing connection.
@@ -312,22 +312,22 @@ impl Client {
     ///
     /// Once a client has made many writes, it opens a session in the cluster, and the ids are
     /// sequence numbers within that session. Writes outside a session get random ids.
-    pub(crate) async fn ask(
+    pub(crate) async fn send(
         &self,
-        asked: &mut ClientRequest,
+        call: &mut ClientRequest,
         timeout: Duration,
     ) -> Result<Response, Failure> {
-        asked.check()?;
+        call.check()?;
         if let Some(following) = &self.following {
             following.get_or_init(|| members::follow(Arc::downgrade(&self.cluster)));
         }
-        if asked.is_repeatable() {
-            return self.cluster.ask(asked, timeout).await;
+        if call.is_repeatable() {
+            return self.cluster.send(call, timeout).await;
         }
         let started = Instant::now();
         if let Some(numbered) = self.session.next(started) {
-            asked.request_id = Some(numbered.id());
-            let result = self.cluster.ask(asked, timeout).await;
+            call.request_id = Some(numbered.id());
+            let result = self.cluster.send(call, timeout).await;
             match result.as_ref().map_err(|failure| failure.code) {
                 // Nothing was written, so retry below with a random request id.
                 Err(Code::SessionExpired) => numbered.end_session(),
@@ -344,8 +344,8 @@ impl Client {
                 Err(_) => return result,
             }
         }
-        asked.request_id = Some(random_id());
-        self.cluster.ask(asked, timeout.saturating_sub(started.elapsed())).await
+        call.request_id = Some(random_id());
+        self.cluster.send(call, timeout.saturating_sub(started.elapsed())).await
     }
 }
 
@@ -365,13 +365,13 @@ impl Client {
     }
 }
 
-impl Ask for Client {
-    async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
+impl KvClient for Client {
+    async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
         // If the host keys stay untrusted, `no_quorum` is turned into a permanent error below.
         // Lease renewals are exempt, so that the caller keeps retrying for as long as the lease may
         // be alive.
         let is_renewal = matches!(request, Request::RenewLease(_));
-        Client::ask(self, &mut request.into(), timeout).await.map_err(|failure| {
+        Client::send(self, &mut request.into(), timeout).await.map_err(|failure| {
             if is_renewal
                 || failure.code != Code::NoQuorum
                 || self.untrusted_for() < Some(UNTRUSTED_WAIT_MAX)

@@ -93,7 +93,7 @@ impl Login {
 /// to version 1 if the server sends no greeting.
 async fn frames(socket: &NodeEndpoint, limit: Duration) -> Result<RpcClient, AskError> {
     let start = |stream: CommandStream| RpcClient::start(stream.input, stream.output);
-    let asking = async {
+    let opening = async {
         let mut stream = socket.ask(SECOND_RPC_SUBSYSTEM.as_bytes(), limit).await?;
         let mut said = String::new();
         loop {
@@ -112,7 +112,7 @@ async fn frames(socket: &NodeEndpoint, limit: Duration) -> Result<RpcClient, Ask
         }
     };
     let late = |_| Err(AskError::Unreachable(format!("it did not answer within {limit:?}")));
-    tokio::time::timeout(limit, asking).await.unwrap_or_else(late)
+    tokio::time::timeout(limit, opening).await.unwrap_or_else(late)
 }
 
 impl Opens for Login {

@@ -16,11 +16,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// How often the member list is refreshed. Each query opens a channel on a node that may have
 /// thousands of clients, so the interval is long.
-const ASK_EVERY: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The timeout for querying the member list. It can be short, because nodes serve the list from
 /// memory.
-const ASK_LIMIT: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The size limit for the response. It is enough for the largest cluster.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
@@ -45,15 +45,15 @@ struct Members {
 /// Spawns a task that refreshes the member list periodically, until the returned guard is dropped.
 pub(super) fn follow(cluster: Weak<Cluster<Login>>) -> DropGuard {
     let dropped = CancellationToken::new();
-    tokio::spawn(dropped.clone().run_until_cancelled_owned(keep_asking(cluster)));
+    tokio::spawn(dropped.clone().run_until_cancelled_owned(poll_members(cluster)));
     dropped.drop_guard()
 }
 
-async fn keep_asking(cluster: Weak<Cluster<Login>>) {
+async fn poll_members(cluster: Weak<Cluster<Login>>) {
     loop {
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let Some(cluster) = cluster.upgrade() else { return };
-        if let Some(members) = cluster.ask_members().await {
+        if let Some(members) = cluster.query_members().await {
             cluster.learn(&members);
         }
     }
@@ -61,12 +61,12 @@ async fn keep_asking(cluster: Weak<Cluster<Login>>) {
 
 impl Cluster<Login> {
     /// Queries the member list. Returns `None` if no node responds or the list is empty.
-    pub(super) async fn ask_members(&self) -> Option<Vec<Member>> {
+    pub(super) async fn query_members(&self) -> Option<Vec<Member>> {
         // Skip discovery if the client reaches its nodes only through local sockets or proxies.
         // Such a client could not connect directly to a discovered address.
         self.template()?;
-        let asking = async {
-            let mut command = self.command(b"paxos members -o json", ASK_LIMIT).await.ok()?;
+        let query = async {
+            let mut command = self.command(b"paxos members -o json", QUERY_TIMEOUT).await.ok()?;
             let mut text = Vec::new();
             while text.len() <= RESPONSE_BYTES_MAX {
                 match command.channel.next().await {
@@ -77,7 +77,7 @@ impl Cluster<Login> {
             }
             serde_json::from_slice::<Members>(&text).ok()
         };
-        let response = tokio::time::timeout(ASK_LIMIT, asking).await.ok().flatten()?;
+        let response = tokio::time::timeout(QUERY_TIMEOUT, query).await.ok().flatten()?;
         Some(response.members).filter(|members| !members.is_empty())
     }
 

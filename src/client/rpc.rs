@@ -180,12 +180,12 @@ impl Shared {
     }
 
     /// Sends a small request directly if the writer task is idle. Returns whether it was sent.
-    fn send_at_once(&self, id: u64, timeout: Duration, asked: &ClientRequest) -> bool {
-        let bytes = REQUEST_BYTES + asked.request.bytes();
+    fn send_at_once(&self, id: u64, timeout: Duration, call: &ClientRequest) -> bool {
+        let bytes = REQUEST_BYTES + call.request.bytes();
         self.shortcut.as_ref().is_some_and(|shortcut| {
             bytes <= SHORTCUT_BYTES_MAX && {
                 let mut out = Vec::with_capacity(bytes);
-                rpc::put_request(id, timeout, asked, &mut out);
+                rpc::put_request(id, timeout, call, &mut out);
                 shortcut.try_write(out.into())
             }
         })
@@ -362,13 +362,13 @@ impl RpcClient {
     /// # Errors
     /// An [`RpcError`]. Only [`RpcError::NotSent`] and certain errors from the cluster guarantee
     /// that nothing was applied.
-    pub(crate) async fn ask(&self, asked: &ClientRequest, timeout: Duration) -> RpcResult {
-        let mut asked = Cow::Borrowed(asked);
-        if self.dialect == Dialect::First && !asked.request.note().is_empty() {
-            asked.to_mut().request.drop_note();
+    pub(crate) async fn send(&self, call: &ClientRequest, timeout: Duration) -> RpcResult {
+        let mut call = Cow::Borrowed(call);
+        if self.dialect == Dialect::First && !call.request.note().is_empty() {
+            call.to_mut().request.drop_note();
         }
-        let mut unknown = too_new(&asked.request).filter(|_| self.dialect == Dialect::First);
-        let version = asked.request.facts().cluster_version;
+        let mut unknown = too_new(&call.request).filter(|_| self.dialect == Dialect::First);
+        let version = call.request.facts().cluster_version;
         if version > rpc::EMPTY_GREETING_VERSION
             && !Box::pin(self.reads_version(version, timeout)).await?
         {
@@ -383,10 +383,10 @@ impl RpcClient {
         // This guard unregisters the call on every exit path, including cancellation.
         let _entry = Entry { shared: &self.shared, id };
         let reply = poll_fn(|context| self.shared.poll_reply(id, context));
-        if is_alone && self.shared.send_at_once(id, timeout, &asked) {
+        if is_alone && self.shared.send_at_once(id, timeout, &call) {
             return reply.await;
         }
-        match self.queue.try_send(Framed { id, timeout, asked: asked.into_owned() }) {
+        match self.queue.try_send(Framed { id, timeout, client_request: call.into_owned() }) {
             Ok(()) => reply.await,
             Err(TrySendError::Closed(_)) => {
                 Err(RpcError::NotSent("the channel is closed".to_owned()))
@@ -439,10 +439,10 @@ async fn write(
             // would therefore hold only one request.
             tokio::task::yield_now().await;
             let (mut out, mut next) = (Vec::new(), Some(first));
-            while let Some(Framed { id, timeout, asked }) = next.take() {
+            while let Some(Framed { id, timeout, client_request: call }) = next.take() {
                 // Skip the request if its caller has been cancelled.
                 if shared.lock().waiting.contains_key(&id) {
-                    rpc::put_request(id, timeout, &asked, &mut out);
+                    rpc::put_request(id, timeout, &call, &mut out);
                 }
                 if out.len() < WRITE_BYTES {
                     next = requests.try_recv().ok();
@@ -565,12 +565,12 @@ mod tests {
     async fn a_queued_request_is_not_sent_once_its_caller_has_given_up() {
         let (sender, mut sent) = mpsc::channel(1);
         let client = RpcClient::start(sender, Silent);
-        let asked = Request::ListLeases.into();
+        let call = Request::ListLeases.into();
         for _ in 0..10 {
-            assert!(client.ask(&asked, TIMEOUT_MAX).now_or_never().is_none());
+            assert!(client.send(&call, TIMEOUT_MAX).now_or_never().is_none());
         }
         let bytes = tokio::select! {
-            reply = client.ask(&asked, TIMEOUT_MAX) => panic!("{reply:?}"),
+            reply = client.send(&call, TIMEOUT_MAX) => panic!("{reply:?}"),
             bytes = sent.recv() => bytes.unwrap(),
         };
         let first = FrameDecoder::new().next(&mut &bytes[..]).unwrap().unwrap();

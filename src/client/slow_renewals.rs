@@ -51,7 +51,7 @@ impl SlowRenewals {
     ) -> Result<Response, RpcError> {
         let mut attempt = Box::pin(async move {
             let _kept_open = connection;
-            client.ask(&call, deadline.saturating_duration_since(Instant::now())).await
+            client.send(&call, deadline.saturating_duration_since(Instant::now())).await
         });
         if until >= deadline {
             return attempt.await;
@@ -86,7 +86,7 @@ mod tests {
     #[derive(Clone)]
     struct Node {
         responds: bool,
-        asked: watch::Sender<usize>,
+        requests: watch::Sender<usize>,
     }
 
     fn lease() -> Response {
@@ -95,15 +95,15 @@ mod tests {
 
     impl Sends for Node {
         async fn send(&mut self, _request: Bytes) -> bool {
-            self.asked.send_modify(|asked| *asked += 1);
+            self.requests.send_modify(|requests| *requests += 1);
             true
         }
     }
 
     impl Receives for Node {
         async fn next(&mut self) -> ChannelEvent {
-            let is_due = |asked: &usize| self.responds && *asked > 1;
-            self.asked.subscribe().wait_for(is_due).await.unwrap();
+            let is_due = |requests: &usize| self.responds && *requests > 1;
+            self.requests.subscribe().wait_for(is_due).await.unwrap();
             self.responds = false;
             let mut reply = Vec::new();
             put_response(1, Ok(&lease()), Dialect::Second, &mut reply);
@@ -124,12 +124,13 @@ mod tests {
     #[tokio::test]
     async fn a_slow_renewal_is_sent_again_and_still_counts() {
         for nodes in [&[true, false, false][..], &[true]] {
-            let asked = watch::Sender::new(0);
-            let nodes =
-                nodes.iter().map(|responds| Node { responds: *responds, asked: asked.clone() });
+            let requests = watch::Sender::new(0);
+            let nodes = nodes
+                .iter()
+                .map(|responds| Node { responds: *responds, requests: requests.clone() });
             let (cluster, renewal) =
                 (Cluster::new(nodes.collect()), Request::RenewLease(LeaseId(7)));
-            assert_eq!(cluster.ask(&renewal.into(), Duration::from_secs(6)).await, Ok(lease()));
+            assert_eq!(cluster.send(&renewal.into(), Duration::from_secs(6)).await, Ok(lease()));
         }
     }
 }

@@ -31,7 +31,7 @@ struct Partner {
     id: NodeId,
     until: u64,
     /// When the outstanding request to this partner was sent, if there is one.
-    asked: Option<u64>,
+    requested_at: Option<u64>,
 }
 
 /// The current and possible gossip partners of this node.
@@ -74,8 +74,9 @@ impl Partners {
 
     /// Replaces expired and unresponsive partners, and returns the partner to contact now.
     pub(super) fn next(&mut self, now: u64) -> Option<NodeId> {
-        let is_late =
-            |partner: &Partner| partner.asked.is_some_and(|then| now - then > RESPONSE_TIMEOUT);
+        let is_late = |partner: &Partner| {
+            partner.requested_at.is_some_and(|then| now - then > RESPONSE_TIMEOUT)
+        };
         let late = self.chosen.iter().filter(|partner| is_late(partner)).count();
         self.failures = self.failures.saturating_add(u32::try_from(late).unwrap_or(u32::MAX));
         self.chosen.retain(|partner| !is_late(partner) && partner.until > now);
@@ -83,12 +84,12 @@ impl Partners {
             && let Some(id) = self.draw()
         {
             let until = now + STAYS.0 + u64::from(self.jitter.up_to(STAYS.1));
-            self.chosen.push_front(Partner { id, until, asked: None });
+            self.chosen.push_front(Partner { id, until, requested_at: None });
         }
-        let at = self.chosen.iter().position(|partner| partner.asked.is_none())?;
+        let at = self.chosen.iter().position(|partner| partner.requested_at.is_none())?;
         let mut partner = self.chosen.remove(at)?;
         let id = partner.id;
-        partner.asked = Some(now);
+        partner.requested_at = Some(now);
         self.chosen.push_back(partner);
         Some(id)
     }
@@ -97,9 +98,9 @@ impl Partners {
     /// outstanding.
     pub(super) fn on_response(&mut self, id: NodeId) -> Option<u64> {
         let partner = self.chosen.iter_mut().find(|partner| partner.id == id)?;
-        let asked = partner.asked.take()?;
+        let requested_at = partner.requested_at.take()?;
         self.failures = 0;
-        Some(asked)
+        Some(requested_at)
     }
 
     /// Picks a random node that is not a partner yet.
@@ -150,12 +151,12 @@ mod tests {
     fn a_node_that_reaches_no_others_turns_to_its_links() {
         let mut partners = partners(1000);
         partners.linked(NodeId(2000), true);
-        let mut asked = 0;
+        let mut attempts = 0;
         let found = (0..500).map(|round| round * 2).find_map(|now| {
-            asked += 1;
+            attempts += 1;
             partners.next(now).filter(|id| *id == NodeId(2000))
         });
-        assert!(found.is_some() && asked < 30, "asked {asked} others");
+        assert!(found.is_some() && attempts < 30, "asked {attempts} others");
         assert!(partners.on_response(NodeId(2000)).is_some());
         partners.linked(NodeId(2000), false);
         let is_left = partners.chosen.iter().all(|partner| partner.id != NodeId(2000));

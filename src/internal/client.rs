@@ -30,7 +30,7 @@ impl Submit for RpcClient {
         request: ClientRequest,
         timeout: Duration,
     ) -> Result<Response, RpcError> {
-        self.ask(&request, timeout).await
+        self.send(&request, timeout).await
     }
 }
 
@@ -38,6 +38,6 @@ impl<N: Opens> Submit for Cluster<N> {
     type Error = Failure;
 
     async fn submit(&self, request: ClientRequest, timeout: Duration) -> Result<Response, Failure> {
-        self.ask(&request, timeout).await
+        self.send(&request, timeout).await
     }
 }

@@ -85,7 +85,7 @@ pub fn check_locally(
         binary: None,
         backup: None,
         host,
-        ask: nobody,
+        prompt: nobody,
         force: false,
     };
     preflight::check(&cluster, say)

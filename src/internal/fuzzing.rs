@@ -49,7 +49,7 @@ impl Renewal {
 #[inline]
 pub fn decode_request(body: &Bytes) -> Result<(u64, Duration, ClientRequest), DecodeError> {
     let _too_many_parts = rpc_size::refusal(body);
-    let Framed { id, timeout, asked } = rpc::decode_framed(body)?;
+    let Framed { id, timeout, client_request: asked } = rpc::decode_framed(body)?;
     let _beyond_a_limit = asked.check();
     Ok((id, timeout, asked))
 }
@@ -98,7 +98,7 @@ impl CommandLine {
     pub fn meaning(&self) -> String {
         let ParsedCommand { verb, timeout, format } = &self.0;
         let verb = match verb {
-            Verb::Data(it) => format!("{:?}", (&it.asked, it.raw, it.reads_stdin())),
+            Verb::Data(it) => format!("{:?}", (&it.client_request, it.raw, it.reads_stdin())),
             Verb::Top(options, _) => format!("{options:?}"),
             other => format!("{other:?}"),
         };
@@ -123,6 +123,6 @@ pub fn http_requests(
     [read_get, read_put, read_delete, read_list].map(|read| {
         let (key, body) = (key.clone(), Bytes::new());
         let call = read(Parts { key, body, query, headers, timeout: TIMEOUT_DEFAULT })?;
-        Ok((call.asked, call.timeout))
+        Ok((call.request, call.timeout))
     })
 }

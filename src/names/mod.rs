@@ -214,9 +214,9 @@ mod tests {
     #[test]
     fn getent_and_the_c_library_agree_on_this_host() {
         let Some(getent) = start_getent("localhost").unwrap() else { return };
-        let asked = read_getent(getent, 7, GETENT_LIMIT).unwrap();
+        let resolved = read_getent(getent, 7, GETENT_LIMIT).unwrap();
         let own = resolve_address("localhost:7").unwrap();
-        assert!(asked.iter().all(|address| own.contains(address)), "{asked:?} {own:?}");
+        assert!(resolved.iter().all(|address| own.contains(address)), "{resolved:?} {own:?}");
     }
 
     #[test]

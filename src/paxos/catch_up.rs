@@ -53,12 +53,12 @@ pub(super) struct CatchUp {
     pub(super) left: u32,
     /// The first slot that the active fetch is waiting for, or 0 if no fetch is active. It advances
     /// as chunks arrive.
-    pub(super) asked: Slot,
+    pub(super) requested: Slot,
     /// The first slot of the last request.
     since: Slot,
     /// The peer to which the last request was sent.
     from: Option<NodeId>,
-    /// The number of peers that have been tried for slot `asked`.
+    /// The number of peers that have been tried for slot `requested`.
     sources: usize,
     /// Whether the response's final chunk has arrived. Earlier chunks may still be in transit.
     ended: bool,
@@ -124,8 +124,8 @@ impl<V: Value> Replica<V> {
         let known = std::mem::replace(&mut self.catch_up.known, self.learner.chosen());
         let goes_on = self.learner.chosen() > known;
         let Some(source) = self.learner.behind().filter(|_| !planted!(NeverCatchesUp)) else {
-            if self.learner.chosen() >= self.catch_up.asked {
-                self.catch_up.asked = Slot(0);
+            if self.learner.chosen() >= self.catch_up.requested {
+                self.catch_up.requested = Slot(0);
             }
             self.catch_up.left = self.patience();
             self.catch_up.overtaken = (self.learner.chosen().next(), 0);
@@ -143,7 +143,7 @@ impl<V: Value> Replica<V> {
         // The timeouts may have become shorter since the request was sent.
         self.catch_up.left = self.catch_up.left.min(self.patience());
         let is_gone = |from: NodeId| self.unreachable.contains(&from);
-        if self.catch_up.asked.0 != 0 && self.catch_up.from.is_some_and(is_gone) {
+        if self.catch_up.requested.0 != 0 && self.catch_up.from.is_some_and(is_gone) {
             // The peer is unreachable: retry now, and stop counting it among the peers tried.
             self.catch_up.left = 0;
             self.catch_up.sources = self.catch_up.sources.saturating_sub(1);
@@ -152,15 +152,15 @@ impl<V: Value> Replica<V> {
             self.catch_up.left -= 1;
             return;
         }
-        if self.catch_up.asked.0 == 0 && self.asks_later(self.catch_up.age) {
+        if self.catch_up.requested.0 == 0 && self.delays_fetch(self.catch_up.age) {
             return;
         }
         let first = self.learner.chosen().next();
-        if self.catch_up.asked == first && self.catch_up.sources >= self.holders().count() {
+        if self.catch_up.requested == first && self.catch_up.sources >= self.holders().count() {
             // Every peer has been tried, and none supplied the slot. Discard the report that the
             // slot is chosen. If the report was true, a peer will repeat it.
             self.learner.forget_rumour();
-            self.catch_up.asked = Slot(0);
+            self.catch_up.requested = Slot(0);
             self.catch_up.left = self.patience();
             return;
         }
@@ -169,9 +169,10 @@ impl<V: Value> Replica<V> {
 
     /// Returns whether the first missing slot is probably in transit or queued at its sender.
     fn is_on_its_way(&self) -> bool {
-        let CatchUp { asked, from, ended, was_level, overtaken: (_, batches), .. } = self.catch_up;
+        let CatchUp { requested, from, ended, was_level, overtaken: (_, batches), .. } =
+            self.catch_up;
         let sends = |peer: Option<NodeId>| peer.is_some_and(|it| self.lanes.is_arriving(it));
-        let is_arriving = if asked.0 == 0 {
+        let is_arriving = if requested.0 == 0 {
             let leader = self.election.leader().map(|(leader, _)| leader);
             was_level && batches == 0 && (sends(leader) || sends(self.relay()))
         } else {
@@ -225,7 +226,7 @@ impl<V: Value> Replica<V> {
     /// already gone unanswered, it is sent to the next peer instead. The previous peer may be down,
     /// or unable to read the entries from disk even though it reports the highest chosen slot.
     pub(super) fn fetch(&mut self, source: NodeId, first: Slot, effects: &mut Effects<V>) {
-        let failed = self.catch_up.from.filter(|_| self.catch_up.asked == first);
+        let failed = self.catch_up.from.filter(|_| self.catch_up.requested == first);
         let next = failed.and_then(|failed| {
             let after = self.holders().find(|id| *id > failed);
             after.or_else(|| self.holders().next())
@@ -239,7 +240,7 @@ impl<V: Value> Replica<V> {
         };
         self.catch_up = CatchUp {
             left: 0,
-            asked: first,
+            requested: first,
             since: first,
             from: Some(source),
             sources,
@@ -262,9 +263,9 @@ impl<V: Value> Replica<V> {
     /// chunk can take longer than the normal request timeout. An early retry would produce a second
     /// response, which would take half of the bandwidth from the first.
     fn patience(&self) -> u32 {
-        let CatchUp { asked, sources, pace, .. } = self.catch_up;
+        let CatchUp { requested, sources, pace, .. } = self.catch_up;
         let request = self.election.timing().request;
-        if asked.0 == 0 {
+        if requested.0 == 0 {
             return request;
         }
         // Double the timeout for each peer tried. The peers may only seem unresponsive because this
@@ -344,8 +345,8 @@ impl<V: Value> Replica<V> {
         }
         // Entries that arrive late from a previously tried peer are stored, but must not trigger a
         // new request. The request would fetch duplicates over a link that is already saturated.
-        let CatchUp { asked, since, ended, .. } = self.catch_up;
-        let is_awaited = self.catch_up.from == Some(from) && (asked.0 != 0 || !ended);
+        let CatchUp { requested, since, ended, .. } = self.catch_up;
+        let is_awaited = self.catch_up.from == Some(from) && (requested.0 != 0 || !ended);
         let is_response = is_awaited && !entries.is_empty();
         let missing = self.learner.first_missing();
         if is_response && first < since {
@@ -354,25 +355,25 @@ impl<V: Value> Replica<V> {
         }
         let took = self.catch_up.age;
         if is_response {
-            self.catch_up.asked = asked.max(since);
+            self.catch_up.requested = requested.max(since);
             self.record_chunk(took);
         }
         self.catch_up.ended |= !more && (is_response || planted!(FetchedTwiceAtOnce));
         if missing > chosen && is_response {
             // The peer has no more entries.
-            self.catch_up.asked = Slot(0);
+            self.catch_up.requested = Slot(0);
         }
-        if self.catch_up.asked.0 == 0 || missing > chosen {
+        if self.catch_up.requested.0 == 0 || missing > chosen {
             return Ok(());
         }
         if self.catch_up.ended && missing > self.catch_up.since {
             self.catch_up.from = None;
             let source = self.fastest_source(from, took);
             self.fetch(source, missing, effects);
-        } else if missing > self.catch_up.asked {
+        } else if missing > self.catch_up.requested {
             // More chunks of this response are on their way. Wait for them without sending a new
             // request, and restart the timeout.
-            self.catch_up.asked = missing;
+            self.catch_up.requested = missing;
             self.catch_up.sources = 1;
             self.catch_up.left = self.patience();
         }
@@ -420,7 +421,7 @@ impl<V: Value> Replica<V> {
     /// would also be based on what this chunk reports about the peer's log, which is outdated.
     fn on_stale_chunk(&mut self, missing: Slot) {
         self.record_chunk(self.catch_up.quiet);
-        self.catch_up.asked = self.catch_up.asked.max(missing);
+        self.catch_up.requested = self.catch_up.requested.max(missing);
         self.catch_up.sources = 1;
         self.catch_up.left = self.patience();
     }

@@ -78,7 +78,7 @@ impl<V: Value> Replica<V> {
     /// Returns whether this client, after waiting for `waited` ticks, should wait longer before it
     /// fetches chosen entries. After a membership change, all clients need to fetch at once. To
     /// spread the load, each waits for up to one second, depending on its ID.
-    pub(super) fn asks_later(&self, waited: u32) -> bool {
+    pub(super) fn delays_fetch(&self, waited: u32) -> bool {
         self.is_client() && u64::from(waited) <= self.id.0 % u64::from(CLIENT_HEARTBEAT)
     }
 

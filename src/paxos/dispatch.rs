@@ -411,7 +411,7 @@ impl<V: Value> Replica<V> {
             return Err(Offence::Malformed);
         };
         if let Some(token) = token_in(round) {
-            self.on_direct_question((from, generation), token, promised, effects);
+            self.on_direct_read((from, generation), token, promised, effects);
             return Ok(());
         }
         self.learner.hear(from, chosen);
@@ -513,12 +513,12 @@ impl<V: Value> Replica<V> {
 
     /// Returns the ballot of a campaign in progress: either this node's own, or one for which this
     /// node is still writing a promise to disk. A pre-vote response reports this ballot to keep
-    /// `asker` from starting a rival campaign. Returns `None` if the ballot belongs to `asker`.
-    fn waits_for(&self, asker: NodeId) -> Option<Ballot> {
+    /// `sender` from starting a rival campaign. Returns `None` if the ballot belongs to `sender`.
+    fn waits_for(&self, sender: NodeId) -> Option<Ballot> {
         let mine = self.proposer.as_ref().and_then(Proposer::preparing);
         let others = self.promising.map(|(ballot, _)| ballot);
         let is_askers =
-            |ballot: &Ballot| self.configurations.is_proposer(asker, ballot.number.proposer());
+            |ballot: &Ballot| self.configurations.is_proposer(sender, ballot.number.proposer());
         mine.max(others).filter(|ballot| !is_askers(ballot) && !planted!(SlowPromiseGivenUp))
     }
 
@@ -568,7 +568,7 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    fn on_direct_question(
+    fn on_direct_read(
         &mut self,
         (from, generation): (NodeId, Option<VoterGeneration>),
         token: u64,

@@ -109,9 +109,9 @@ impl Relief {
 pub(super) struct Transfer {
     to: NodeId,
     left: u32,
-    pub(super) asked: bool,
+    pub(super) requested: bool,
     /// Ticks since the successor was last told to campaign. Stays 0 if `repeat_after` is `None`.
-    since_asked: u32,
+    since_request: u32,
     /// If set, the leader repeats its request to campaign at this interval, in ticks.
     ///
     /// The successor runs only one pre-vote per request. If that pre-vote failed and the request
@@ -310,8 +310,8 @@ impl<V: Value> Proposer<V> {
         leading.transfer = Some(Transfer {
             to,
             left,
-            asked: false,
-            since_asked: 0,
+            requested: false,
+            since_request: 0,
             repeat_after: None,
             is_for_lanes: false,
             round,
@@ -351,9 +351,9 @@ impl<V: Value> Proposer<V> {
         let governing = configurations.governing(chosen.next());
         let responders = governing.acceptors().filter(responded).count();
         let electable = responders >= governing.quorums().campaign();
-        let is_overdue = transfer.repeat_after.is_some_and(|after| transfer.since_asked >= after);
-        if (idle || is_held_up) && electable && (!transfer.asked || is_overdue) {
-            (transfer.asked, transfer.since_asked) = (true, 0);
+        let is_overdue = transfer.repeat_after.is_some_and(|after| transfer.since_request >= after);
+        if (idle || is_held_up) && electable && (!transfer.requested || is_overdue) {
+            (transfer.requested, transfer.since_request) = (true, 0);
             out.say(transfer.to, Statement::TransferLeadership { ballot: leading.ballot });
         }
     }
@@ -363,7 +363,7 @@ impl<V: Value> Proposer<V> {
     pub(super) fn tick_transfer(&mut self) {
         let Phase::Leading(leading) = &mut self.phase else { return };
         if let Some(transfer) = &mut leading.transfer {
-            transfer.since_asked += u32::from(transfer.repeat_after.is_some());
+            transfer.since_request += u32::from(transfer.repeat_after.is_some());
             transfer.left = transfer.left.saturating_sub(1);
             if transfer.left == 0 {
                 leading.transfer = None;

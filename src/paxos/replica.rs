@@ -237,7 +237,7 @@ impl<V: Value> Replica<V> {
         if self.proposer.as_ref().is_some_and(|p| !matches!(p.phase, Phase::Idle)) {
             self.reads.push(Reader { origin: self.id, token: token.0, via: self.id });
         } else if let (Some((leader, ballot)), None) = (self.election.leader(), self.lanes.detour) {
-            effects.say(leader, self.direct_question(token.0, ballot).unwrap_or(request));
+            effects.say(leader, self.direct_request(token.0, ballot).unwrap_or(request));
         } else if let Some(relay) = self.passes_on_to() {
             effects.say(relay, request);
         } else {
@@ -346,7 +346,7 @@ impl<V: Value> Replica<V> {
                 let round = self.election.next_round();
                 let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects };
                 proposer.prepare(&self.configurations, &mut out);
-                proposer.ask_for_promises(round, &self.configurations, &mut out);
+                proposer.poll_promises(round, &self.configurations, &mut out);
             }
             self.try_lead(effects);
         } else if let Some(Call::PreVote(round)) = self.election.tick() {
@@ -396,7 +396,7 @@ impl<V: Value> Replica<V> {
                 self.learner.hear(source, last);
             }
             let first = chosen.next();
-            if self.catch_up.asked != first || self.catch_up.left == 0 {
+            if self.catch_up.requested != first || self.catch_up.left == 0 {
                 self.fetch(source, first, effects);
             }
         }

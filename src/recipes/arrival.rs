@@ -4,7 +4,7 @@
 //! In newer clusters (cluster version 6 or later), a single command creates both the lease and the
 //! key. In older clusters, the caller adds the key afterwards.
 
-use super::Ask;
+use super::KvClient;
 use super::lease::{Tenure, random_id};
 use crate::wire::client_request::{LeaseId, Request, TxnResult};
 use crate::wire::error::{Code, Failure};
@@ -36,7 +36,7 @@ impl<'a> Arrival<'a> {
     /// both. Cancel safe.
     pub(super) async fn attempt(
         &mut self,
-        cluster: &impl Ask,
+        cluster: &impl KvClient,
     ) -> Result<(Tenure, Option<TxnResult>), Failure> {
         let earlier = self.doubtful;
         let id = *self.doubtful.get_or_insert_with(random_id);
@@ -61,7 +61,7 @@ impl<'a> Arrival<'a> {
         Ok(arrived)
     }
 
-    async fn lease_alone(&self, cluster: &impl Ask) -> Result<Tenure, Failure> {
+    async fn lease_alone(&self, cluster: &impl KvClient) -> Result<Tenure, Failure> {
         if let Some(id) = self.doubtful {
             match Tenure::adopt(cluster, id).await {
                 Err(failure) if failure.code == Code::NoLease => {}
@@ -73,12 +73,12 @@ impl<'a> Arrival<'a> {
 
     /// Revokes the lease of an attempt whose outcome is unknown, which also removes its key from
     /// the queue.
-    pub(super) async fn withdraw(self, cluster: &impl Ask) {
+    pub(super) async fn withdraw(self, cluster: &impl KvClient) {
         if let Some(id) = self.doubtful {
             // The request that creates the lease may still be queued on the node. Give the
             // revocation the full request timeout, so that it does not expire while that request
             // can still be applied. Wait only briefly for the response, though.
-            let revoked = cluster.ask(Request::RevokeLease(id), cluster.timeout());
+            let revoked = cluster.send(Request::RevokeLease(id), cluster.timeout());
             let _ends_by_its_ttl = tokio::time::timeout(PARTING_MAX, revoked).await;
         }
     }

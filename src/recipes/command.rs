@@ -7,7 +7,7 @@ use super::prune::prune;
 use super::queue::{Queue, explained, intrusion};
 use super::transfer::{Import, export_lines};
 use super::watch::{Batch, Pages, Watching};
-use super::{Ask, deletion, history, undo};
+use super::{KvClient, deletion, history, undo};
 use crate::wire::client_request::{KeyRange, LeaseId};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::CommandResult;
@@ -97,7 +97,7 @@ impl Style {
 /// Runs a recipe to completion and returns the exit status. Recipes that start processes or read
 /// files are rejected, so the caller must handle them itself.
 pub(crate) async fn run(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     recipe: &Recipe,
     style: Style,
     console: &impl Console,
@@ -167,7 +167,7 @@ fn local_only(what: &str) -> Failure {
 
 /// Acquires a lock with a lease supplied by the client. Returns `None` if `stop` completes first.
 pub(crate) async fn take(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     plan: &LockPlan,
     lease: LeaseId,
     stop: impl Future<Output = ()>,
@@ -186,7 +186,7 @@ pub(crate) async fn take(
 }
 
 async fn hold(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     plan: &HoldPlan,
     style: Style,
     console: &impl Console,
@@ -215,12 +215,12 @@ async fn hold(
     ended
 }
 
-async fn keep(cluster: &impl Ask, id: LeaseId) -> Result<(), Failure> {
+async fn keep(cluster: &impl KvClient, id: LeaseId) -> Result<(), Failure> {
     Err(Tenure::adopt(cluster, id).await?.renew(cluster).await)
 }
 
 async fn watch(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     plan: &WatchPlan,
     style: Style,
     console: &impl Console,
@@ -271,7 +271,7 @@ async fn watch(
 }
 
 async fn observe(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     name: &Bytes,
     limit: Option<u64>,
     vacancies: bool,
@@ -305,7 +305,7 @@ async fn observe(
 }
 
 async fn export(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     prefix: &Bytes,
     revision: Option<u64>,
     console: &impl Console,

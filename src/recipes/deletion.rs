@@ -2,7 +2,7 @@
 //! possible only if the deleted values fit in the store's size-limited change history.
 
 use super::history::page;
-use super::{Ask, txn};
+use super::{KvClient, txn};
 use crate::wire::client_request::{
     CHANGE_OVERHEAD, Item, KeyRange, Lookback, Op, OpResult, Position, RangeRead, Request,
     Response, Txn,
@@ -27,13 +27,16 @@ fn undo_command(revision: u64, keys: &KeyRange) -> String {
 }
 
 /// Deletes the keys, then prints the undo command or warns that no undo is possible.
-pub(super) async fn delete(cluster: &impl Ask, keys: &KeyRange) -> Result<CommandResult, Failure> {
+pub(super) async fn delete(
+    cluster: &impl KvClient,
+    keys: &KeyRange,
+) -> Result<CommandResult, Failure> {
     let request = Request::DeleteRange(keys.clone());
-    let response = cluster.ask(request.clone(), cluster.timeout()).await?;
+    let response = cluster.send(request.clone(), cluster.timeout()).await?;
     if let Response::Deleted { count: None | Some(1..), revision } = response {
-        let mut asked = Lookback::new(keys.clone());
-        (asked.from, asked.last) = (Some(Position::at(revision)), Some(revision));
-        match page(cluster, &asked).await {
+        let mut query = Lookback::new(keys.clone());
+        (query.from, query.last) = (Some(Position::at(revision)), Some(revision));
+        match page(cluster, &query).await {
             Ok(found) if found.room > 0 => {
                 let command = undo_command(revision, keys);
                 cluster.tell(&format!("to bring them back: {command}")).await;
@@ -49,7 +52,7 @@ pub(super) async fn delete(cluster: &impl Ask, keys: &KeyRange) -> Result<Comman
 
 /// Performs a dry run: counts the keys, and estimates whether they would fit in the history.
 pub(super) async fn rehearse(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     keys: &KeyRange,
 ) -> Result<CommandResult, Failure> {
     let read = RangeRead { limit: Some(SAMPLE_KEYS), ..RangeRead::new(keys.clone()) };

@@ -7,7 +7,7 @@
 //!   cluster at the same addresses. Revisions from the previous cluster are meaningless there, so a
 //!   recipe remembers the [`Origin`] of its revision.
 
-use super::{Ask, pause};
+use super::{KvClient, pause};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
 use std::time::{Duration, Instant};
@@ -36,7 +36,7 @@ impl DeploymentWait {
     /// Sleeps and returns `Ok` if the caller should retry. Otherwise returns `failure`.
     pub(crate) async fn retry_after(
         &mut self,
-        cluster: &impl Ask,
+        cluster: &impl KvClient,
         failure: Failure,
     ) -> Result<(), Failure> {
         let limit = if cluster.is_one_node() { cluster.timeout() } else { DEPLOYMENT_WAIT_MAX };
@@ -57,19 +57,19 @@ pub(crate) struct Origin(Option<ClusterId>);
 
 impl Origin {
     /// Returns the origin of the response that has just arrived.
-    pub(crate) fn of(cluster: &impl Ask) -> Origin {
+    pub(crate) fn of(cluster: &impl KvClient) -> Origin {
         Origin(cluster.cluster_id())
     }
 
     /// Returns whether the latest response came from another cluster, or `None` if that is unknown.
-    pub(super) fn is_replaced(self, cluster: &impl Ask) -> Option<bool> {
+    pub(super) fn is_replaced(self, cluster: &impl KvClient) -> Option<bool> {
         Some(self.0? != cluster.cluster_id()?)
     }
 
     /// Returns the `response` that has just arrived, or an error if another cluster sent it.
     pub(crate) fn check<T>(
         self,
-        cluster: &impl Ask,
+        cluster: &impl KvClient,
         response: Result<T, Failure>,
     ) -> Result<T, Failure> {
         if self.is_replaced(cluster) != Some(true) {

@@ -1,6 +1,6 @@
 //! Reads past changes page by page, and prints them.
 
-use super::Ask;
+use super::KvClient;
 use super::command::{Console, Style};
 use crate::wire::client_request::{Changes, Lookback, Request, Response};
 use crate::wire::error::{Code, Failure};
@@ -10,8 +10,8 @@ use crate::wire::words::recipe::HistoryPlan;
 use crate::wire::words::verb::Format;
 
 /// Fetches one page of the change history.
-pub(crate) async fn page(cluster: &impl Ask, asked: &Lookback) -> Result<Changes, Failure> {
-    match cluster.ask(Request::History(Box::new(asked.clone())), cluster.timeout()).await? {
+pub(crate) async fn page(cluster: &impl KvClient, query: &Lookback) -> Result<Changes, Failure> {
+    match cluster.send(Request::History(Box::new(query.clone())), cluster.timeout()).await? {
         Response::Changes(page) => Ok(page),
         _ => Err(mismatch()),
     }
@@ -20,7 +20,7 @@ pub(crate) async fn page(cluster: &impl Ask, asked: &Lookback) -> Result<Changes
 /// A cursor over the pages of a history query.
 pub(crate) struct Listing {
     /// The request for the next page, or `None` after the last page.
-    asked: Option<Lookback>,
+    query: Option<Lookback>,
     /// Whether the client specified a start revision. If so, the listing fails when a requested
     /// change has been compacted, instead of skipping that change.
     is_anchored: bool,
@@ -32,39 +32,42 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    pub(crate) fn new(HistoryPlan { asked, limit }: &HistoryPlan) -> Listing {
-        let (is_anchored, left) = (asked.from.is_some(), limit.unwrap_or(u64::MAX));
-        Listing { asked: Some(asked.clone()), is_anchored, left, first: None, more: false }
+    pub(crate) fn new(HistoryPlan { query, limit }: &HistoryPlan) -> Listing {
+        let (is_anchored, left) = (query.from.is_some(), limit.unwrap_or(u64::MAX));
+        Listing { query: Some(query.clone()), is_anchored, left, first: None, more: false }
     }
 
     /// Returns the next page, and whether it is the last page.
     ///
     /// If the next changes have been compacted and the client gave no start revision, the listing
     /// continues at the oldest remaining revision. The page reports that revision in `first`.
-    pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<(Changes, bool), Failure> {
-        let mut asked = self.asked.take().ok_or_else(mismatch)?;
-        let mut found = page(cluster, &asked).await;
+    pub(crate) async fn next(
+        &mut self,
+        cluster: &impl KvClient,
+    ) -> Result<(Changes, bool), Failure> {
+        let mut query = self.query.take().ok_or_else(mismatch)?;
+        let mut found = page(cluster, &query).await;
         if !self.is_anchored && found.as_ref().is_err_and(|it| it.code == Code::Compacted) {
-            (asked.from, self.first) = (None, None);
-            found = page(cluster, &asked).await;
+            (query.from, self.first) = (None, None);
+            found = page(cluster, &query).await;
         }
         let mut found = found?;
         found.first = *self.first.get_or_insert(found.first);
         self.more = found.changes.len() as u64 > self.left;
         found.changes.truncate(usize::try_from(self.left).unwrap_or(usize::MAX));
         self.left -= found.changes.len() as u64;
-        self.asked = asked.after(&found).filter(|_| !self.more);
-        Ok((found, self.asked.is_none()))
+        self.query = query.after(&found).filter(|_| !self.more);
+        Ok((found, self.query.is_none()))
     }
 }
 
 pub(super) async fn print(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     plan: &HistoryPlan,
     style: Style,
     console: &impl Console,
 ) -> Result<(), Failure> {
-    let (mut listing, has_values) = (Listing::new(plan), plan.asked.values);
+    let (mut listing, has_values) = (Listing::new(plan), plan.query.values);
     let mut table = (style == Style::Lines(Format::Table)).then(|| HistoryTable::new(has_values));
     loop {
         let (mut page, is_last) = listing.next(cluster).await?;

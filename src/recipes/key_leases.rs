@@ -4,7 +4,7 @@
 //! do. These functions therefore read the keys in read-only transactions. Only JSON output needs
 //! this extra work.
 
-use super::Ask;
+use super::KvClient;
 use crate::wire::client_request::{
     At, Consistency, Detail, Items, KeyRange, LeaseId, Op, OpResult, RangeRead, Request, Response,
     Txn,
@@ -21,12 +21,12 @@ pub(crate) type KeyLeases = BTreeMap<Bytes, LeaseId>;
 /// Reads `range`, and returns the store's revision and the keys. Returns `None` if the server does
 /// not support transactions. Such a server does not support leases either.
 async fn read(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     range: RangeRead,
     consistency: Consistency,
 ) -> Result<Option<(u64, Items)>, Failure> {
     let request = Request::Txn { txn: Txn::of(vec![Op::Get(range)]).into(), consistency };
-    match cluster.ask(request, cluster.timeout()).await {
+    match cluster.send(request, cluster.timeout()).await {
         Ok(Response::Txn(result)) => match result.results.and_then(|mut all| all.pop()) {
             Some(OpResult::Get(found)) => Ok(Some((result.revision, found))),
             _ => Err(mismatch()),
@@ -38,7 +38,10 @@ async fn read(
 }
 
 /// Runs a [`Request::Get`], and includes the key's lease in the result.
-pub(crate) async fn get(cluster: &impl Ask, request: &Request) -> Result<CommandResult, Failure> {
+pub(crate) async fn get(
+    cluster: &impl KvClient,
+    request: &Request,
+) -> Result<CommandResult, Failure> {
     let Request::Get { key, consistency, at } = request else { return Err(mismatch()) };
     let (revision, least) = match *at {
         At::Newest => (None, 0),
@@ -53,7 +56,7 @@ pub(crate) async fn get(cluster: &impl Ask, request: &Request) -> Result<Command
         // requested minimum revision. A plain `get` handles both cases: every server supports it,
         // and it waits for the revision. In the second case, repeat the transaction afterwards to
         // get the lease.
-        let plain = cluster.ask(request.clone(), cluster.timeout()).await?;
+        let plain = cluster.send(request.clone(), cluster.timeout()).await?;
         if found.is_some() {
             found = read(cluster, range, *consistency).await?.filter(is_recent);
         }
@@ -71,7 +74,7 @@ pub(crate) async fn get(cluster: &impl Ask, request: &Request) -> Result<Command
 /// If `revision` has been compacted, the current data is read instead, and keys that have changed
 /// since `revision` are omitted from the result.
 pub(crate) async fn of_page(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     (prefix, after): (&Bytes, Option<Bytes>),
     revision: u64,
     page: &[Record],

@@ -6,7 +6,7 @@
 
 use super::clock::Moment;
 use super::deployment::may_be_deploying;
-use super::{Ask, is_passing, pause};
+use super::{KvClient, is_passing, pause};
 use crate::wire::client_request::{
     Contender, LeaseId, LeaseInfo, NOTE_BYTES_MAX, Request, Response, TxnResult, trusted_millis,
 };
@@ -53,7 +53,7 @@ pub(crate) struct Tenure {
 
 impl Tenure {
     pub(crate) async fn grant(
-        cluster: &impl Ask,
+        cluster: &impl KvClient,
         ttl_seconds: u64,
         note: &str,
     ) -> Result<Tenure, Failure> {
@@ -63,14 +63,16 @@ impl Tenure {
 
     /// Creates a lease and joins a lock's queue in a single request.
     pub(super) async fn contend(
-        cluster: &impl Ask,
+        cluster: &impl KvClient,
         contender: Contender,
         ttl_seconds: u64,
         note: &str,
     ) -> Result<(Tenure, TxnResult), Failure> {
         let LeaseInfo { id, ttl_seconds, .. } = LeaseInfo::fresh(contender.lease(), ttl_seconds);
         let sent = watch::Sender::new(Moment::now());
-        match cluster.ask(Request::contend(contender, ttl_seconds, note), cluster.timeout()).await?
+        match cluster
+            .send(Request::contend(contender, ttl_seconds, note), cluster.timeout())
+            .await?
         {
             Response::Txn(joined) => Ok((Tenure { id, ttl_seconds, sent }, joined)),
             _ => Err(mismatch()),
@@ -78,13 +80,13 @@ impl Tenure {
     }
 
     /// Starts holding an existing lease by renewing it.
-    pub(crate) async fn adopt(cluster: &impl Ask, id: LeaseId) -> Result<Tenure, Failure> {
+    pub(crate) async fn adopt(cluster: &impl KvClient, id: LeaseId) -> Result<Tenure, Failure> {
         Tenure::begin(cluster, Request::RenewLease(id)).await
     }
 
-    async fn begin(cluster: &impl Ask, request: Request) -> Result<Tenure, Failure> {
+    async fn begin(cluster: &impl KvClient, request: Request) -> Result<Tenure, Failure> {
         let sent = watch::Sender::new(Moment::now());
-        match cluster.ask(request, cluster.timeout()).await? {
+        match cluster.send(request, cluster.timeout()).await? {
             Response::Lease(lease) => {
                 Ok(Tenure { id: lease.id, ttl_seconds: lease.ttl_seconds, sent })
             }
@@ -130,7 +132,7 @@ impl Tenure {
 
     /// Keeps renewing the lease, retrying through outages. Returns only when the cluster rejects a
     /// renewal.
-    pub(crate) async fn renew(&self, cluster: &impl Ask) -> Failure {
+    pub(crate) async fn renew(&self, cluster: &impl KvClient) -> Failure {
         let every = self.ttl() / RENEWALS_PER_TTL;
         loop {
             Moment::reach(|| self.next_renewal()).await;
@@ -142,7 +144,7 @@ impl Tenure {
             cluster.wait_for_holder().await;
             // A slow renewal is still useful, so let it run until the holder would have to stop.
             let patience = cluster.timeout().min(every.max(self.stops().left()));
-            match cluster.ask(Request::RenewLease(self.id), patience).await {
+            match cluster.send(Request::RenewLease(self.id), patience).await {
                 Ok(_) => _ = self.sent.send_replace(sent),
                 Err(failure) if is_passing(&failure) || may_be_deploying(&failure) => pause().await,
                 Err(failure) => return failure,
@@ -152,7 +154,7 @@ impl Tenure {
 
     /// Keeps renewing the lease until a renewal is rejected or the local deadline passes. Returns
     /// the reason for the loss.
-    pub(crate) async fn keep(&self, cluster: &impl Ask) -> Failure {
+    pub(crate) async fn keep(&self, cluster: &impl KvClient) -> Failure {
         let why = tokio::select! {
             biased;
             () = Moment::reach(|| self.stops()) => {
@@ -167,8 +169,8 @@ impl Tenure {
     }
 
     /// Revokes the lease. If the request fails, the lease still expires after its TTL.
-    pub(crate) async fn revoke(&self, cluster: &impl Ask) -> Result<(), Failure> {
-        match cluster.ask(Request::RevokeLease(self.id), cluster.timeout().min(self.ttl())).await {
+    pub(crate) async fn revoke(&self, cluster: &impl KvClient) -> Result<(), Failure> {
+        match cluster.send(Request::RevokeLease(self.id), cluster.timeout().min(self.ttl())).await {
             Err(failure) if failure.code != Code::NoLease => Err(failure),
             _ => Ok(()),
         }
@@ -205,8 +207,8 @@ mod tests {
     /// A fake cluster that records a renewal's deadline and rejects the renewal.
     struct Deadline(Mutex<Option<Moment>>);
 
-    impl Ask for Deadline {
-        async fn ask(&self, _: Request, timeout: Duration) -> Result<Response, Failure> {
+    impl KvClient for Deadline {
+        async fn send(&self, _: Request, timeout: Duration) -> Result<Response, Failure> {
             *self.0.lock().unwrap() = Some(Moment::now().plus(timeout));
             Err(Failure::new(Code::NoLease, "no such lease", "grant another"))
         }

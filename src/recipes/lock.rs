@@ -10,7 +10,7 @@ use super::deployment::{DeploymentWait, Origin, REPLACED};
 use super::lease::{Tenure, lost};
 use super::queue::{explained, intrusion};
 use super::watch::Follower;
-use super::{Ask, first_txn, insist, is_passing, pause, txn};
+use super::{KvClient, first_txn, insist, is_passing, pause, txn};
 use crate::wire::client_request::{
     Contender, Item, KeyRange, LeaseId, Op, OpResult, Request, Response, Standing, Txn, TxnResult,
     first_of, lock_prefix,
@@ -60,7 +60,7 @@ pub(crate) struct QueueEntry {
     pub(crate) token: u64,
 }
 
-async fn insist_on(cluster: &impl Ask, txn: Txn) -> Result<TxnResult, Failure> {
+async fn insist_on(cluster: &impl KvClient, txn: Txn) -> Result<TxnResult, Failure> {
     match insist(cluster, Request::txn(txn), cluster.timeout()).await? {
         Response::Txn(result) => Ok(result),
         _ => Err(mismatch()),
@@ -70,7 +70,7 @@ async fn insist_on(cluster: &impl Ask, txn: Txn) -> Result<TxnResult, Failure> {
 /// Waits for a change to a key for which `matters` returns true. Also returns if the watch may have
 /// missed such a change, because the history was compacted or the cluster was replaced.
 pub(super) async fn changed(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     follower: &mut Follower,
     matters: impl Fn(&Bytes) -> bool,
 ) -> Result<(), Failure> {
@@ -131,7 +131,11 @@ impl QueueEntry {
     }
 
     /// Adds the contender's key to the queue. If rate limited, retries up to the deadline `until`.
-    async fn join(&self, cluster: &impl Ask, until: Option<Moment>) -> Result<TxnResult, Failure> {
+    async fn join(
+        &self,
+        cluster: &impl KvClient,
+        until: Option<Moment>,
+    ) -> Result<TxnResult, Failure> {
         loop {
             let joined = match until {
                 Some(_) => txn(cluster, self.contender.join()).await,
@@ -150,7 +154,7 @@ impl QueueEntry {
     /// contender's key was deleted.
     async fn wait(
         &mut self,
-        cluster: &impl Ask,
+        cluster: &impl KvClient,
         plan: &LockPlan,
         until: Option<Moment>,
     ) -> Result<bool, Failure> {
@@ -217,7 +221,7 @@ impl QueueEntry {
     /// must do that. Leaves the queue if the wait times out.
     pub(crate) async fn take(
         &mut self,
-        cluster: &impl Ask,
+        cluster: &impl KvClient,
         plan: &LockPlan,
     ) -> Result<(), Failure> {
         match self.wait(cluster, plan, plan.wait.map(|wait| Moment::now().plus(wait))).await {
@@ -234,7 +238,7 @@ impl QueueEntry {
     /// completes first, leaves the queue (retrying through a short outage) and returns `None`.
     pub(crate) async fn take_for(
         &mut self,
-        cluster: &impl Ask,
+        cluster: &impl KvClient,
         plan: &LockPlan,
         gone: impl Future<Output = ()>,
     ) -> Option<Result<(), Failure>> {
@@ -257,7 +261,7 @@ impl QueueEntry {
 
     /// Leaves the queue. If the contender has acquired the lock in the meantime, keeps its key and
     /// returns true instead.
-    pub(crate) async fn leave(&mut self, cluster: &impl Ask) -> Result<bool, Failure> {
+    pub(crate) async fn leave(&mut self, cluster: &impl KvClient) -> Result<bool, Failure> {
         // The transaction that leaves the queue fails if a contender further ahead has left since
         // the queue was read. The loop then tries again. It terminates because the number of
         // contenders ahead can only decrease.
@@ -275,7 +279,7 @@ impl QueueEntry {
         }
     }
 
-    fn removed(&self, cluster: &impl Ask) -> Failure {
+    fn removed(&self, cluster: &impl KvClient) -> Failure {
         if self.origin.is_replaced(cluster) == Some(true) {
             return lost(REPLACED);
         }
@@ -283,7 +287,7 @@ impl QueueEntry {
     }
 
     /// Waits until the holder's key is deleted.
-    async fn until_removed(&mut self, cluster: &impl Ask) -> Failure {
+    async fn until_removed(&mut self, cluster: &impl KvClient) -> Failure {
         loop {
             let looked = match changed(cluster, &mut self.own, |_| true).await {
                 Ok(()) => insist_on(cluster, self.contender.look()).await,
@@ -312,7 +316,7 @@ pub(crate) struct HeldLock {
 /// Decides whether the contender should retry after `failure`. If so, sleeps briefly and returns
 /// `Ok`. The failed attempt may have created a lease and a key, but they expire on their own.
 async fn retry_after(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     failure: Failure,
     until: Option<Moment>,
 ) -> Result<(), Failure> {
@@ -339,7 +343,7 @@ async fn retry_after(
 impl HeldLock {
     /// Waits for the lock. If `stop` completes first, leaves the queue and returns `None`.
     pub(crate) async fn acquire(
-        cluster: &impl Ask,
+        cluster: &impl KvClient,
         plan: &LockPlan,
         ttl_seconds: u64,
         note: &str,
@@ -355,7 +359,7 @@ impl HeldLock {
     }
 
     async fn contend(
-        cluster: &impl Ask,
+        cluster: &impl KvClient,
         plan: &LockPlan,
         arrival: &mut Arrival<'_>,
         stop: impl Future<Output = ()>,
@@ -425,7 +429,7 @@ impl HeldLock {
     }
 
     /// Renews the lease, and returns when the lock must be considered lost. Cancel safe.
-    pub(crate) async fn keep(&mut self, cluster: &impl Ask) -> Failure {
+    pub(crate) async fn keep(&mut self, cluster: &impl KvClient) -> Failure {
         tokio::select! {
             biased;
             failure = self.tenure.keep(cluster) => failure,
@@ -437,7 +441,7 @@ impl HeldLock {
     /// for the remainder of that time.
     pub(crate) async fn release(
         self,
-        cluster: &impl Ask,
+        cluster: &impl KvClient,
         at_least: Duration,
     ) -> Result<(), Failure> {
         while let Some(rest) = Some(self.since.plus(at_least).left()).filter(|it| !it.is_zero()) {
@@ -467,7 +471,7 @@ impl Observer {
     /// Waits for a change in the election. If there is a new leader, or the leader has changed the
     /// value of its key, returns the leader's key. Otherwise returns `None`. The key's create
     /// revision is the fencing token. The first call returns without waiting. Cancel safe.
-    pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<Option<Item>, Failure> {
+    pub(crate) async fn next(&mut self, cluster: &impl KvClient) -> Result<Option<Item>, Failure> {
         self.next_or_vacancy(cluster).await.map(Option::flatten)
     }
 
@@ -475,7 +479,7 @@ impl Observer {
     /// leader leaves without a successor.
     pub(crate) async fn next_or_vacancy(
         &mut self,
-        cluster: &impl Ask,
+        cluster: &impl KvClient,
     ) -> Result<Option<Option<Item>>, Failure> {
         let is_first = self.changes.is_none();
         let first = Txn::of(vec![Op::Get(first_of(&self.name))]);
@@ -533,8 +537,8 @@ mod tests {
         }
     }
 
-    impl Ask for Queue {
-        async fn ask(&self, request: Request, _: Duration) -> Result<Response, Failure> {
+    impl KvClient for Queue {
+        async fn send(&self, request: Request, _: Duration) -> Result<Response, Failure> {
             let Request::Watch(poll) = request else {
                 self.reads.fetch_add(1, Ordering::Relaxed);
                 let found = |keys: &[Item]| {

@@ -3,7 +3,7 @@
 
 use super::deployment::{DeploymentWait, REPLACED};
 use super::watch::{Follower, Pages};
-use super::{Ask, is_passing, pause};
+use super::{KvClient, is_passing, pause};
 use crate::wire::client_request::{Event, Item, KeyRange};
 use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
@@ -67,7 +67,7 @@ impl Mirror {
 
     /// Waits for the next response from the cluster and applies it, retrying during outages.
     /// Returns true if this call completed the first load or changed any key. Cancel safe.
-    pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<bool, Failure> {
+    pub(crate) async fn next(&mut self, cluster: &impl KvClient) -> Result<bool, Failure> {
         loop {
             match self.step(cluster).await {
                 Err(failure) if matches!(failure.code, Code::Compacted | Code::FutureRevision) => {
@@ -91,7 +91,7 @@ impl Mirror {
         }
     }
 
-    async fn step(&mut self, cluster: &impl Ask) -> Result<bool, Failure> {
+    async fn step(&mut self, cluster: &impl KvClient) -> Result<bool, Failure> {
         match &mut self.source {
             Source::Loading(pages, loaded) => {
                 if let Some(items) = pages.next(cluster).await? {

@@ -1,7 +1,7 @@
 //! Recipes: operations that take several requests, such as watches, lease renewal, locks, export
 //! and import.
 //!
-//! Recipes are generic over the [`Ask`] trait. The same code therefore runs in a node (for
+//! Recipes are generic over the [`KvClient`] trait. The same code therefore runs in a node (for
 //! `ssh node paxos …`), in the local `paxos` command, in the sidecar and in the Rust client.
 //!
 //! * [`watch`] streams changes, and reads keys page by page at one revision.
@@ -51,9 +51,9 @@ use std::time::{Duration, Instant};
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// A client through which a recipe sends requests to the cluster.
-pub(crate) trait Ask: Sync {
+pub(crate) trait KvClient: Sync {
     /// Makes one request. A write is applied at most once.
-    fn ask(
+    fn send(
         &self,
         request: Request,
         timeout: Duration,
@@ -68,7 +68,7 @@ pub(crate) trait Ask: Sync {
     }
 
     /// Returns whether this client is tied to a single node. If so, recipes stop retrying after
-    /// [`Ask::timeout`], so that the user can fail over to another node.
+    /// [`KvClient::timeout`], so that the user can fail over to another node.
     fn is_one_node(&self) -> bool {
         false
     }
@@ -94,8 +94,8 @@ pub(crate) trait Ask: Sync {
     }
 }
 
-pub(crate) async fn txn(cluster: &impl Ask, txn: Txn) -> Result<TxnResult, Failure> {
-    match cluster.ask(Request::txn(txn), cluster.timeout()).await? {
+pub(crate) async fn txn(cluster: &impl KvClient, txn: Txn) -> Result<TxnResult, Failure> {
+    match cluster.send(Request::txn(txn), cluster.timeout()).await? {
         Response::Txn(result) => Ok(result),
         _ => Err(mismatch()),
     }
@@ -103,7 +103,7 @@ pub(crate) async fn txn(cluster: &impl Ask, txn: Txn) -> Result<TxnResult, Failu
 
 /// Runs the first transaction of a long-running recipe. If the cluster is still being deployed,
 /// retries for a limited time.
-async fn first_txn(cluster: &impl Ask, first: Txn) -> Result<TxnResult, Failure> {
+async fn first_txn(cluster: &impl KvClient, first: Txn) -> Result<TxnResult, Failure> {
     let mut deployment = DeploymentWait::default();
     loop {
         match txn(cluster, first.clone()).await {
@@ -127,13 +127,13 @@ fn is_passing(failure: &Failure) -> bool {
 /// Unless the client is tied to a single node, the retries are unlimited, because watches and lock
 /// waits run until they are cancelled.
 pub(crate) async fn insist(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     request: Request,
     each: Duration,
 ) -> Result<Response, Failure> {
     let (started, mut deployment) = (Instant::now(), DeploymentWait::default());
     loop {
-        match cluster.ask(request.clone(), each).await {
+        match cluster.send(request.clone(), each).await {
             Err(failure) if is_passing(&failure) => {
                 if cluster.is_one_node() && started.elapsed() >= cluster.timeout() {
                     return Err(failure);

@@ -6,7 +6,7 @@
 //! the budget has refilled, and is refused if that takes longer than the request timeout. A refused
 //! write has changed nothing, so it is safe to send again.
 
-use super::{Ask, pause};
+use super::{KvClient, pause};
 use crate::wire::client_request::{Request, Response};
 use crate::wire::error::Failure;
 use crate::wire::rpc::ClusterId;
@@ -32,20 +32,20 @@ pub(crate) struct Paced<'a, A> {
     is_throttled: AtomicBool,
 }
 
-impl<'a, A: Ask> Paced<'a, A> {
+impl<'a, A: KvClient> Paced<'a, A> {
     pub(crate) fn new(cluster: &'a A) -> Paced<'a, A> {
         Paced { cluster, is_throttled: AtomicBool::new(false) }
     }
 }
 
-impl<A: Ask> Ask for Paced<'_, A> {
-    async fn ask(&self, request: Request, mut timeout: Duration) -> Result<Response, Failure> {
+impl<A: KvClient> KvClient for Paced<'_, A> {
+    async fn send(&self, request: Request, mut timeout: Duration) -> Result<Response, Failure> {
         let started = Instant::now();
         loop {
             if self.is_throttled.load(Relaxed) {
                 timeout = timeout.max(THROTTLED_TIMEOUT_MIN);
             }
-            match self.cluster.ask(request.clone(), timeout).await {
+            match self.cluster.send(request.clone(), timeout).await {
                 Err(failure) if failure.is_rate_limited() && started.elapsed() < RATE_WAIT_MAX => {}
                 result => return result,
             }

@@ -3,7 +3,7 @@
 //! Leases without keys can accumulate. For example, in older clusters (cluster version below 5),
 //! overwriting a key with `put --ttl` leaves the key's previous lease behind until it expires.
 
-use super::Ask;
+use super::KvClient;
 use super::paced::Paced;
 use crate::wire::client_request::{LeaseFilter, LeaseId, Request, Response};
 use crate::wire::error::{Code, Failure};
@@ -18,7 +18,7 @@ const AT_ONCE: usize = 128;
 
 /// Counts the leases that match `filter`, and revokes them if `is_confirmed` is set.
 pub(super) async fn prune(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     filter: &LeaseFilter,
     is_confirmed: bool,
 ) -> Result<CommandResult, Failure> {
@@ -32,8 +32,8 @@ pub(super) async fn prune(
             }
             _ => Request::FindLeases(Box::new(filter.clone()), after),
         };
-        let asked = cluster.ask(request, cluster.timeout());
-        let Response::Leases { leases, .. } = asked.await? else { return Err(mismatch()) };
+        let response = cluster.send(request, cluster.timeout());
+        let Response::Leases { leases, .. } = response.await? else { return Err(mismatch()) };
         let ids: Vec<LeaseId> = leases.iter().map(|lease| lease.id).collect();
         let Some(last) = ids.last() else { break };
         (count, after) = (count + ids.len() as u64, Some(*last));
@@ -66,8 +66,8 @@ pub(super) async fn prune(
     ))
 }
 
-async fn revoke(cluster: &impl Ask, id: LeaseId) -> Result<(), Failure> {
-    match cluster.ask(Request::RevokeLease(id), cluster.timeout()).await {
+async fn revoke(cluster: &impl KvClient, id: LeaseId) -> Result<(), Failure> {
+    match cluster.send(Request::RevokeLease(id), cluster.timeout()).await {
         // The lease has already expired.
         Err(failure) if failure.code == Code::NoLease => Ok(()),
         revoked => revoked.map(drop),

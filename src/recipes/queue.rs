@@ -2,7 +2,7 @@
 //!
 //! The queue of the lock `NAME` consists of all keys under `NAME/`, ordered by create revision.
 
-use super::{Ask, txn};
+use super::{KvClient, txn};
 use crate::wire::client_request::{
     Item, LeaseHolder, Op, OpResult, RangeRead, Request, Response, Txn, first_of, holder_count,
     lock_of,
@@ -56,7 +56,7 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub(crate) async fn read(
-        cluster: &impl Ask,
+        cluster: &impl KvClient,
         name: &Bytes,
         is_election: bool,
     ) -> Result<Queue, Failure> {
@@ -68,7 +68,7 @@ impl Queue {
     }
 
     async fn without_leases(
-        cluster: &impl Ask,
+        cluster: &impl KvClient,
         name: &Bytes,
         is_election: bool,
     ) -> Result<Queue, Failure> {
@@ -111,9 +111,9 @@ impl Queue {
 }
 
 impl Entry {
-    async fn look_up(&mut self, cluster: &impl Ask) -> Result<(), Failure> {
+    async fn look_up(&mut self, cluster: &impl KvClient) -> Result<(), Failure> {
         let Some(id) = self.item.lease else { return Ok(()) };
-        match cluster.ask(Request::ShowLease { id, keys: false }, cluster.timeout()).await {
+        match cluster.send(Request::ShowLease { id, keys: false }, cluster.timeout()).await {
             Ok(Response::Lease(lease)) => self.holder = lease.holder,
             Ok(_) => return Err(mismatch()),
             // The lease has expired since the queue was read.
@@ -150,7 +150,7 @@ impl Entry {
 /// current holder if it can be looked up within `NAMING_MAX`. For `no_space`, adds that the lock
 /// was not taken.
 pub(super) async fn explained(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     plan: &LockPlan,
     mut failure: Failure,
 ) -> Failure {

@@ -10,7 +10,7 @@ use super::deployment::{Origin, may_be_deploying};
 use super::lease::Tenure;
 use super::lock::changed;
 use super::watch::{Follower, Pages};
-use super::{Ask, is_passing, pause, txn};
+use super::{KvClient, is_passing, pause, txn};
 use crate::wire::client_request::{Attach, Compare, KeyRange, Op, Txn};
 use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
@@ -56,7 +56,7 @@ impl Registrar {
 
     /// Checks, without writing, that the put would be allowed. Returns `Ok` for errors that may go
     /// away later: transient errors, a full store, and a cluster that is still being deployed.
-    pub(crate) async fn try_rights(&self, cluster: &impl Ask) -> Result<(), Failure> {
+    pub(crate) async fn try_rights(&self, cluster: &impl KvClient) -> Result<(), Failure> {
         let untaken = Txn { otherwise: vec![Op::put(&self.key, &self.value)], ..Txn::default() };
         match txn(cluster, untaken).await {
             Err(failure) if may_be_deploying(&failure) => Ok(()),
@@ -65,7 +65,7 @@ impl Registrar {
         }
     }
 
-    async fn lease(&mut self, cluster: &impl Ask) -> Result<Arc<Tenure>, Failure> {
+    async fn lease(&mut self, cluster: &impl KvClient) -> Result<Arc<Tenure>, Failure> {
         if let Some(tenure) = &self.tenure {
             return Ok(Arc::clone(tenure));
         }
@@ -74,7 +74,7 @@ impl Registrar {
     }
 
     /// Ensures that the key exists, and returns the store's revision at that point.
-    pub(crate) async fn put(&mut self, cluster: &impl Ask) -> Result<u64, Failure> {
+    pub(crate) async fn put(&mut self, cluster: &impl KvClient) -> Result<u64, Failure> {
         let lease = Attach::Lease(self.lease(cluster).await?.id);
         let mut put = Txn::of(vec![Op::put_with(&self.key, &self.value, lease)]);
         if self.has_put {
@@ -97,7 +97,10 @@ impl Registrar {
         Ok(result?.revision)
     }
 
-    async fn put_after_each_change(&mut self, cluster: &impl Ask) -> Result<Infallible, Failure> {
+    async fn put_after_each_change(
+        &mut self,
+        cluster: &impl KvClient,
+    ) -> Result<Infallible, Failure> {
         let mut changes = Follower::new(KeyRange::Key(self.key.clone()), false);
         loop {
             let revision = self.put(cluster).await?;
@@ -108,7 +111,7 @@ impl Registrar {
     }
 
     /// Keeps the key present, retrying after every failure. Cancel safe.
-    pub(crate) async fn keep(&mut self, cluster: &impl Ask) -> Infallible {
+    pub(crate) async fn keep(&mut self, cluster: &impl KvClient) -> Infallible {
         loop {
             let failure = match self.lease(cluster).await {
                 Err(failure) => failure,
@@ -134,7 +137,7 @@ impl Registrar {
 
     /// Revokes the lease, which deletes the key if it is still attached to that lease. If the
     /// request fails, the lease expires after its TTL.
-    pub(crate) async fn withdraw(&mut self, cluster: &impl Ask) -> Result<(), Failure> {
+    pub(crate) async fn withdraw(&mut self, cluster: &impl KvClient) -> Result<(), Failure> {
         if let Some(tenure) = &self.tenure {
             tenure.revoke(cluster).await?;
         }

@@ -2,7 +2,7 @@
 //! line. For an import, this module also validates the lines and writes the keys to the cluster.
 
 use super::paced::Paced;
-use super::{Ask, txn};
+use super::{KvClient, txn};
 use crate::wire::client_request::{Attach, Item, Op, TXN_OPERATIONS_MAX, Txn};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::CommandResult;
@@ -89,7 +89,7 @@ impl Import {
     }
 
     /// Checks the write permission for all keys, then writes them.
-    pub(crate) async fn write(&self, cluster: &impl Ask) -> Result<CommandResult, Failure> {
+    pub(crate) async fn write(&self, cluster: &impl KvClient) -> Result<CommandResult, Failure> {
         let cluster = &Paced::new(cluster);
         let put = |key: &Bytes, value| Op::Put {
             key: key.clone(),

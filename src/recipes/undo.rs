@@ -5,7 +5,7 @@ use super::command::Console;
 use super::history::page;
 use super::paced::Paced;
 use super::transfer::export_lines;
-use super::{Ask, txn};
+use super::{KvClient, txn};
 use crate::wire::client_request::{Goal, Op, Step, Txn, Undo, UndoPart as Part, Verdict};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::CommandResult;
@@ -54,7 +54,7 @@ impl Tally {
 }
 
 pub(super) async fn run(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     plan: &UndoPlan,
     console: &impl Console,
 ) -> Result<CommandResult, Failure> {
@@ -98,13 +98,13 @@ pub(super) async fn run(
 }
 
 async fn read<C: Console>(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     plan: &UndoPlan,
     console: &C,
 ) -> Result<Undo, Failure> {
     let mut undo = Undo::new(plan.goal, plan.prefix.clone());
-    while let Some(asked) = undo.read() {
-        let (before, found) = (undo.bytes(), page(cluster, asked).await);
+    while let Some(query) = undo.read() {
+        let (before, found) = (undo.bytes(), page(cluster, query).await);
         undo.take(found.map_err(|failure| unread(failure, plan))?);
         if undo.bytes() > C::IMPORT_BYTES_MAX {
             let most = C::IMPORT_BYTES_MAX >> 20;
@@ -149,7 +149,7 @@ fn unread(failure: Failure, plan: &UndoPlan) -> Failure {
 }
 
 /// Checks the write permission for a part without writing.
-async fn try_rights(cluster: &impl Ask, part: &Part) -> Result<(), Failure> {
+async fn try_rights(cluster: &impl KvClient, part: &Part) -> Result<(), Failure> {
     let writes = part.0.iter().map(|(key, _)| Op::delete(key)).collect();
     txn(cluster, Txn::permission_check(part.0[0].0.clone(), writes)).await.map(drop)
 }
@@ -157,7 +157,7 @@ async fn try_rights(cluster: &impl Ask, part: &Part) -> Result<(), Failure> {
 /// Writes one part. With `skips_changed`, retries without the keys that were modified concurrently.
 /// The loop terminates because each retry has fewer keys.
 async fn write(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     mut part: Part,
     skips_changed: bool,
     tally: &mut Tally,

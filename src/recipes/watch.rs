@@ -4,7 +4,7 @@
 //! the same on every node, so the watch can continue on any node.
 
 use super::deployment::{Origin, replaced};
-use super::{Ask, first_txn, insist, is_passing, pause, txn};
+use super::{KvClient, first_txn, insist, is_passing, pause, txn};
 use crate::wire::client_request::{
     ClientRequest, Event, Item, KeyRange, Op, OpResult, Poll, Position, RangeRead, Request,
     Response, Txn,
@@ -71,7 +71,7 @@ impl Follower {
     /// `compacted` if the cluster was replaced. Cancel safe.
     pub(crate) async fn next(
         &mut self,
-        cluster: &impl Ask,
+        cluster: &impl KvClient,
         wait: Duration,
     ) -> Result<Vec<Event>, Failure> {
         let poll = Poll { wait_millis: wait.as_millis() as u64, ..self.poll.clone() };
@@ -94,7 +94,7 @@ impl Follower {
     /// cluster's current revision, which never decreases within one cluster. If it is below the
     /// cursor's position, the cluster must be a different one. A failed read is ignored, because
     /// the check is repeated periodically.
-    async fn verify_position(&mut self, cluster: &impl Ask) -> Result<(), Failure> {
+    async fn verify_position(&mut self, cluster: &impl KvClient) -> Result<(), Failure> {
         self.verified = Instant::now();
         let result = txn(cluster, Txn::default()).await;
         if let Some(result) = self.origin.check(cluster, Ok(result.ok()))? {
@@ -131,7 +131,10 @@ impl Pages {
     }
 
     /// Returns the next page, or `None` after the last page. Cancel safe.
-    pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<Option<Vec<Item>>, Failure> {
+    pub(crate) async fn next(
+        &mut self,
+        cluster: &impl KvClient,
+    ) -> Result<Option<Vec<Item>>, Failure> {
         let Some(read) = &mut self.read else { return Ok(None) };
         let result = txn(cluster, Txn::of(vec![Op::Get(read.clone())])).await;
         let result = self.origin.check(cluster, result)?;
@@ -167,7 +170,10 @@ pub(crate) struct Watching {
 
 impl Watching {
     /// Opens a watch and determines its start revision.
-    pub(crate) async fn open(cluster: &impl Ask, plan: &WatchPlan) -> Result<Watching, Failure> {
+    pub(crate) async fn open(
+        cluster: &impl KvClient,
+        plan: &WatchPlan,
+    ) -> Result<Watching, Failure> {
         let mut follower = Follower::new(plan.keys.clone(), plan.previous);
         ClientRequest::from(Request::Watch(follower.poll.clone())).check()?;
         let next = first_txn(cluster, Txn::default()).await?.revision + 1;
@@ -193,7 +199,7 @@ impl Watching {
 
     /// Returns the next events. The batch may be empty, and then only reports `reached`. Cancel
     /// safe.
-    pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<Batch, Failure> {
+    pub(crate) async fn next(&mut self, cluster: &impl KvClient) -> Result<Batch, Failure> {
         while let Some(pages) = &mut self.initial {
             let items = match pages.next(cluster).await {
                 Ok(Some(items)) => items,

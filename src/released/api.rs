@@ -247,7 +247,7 @@ impl<B: Backend> node::Backend for Adapter<B> {
     fn start_request(
         &self,
         _caller: &Caller,
-        _asked: ClientRequest,
+        _request: ClientRequest,
         _deadline: Instant,
         reply: impl FnOnce(Result<Answered, events::RequestError>) + Send + 'static,
     ) {

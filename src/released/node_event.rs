@@ -196,7 +196,7 @@ impl Event {
                 let reply: Reply<_> = Box::new(move |taken| reply(taken.map(view)));
                 Self::TakeSnapshot(TakeSnapshot { reply })
             }
-            new::Event::Ask(_)
+            new::Event::Request(_)
             | new::Event::FindSlot(..)
             | new::Event::HistoryLimit(_)
             | new::Event::HistoryKeep(_)
@@ -221,8 +221,8 @@ impl Event {
             new::Event::Lookup(it) => Self::Lookup(it.into()),
             new::Event::Leave(it) => Self::Leave(it),
             new::Event::Transfer(it) => Self::Transfer(it.into()),
-            new::Event::ChangeMembers(asked) => {
-                let v0_4::ChangeMembers { change, deadline, reply } = asked.into();
+            new::Event::ChangeMembers(it) => {
+                let v0_4::ChangeMembers { change, deadline, reply } = it.into();
                 let reply = Box::new(move |told: Result<Result<_, Failure>, _>| {
                     reply(told.map(|changed| changed.map_err(|it| it.current())))
                 });

@@ -62,7 +62,9 @@ pub fn about_keys(query: &str, timeout: Duration) -> Result<Ask, Failure> {
     released(read_list(Parts { key, body, query, headers, timeout })?)
 }
 
-fn released(HttpCall { asked, timeout, has_precondition, .. }: HttpCall) -> Result<Ask, Failure> {
+fn released(
+    HttpCall { request: asked, timeout, has_precondition, .. }: HttpCall,
+) -> Result<Ask, Failure> {
     Ok(Ask { verb: verb_of(asked, true)?, timeout, has_precondition })
 }
 

@@ -164,7 +164,7 @@ pub(super) fn verb_of(asked: ClientRequest, raw: bool) -> Result<Verb, Failure> 
 fn released(ParsedCommand { verb, timeout, format }: ParsedCommand) -> Result<Request, Failure> {
     let reads_stdin = verb.reads_stdin();
     let mut verb = match verb {
-        verb::Verb::Data(words) => verb_of(words.asked, words.raw)?,
+        verb::Verb::Data(words) => verb_of(words.client_request, words.raw)?,
         other => Verb::of_node_verb(other).ok_or_else(newer)?,
     };
     if let (Verb::Put { value, .. }, true) = (&mut verb, reads_stdin) {

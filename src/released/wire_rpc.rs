@@ -204,7 +204,7 @@ pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
 /// # Errors
 /// Fails if the body is malformed or has an unknown version.
 pub fn decode_request(body: &Bytes) -> Result<Request, DecodeError> {
-    let Framed { id, timeout, asked } = rpc::decode_framed(body)?;
+    let Framed { id, timeout, client_request: asked } = rpc::decode_framed(body)?;
     let newer = DecodeError::Kind { what: rpc::REQUEST, found: rpc::ANY_REQUEST };
     Ok(Request { id, timeout, call: Call::of(asked).ok_or(newer)? })
 }
@@ -228,14 +228,14 @@ pub fn decode_answer(body: &Bytes) -> Result<(u64, Result<Reply, Failure>), Deco
 impl<N: Opens> Cluster<N> {
     /// Sends the call to the cluster, retrying on other nodes until `timeout` expires.
     pub async fn call(&self, call: Call, timeout: Duration) -> Result<Reply, Failure> {
-        Reply::of(self.ask(&call.into(), timeout).await?)
+        Reply::of(self.send(&call.into(), timeout).await?)
     }
 }
 
 impl RpcClient {
     /// Sends the call and waits for the response.
     pub async fn call(&self, call: Call, timeout: Duration) -> Result<Reply, CallError> {
-        Reply::of(self.ask(&call.into(), timeout).await?).map_err(CallError::Failed)
+        Reply::of(self.send(&call.into(), timeout).await?).map_err(CallError::Failed)
     }
 }
 

@@ -8,7 +8,7 @@
 use super::cluster::Cluster;
 use super::keys;
 use crate::api::http::Accounts;
-use crate::recipes::Ask;
+use crate::recipes::KvClient;
 use crate::store::answer::RESPONSE_BYTES_MAX;
 use crate::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
 use crate::tenants::memory::{Account, Charge, Outflow, SMALL_BYTES};
@@ -105,20 +105,20 @@ impl Budget {
         Accounts { requests: Arc::clone(&self.requests), responses: Arc::clone(&self.responses) }
     }
 
-    /// Runs a request like [`keys::ask`], within the memory limits.
+    /// Runs a request like [`keys::send`], within the memory limits.
     ///
     /// A large response is returned with a `Charge`, which reserves the memory for rendering the
     /// response. The caller must keep the `Charge` until the rendered output has been charged to
     /// the client's own account, so that the memory is counted at all times.
-    pub(super) async fn ask(
+    pub(super) async fn send(
         &self,
         cluster: &Cluster,
-        asked: &mut ClientRequest,
+        request: &mut ClientRequest,
         Terms { timeout, patience, growth }: Terms,
     ) -> Result<(Response, Option<Charge>), Failure> {
         let started = Instant::now();
         let after_wait = || timeout.saturating_sub(started.elapsed()).max(timeout / 4);
-        let most = match &asked.request {
+        let most = match &request.request {
             Request::Txn { txn, .. } if txn.may_write() => results_bytes_max(txn),
             Request::Contend { contender, .. } => results_bytes_max(&contender.join()),
             _ => 0,
@@ -128,7 +128,7 @@ impl Budget {
         } else {
             (None, timeout)
         };
-        let mut response = keys::ask(cluster, asked, left).await?;
+        let mut response = keys::send(cluster, request, left).await?;
         let bytes = response.bytes();
         if bytes <= SMALL_BYTES {
             return Ok((response, None));
@@ -136,7 +136,7 @@ impl Budget {
         if let Some(charge) = self.responses.try_reserve(bytes * growth) {
             return Ok((response, Some(charge)));
         }
-        if asked.writes() {
+        if request.writes() {
             let charge = self.responses.reserve(bytes * growth, LONG_WAIT_MAX).await.ok();
             if let (Response::Txn(result), None) = (&mut response, &charge) {
                 // No memory became available. An error would hide that the write was applied, so
@@ -148,13 +148,13 @@ impl Budget {
         drop(response);
         let patience = patience.saturating_sub(started.elapsed());
         let _reserved = self.responses.reserve(bytes * growth, patience).await?;
-        let response = Box::pin(keys::ask(cluster, asked, after_wait())).await?;
+        let response = Box::pin(keys::send(cluster, request, after_wait())).await?;
         let charge = self.responses.charge(response.bytes() * growth);
         Ok((response, Some(charge)))
     }
 }
 
-/// A client whose requests go through [`Budget::ask`]. It keeps the memory reservation for each
+/// A client whose requests go through [`Budget::send`]. It keeps the memory reservation for each
 /// response until the next request.
 pub(super) struct Budgeted<'a> {
     budget: &'a Budget,
@@ -169,12 +169,12 @@ impl<'a> Budgeted<'a> {
     }
 }
 
-impl Ask for Budgeted<'_> {
-    async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
+impl KvClient for Budgeted<'_> {
+    async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
         let mut reserved = self.reserved.lock().await;
         *reserved = None;
         let terms = Terms { timeout, ..self.terms };
-        let (response, charge) = self.budget.ask(self.cluster, &mut request.into(), terms).await?;
+        let (response, charge) = self.budget.send(self.cluster, &mut request.into(), terms).await?;
         *reserved = charge;
         Ok(response)
     }
@@ -189,9 +189,9 @@ impl Ask for Budgeted<'_> {
 /// waiting for memory that the others hold.
 pub(super) struct Prepaid<'a>(pub(super) &'a Cluster, pub(super) Duration);
 
-impl Ask for Prepaid<'_> {
-    async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        keys::ask(self.0, &mut request.into(), timeout).await
+impl KvClient for Prepaid<'_> {
+    async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
+        keys::send(self.0, &mut request.into(), timeout).await
     }
 
     fn timeout(&self) -> Duration {

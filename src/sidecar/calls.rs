@@ -87,20 +87,22 @@ pub(super) async fn serve(
     // sent to the client. If the ID changes, the client is sent a new greeting with the new ID.
     let (turn, budget) = (&Mutex::new(announced), &room.budget);
     let refusal = permit.as_ref().err();
-    let respond = |(Framed { id, timeout, mut asked }, body): (Framed, Option<Charge>)| async move {
+    let respond = |(Framed { id, timeout, client_request: mut call }, body): (
+        Framed,
+        Option<Charge>,
+    )| async move {
         let started = Instant::now();
-        let is_poll = matches!(asked.request.facts().effect, Effect::Watch(_));
+        let is_poll = matches!(call.request.facts().effect, Effect::Watch(_));
         let terms = Terms::of_call(timeout.min(TIMEOUT_MAX), AS_BYTES);
-        let is_of_holder =
-            matches!(asked.request, Request::RenewLease(_) | Request::RevokeLease(_));
+        let is_of_holder = matches!(call.request, Request::RenewLease(_) | Request::RevokeLease(_));
         let entered = match refusal {
             Some(busy) if !is_of_holder => Err(busy.clone()),
             // A watch request only waits for events, so it is exempt from the limit on concurrent
             // requests (`requests_max`).
-            _ => (!is_poll).then(|| room.enter_for(&asked.request)).transpose(),
+            _ => (!is_poll).then(|| room.enter_for(&call.request)).transpose(),
         };
         let result = match entered {
-            Ok(_permit) => budget.ask(cluster, &mut asked, terms).await,
+            Ok(_permit) => budget.send(cluster, &mut call, terms).await,
             Err(busy) => Err(busy),
         };
         if !is_poll {
@@ -109,7 +111,7 @@ pub(super) async fn serve(
         let (origin, mut out) = (cluster.id(), Vec::new());
         rpc::put_response(id, result.as_ref().map(|(response, _)| response), dialect, &mut out);
         let chunks = unread.hold_in_chunks(&out.into());
-        drop((result, asked, body));
+        drop((result, call, body));
         let mut announced = turn.lock().await;
         if std::mem::replace(&mut *announced, origin) != origin
             && let Some(greeting) = dialect.greeting(origin)

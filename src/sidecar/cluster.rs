@@ -20,7 +20,7 @@ use crate::client::endpoint::{AskError, ChannelEvent};
 use crate::client::group::ConnectionGroup;
 use crate::client::members::Member;
 use crate::client::ssh_config::Node;
-use crate::recipes::Ask;
+use crate::recipes::KvClient;
 use crate::store::versions::HISTORY_VERSION;
 use crate::tenants::pool::Pool;
 use crate::tenants::{Resource, Tenant, activity};
@@ -72,7 +72,7 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of cluster queries (such as `status`) that run concurrently for clients. Each
 /// query uses one of the 32 SSH sessions that a node allows per connection. If the sessions ran
 /// out, every request would have to wait for a new connection.
-const QUESTIONS_MAX: usize = 8;
+const QUERIES_MAX: usize = 8;
 
 /// The connection to the cluster, shared by all requests.
 pub struct Cluster {
@@ -86,7 +86,7 @@ pub struct Cluster {
     state: Mutex<ClusterHealth>,
     metrics: Arc<Metrics>,
     reload: Notify,
-    questions: Arc<Pool>,
+    queries: Arc<Pool>,
 }
 
 /// A client, together with the state of the files that its credentials were read from.
@@ -190,7 +190,7 @@ impl Login {
             return;
         }
         let name = match credentials::tenant_name(&self.nodes) {
-            None if is_connected => match ask_node(&self.client, Verb::Users, LOOK_MAX).await {
+            None if is_connected => match query_node(&self.client, Verb::Users, LOOK_MAX).await {
                 Ok(told) => told.json["caller"].as_str().map(str::to_owned),
                 Err(failure) if matches!(failure.code, Code::NoQuorum | Code::Busy) => return,
                 // The node is too old for this command.
@@ -262,8 +262,8 @@ impl Cluster {
         let ssh_config = ssh_config.to_owned();
         let (login, floor) = (ArcSwap::from_pointee(login), ArcSwap::default());
         let (id, members, reload) = Default::default();
-        let questions = Pool::new(Resource::Questions, QUESTIONS_MAX);
-        Ok(Cluster { ssh_config, login, floor, id, members, state, metrics, reload, questions })
+        let queries = Pool::new(Resource::Questions, QUERIES_MAX);
+        Ok(Cluster { ssh_config, login, floor, id, members, state, metrics, reload, queries })
     }
 
     /// Makes [`Cluster::keep`] read the files at once, even if they look unchanged.
@@ -295,7 +295,7 @@ impl Cluster {
     pub(super) async fn request(
         &self,
         user: Option<&Delegate>,
-        asked: &mut ClientRequest,
+        call: &mut ClientRequest,
         timeout: Duration,
     ) -> Result<Response, Failure> {
         let (started, mut left) = (Instant::now(), timeout);
@@ -303,13 +303,13 @@ impl Cluster {
         // applied.
         let mut unknown = None;
         loop {
-            let (login, had_id) = (self.login.load_full(), asked.request_id.is_some());
+            let (login, had_id) = (self.login.load_full(), call.request_id.is_some());
             let client = self.client_of(&login, user);
-            let outcome = client.ask(asked, left).await;
+            let outcome = client.send(call, left).await;
             // A success or a failed condition shows that the client reached the cluster, so its
             // cluster ID is current. Lease renewals are excluded: they never update the ID.
             if outcome.as_ref().err().is_none_or(|it| it.code.general() == Code::ConditionFailed)
-                && !matches!(asked.request, Request::RenewLease(_))
+                && !matches!(call.request, Request::RenewLease(_))
             {
                 *self.id.lock().unwrap_or_else(PoisonError::into_inner) = client.cluster_id();
             }
@@ -327,7 +327,7 @@ impl Cluster {
             match failure.code {
                 // Nothing was applied. Drop a request id that the old client generated, because the
                 // id may be valid only within that client's session.
-                Code::Denied => _ = asked.request_id.take_if(|_| !had_id),
+                Code::Denied => _ = call.request_id.take_if(|_| !had_id),
                 // A retry is safe only as the same user, because request ids are scoped to a user.
                 Code::UnknownOutcome if is_same_user => unknown = Some(failure),
                 _ => return Err(failure),
@@ -345,20 +345,20 @@ impl Cluster {
         })
     }
 
-    /// Like [`ask_node`], but limits how many queries run concurrently for clients. Waiting for
+    /// Like [`query_node`], but limits how many queries run concurrently for clients. Waiting for
     /// a permit counts against `timeout`, and fails with `busy` after half of that time.
-    pub(super) async fn ask_in_turn(
+    pub(super) async fn query(
         &self,
         tenant: &Tenant,
         verb: Verb,
         timeout: Duration,
     ) -> Result<Told, Failure> {
         let started = Instant::now();
-        let _turn = self.questions.wait_for(tenant, timeout / 2).await.ok_or_else(|| {
+        let _turn = self.queries.wait_for(tenant, timeout / 2).await.ok_or_else(|| {
             let message = "too many questions about the cluster wait at this sidecar";
             Failure::new(Code::Busy, message, "ask again in a second, and less often")
         })?;
-        ask_node(&self.client(), verb, timeout.saturating_sub(started.elapsed())).await
+        query_node(&self.client(), verb, timeout.saturating_sub(started.elapsed())).await
     }
 
     /// Returns the ID of the cluster that sent the latest response, if its node has reported one.
@@ -381,16 +381,16 @@ impl Cluster {
 
     /// Keeps the connection open and reloads changed credentials. Runs until the future is dropped.
     pub async fn keep(&self) {
-        let (mut refused, mut asked) = (None, None::<Instant>);
+        let (mut refused, mut last) = (None, None::<Instant>);
         let mut listed = Instant::now();
         let mut is_forced = false;
         loop {
             refused = self.renew(refused.filter(|_| !is_forced), is_forced).await;
             self.look().await;
             self.learn_members(&mut listed).await;
-            let is_due = asked.is_none_or(|asked| asked.elapsed() >= STATUS_EVERY);
+            let is_due = last.is_none_or(|last| last.elapsed() >= STATUS_EVERY);
             if is_due && self.state().trouble.is_none() && self.learn_cluster().await {
-                asked = Some(Instant::now());
+                last = Some(Instant::now());
             }
             self.login.load_full().learn_name(self.state().trouble.is_none()).await;
             is_forced = tokio::time::timeout(LOOK_EVERY, self.reload.notified()).await.is_ok();
@@ -404,7 +404,7 @@ impl Cluster {
             return;
         }
         let client = self.client();
-        if let Some(members) = client.ask_members().await {
+        if let Some(members) = client.query_members().await {
             client.learn(&members);
             *next = Instant::now() + PAUSE_FOR_EACH_MEMBER * members.len() as u32;
             self.members.store(Arc::new(members));
@@ -418,7 +418,7 @@ impl Cluster {
         if login.is_known.load(Ordering::Relaxed) {
             return false;
         }
-        if let Ok(told) = ask_node(&login.client, Verb::Status, LOOK_MAX).await
+        if let Ok(told) = query_node(&login.client, Verb::Status, LOOK_MAX).await
             && let Some(id) = told.json["cluster_id"].as_str()
         {
             if self.floor().cluster.get_or_init(|| id.to_owned()) != id {
@@ -484,8 +484,8 @@ impl Cluster {
 
     /// Queries a node for the cluster's health, connecting first if necessary.
     async fn look(&self) {
-        let asked = ask_node(&self.client(), Verb::Health, LOOK_MAX).await;
-        let trouble = match &asked {
+        let result = query_node(&self.client(), Verb::Health, LOOK_MAX).await;
+        let trouble = match &result {
             Ok(reply) if reply.json["health"] == "no_quorum" => {
                 let why = reply.json["why"].as_str().unwrap_or("it has no quorum");
                 Some(format!("the cluster serves no requests: {why}"))
@@ -497,7 +497,7 @@ impl Cluster {
         if trouble.is_none() && self.floor().cluster.get().is_none() {
             Box::pin(self.learn_cluster()).await;
         }
-        self.metrics.connected.set(asked.is_ok().into());
+        self.metrics.connected.set(result.is_ok().into());
         self.metrics.cluster_serves.set(trouble.is_none().into());
         let mut state = self.lock();
         if state.trouble != trouble {
@@ -506,7 +506,7 @@ impl Cluster {
                 Some(trouble) => warn!("{trouble}"),
             }
         }
-        state.has_connected |= asked.is_ok();
+        state.has_connected |= result.is_ok();
         state.trouble = trouble;
     }
 }
@@ -524,7 +524,7 @@ pub struct Told {
 ///
 /// # Errors
 /// The node's error, or `no_quorum` or `denied` if no node responds.
-async fn ask_node(client: &Client, verb: Verb, timeout: Duration) -> Result<Told, Failure> {
+async fn query_node(client: &Client, verb: Verb, timeout: Duration) -> Result<Told, Failure> {
     query_json(
         client,
         &ParsedCommand { verb, timeout, format: Some(Format::Json) }.to_line(),
@@ -540,7 +540,7 @@ pub(crate) async fn query_json(
     line: &[u8],
     timeout: Duration,
 ) -> Result<Told, Failure> {
-    let asked = async {
+    let call = async {
         let mut command = client.command(line, timeout).await.map_err(not_taken)?;
         let told = read_response(&mut command).await?;
         if told.json["health"] == "no_quorum" {
@@ -549,7 +549,7 @@ pub(crate) async fn query_json(
         Ok::<Told, Failure>(told)
     };
     let late = |_| no_response("it took too long");
-    let told = tokio::time::timeout(timeout, asked).await.map_err(late)??;
+    let told = tokio::time::timeout(timeout, call).await.map_err(late)??;
     match told.json.get("error") {
         None => Ok(told),
         Some(error) => Err(serde_json::from_value(error.clone())

@@ -34,7 +34,7 @@ impl Floor {
         };
         *at = match *at {
             At::Newest => At::AtLeast(revision),
-            At::AtLeast(asked) => At::AtLeast(asked.max(revision)),
+            At::AtLeast(requested) => At::AtLeast(requested.max(revision)),
             exactly @ At::Revision(_) => exactly,
         };
     }

@@ -129,7 +129,9 @@ impl Service for Http {
                 Ok(Target::Keys(routes, key)) => {
                     self.admit(&request, self.keys(&routes, key, &request)).await
                 }
-                Ok(Target::Told(verb)) => self.admit(&request, self.ask_node(verb, &request)).await,
+                Ok(Target::Told(verb)) => {
+                    self.admit(&request, self.query_node(verb, &request)).await
+                }
                 Err(failure) => Err(failure.into()),
             };
             let failure = served.as_ref().err().map(|refusal| &refusal.failure);
@@ -258,32 +260,35 @@ impl Http {
 
     async fn call(
         &self,
-        (HttpCall { mut asked, timeout, has_precondition, is_raw }, key): (HttpCall, &Bytes),
+        (HttpCall { request: mut call, timeout, has_precondition, is_raw }, key): (
+            HttpCall,
+            &Bytes,
+        ),
         conditions: Headers<'_>,
         request: &Request,
     ) -> Result<Response, Refusal> {
-        let (_permit, unread) = (self.room.enter_for(&asked.request)?, self.unread(request));
-        let is_raw = matches!(asked.request, data::Request::Get { .. })
+        let (_permit, unread) = (self.room.enter_for(&call.request)?, self.unread(request));
+        let is_raw = matches!(call.request, data::Request::Get { .. })
             && (is_raw || !prefers(request.headers(), JSON, RAW));
         let terms = Terms::of_call(timeout, if is_raw { AS_BYTES } else { AS_TEXT });
         let (response, _reserved) =
-            match self.room.budget.ask(&self.pages.cluster, &mut asked, terms).await {
+            match self.room.budget.send(&self.pages.cluster, &mut call, terms).await {
                 // A failed `If-Match` or `If-None-Match` gets status 412. If the precondition was
                 // translated into a transaction, its failure is reported in the transaction's
                 // result and not as an error. The next `match` handles that case.
                 Err(failure)
-                    if has_precondition && !matches!(asked.request, data::Request::Txn { .. }) =>
+                    if has_precondition && !matches!(call.request, data::Request::Txn { .. }) =>
                 {
                     return Err(Refusal::of_precondition(failure));
                 }
                 served => served?,
             };
-        let answer = match (asked.request, response) {
+        let answer = match (call.request, response) {
             (data::Request::Txn { txn, .. }, data::Response::Txn(result)) if has_precondition => {
                 let outcome = conditions::outcome(key.clone(), &txn, &result);
                 outcome.map_err(Refusal::of_precondition)?
             }
-            (asked, response) => CommandResult::of(asked, response, true),
+            (call, response) => CommandResult::of(call, response, true),
         };
         let json = || http::in_chunks(JSON, budget::render(&answer, Format::Json, &unread));
         Ok(match &answer {
@@ -305,11 +310,11 @@ impl Http {
     }
 
     /// Forwards a query about the leader or the members to a node.
-    async fn ask_node(&self, verb: Verb, request: &Request) -> Result<Response, Refusal> {
+    async fn query_node(&self, verb: Verb, request: &Request) -> Result<Response, Refusal> {
         let _permit = self.room.enter()?;
         allow(request, READING)?;
         let timeout = timeout_alone(query_of(request), self.timeout)?;
-        let told = self.pages.cluster.ask_in_turn(&Tenant::default(), verb, timeout).await;
+        let told = self.pages.cluster.query(&Tenant::default(), verb, timeout).await;
         let told = told.map_err(|failure| {
             match failure.code {
                 // There is no leader at the moment. Return 503 instead of 404, because the

@@ -39,7 +39,7 @@ pub(crate) struct Parts<'a> {
 
 /// A cluster request translated from HTTP, with the options for its response.
 pub(crate) struct HttpCall {
-    pub(crate) asked: ClientRequest,
+    pub(crate) request: ClientRequest,
     pub(crate) timeout: Duration,
     pub(crate) has_precondition: bool,
     /// Whether to return the value as raw bytes, regardless of the `Accept` header.
@@ -47,18 +47,18 @@ pub(crate) struct HttpCall {
 }
 
 impl HttpCall {
-    pub(crate) fn new(asked: ClientRequest, timeout: Duration) -> HttpCall {
-        HttpCall { asked, timeout, has_precondition: false, is_raw: false }
+    pub(crate) fn new(request: ClientRequest, timeout: Duration) -> HttpCall {
+        HttpCall { request, timeout, has_precondition: false, is_raw: false }
     }
 }
 
 pub(crate) fn read_get(parts: Parts<'_>) -> Result<HttpCall, Failure> {
     let query = Query::read(parts.query, &["revision", "consistency", "raw", "timeout"])?;
     let (consistency, at) = (consistency(&query)?, at(&query)?);
-    let asked = Request::Get { key: parts.key, consistency, at }.into();
+    let request = Request::Get { key: parts.key, consistency, at }.into();
     Ok(HttpCall {
         is_raw: query.switch("raw")?,
-        ..HttpCall::new(asked, limit(&query, parts.timeout)?)
+        ..HttpCall::new(request, limit(&query, parts.timeout)?)
     })
 }
 
@@ -126,8 +126,8 @@ pub(crate) fn read_list(parts: Parts<'_>) -> Result<HttpCall, Failure> {
         consistency: consistency(&query)?,
         at: at(&query)?,
     };
-    let asked = Request::List(scan).into();
-    Ok(HttpCall::new(asked, limit(&query, parts.timeout)?))
+    let request = Request::List(scan).into();
+    Ok(HttpCall::new(request, limit(&query, parts.timeout)?))
 }
 
 /// Parses a query string that may only contain `timeout=DURATION`, and returns that duration.

@@ -4,7 +4,7 @@
 use super::cluster::Cluster;
 use super::delegate::Delegate;
 use crate::client::TIMEOUT_MAX;
-use crate::recipes::Ask;
+use crate::recipes::KvClient;
 use crate::tenants::Tenant;
 use crate::tenants::activity::Activity;
 use crate::wire::client_request::{ClientRequest, Consistency, Request, Response};
@@ -35,35 +35,35 @@ pub(super) fn is_call(line: &ParsedCommand) -> bool {
 /// # Errors
 /// Any error that the cluster returns. `no_quorum`, `busy` and `denied` mean that nothing was
 /// written. `unknown_outcome` means that the write may have been applied.
-pub(super) async fn ask(
+pub(super) async fn send(
     cluster: &Cluster,
-    asked: &mut ClientRequest,
+    request: &mut ClientRequest,
     timeout: Duration,
 ) -> Result<Response, Failure> {
-    ask_for(cluster, None, asked, timeout).await
+    send_as(cluster, None, request, timeout).await
 }
 
-/// Like `ask`, but with `user`'s permissions if a user is given.
-pub(super) async fn ask_for(
+/// Like `send`, but with `user`'s permissions if a user is given.
+pub(super) async fn send_as(
     cluster: &Cluster,
     user: Option<&Delegate>,
-    asked: &mut ClientRequest,
+    request: &mut ClientRequest,
     timeout: Duration,
 ) -> Result<Response, Failure> {
     let floor = cluster.floor();
     let (least, started) = (floor.revision(), Instant::now());
-    floor.apply_to(&mut asked.request);
-    let mut outcome = cluster.request(user, asked, timeout).await;
+    floor.apply_to(&mut request.request);
+    let mut outcome = cluster.request(user, request, timeout).await;
     // A read with `Consistency::Local` may be served by a lagging node. For a get or a list,
     // `apply_to` has set a minimum revision that the node must reach first. A transaction has no
     // such field. So if a read-only transaction returned older data than the sidecar has already
     // served, repeat the transaction as a linearizable read.
     if matches!(&outcome, Ok(Response::Txn(result)) if result.revision < least)
-        && !asked.writes()
-        && let Request::Txn { consistency: level @ Consistency::Local, .. } = &mut asked.request
+        && !request.writes()
+        && let Request::Txn { consistency: level @ Consistency::Local, .. } = &mut request.request
     {
         *level = Consistency::Linearizable;
-        outcome = cluster.request(user, asked, timeout.saturating_sub(started.elapsed())).await;
+        outcome = cluster.request(user, request, timeout.saturating_sub(started.elapsed())).await;
     }
     outcome.inspect(|response| floor.raise(response))
 }
@@ -79,7 +79,7 @@ pub(super) async fn level_with_node(cluster: &Cluster, timeout: Duration) -> Res
         return Ok(());
     }
     let nothing = Request::Txn { txn: Arc::default(), consistency: Consistency::Local };
-    match ask(cluster, &mut nothing.into(), timeout.min(TIMEOUT_MAX)).await {
+    match send(cluster, &mut nothing.into(), timeout.min(TIMEOUT_MAX)).await {
         // Ignore `denied`. It means that the sidecar's certificate has no read permission, so the
         // command cannot return stale data either.
         Err(failure) if failure.code != Code::Denied => Err(failure),
@@ -104,10 +104,10 @@ pub(super) struct Through {
     pub(super) timeout: Duration,
 }
 
-impl Ask for Through {
-    async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
+impl KvClient for Through {
+    async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
         let outcome =
-            ask_for(&self.cluster, self.user.as_deref(), &mut request.into(), timeout).await;
+            send_as(&self.cluster, self.user.as_deref(), &mut request.into(), timeout).await;
         outcome.inspect_err(|failure| log_refusal(&self.tenant, failure))
     }
 

@@ -70,8 +70,8 @@ impl Listing<'_> {
     /// Fetches and renders the next page. Also returns whether it is the last page.
     async fn next(&mut self, terms: Terms, is_first: bool) -> Result<(Vec<Bytes>, bool), Failure> {
         let limit = Some(self.scan.limit.map_or(PAGE_KEYS, |left| left.min(PAGE_KEYS)));
-        let asked = &mut Request::List(Scan { limit, ..self.scan.clone() }).into();
-        let (response, _reserved) = self.budget.ask(self.cluster, asked, terms).await?;
+        let request = &mut Request::List(Scan { limit, ..self.scan.clone() }).into();
+        let (response, _reserved) = self.budget.send(self.cluster, request, terms).await?;
         let Response::Listed(Page { revision, items, more }) = response else {
             return Err(mismatch());
         };

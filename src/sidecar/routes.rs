@@ -155,7 +155,7 @@ pub fn refusals(path: &str, query: &str, body: &[u8]) -> Vec<Failure> {
         let (key, headers, timeout) = (key.clone(), Default::default(), Duration::from_secs(1));
         let parts = Parts { key, body: Bytes::copy_from_slice(body), query, headers, timeout };
         match (route.read)(parts)? {
-            Routed::Call(call) => call.asked.check(),
+            Routed::Call(call) => call.request.check(),
             Routed::Recipe(Recipe::Import { with_leased }, _) => {
                 Import::parse(body, with_leased).map(drop)
             }
@@ -213,8 +213,8 @@ fn words(
         Meaning::Recipe(recipe) => Routed::Recipe(recipe, timeout),
         Meaning::Request(request) => {
             let request_id = parts.headers.idempotency_key.map(request_id).transpose()?;
-            let asked = ClientRequest { request, request_id };
-            Routed::Call(HttpCall::new(asked, timeout))
+            let call = ClientRequest { request, request_id };
+            Routed::Call(HttpCall::new(call, timeout))
         }
     })
 }

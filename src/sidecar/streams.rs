@@ -6,7 +6,7 @@ use super::budget::Terms;
 use super::cluster::Cluster;
 use super::room::Room;
 use crate::api::http::{self, EVENT_STREAM, Response};
-use crate::recipes::Ask;
+use crate::recipes::KvClient;
 use crate::recipes::command::{self, Console, Style};
 use crate::tenants::loans::Loan;
 use crate::tenants::memory::{Account, Charge};
@@ -54,10 +54,10 @@ fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
     value.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Ask for Running {
+impl KvClient for Running {
     /// Sends a request to the cluster. If the HTTP client has too much unread output, first waits
     /// for the client to read some of it.
-    async fn ask(
+    async fn send(
         &self,
         request: Request,
         timeout: Duration,
@@ -68,8 +68,8 @@ impl Ask for Running {
             let hint = "connect again, and read the stream as it comes";
             Failure::new(Code::Interrupted, "the client reads the stream too slowly", hint)
         })?;
-        let (asked, terms) = (&mut request.into(), Terms::of_stream(timeout));
-        let (response, reserved) = Box::pin(room.budget.ask(cluster, asked, terms)).await?;
+        let (call, terms) = (&mut request.into(), Terms::of_stream(timeout));
+        let (response, reserved) = Box::pin(room.budget.send(cluster, call, terms)).await?;
         *lock(&self.unprinted) = reserved;
         Ok(response)
     }

@@ -96,7 +96,7 @@ impl Verbs {
     /// long-lived connections.
     fn enter(&self, verb: &Verb) -> Result<(RoomPermit<'_>, Option<Loan>), Failure> {
         if let Verb::Data(words) = verb {
-            return Ok((self.room.enter_for(&words.asked.request)?, None));
+            return Ok((self.room.enter_for(&words.client_request.request)?, None));
         }
         let lasts = verb.is_batch() || verb.is_endless() || matches!(verb, Verb::Top(..));
         Ok((
@@ -189,18 +189,18 @@ impl Verbs {
         let responding = async {
             let budget = &self.room.budget;
             let _value = read_value(&mut verb, stdin, Some(&budget.requests)).await?;
-            let Verb::Data(DataWords { mut asked, raw, .. }) = verb else {
+            let Verb::Data(DataWords { client_request: mut call, raw, .. }) = verb else {
                 unreachable!("only requests about keys are calls")
             };
             let terms = Terms::of_call(timeout, AS_TEXT);
-            if matches!((&asked.request, format), (Request::Get { .. }, Some(Format::Json))) {
-                self.cluster.floor().apply_to(&mut asked.request);
+            if matches!((&call.request, format), (Request::Get { .. }, Some(Format::Json))) {
+                self.cluster.floor().apply_to(&mut call.request);
                 let cluster = Budgeted::new(budget, &self.cluster, terms);
-                let answer = Box::pin(key_leases::get(&cluster, &asked.request)).await?;
+                let answer = Box::pin(key_leases::get(&cluster, &call.request)).await?;
                 return Ok((budget::render(&answer, Format::Json, unread), answer.exit()));
             }
-            let (response, _reserved) = budget.ask(&self.cluster, &mut asked, terms).await?;
-            let answer = CommandResult::of(asked.request, response, raw);
+            let (response, _reserved) = budget.send(&self.cluster, &mut call, terms).await?;
+            let answer = CommandResult::of(call.request, response, raw);
             let chunks = budget::render(&answer, format.unwrap_or_default(), unread);
             Ok::<_, Failure>((chunks, answer.exit()))
         };
@@ -277,13 +277,13 @@ impl Verbs {
             if !lasts {
                 request.timeout = left.max(Duration::from_millis(1));
             }
-            let asked = self.cluster.command(&request.to_line(), left).await;
+            let result = self.cluster.command(&request.to_line(), left).await;
             let wait = backoff.next_wait();
-            match asked {
+            match result {
                 Err(AskError::Unreachable(_)) if is_patient && Instant::now() + wait < deadline => {
                     tokio::time::sleep(wait).await;
                 }
-                asked => return asked,
+                result => return result,
             }
         }
     }

@@ -118,17 +118,17 @@ impl Question {
 
 impl<S: ReadEngine> View<S> {
     /// Executes a query. Returns `None` if `meter` cancelled the work.
-    pub(crate) fn execute(&self, question: &Question, meter: &Meter<'_>) -> Option<Answer> {
-        let reply = match &question.purpose {
-            _ if !meter.allows(1 + question.request.part_count()) => return None,
+    pub(crate) fn execute(&self, query: &Question, meter: &Meter<'_>) -> Option<Answer> {
+        let reply = match &query.purpose {
+            _ if !meter.allows(1 + query.request.part_count()) => return None,
             _ if self.cluster_version() < HISTORY_VERSION => {
                 Answer::Refused(Refusal::Version(self.cluster_version()))
             }
             Purpose::Check { request_id } => {
                 let passed = |()| Answer::Passed { cluster_version: self.cluster_version() };
-                self.check(question, request_id.as_deref()).map_or_else(Answer::Refused, passed)
+                self.check(query, request_id.as_deref()).map_or_else(Answer::Refused, passed)
             }
-            Purpose::Respond | Purpose::Results(_) => self.respond(question, meter).into(),
+            Purpose::Respond | Purpose::Results(_) => self.respond(query, meter).into(),
         };
         (!meter.has_stopped()).then_some(reply)
     }
@@ -139,19 +139,19 @@ impl<S: ReadEngine> View<S> {
     /// A retry of an applied write is exempt from the cost limits, because it normally only returns
     /// the stored outcome. Its permissions must still be checked. The request ID could expire
     /// before the retry is applied, and the store would then execute the retry as a new write.
-    fn check(&self, question: &Question, request_id: Option<&str>) -> Result<(), Refusal> {
+    fn check(&self, query: &Question, request_id: Option<&str>) -> Result<(), Refusal> {
         if self.cluster_version() >= BUDGET_VERSION {
             return Ok(());
         }
-        holders::check_leases(self.rows(), &question.request, &question.requester)?;
+        holders::check_leases(self.rows(), &query.request, &query.requester)?;
         let is_repetition = request_id.is_some_and(|id| sessions::was_used(self.rows(), id));
-        let Request::Txn { txn, .. } = &question.request else { return Ok(()) };
+        let Request::Txn { txn, .. } = &query.request else { return Ok(()) };
         if is_repetition { Ok(()) } else { check_budgets(txn, self.rows()) }
     }
 
-    fn respond(&self, question: &Question, meter: &Meter<'_>) -> Result<Response, Refusal> {
-        let outcome = question.applied();
-        match &question.request {
+    fn respond(&self, query: &Question, meter: &Meter<'_>) -> Result<Response, Refusal> {
+        let outcome = query.applied();
+        match &query.request {
             Request::Get { key, at, .. } => {
                 let read = RangeRead::new(KeyRange::Key(key.clone()));
                 let (_, mut found) = self.read_at(read, *at, meter)?;
@@ -166,7 +166,7 @@ impl<S: ReadEngine> View<S> {
             Request::DeleteRange(_) => Ok(self.deleted(outcome)),
             Request::ShowLease { id, keys } => {
                 let mut info = self.lease(*id).ok_or(Refusal::NoLease)?;
-                info.holder = self.holder(*id, &question.insight);
+                info.holder = self.holder(*id, &query.insight);
                 let mut room = RESPONSE_BYTES_MAX;
                 let all = keys.then(|| leases::keys(self.rows(), *id)).into_iter().flatten();
                 for key in all.take_while(|key| meter.allows(work_of_row(key.len()))) {
@@ -179,21 +179,21 @@ impl<S: ReadEngine> View<S> {
                 }
                 Ok(Response::Lease(info))
             }
-            Request::ListLeases => Ok(self.list_leases(&question.insight, meter)),
+            Request::ListLeases => Ok(self.list_leases(&query.insight, meter)),
             Request::FindEmptyLeases { ttl_seconds, after } => {
                 let filter = LeaseFilter { ttl_seconds: Some(*ttl_seconds), ..Default::default() };
                 Ok(self.find_leases(&filter, *after, meter))
             }
             Request::FindLeases(filter, after) => Ok(self.find_leases(filter, *after, meter)),
-            Request::History(asked) => {
-                let (now, allows) = ((self.revision(), question.present), |it| meter.allows(it));
-                self.history().look_back(asked, now, allows).map(Response::Changes)
+            Request::History(lookback) => {
+                let (now, allows) = ((self.revision(), query.present), |it| meter.allows(it));
+                self.history().look_back(lookback, now, allows).map(Response::Changes)
             }
             Request::CountLeases => Ok(Response::LeaseCounts(tenants::count(self.rows(), meter))),
             Request::Usage(prefix) => {
-                Ok(Response::Usage(Box::new(self.usage(prefix, &question.insight, meter))))
+                Ok(Response::Usage(Box::new(self.usage(prefix, &query.insight, meter))))
             }
-            Request::ImportStep(step) => self.import_step(step, question.present),
+            Request::ImportStep(step) => self.import_step(step, query.present),
             // These requests are handled elsewhere. Only a faulty peer sends one here.
             Request::Put { .. }
             | Request::Delete { .. }

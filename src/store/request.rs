@@ -354,10 +354,10 @@ impl Request {
             | Request::ListLeases
             | Request::FindEmptyLeases { .. }
             | Request::FindLeases(..) => (Kind::Lease, NEW, &NO_KEY, Effect::Query(fresh)),
-            Request::History(asked) => {
+            Request::History(query) => {
                 // With a fixed last revision, a local read returns the same page on every node.
-                let consistency = if asked.last.is_some() { Consistency::Local } else { fresh };
-                (Kind::History, NEW, asked.keys.start(), Effect::Query(consistency))
+                let consistency = if query.last.is_some() { Consistency::Local } else { fresh };
+                (Kind::History, NEW, query.keys.start(), Effect::Query(consistency))
             }
             Request::Usage(prefix) => (Kind::List, NEW, prefix, Effect::Query(fresh)),
             Request::CountLeases => (Kind::Lease, NEW, &NO_KEY, Effect::Query(Consistency::Local)),
@@ -404,13 +404,13 @@ impl Request {
                 visit(Part::PrunesLeases);
                 filter.user.iter().for_each(|user| visit(Part::After(user.as_bytes())));
             }
-            Request::History(asked) => {
+            Request::History(query) => {
                 read_parts(
-                    asked.keys.borrowed(),
-                    asked.last.map_or(At::Newest, At::AtLeast),
+                    query.keys.borrowed(),
+                    query.last.map_or(At::Newest, At::AtLeast),
                     visit,
                 );
-                asked.user.iter().for_each(|user| visit(Part::After(user.as_bytes())));
+                query.user.iter().for_each(|user| visit(Part::After(user.as_bytes())));
             }
             // No read permission is needed, because the store omits the unreadable keys.
             Request::Usage(prefix) => visit(Part::After(prefix)),

@@ -103,14 +103,14 @@ async fn follow<S: Screen>(
     mut view: View,
     screen: &mut S,
 ) -> Result<u8, Failure> {
-    let ask = |query: TopQuery, after: Duration| {
+    let fetch = |query: TopQuery, after: Duration| {
         Box::pin(maybe_done(async move {
             tokio::time::sleep(after).await;
             source.report(&query).await
         }))
     };
-    let (mut painter, mut asked) = (Painter::default(), view.query.clone());
-    let mut next = ask(asked.clone(), REFRESH_EVERY);
+    let (mut painter, mut requested) = (Painter::default(), view.query.clone());
+    let mut next = fetch(requested.clone(), REFRESH_EVERY);
     loop {
         // Keep polling `next` while the frame is written. The `top` sessions on a node can share
         // one fetch, so pausing it for this client's slow terminal could block the other sessions.
@@ -132,7 +132,7 @@ async fn follow<S: Screen>(
                     }
                     report => view.take(report),
                 }
-                next = ask(asked.clone(), REFRESH_EVERY);
+                next = fetch(requested.clone(), REFRESH_EVERY);
             }
             input = screen.input() => match input {
                 Input::End(ended) => return ended,
@@ -144,9 +144,9 @@ async fn follow<S: Screen>(
                 },
             },
         }
-        if view.query != asked {
-            asked = view.query.clone();
-            next = ask(asked.clone(), Duration::ZERO);
+        if view.query != requested {
+            requested = view.query.clone();
+            next = fetch(requested.clone(), Duration::ZERO);
         }
     }
 }

@@ -337,7 +337,7 @@ proptest! {
 /// A fake client that stops reading its output while the second report is being fetched.
 #[derive(Default)]
 struct Stalling {
-    was_asked: std::cell::Cell<bool>,
+    was_called: std::cell::Cell<bool>,
     gathers: CancellationToken,
     is_blocked: CancellationToken,
     has_gathered: CancellationToken,
@@ -345,7 +345,7 @@ struct Stalling {
 
 impl Source for Stalling {
     async fn report(&self, _query: &TopQuery) -> Result<Report, Failure> {
-        if self.was_asked.replace(true) {
+        if self.was_called.replace(true) {
             self.gathers.cancel();
             self.is_blocked.cancelled().await;
             self.has_gathered.cancel();

@@ -37,7 +37,7 @@ pub const GOSSIP_PROTOCOL: u16 = 2;
 
 /// The first protocol version with dedicated messages for forwarding a client's query to a node
 /// that stores the data.
-pub(crate) const QUESTIONS_PROTOCOL: u16 = 3;
+pub(crate) const QUERIES_PROTOCOL: u16 = 3;
 
 /// The first protocol version in which nodes report their own faults to each other.
 pub(crate) const CONDITIONS_PROTOCOL: u16 = 4;

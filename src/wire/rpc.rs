@@ -109,7 +109,7 @@ pub(crate) struct Framed {
     /// An id that the client chooses and the response echoes.
     pub(crate) id: u64,
     pub(crate) timeout: Duration,
-    pub(crate) asked: ClientRequest,
+    pub(crate) client_request: ClientRequest,
 }
 
 /// Fields: id, timeout in milliseconds, request id, request.
@@ -194,8 +194,13 @@ struct ItemFields<'a>(
 struct FailedFields<'a>(u64, &'a str, &'a str, &'a str, Option<u64>);
 
 /// Appends a complete request frame to `out`.
-pub(crate) fn put_request(id: u64, timeout: Duration, asked: &ClientRequest, out: &mut Vec<u8>) {
-    put_frame(FrameKind::Request, out, |out| encode_framed(id, timeout, asked, out));
+pub(crate) fn put_request(
+    id: u64,
+    timeout: Duration,
+    client_request: &ClientRequest,
+    out: &mut Vec<u8>,
+) {
+    put_frame(FrameKind::Request, out, |out| encode_framed(id, timeout, client_request, out));
 }
 
 /// Appends a complete response frame to `out`.
@@ -231,11 +236,16 @@ pub(crate) fn mismatch() -> Failure {
 }
 
 /// Appends a request's body.
-pub(crate) fn encode_framed(id: u64, timeout: Duration, asked: &ClientRequest, out: &mut Vec<u8>) {
+pub(crate) fn encode_framed(
+    id: u64,
+    timeout: Duration,
+    client_request: &ClientRequest,
+    out: &mut Vec<u8>,
+) {
     use client_request::Request::{Delete, Get, List, Put};
     let timeout = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
-    let request_id = asked.request_id.as_deref();
-    match &asked.request {
+    let request_id = client_request.request_id.as_deref();
+    match &client_request.request {
         Put { key, value, condition, lease: Attach::None } => {
             let fields = PutFields(id, timeout, key, value, condition.into(), request_id);
             flat::encode(RPC_VERSION, PUT, &fields, out);
@@ -305,8 +315,8 @@ pub(crate) fn decode_framed(body: &Bytes) -> Result<Framed, DecodeError> {
         found => return Err(DecodeError::Kind { what: REQUEST, found }),
     };
     let timeout = Duration::from_millis(u64::from(timeout)).min(TIMEOUT_MAX);
-    let asked = ClientRequest { request, request_id: request_id.map(str::to_owned) };
-    Ok(Framed { id, timeout, asked })
+    let client_request = ClientRequest { request, request_id: request_id.map(str::to_owned) };
+    Ok(Framed { id, timeout, client_request })
 }
 
 fn consistency(local: bool) -> Consistency {
@@ -455,9 +465,9 @@ mod tests {
         );
         let request =
             client_request::Request::Delete { key: "k".into(), condition: Condition::Revision(9) };
-        let asked = ClientRequest { request, request_id: Some("r".to_owned()) };
+        let client_request = ClientRequest { request, request_id: Some("r".to_owned()) };
         let timeout = Duration::from_millis(100);
-        assert_eq!(decode_framed(&body), Ok(Framed { id: 7, timeout, asked }));
+        assert_eq!(decode_framed(&body), Ok(Framed { id: 7, timeout, client_request }));
         let body = Bytes::from_static(b"\x01\x05\x92\x07\x81\xa7Written\x91\x03");
         assert_eq!(decode_response(&body), Ok((7, Ok(Response::Written { revision: 3 }))));
     }

@@ -119,9 +119,9 @@ mod tests {
     use crate::wire::client_request::ClientRequest;
     use std::time::Duration;
 
-    fn body(asked: &ClientRequest) -> Vec<u8> {
+    fn body(request: &ClientRequest) -> Vec<u8> {
         let mut out = Vec::new();
-        rpc::encode_framed(7, Duration::ZERO, asked, &mut out);
+        rpc::encode_framed(7, Duration::ZERO, request, &mut out);
         out
     }
 

@@ -151,7 +151,7 @@ async fn parse_large<B: Backend>(batch: &Batch<B>, line: InputLine) -> Option<Jo
     let parse = move || {
         let mut job = Job::new(line, options)?;
         if let Ok(ParsedCommand { verb: Verb::Data(words), .. }) = &job.request {
-            match executor.admit_counted(&access, &words.asked) {
+            match executor.admit_counted(&access, &words.client_request) {
                 Ok(()) => job.is_admitted = true,
                 Err(failure) => job.request = Err(failure),
             }

@@ -93,16 +93,16 @@ impl<B: Backend> Batch<B> {
     }
 
     async fn list(&self, words: DataWords, timeout: Duration) -> Result<CommandResult, Failure> {
-        let (executor, asked) = (&self.executor, &words.asked);
-        executor.admit_counted(&self.access, asked)?;
+        let (executor, request) = (&self.executor, &words.client_request);
+        executor.admit_counted(&self.access, request)?;
         let _turn = self.lists.acquire().await;
         let (started, deadline) = (Instant::now(), Instant::now() + timeout);
-        if asked.request.facts().scan().is_none() {
+        if request.request.facts().scan().is_none() {
             return executor.run_admitted(&self.access, words, deadline).await;
         }
-        let listed = executor.run_list(&self.access, asked, deadline, self.output.holder()).await;
-        executor.count(data::name(asked), started, listed.as_ref().err());
-        Ok(CommandResult::of(words.asked.request, listed?, words.raw))
+        let listed = executor.run_list(&self.access, request, deadline, self.output.holder()).await;
+        executor.count(data::name(request), started, listed.as_ref().err());
+        Ok(CommandResult::of(words.client_request.request, listed?, words.raw))
     }
 
     /// Appends a large response to `out`.

@@ -179,9 +179,11 @@ impl<B: Backend> Batch<B> {
         };
         match request {
             Ok(ParsedCommand { verb: Verb::Data(words), timeout, .. })
-                if words.listing().is_none() && !data::needs_task(&self.access, &words.asked) =>
+                if words.listing().is_none()
+                    && !data::needs_task(&self.access, &words.client_request) =>
             {
-                let (name, writes) = (data::name(&words.asked), words.asked.writes());
+                let (name, writes) =
+                    (data::name(&words.client_request), words.client_request.writes());
                 let started = Instant::now();
                 let overdue = started + timeout + GRACE;
                 let ticket = enter(Some(Call { name, writes, started, overdue }));
@@ -208,14 +210,14 @@ impl<B: Backend> Batch<B> {
     }
 
     fn call(self: &Arc<Self>, ticket: u64, words: DataWords, is_admitted: bool, deadline: Instant) {
-        let DataWords { asked, raw, .. } = words;
-        if !is_admitted && let Err(failure) = self.executor.admit(&self.access, &asked) {
+        let DataWords { client_request: submitted, raw, .. } = words;
+        if !is_admitted && let Err(failure) = self.executor.admit(&self.access, &submitted) {
             return self.end(ticket, Err(failure));
         }
         // Use a weak reference, so that a pending request does not keep a disconnected client's
         // batch alive.
-        let (batch, request) = (Arc::downgrade(self), asked.request.clone());
-        self.executor.hand_on(&self.access, asked, deadline, move |result| {
+        let (batch, request) = (Arc::downgrade(self), submitted.request.clone());
+        self.executor.hand_on(&self.access, submitted, deadline, move |result| {
             let Some(batch) = batch.upgrade() else { return };
             let mailbox = batch.mailbox.clone().filter(|mailbox| !mailbox.is_own());
             let end =

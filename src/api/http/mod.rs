@@ -269,7 +269,7 @@ mod tests {
         }
     }
 
-    async fn ask(limits: Limits, request: &str) -> String {
+    async fn exchange(limits: Limits, request: &str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
@@ -289,7 +289,7 @@ mod tests {
     async fn requests_are_answered_with_their_body_read() {
         let request = "POST /a%20b HTTP/1.1\r\nhost: x\r\ncontent-length: 4\r\n\
                        connection: close\r\n\r\nbody";
-        let response = ask(FEW, request).await;
+        let response = exchange(FEW, request).await;
         assert!(response.starts_with("HTTP/1.1 200 OK\r\n"), "{response}");
         assert!(response.ends_with("\r\n\r\n/a%20b 4"), "{response}");
     }
@@ -321,13 +321,13 @@ mod tests {
     async fn a_body_above_the_limit_is_refused() {
         let request = "POST / HTTP/1.1\r\nhost: x\r\ncontent-length: 5\r\nconnection: close\r\n\r\n\
                        body!";
-        let response = ask(FEW, request).await;
+        let response = exchange(FEW, request).await;
         assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
     }
 
     #[tokio::test]
     async fn what_is_no_http_is_refused() {
-        let response = ask(FEW, "SSH-2.0-OpenSSH_9.2\r\n\r\n").await;
+        let response = exchange(FEW, "SSH-2.0-OpenSSH_9.2\r\n\r\n").await;
         assert!(response.starts_with("HTTP/1.1 400 "), "{response}");
     }
 }

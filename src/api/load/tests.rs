@@ -37,13 +37,13 @@ use std::time::{Duration, Instant};
 
 const VALUE_BYTES: usize = 512 << 10;
 
-type Asked = (Request, Reply<CallResult>);
+type PendingRequest = (Request, Reply<CallResult>);
 type Read = Box<dyn FnOnce(Stored) + Send>;
 
 #[derive(Clone, Default)]
 struct Node {
     /// The pending requests in arrival order, except for single-key reads, which are in `reads`.
-    requests: Arc<Mutex<Vec<Asked>>>,
+    requests: Arc<Mutex<Vec<PendingRequest>>>,
     reads: Arc<Mutex<Vec<Read>>>,
 }
 
@@ -77,11 +77,11 @@ impl Backend for Node {
     fn start_request(
         &self,
         _: &Caller,
-        asked: ClientRequest,
+        request: ClientRequest,
         _: Instant,
         reply: impl FnOnce(Result<CallResult, RequestError>) + Send + 'static,
     ) {
-        self.requests.lock().unwrap().push((asked.request, Box::new(reply)));
+        self.requests.lock().unwrap().push((request.request, Box::new(reply)));
     }
 
     fn start_read(

@@ -136,9 +136,10 @@ async fn last_changes<B: Backend>(
 ) -> Vec<PastChange> {
     let (mut changes, mut next) = (Vec::new(), Some(newest));
     while let Some(revision) = next.take().filter(|_| changes.len() < KEY_CHANGES_MAX) {
-        let mut asked = Lookback::new(KeyRange::key(key));
-        (asked.from, asked.last) = (Some(Position::at(revision)), Some(revision));
-        let page = executor.ask(access, Request::History(Box::new(asked)).into(), deadline).await;
+        let mut lookback = Lookback::new(KeyRange::key(key));
+        (lookback.from, lookback.last) = (Some(Position::at(revision)), Some(revision));
+        let page =
+            executor.request(access, Request::History(Box::new(lookback)).into(), deadline).await;
         if let Ok(Response::Changes(page)) = page
             && let Some(change) = page.changes.first()
         {

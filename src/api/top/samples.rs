@@ -113,13 +113,13 @@ impl Samples {
             peers.iter().map(|it| (it.name.clone(), Bytes::new())).collect();
         peers.retain(|it| it.state != PeerState::Down);
         peers.sort_by_key(|it| it.roles.is_empty());
-        let mut asked: Vec<_> = peers.into_iter().take(CENSUS_PEERS_MAX).map(address).collect();
+        let mut targets: Vec<_> = peers.into_iter().take(CENSUS_PEERS_MAX).map(address).collect();
         for _ in 0..CENSUS_TRIES {
-            if !asked.is_empty()
+            if !targets.is_empty()
                 && let Some(links) = &mut self.gathered.lock().await.links
             {
-                samples.extend(links.ask(&asked, PEERS_LIMIT).await);
-                asked.retain(|peer| samples[&peer.name].is_empty());
+                samples.extend(links.fetch(&targets, PEERS_LIMIT).await);
+                targets.retain(|peer| samples[&peer.name].is_empty());
             }
         }
         samples
@@ -132,15 +132,15 @@ impl Samples {
             return (own.clone(), peers.clone());
         }
         let (own, status) = (self.own(backend), backend.status());
-        let is_asked = |member: &&MemberStatus| {
+        let is_target = |member: &&MemberStatus| {
             member.id != status.id && !member.roles.is_empty() && member.state != PeerState::Down
         };
 
-        let asked: Vec<_> =
-            status.members.iter().filter(is_asked).take(PEERS_MAX).map(address).collect();
+        let targets: Vec<_> =
+            status.members.iter().filter(is_target).take(PEERS_MAX).map(address).collect();
         let mut peers = Vec::new();
         if let Some(links) = links {
-            for (name, bytes) in links.ask(&asked, PEERS_LIMIT).await {
+            for (name, bytes) in links.fetch(&targets, PEERS_LIMIT).await {
                 let sample = serde_json::from_slice::<Sample>(&bytes).ok();
                 peers.extend(sample.filter(|sample| sample.status.node == name));
             }

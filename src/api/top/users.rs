@@ -49,9 +49,9 @@ impl<B: Backend> Executor<B> {
     }
 
     /// Returns this node's statistics as JSON. Any client can make this request, even without the
-    /// admin permission. The per-tenant statistics are therefore included only if `asker` is
+    /// admin permission. The per-tenant statistics are therefore included only if `requester` is
     /// another node.
-    pub(in crate::api) async fn sample_for(&self, asker: &Principal) -> Vec<u8> {
+    pub(in crate::api) async fn sample_for(&self, requester: &Principal) -> Vec<u8> {
         #[derive(serde::Serialize)]
         struct ForPeer {
             #[serde(flatten)]
@@ -60,7 +60,7 @@ impl<B: Backend> Executor<B> {
             tenants: NodeTenants,
         }
         let sample = self.samples.own(self.backend());
-        if !matches!(asker, Principal::Node { .. }) {
+        if !matches!(requester, Principal::Node { .. }) {
             return serde_json::to_vec(&sample).unwrap_or_default();
         }
         let encode =

@@ -126,9 +126,9 @@ pub(super) fn bench(
         return Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "deleted": deleted}) });
     }
     if !given.yes {
-        ask(cluster, &options)?;
+        confirm_load(cluster, &options)?;
     }
-    let bench = |say: Say<'_>| bench::run(cluster, names, &options, interrupt::is_asked_for, say);
+    let bench = |say: Say<'_>| bench::run(cluster, names, &options, interrupt::stop_requested, say);
     let report = with_progress(cluster, &mut speaker, None, again, |_step| {}, bench)?;
     let exit = match (report.interrupted, &report.left) {
         (true, _) => Code::Interrupted.exit(),
@@ -141,7 +141,7 @@ pub(super) fn bench(
 }
 
 /// Warns about the load on the cluster and asks for confirmation.
-fn ask(cluster: &Cluster, options: &BenchOptions) -> Result<(), Failure> {
+fn confirm_load(cluster: &Cluster, options: &BenchOptions) -> Result<(), Failure> {
     let requests = match options.rate {
         Some(rate) => format!("{rate} requests per second"),
         None => "as many requests as it answers".to_owned(),

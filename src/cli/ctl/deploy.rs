@@ -167,14 +167,14 @@ pub(super) fn show(
         return Err(blocker.to_failure());
     }
     let shown = format!("{heading}{}", plan_text(plan, &cluster.topology.cluster));
-    let asks = !plan.is_empty() && !given.yes;
+    let prompts = !plan.is_empty() && !given.yes;
     match given.format {
         Format::Table => _ = output::stdout(shown.as_bytes()),
         // The user must see the plan to confirm it, but standard output is reserved for JSON.
-        Format::Json if asks => output::stderr(shown.as_bytes()),
+        Format::Json if prompts => output::stderr(shown.as_bytes()),
         Format::Json => {}
     }
-    if asks { confirm() } else { Ok(()) }
+    if prompts { confirm() } else { Ok(()) }
 }
 
 pub(super) fn carry_out(

@@ -43,7 +43,7 @@ const LAST_WORDS_LIMIT: Duration = Duration::from_millis(500);
 /// and the name of the first signal, if one has arrived.
 struct RunUnderWay {
     go_on: String,
-    asked: Option<&'static str>,
+    stop_signal: Option<&'static str>,
 }
 
 static WORK: Mutex<Option<RunUnderWay>> = Mutex::new(None);
@@ -69,14 +69,15 @@ impl Working {
     /// Begins a run; `go_on` is the hint on how to continue it.
     pub(crate) fn begin(go_on: String) -> Working {
         wait::set_stop(None);
-        *work() = Some(RunUnderWay { go_on, asked: None });
+        *work() = Some(RunUnderWay { go_on, stop_signal: None });
         Working { step: None }
     }
 
     /// Records that `step` is about to begin. Fails instead if a signal has asked the run to stop.
     pub(super) fn may_begin(&mut self, step: &str) -> Result<(), Failure> {
-        let asked = work().as_ref().and_then(|work| Some((work.asked?, work.go_on.clone())));
-        let Some((signal, go_on)) = asked else {
+        let stop_signal =
+            work().as_ref().and_then(|work| Some((work.stop_signal?, work.go_on.clone())));
+        let Some((signal, go_on)) = stop_signal else {
             self.step = Some(step.to_owned());
             return Ok(());
         };
@@ -90,8 +91,10 @@ impl Working {
     /// Returns the error to report for a failed run. If the run failed only because a signal
     /// cancelled a waiting step, the error describes the signal. Otherwise it is `failure`.
     pub(super) fn explain(&self, failure: Failure) -> Failure {
-        let asked = work().as_ref().and_then(|work| Some((work.asked?, work.go_on.clone())));
-        let (Some((signal, go_on)), Some(step), true) = (asked, &self.step, wait::was_cut_short())
+        let stop_signal =
+            work().as_ref().and_then(|work| Some((work.stop_signal?, work.go_on.clone())));
+        let (Some((signal, go_on)), Some(step), true) =
+            (stop_signal, &self.step, wait::was_cut_short())
         else {
             return failure;
         };
@@ -101,8 +104,8 @@ impl Working {
 }
 
 /// Returns whether a signal has asked the current run to stop.
-pub(crate) fn is_asked_for() -> bool {
-    work().as_ref().is_some_and(|work| work.asked.is_some())
+pub(crate) fn stop_requested() -> bool {
+    work().as_ref().is_some_and(|work| work.stop_signal.is_some())
 }
 
 /// Installs the signal handlers, and must be called only once. `format` is the output format of the
@@ -147,8 +150,8 @@ async fn next(signals: &mut [(&'static str, Signal)]) -> &'static str {
 fn heed(signal: &'static str, format: Format) {
     let mut under_way = work();
     let failure = match under_way.as_mut() {
-        Some(work) if work.asked.is_none() && signal != "SIGQUIT" => {
-            work.asked = Some(signal);
+        Some(work) if work.stop_signal.is_none() && signal != "SIGQUIT" => {
+            work.stop_signal = Some(signal);
             wait::set_stop(Some(signal));
             drop(under_way);
             // Print on another thread, so that a blocked terminal cannot delay the handling of a
@@ -182,14 +185,14 @@ fn acknowledge(signal: &str) {
     reason = "somebody insists, and the step in hand may take minutes"
 )]
 fn end_at_once(failure: Failure, format: Format) -> ! {
-    let was_asked = passphrase::leave_terminal_for_good();
+    let was_prompting = passphrase::leave_terminal_for_good();
     child::end_all();
     login::forget_shared();
     // Print on another thread and with a timeout, because a thread that is blocked writing to a
     // paused terminal may hold the output lock indefinitely.
     let (sender, said) = sync_channel::<()>(1);
     std::thread::spawn(move || {
-        if was_asked {
+        if was_prompting {
             output::stderr(b"\n");
         }
         progress_view::take_away();

@@ -68,9 +68,12 @@ pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired)
     let tool = std::env::current_exe();
     let tool = tool.map_err(|error| bad("the program itself", Path::new("paxos-ctl"), error))?;
     let host = Arc::new(HostPool::watched(Watched::by(Arc::new(Onlooker))));
-    let ask = passphrase::ask;
+    let ask = passphrase::prompt;
     let (binary, backup, force) = (None, None, false);
-    Ok((Cluster { topology, file, keys_dir, tool, binary, backup, host, ask, force }, desired))
+    Ok((
+        Cluster { topology, file, keys_dir, tool, binary, backup, host, prompt: ask, force },
+        desired,
+    ))
 }
 
 /// Records the `-i` and `--keys-dir` flags, so that commands suggested in hints refer to the same

@@ -77,11 +77,11 @@ fn wait_if_over() {
 /// wrong.
 ///
 /// Fails if neither a terminal nor `SSH_ASKPASS` is usable, or if the user aborts.
-pub(crate) fn ask(path: &Path, again: bool) -> Result<Passphrase, Unasked> {
+pub(crate) fn prompt(path: &Path, again: bool) -> Result<Passphrase, Unasked> {
     // Try to disable core dumps, which would contain the passphrase.
     let _as_it_is = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
     let wrong = if again { "That was not it. " } else { "" };
-    let question = format!("{wrong}Passphrase of {}: ", path.display());
+    let message = format!("{wrong}Passphrase of {}: ", path.display());
     let set = |name: &str| env::var_os(name).filter(|value| !value.is_empty());
     let required = set("SSH_ASKPASS_REQUIRE").unwrap_or_default();
     let requires = |word: &str| required.eq_ignore_ascii_case(word);
@@ -90,11 +90,11 @@ pub(crate) fn ask(path: &Path, again: bool) -> Result<Passphrase, Unasked> {
     if let Some(program) = &program
         && (requires("force") || requires("prefer") && display)
     {
-        return by_program(program, &question);
+        return by_program(program, &message);
     }
     match (File::options().read(true).write(true).open("/dev/tty"), program) {
-        (Ok(terminal), _) => on_terminal(terminal, &question),
-        (Err(_), Some(program)) if display && !requires("never") => by_program(&program, &question),
+        (Ok(terminal), _) => on_terminal(terminal, &message),
+        (Err(_), Some(program)) if display && !requires("never") => by_program(&program, &message),
         (Err(error), _) => {
             let why = format!("it cannot be asked for on a terminal ({error})");
             Err(Unasked::Nobody(why))
@@ -104,12 +104,12 @@ pub(crate) fn ask(path: &Path, again: bool) -> Result<Passphrase, Unasked> {
 
 /// Runs the askpass program and returns the first line of its output. Ctrl-C does not reach the
 /// askpass program directly. This process handles the signal and terminates the program.
-fn by_program(program: &OsString, question: &str) -> Result<Passphrase, Unasked> {
+fn by_program(program: &OsString, message: &str) -> Result<Passphrase, Unasked> {
     let failed = |what: &dyn std::fmt::Display| {
         Unasked::Nobody(format!("SSH_ASKPASS ({}) {what}", program.display()))
     };
     let mut command = deaf(program);
-    command.arg(OsStr::new(question.trim_end())).stdin(Stdio::null()).stdout(Stdio::piped());
+    command.arg(OsStr::new(message.trim_end())).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = command.spawn().map_err(|error| failed(&format!("does not run: {error}")))?;
     let output = child.stdout.take();
     let mut child = Tethered::new(child);
@@ -118,7 +118,7 @@ fn by_program(program: &OsString, question: &str) -> Result<Passphrase, Unasked>
     if let Ok(TypedLine::Typed(_)) = said {
         // Discard any further output, then check the program's exit status.
         while let Ok(TypedLine::Typed(_)) = line_of(&mut output, |_| Key::Other, || Ok(())) {}
-        if interrupt::is_asked_for() {
+        if interrupt::stop_requested() {
             return Err(Unasked::Interrupted);
         } else {
             child.must_have_succeeded().map_err(|error| failed(&error))?
@@ -132,10 +132,10 @@ fn by_program(program: &OsString, question: &str) -> Result<Passphrase, Unasked>
     }
 }
 
-fn on_terminal(mut terminal: File, question: &str) -> Result<Passphrase, Unasked> {
+fn on_terminal(mut terminal: File, message: &str) -> Result<Passphrase, Unasked> {
     let typed = progress_view::beside(|| -> io::Result<TypedLine> {
         let quiet = be_quiet(&terminal)?;
-        terminal.write_all(question.as_bytes())?;
+        terminal.write_all(message.as_bytes())?;
         let codes = quiet.special_codes.clone();
         let key = |byte| match byte {
             // The terminal settings use the code 0 for a disabled control key. Handle NUL first, so
@@ -165,7 +165,7 @@ fn on_terminal(mut terminal: File, question: &str) -> Result<Passphrase, Unasked
             }
             make(&shown, &quiet)?;
             drop(echo);
-            shown.write_all(question.as_bytes())?;
+            shown.write_all(message.as_bytes())?;
             Err(io::ErrorKind::Interrupted.into())
         })
     });
@@ -273,7 +273,7 @@ fn line_of(
     let mut length: usize = 0;
     loop {
         let ready = poll(&mut [PollFd::new(source, PollFlags::IN)], Some(&LOOK_EVERY));
-        if interrupt::is_asked_for() {
+        if interrupt::stop_requested() {
             return Ok(TypedLine::GivenUp);
         }
         match look() {

@@ -35,9 +35,8 @@ impl Ear {
 
     /// Tells the ear to exit, and returns whether it observed Ctrl-C.
     pub(super) async fn has_heard(mut self) -> bool {
-        let asking =
-            async { self.0.shutdown().await.is_ok() && spawn::says_yes(&mut self.0).await };
-        tokio::time::timeout(HELPER_TIMEOUT, asking).await.unwrap_or(false)
+        let query = async { self.0.shutdown().await.is_ok() && spawn::says_yes(&mut self.0).await };
+        tokio::time::timeout(HELPER_TIMEOUT, query).await.unwrap_or(false)
     }
 }
 

@@ -49,7 +49,7 @@ pub(super) struct Job {
     /// Whether to forward every signal to the whole group instead of only to the command.
     signals_group: bool,
     /// Whether SIGTERM or SIGINT has already been forwarded to the command.
-    was_asked_to_end: bool,
+    stop_forwarded: bool,
     has_group_gone: bool,
     terminal: Option<Terminal>,
     ear: Option<Ear>,
@@ -102,7 +102,7 @@ impl Job {
             renewals: holder.tenure.renewals(),
             signals,
             signals_group: plan.signals_group,
-            was_asked_to_end: false,
+            stop_forwarded: false,
             has_group_gone: false,
             terminal: Terminal::open(),
             ear: None,
@@ -143,7 +143,7 @@ impl Job {
 
     /// Stops the ear, and records whether the user pressed Ctrl-C while the command had the
     /// terminal.
-    async fn ask_ear(&mut self) {
+    async fn check_ctrl_c(&mut self) {
         let was_lent = self.terminal.as_ref().is_some_and(|terminal| terminal.was_lent);
         if let Some(ear) = self.ear.take().filter(|_| was_lent)
             && ear.has_heard().await
@@ -185,7 +185,7 @@ impl Job {
             self.attend(pause).await?;
         };
         self.take_terminal_back();
-        self.ask_ear().await;
+        self.check_ctrl_c().await;
         let until = Moment::now().plus(LINGER);
         while !self.is_over() {
             let signal = self.attend(LOOK_EVERY).await?;
@@ -223,7 +223,7 @@ impl Job {
 
     fn pass_on(&mut self, signal: Signal, sender: Sender) {
         let is_second = matches!(signal, Signal::TERM | Signal::INT)
-            && std::mem::replace(&mut self.was_asked_to_end, true);
+            && std::mem::replace(&mut self.stop_forwarded, true);
         let is_of_terminal = sender == Sender::Terminal
             || (sender == Sender::EnclosingLock && signal == Signal::INT);
         match signal {

@@ -28,7 +28,7 @@ mod terminal;
 use super::paxos::child::Reaper;
 use super::paxos::signals::{ENDING, RELOADING, Sender, Signals};
 use super::{exit, output};
-use crate::recipes::Ask;
+use crate::recipes::KvClient;
 use crate::recipes::lease::own_note;
 use crate::recipes::lock::HeldLock;
 use crate::wire::error::Failure;
@@ -40,7 +40,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 /// Waits for the lock, runs the command, and returns its exit status.
-pub(super) async fn run(client: &impl Ask, plan: &HoldPlan) -> Result<u8, Failure> {
+pub(super) async fn run(client: &impl KvClient, plan: &HoldPlan) -> Result<u8, Failure> {
     let (reaper, mut signals) = (Reaper::start()?, Signals::forwarded()?);
     let mut status = 0;
     let stop = async { status = exit::by_signal(ends_the_wait(&mut signals, plan).await.as_raw()) };
@@ -83,7 +83,11 @@ async fn ends_the_wait(signals: &mut Signals, plan: &HoldPlan) -> Signal {
 }
 
 /// Renews the lock until the job finishes or the lock is lost.
-async fn supervise(client: &impl Ask, holder: &mut HeldLock, job: &mut Job) -> Result<u8, Failure> {
+async fn supervise(
+    client: &impl KvClient,
+    holder: &mut HeldLock,
+    job: &mut Job,
+) -> Result<u8, Failure> {
     let ended = tokio::select! {
         biased;
         failure = holder.keep(client) => Err(failure),

@@ -35,7 +35,7 @@ pub(super) enum Unused {
 }
 
 /// Sends the command. If `needs_quorum` is set, the node runs it only if the node has a quorum.
-pub(super) async fn ask(
+pub(super) async fn send_command(
     opened: OpenEndpoint,
     command: &[u8],
     limit: Duration,

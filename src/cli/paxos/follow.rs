@@ -6,7 +6,7 @@
 use super::child::{self, Child, Reaper};
 use super::signals::{ENDING, Signals};
 use crate::cli::exit;
-use crate::recipes::Ask;
+use crate::recipes::KvClient;
 use crate::recipes::mirror::Mirror;
 use crate::recipes::transfer::export_lines;
 use crate::wire::client_request::KeyRange;
@@ -55,7 +55,7 @@ fn start(reaper: &Reaper, plan: &FollowPlan, mirror: &Mirror) -> io::Result<Opti
 
 /// Watches until a termination signal arrives or the command has succeeded `plan.limit` times.
 /// Waits for a running command to exit, then returns the exit status for `paxos`.
-pub(super) async fn run(cluster: &impl Ask, plan: &FollowPlan) -> Result<u8, Failure> {
+pub(super) async fn run(cluster: &impl KvClient, plan: &FollowPlan) -> Result<u8, Failure> {
     let (reaper, mut signals) = (Reaper::start()?, Signals::forwarded()?);
     let running = RefCell::new(None);
     let terminated = async {
@@ -79,7 +79,7 @@ pub(super) async fn run(cluster: &impl Ask, plan: &FollowPlan) -> Result<u8, Fai
 }
 
 async fn follow(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     plan: &FollowPlan,
     reaper: &Reaper,
     running: &RefCell<Option<Child>>,

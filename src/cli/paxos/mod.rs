@@ -83,19 +83,19 @@ pub fn run(args: Vec<OsString>) -> u8 {
     sockets::claim_own_login();
     let ended = prepare(words).and_then(|plan| match plan {
         Plan::Say(response) => Ok(output::print_response(&response, format)),
-        Plan::Ask(nodes, ParsedCommand { verb: Verb::Recipe(recipe, _), timeout, .. }) => {
+        Plan::Send(nodes, ParsedCommand { verb: Verb::Recipe(recipe, _), timeout, .. }) => {
             let client = Client::over(nodes.endpoints);
             let client = if nodes.are_chosen { client } else { client.following_members() };
             recipes::run(client, &recipe, timeout, format)
         }
-        Plan::Ask(
+        Plan::Send(
             nodes,
             ParsedCommand { verb: Verb::Snapshot(SnapshotCommand::SaveTo(to)), .. },
         ) => backup::save(&nodes.endpoints, &to, format),
-        Plan::Ask(nodes, ParsedCommand { verb: Verb::Top(query, _), timeout, .. }) => {
+        Plan::Send(nodes, ParsedCommand { verb: Verb::Top(query, _), timeout, .. }) => {
             relay::runtime()?.block_on(super::top::run(nodes.endpoints, query, timeout, format))
         }
-        Plan::Ask(nodes, request) => Ok(relay::run(&nodes.endpoints, request, format)),
+        Plan::Send(nodes, request) => Ok(relay::run(&nodes.endpoints, request, format)),
         Plan::Check(file) => backup::info(&file, format),
         Plan::Export(file, prefix) => recipes::export_file(&file, &prefix),
     });
@@ -107,7 +107,7 @@ enum Plan {
     /// Print a result that does not require a node.
     Say(CommandResult),
     /// Send the request to the first reachable node.
-    Ask(Nodes, ParsedCommand),
+    Send(Nodes, ParsedCommand),
     /// Verify a backup file.
     Check(PathBuf),
     /// Export the keys under a prefix from a backup file.
@@ -147,7 +147,7 @@ fn prepare(words: Vec<Vec<u8>>) -> Result<Plan, Failure> {
         request.verb = request.verb.at_terminal();
     }
     let are_chosen = route.to.is_some_and(|to| to != ANY_NODE);
-    Ok(Plan::Ask(Nodes { endpoints, are_chosen }, request))
+    Ok(Plan::Send(Nodes { endpoints, are_chosen }, request))
 }
 
 /// Returns the result of a command that runs locally, or `None` if the command needs a node.

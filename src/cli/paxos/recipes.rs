@@ -10,7 +10,7 @@ use crate::cli::{exit, lock};
 use crate::client::Client;
 use crate::recipes::command::{self, Console, Style};
 use crate::recipes::lease::note_of_this_program;
-use crate::recipes::{Ask, from_etcd};
+use crate::recipes::{KvClient, from_etcd};
 use crate::wire::client_request::{Request, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
@@ -34,9 +34,9 @@ struct Patient {
     is_untrusted: AtomicBool,
 }
 
-impl Ask for Patient {
-    async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        let response = self.client.ask(&mut request.into(), timeout).await;
+impl KvClient for Patient {
+    async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
+        let response = self.client.send(&mut request.into(), timeout).await;
         if response.is_ok() && self.is_waiting.swap(false, Ordering::Relaxed) {
             output::stderr(b"paxos: the cluster answers again\n");
         }
@@ -48,7 +48,7 @@ impl Ask for Patient {
     }
 
     fn timeout(&self) -> Duration {
-        Ask::timeout(&self.client)
+        KvClient::timeout(&self.client)
     }
 
     async fn tell(&self, text: &str) {

@@ -9,7 +9,7 @@
 use super::child::{self, Child, Reaper};
 use super::signals::{ENDING, Sender, Signals};
 use crate::cli::exit;
-use crate::recipes::Ask;
+use crate::recipes::KvClient;
 use crate::recipes::lease::own_note;
 use crate::recipes::register::Registrar;
 use crate::wire::error::Failure;
@@ -64,7 +64,7 @@ async fn check(reaper: &Reaper, (line, pause): &(Vec<u8>, Duration)) -> Result<(
 }
 
 /// Runs the command and returns its exit status.
-pub(super) async fn run(cluster: &impl Ask, plan: &RegisterPlan) -> Result<u8, Failure> {
+pub(super) async fn run(cluster: &impl KvClient, plan: &RegisterPlan) -> Result<u8, Failure> {
     let note = own_note(OsStr::from_bytes(&plan.command[0]));
     let mut registrar =
         Registrar::new(plan.key.clone(), plan.value.clone(), plan.ttl_seconds, note);
@@ -104,7 +104,7 @@ pub(super) async fn run(cluster: &impl Ask, plan: &RegisterPlan) -> Result<u8, F
 /// Returns if the command is still running `plan.drain_time` after the most recent shutdown signal.
 /// The caller then registers the key again.
 async fn drain(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     plan: &RegisterPlan,
     registrar: &mut Registrar,
     command: &Child,
@@ -138,14 +138,14 @@ async fn drain(
     cluster.tell(&message).await;
 }
 
-async fn withdraw(cluster: &impl Ask, registrar: &mut Registrar) {
+async fn withdraw(cluster: &impl KvClient, registrar: &mut Registrar) {
     if let Err(failure) = registrar.withdraw(cluster).await {
         cluster.tell(&format!("the key ends by its TTL, for {}", failure.message)).await;
     }
 }
 
 async fn keep(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     plan: &RegisterPlan,
     reaper: &Reaper,
     registrar: &mut Registrar,

@@ -80,7 +80,7 @@ enum End {
 
 /// Sends the request, prints the response, and returns the exit status.
 pub(crate) fn run(endpoints: &[NodeEndpoint], request: ParsedCommand, format: Format) -> u8 {
-    let result = runtime().and_then(|runtime| runtime.block_on(ask(endpoints, request)));
+    let result = runtime().and_then(|runtime| runtime.block_on(send_request(endpoints, request)));
     result.unwrap_or_else(|failure| output::print_failure(&failure, format))
 }
 
@@ -91,7 +91,10 @@ pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     })
 }
 
-async fn ask(endpoints: &[NodeEndpoint], mut request: ParsedCommand) -> Result<u8, Failure> {
+async fn send_request(
+    endpoints: &[NodeEndpoint],
+    mut request: ParsedCommand,
+) -> Result<u8, Failure> {
     let value = take_value(&mut request.verb);
     let is_batch = request.verb.is_batch();
     let mut input = is_batch.then(|| Input::Stream(stdin_chunks()));
@@ -108,18 +111,19 @@ async fn ask(endpoints: &[NodeEndpoint], mut request: ParsedCommand) -> Result<u
             Printer::new(&request, request.verb.needs_quorum() && endpoints.len() > 1);
         let (line, limit) = (request.to_line(), left.max(TAKEN_LIMIT_MIN));
         let needs_quorum = search.wants_quorum && !endpoint.forces_command();
-        let stream = match attempts::ask(opened, &line, limit, needs_quorum, &mut printer).await {
-            Ok(stream) => stream,
-            Err(why) => {
-                search.has_passed_over |= matches!(why, Unused::NoQuorum);
-                let error = match why {
-                    Unused::Closed(error) => error,
-                    Unused::NoQuorum => AskError::Unreachable("it has no quorum".to_owned()),
-                };
-                search.trouble.note(endpoint, error, &request.verb)?;
-                continue;
-            }
-        };
+        let stream =
+            match attempts::send_command(opened, &line, limit, needs_quorum, &mut printer).await {
+                Ok(stream) => stream,
+                Err(why) => {
+                    search.has_passed_over |= matches!(why, Unused::NoQuorum);
+                    let error = match why {
+                        Unused::Closed(error) => error,
+                        Unused::NoQuorum => AskError::Unreachable("it has no quorum".to_owned()),
+                    };
+                    search.trouble.note(endpoint, error, &request.verb)?;
+                    continue;
+                }
+            };
         let given = value.clone().map(Input::Value).or_else(|| input.take());
         // Open-ended commands, such as a batch or `logs --follow`, have no overall timeout. SSH
         // detects a dead node, and the user can press Ctrl-C.

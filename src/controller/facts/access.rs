@@ -58,17 +58,17 @@ pub(crate) fn look_up(
     // A binary that does not support lookups responds as if the account did not exist. To detect
     // such a binary, also look up UID 0, which exists on every host. `Who::All` serves as the
     // placeholder for this extra lookup.
-    let asked = numbered.iter().map(|who| (names::NAME_OF, who));
-    let asked = asked.chain(named.iter().chain([&Who::All]).map(|who| (names::NUMBER_OF, who)));
-    let files = Vec::from_iter(asked.clone().map(|(question, who)| match who {
-        Who::Group(name) => format!("{question}group/{name}"),
-        Who::User(name) => format!("{question}passwd/{name}"),
-        Who::All => format!("{question}passwd/0"),
+    let queries = numbered.iter().map(|who| (names::NAME_OF, who));
+    let queries = queries.chain(named.iter().chain([&Who::All]).map(|who| (names::NUMBER_OF, who)));
+    let files = Vec::from_iter(queries.clone().map(|(query, who)| match who {
+        Who::Group(name) => format!("{query}group/{name}"),
+        Who::User(name) => format!("{query}passwd/{name}"),
+        Who::All => format!("{query}passwd/0"),
     }));
     let results = host.find(paths, &Wanted { executable: None, files: &files })?.files;
-    for ((question, who), result) in asked.zip(results) {
+    for ((query, who), result) in queries.zip(results) {
         let Some(result) = result.and_then(|it| String::from_utf8(it).ok()) else { continue };
-        if question == names::NAME_OF {
+        if query == names::NAME_OF {
             numbers.insert(who.called(result), who.clone());
         } else if result.parse::<u32>().is_ok() {
             numbers.insert(who.clone(), who.called(result));

@@ -34,7 +34,7 @@ pub(crate) struct Cluster {
     /// The interface to the machines that run the nodes.
     pub host: Arc<dyn Host>,
     /// Prompts for the passphrase of a CA's private key.
-    pub ask: AskPassphrase,
+    pub prompt: AskPassphrase,
     /// Whether to take a node out of service even if that makes the cluster unavailable
     /// (`--force`).
     pub force: bool,
@@ -106,7 +106,7 @@ impl Cluster {
     /// Opens the cluster's keys, creating them if necessary, and locks them against other
     /// controllers.
     pub(crate) fn open_or_make_keys(&self) -> Result<Issuer, Failure> {
-        Ok(Issuer::open_or_init(&self.keys_dir, &self.topology.cluster, self.ask)?)
+        Ok(Issuer::open_or_init(&self.keys_dir, &self.topology.cluster, self.prompt)?)
     }
 
     /// Loads the controller's saved state. Returns `None` if no cluster has been deployed with this

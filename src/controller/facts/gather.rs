@@ -7,7 +7,7 @@ use super::found::{Facts, MemberOptions, NodeFacts};
 use super::node_settings::{
     has_fixed_values, knows_settings, lacks_call_backs, settings, without_deferred,
 };
-use super::observe::client::{ASK_LIMIT, NodeClient, leader};
+use super::observe::client::{NodeClient, QUERY_TIMEOUT, leader};
 use super::observe::faults::ClusterFaults;
 use super::observe::membership::{Membership, voteless};
 use super::placement::homes::{elsewhere, must_not_be_elsewhere};
@@ -151,7 +151,7 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
     let looked = facts.nodes.values_mut().filter(|found| found.out_of_reach.is_none());
     discount(looked.map(|found| &mut found.newer_bundle));
     if let Some(keys) = keys.filter(|_| facts.operator) {
-        ask_running_nodes(cluster, &keys, &mut facts)?;
+        query_running_nodes(cluster, &keys, &mut facts)?;
     }
     find_without_call_backs(cluster, &mut facts);
 
@@ -292,7 +292,7 @@ fn with_keys(
 }
 
 /// Queries the status of the running nodes and adds the results to `facts`.
-fn ask_running_nodes(
+fn query_running_nodes(
     cluster: &Cluster,
     keys: &ClusterKeys,
     facts: &mut Facts,
@@ -300,7 +300,7 @@ fn ask_running_nodes(
     let node_client = NodeClient::new(keys, &cluster.topology.cluster)?;
     let mut running = cluster.contacts();
     running.retain(|node| facts.nodes.get(&node.name).is_some_and(|n| n.running.is_some()));
-    let (responses, notes) = node_client.ask_with_notes(&running, ASK_LIMIT);
+    let (responses, notes) = node_client.query_with_info(&running, QUERY_TIMEOUT);
     facts.leader = leader(&responses);
     facts.told = Membership::reported(&responses);
     if let Some(members) = facts.told.clone() {

@@ -316,7 +316,7 @@ pub(crate) fn inspect(
     let specs = BTreeMap::from_iter(specs.iter().map(|spec| (&*spec.host.name, spec)));
     let looks = in_parallel(&all, |sidecar| {
         let setup = specs.get(sidecar.name()).map(|spec| setup(&sidecar.paths, spec));
-        let mut found = sidecar.ask(cluster, keys.as_ref(), Task::Look(setup))?;
+        let mut found = sidecar.execute(cluster, keys.as_ref(), Task::Look(setup))?;
         if found.ca_warnings.is_none() {
             found.ca_warnings = fetch_ca_warnings(sidecar, &found);
         }

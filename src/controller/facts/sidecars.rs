@@ -132,7 +132,7 @@ impl Sidecar {
     }
 
     /// Executes a task on the sidecar's host.
-    pub(crate) fn ask(
+    pub(crate) fn execute(
         &self,
         cluster: &Cluster,
         keys: Option<&ClusterKeys>,
@@ -157,14 +157,14 @@ impl Sidecar {
         cluster: &Cluster,
         keys: &ClusterKeys,
     ) -> Result<SidecarState, Failure> {
-        let found = self.ask(cluster, Some(keys), Task::Look(None))?;
+        let found = self.execute(cluster, Some(keys), Task::Look(None))?;
         if found.settings.is_some() || self.wanted.is_none() {
             return Ok(found);
         }
         // An older `paxos` binary on the host reports settings and users only if the request has a
         // `Setup`, so retry with an empty one. The first request omits the `Setup` for speed: with
         // a `Setup`, the host also has to hash the sidecar's binary.
-        self.ask(cluster, Some(keys), Task::Look(Some(Setup::default())))
+        self.execute(cluster, Some(keys), Task::Look(Some(Setup::default())))
     }
 
     pub(crate) fn record_path(&self, cluster: &Cluster) -> PathBuf {

@@ -310,13 +310,13 @@ pub(crate) struct Reply {
 
 impl Reply {
     /// Returns a call whose reply includes the node's missing addresses.
-    pub(crate) fn asking_for_addresses(paths: &NodePaths) -> Call {
+    pub(crate) fn address_query(paths: &NodePaths) -> Call {
         let files = vec![names::SETTINGS.to_owned()];
         Call::Find { paths: paths.clone(), executable: None, files }
     }
 
     /// Returns the target node if the reply to `call` should include its missing addresses.
-    pub(crate) fn asks_for_addresses(call: &Call) -> Option<&NodePaths> {
+    pub(crate) fn queries_addresses(call: &Call) -> Option<&NodePaths> {
         match call {
             Call::Find { paths, files, .. } if files.iter().any(|it| it == names::SETTINGS) => {
                 Some(paths)

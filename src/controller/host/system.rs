@@ -85,8 +85,9 @@ pub(crate) fn home_of(user: u32) -> Option<PathBuf> {
 ///
 /// Returns `None` if `file` starts with neither [`names::NUMBER_OF`] nor [`names::NAME_OF`].
 pub(crate) fn look_up(file: &str) -> Option<io::Result<Option<Vec<u8>>>> {
-    let asked = |question, field| Some((file.strip_prefix(question)?.split_once('/')?, field));
-    let ((list, name), field) = asked(names::NUMBER_OF, 2).or_else(|| asked(names::NAME_OF, 0))?;
+    let parse_query = |prefix, field| Some((file.strip_prefix(prefix)?.split_once('/')?, field));
+    let ((list, name), field) =
+        parse_query(names::NUMBER_OF, 2).or_else(|| parse_query(names::NAME_OF, 0))?;
     // If the name to resolve is already a numeric ID, return it unchanged. Such an ID is valid even
     // without a passwd or group entry.
     if field > 0 && name.parse::<u32>().is_ok() {

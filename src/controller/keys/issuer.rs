@@ -61,12 +61,12 @@ impl Issuer {
     pub fn open_or_init(
         directory: &Path,
         cluster: &str,
-        ask: AskPassphrase,
+        prompt: AskPassphrase,
     ) -> Result<Issuer, KeysError> {
         make_directory(directory)?;
         let lock = take_lock(directory)?;
         ignored::hide(directory)?;
-        let signers = Signers::of(directory, ask);
+        let signers = Signers::of(directory, prompt);
         if ClusterKeys::open(directory, cluster)?.is_none() {
             init(directory, cluster, &signers)?;
         }

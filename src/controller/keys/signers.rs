@@ -64,7 +64,7 @@ pub fn nobody(_path: &Path, _again: bool) -> Result<Passphrase, Unasked> {
 /// Provides the private keys of a cluster's CAs, from key files or from an ssh-agent.
 pub(crate) struct Signers {
     directory: PathBuf,
-    ask: AskPassphrase,
+    prompt: AskPassphrase,
     /// The ssh-agent's key list, or the error from fetching it. Fetched once per run.
     agent: OnceLock<Result<Agent, String>>,
     /// The results of the passphrase prompts in this run.
@@ -97,9 +97,9 @@ pub(crate) struct KeyAt {
 }
 
 impl Signers {
-    pub(crate) fn of(directory: &Path, ask: AskPassphrase) -> Signers {
+    pub(crate) fn of(directory: &Path, prompt: AskPassphrase) -> Signers {
         let directory = directory.to_owned();
-        Signers { directory, ask, agent: OnceLock::new(), cache: Mutex::default() }
+        Signers { directory, prompt, agent: OnceLock::new(), cache: Mutex::default() }
     }
 
     /// Returns the private key for `wanted`. Fails if the key is neither in a file nor in the
@@ -227,9 +227,9 @@ impl Signers {
             if self.cache().is_over {
                 return Err(KeysError::Interrupted);
             }
-            let given = (self.ask)(path, attempt > 0).map_err(|unasked| match unasked {
-                Unasked::Nobody(unasked) => {
-                    let why = format!("{why}, and {unasked}");
+            let given = (self.prompt)(path, attempt > 0).map_err(|cause| match cause {
+                Unasked::Nobody(cause) => {
+                    let why = format!("{why}, and {cause}");
                     self.cache().locked.insert(print_of(key), why.clone());
                     locked(why)
                 }

@@ -23,8 +23,8 @@ pub(crate) fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Fa
     let members = facts.members();
     let is_member =
         |name: &String| members.as_ref().is_some_and(|members| members.member(name).is_some());
-    let is_asked_for = !remove.is_empty() || !replace.is_empty();
-    if is_asked_for && !facts.members_change() {
+    let is_requested = !remove.is_empty() || !replace.is_empty();
+    if is_requested && !facts.members_change() {
         let hint = ctl_hint!("raise the cluster version first: {}", "upgrade --raise");
         return bad("members change only from cluster version 3 on".to_owned(), &hint);
     }

@@ -7,7 +7,7 @@ use crate::client::endpoint::{AskError, ChannelEvent, NodeEndpoint};
 use crate::controller::apply::rotation::commands::KeyManager;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::client::{ASK_LIMIT, Contact, NodeClient};
+use crate::controller::facts::observe::client::{Contact, NodeClient, QUERY_TIMEOUT};
 use crate::controller::host::node_command::say;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
@@ -23,7 +23,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Timeout for notifying a node of a finished backup. It can be short, because the backup file has
 /// already been saved and the notification is optional.
-const CONFIRM_LIMIT: Duration = ASK_LIMIT;
+const CONFIRM_LIMIT: Duration = QUERY_TIMEOUT;
 
 /// Limit on the captured stderr. A node's error message is normally a line or two.
 const COMPLAINT_BYTES_MAX: usize = 64 << 10;
@@ -105,7 +105,7 @@ fn sources<'a>(
     consistency: Consistency,
 ) -> (Vec<&'a NodeSpec>, Failure) {
     let all: Vec<&NodeSpec> = cluster.topology.nodes.iter().collect();
-    let responses = client.ask(&all, ASK_LIMIT);
+    let responses = client.query(&all, QUERY_TIMEOUT);
     // Prefer followers. With local consistency, prefer the most up-to-date node instead.
     let rank = |status: &StatusReport| {
         let (leads, behind) = (u64::from(status.state == "leader"), u64::MAX - status.applied_slot);
@@ -146,8 +146,8 @@ async fn copy(
     };
     let here = |error: io::Error| Stopped::Here(unwritten(path, &error));
     let verb = Verb::Snapshot(SnapshotCommand::Save { consistency });
-    let command = ParsedCommand { verb, timeout: ASK_LIMIT, format: None }.to_line();
-    let stream = endpoint.ask(&command, endpoint.with_start_time(ASK_LIMIT)).await;
+    let command = ParsedCommand { verb, timeout: QUERY_TIMEOUT, format: None }.to_line();
+    let stream = endpoint.ask(&command, endpoint.with_start_time(QUERY_TIMEOUT)).await;
     let stream = stream.map_err(|error| match error {
         AskError::Denied(why) => {
             let hint = ctl_hint!("get a new certificate: {}", "keys issue NAME --role backup");

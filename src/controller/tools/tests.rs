@@ -46,7 +46,7 @@ fn cluster(folder: &Path, name: &str) -> Cluster {
         backup: None,
         force: false,
         host: Arc::new(LocalHost::default()),
-        ask: nobody,
+        prompt: nobody,
     }
 }
 

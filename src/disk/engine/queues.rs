@@ -140,7 +140,7 @@ mod tests {
         let (mut queues, mut model) = (Queues::default(), BTreeMap::<Short, Short>::new());
         for step in 0..3000_u32 {
             let (old, old_model) = (queues.clone(), model.clone());
-            let (changed, asked) = (key(), key());
+            let (changed, queried) = (key(), key());
             if step % 5 < 2 {
                 assert_eq!(queues.remove(&changed), model.remove(&changed));
             } else {
@@ -148,8 +148,9 @@ mod tests {
                 let replaced = queues.insert(&changed, &value);
                 assert_eq!(replaced, model.insert(changed, value));
             }
-            assert_eq!(queues.get(&asked), model.get(&asked).map(|value| &value[..]));
-            for from in [Bound::Included(&asked[..]), Bound::Excluded(&asked), Bound::Unbounded] {
+            assert_eq!(queues.get(&queried), model.get(&queried).map(|value| &value[..]));
+            for from in [Bound::Included(&queried[..]), Bound::Excluded(&queried), Bound::Unbounded]
+            {
                 let expected = old_model.range::<[u8], _>((from, Bound::Unbounded));
                 assert!(old.range(from).eq(expected.map(|(key, value)| (&key[..], &value[..]))));
             }

@@ -43,7 +43,7 @@ struct ServedSnapshot {
     bytes: u64,
     file: Option<Arc<dyn Handle>>,
     /// When a peer last requested a chunk of the file.
-    asked: Option<Duration>,
+    last_read: Option<Duration>,
     /// The peers that have started a transfer of the file.
     readers: BTreeSet<NodeId>,
     state: FileState,
@@ -82,9 +82,9 @@ impl SnapshotSender {
         self.held.retain(|held| held.slot != slot);
         let position = self.held.partition_point(|held| held.slot < slot);
         let (readers, state) = (BTreeSet::new(), FileState::Sound);
-        let (file, asked, is_scrubbed, is_gone) = (None, None, false, false);
+        let (file, last_read, is_scrubbed, is_gone) = (None, None, false, false);
         let held =
-            ServedSnapshot { slot, bytes, file, asked, readers, state, is_scrubbed, is_gone };
+            ServedSnapshot { slot, bytes, file, last_read, readers, state, is_scrubbed, is_gone };
         self.held.insert(position, held);
         self.pace = ScrubPace::default();
     }
@@ -138,7 +138,7 @@ impl SnapshotSender {
         let is_wanted =
             |held: &&mut ServedSnapshot| held.is_served() && slot.is_none_or(|s| held.slot == s);
         let chunk = self.held.iter_mut().rfind(is_wanted).and_then(|held| {
-            held.asked = Some(now);
+            held.last_read = Some(now);
             let read = held.read(&self.folder, offset, bytes_max);
             let is_anew = slot.is_none() && !held.readers.insert(to);
             if is_anew || read.is_err() {
@@ -184,8 +184,9 @@ impl SnapshotSender {
     pub(super) fn remove_before(&mut self, needed: Slot, now: Duration) {
         let Some(needed) = self.slots().rfind(|slot| *slot <= needed) else { return };
         let is_needless = |held: &mut ServedSnapshot| {
-            let is_asked = held.asked.is_some_and(|asked| now < asked + PEER_PAUSE_MAX);
-            held.slot < needed && !is_asked
+            let is_in_use =
+                held.last_read.is_some_and(|last_read| now < last_read + PEER_PAUSE_MAX);
+            held.slot < needed && !is_in_use
         };
         for held in self.held.extract_if(.., is_needless) {
             self.folder.remove(&self.folder.path(held.slot));

@@ -14,7 +14,7 @@
 use super::rates::Rates;
 use crate::config::tenants::Rate;
 use crate::disk::engine::MemoryEngine;
-use crate::node::requests::questions::Ticket;
+use crate::node::requests::queries::Ticket;
 use crate::node::requests::waiting::{WRITES_WAITING_MAX, overloaded};
 use crate::node::state::caller::Caller;
 use crate::node::state::events::{RequestError, Write};

@@ -341,8 +341,8 @@ impl Admission {
             if (budget.is_short(under_way) || store.is_short_of_sessions())
                 && let Some(id) = write.scoped_id()
             {
-                let asked = (caller.tenant(), request, &*id);
-                let lacking = budget.lacks(asked, Some(under_way), &self.ledger, node.time());
+                let candidate = (caller.tenant(), request, &*id);
+                let lacking = budget.lacks(candidate, Some(under_way), &self.ledger, node.time());
                 match lacking.inspect(|it| caller.activity().refused(*it)) {
                     Some(Resource::Outcomes) => return Err(IdBudget::too_far_ahead()),
                     Some(_) => return Err(budget.refusal()),

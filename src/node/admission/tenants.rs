@@ -185,15 +185,15 @@ impl Admission {
         outlook: &PeerTable,
     ) -> Result<(), RequestError> {
         let (Purpose::Check { request_id }, Some(store)) =
-            (&job.question.purpose, node.applied.store())
+            (&job.query.purpose, node.applied.store())
         else {
             return Ok(());
         };
         if request_id.as_ref().is_some_and(|id| store.was_used(id)) {
-            self.quotas.promise(&job.question.request, job.deadline);
+            self.quotas.promise(&job.query.request, job.deadline);
             return Ok(());
         }
-        let (request, caller) = (&job.question.request, &job.caller);
+        let (request, caller) = (&job.query.request, &job.caller);
         if depends_on_tenant(request) {
             let checked = self.check_data(request, caller.requester(), 0, node, outlook);
             checked.map_err(|refusal| record(caller, refusal))?;

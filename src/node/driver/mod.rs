@@ -10,7 +10,7 @@
 //! apply a slot twice or out of order, or acknowledge a write before applying its slot.
 
 mod health;
-mod questions;
+mod queries;
 mod sites;
 mod slots;
 mod stores;
@@ -35,7 +35,7 @@ use crate::node::observe::trace::Traces;
 use crate::node::requests::compaction::{HISTORY_BYTES_DEFAULT, HISTORY_KEEP_DEFAULT};
 use crate::node::requests::downstream::Downstreams;
 use crate::node::requests::leadership_transfer::Transfers;
-use crate::node::requests::questions::Questions;
+use crate::node::requests::queries::Queries;
 use crate::node::requests::removal::{self, Removal, RemovedIds};
 use crate::node::requests::rest::Rest;
 use crate::node::requests::submit::Handout;
@@ -108,7 +108,7 @@ pub struct Driver<L, P, W> {
     survey: Survey,
     placement: Placement,
     reasons: Reasons,
-    questions: Questions,
+    queries: Queries,
     history_limit: u64,
     /// How long past changes are kept: the `history_keep` setting.
     history_keep: Duration,
@@ -167,7 +167,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             survey: Survey::default(),
             placement: Placement::default(),
             reasons: Reasons::default(),
-            questions: Questions::default(),
+            queries: Queries::default(),
             history_limit: HISTORY_BYTES_DEFAULT,
             history_keep: HISTORY_KEEP_DEFAULT,
             turn_work: 0,
@@ -244,9 +244,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             self.upstream.depth(),
             self.transfers.depth(),
             self.members.depth(),
-            self.questions.watches.depth(),
-            self.questions.renewals.depth(),
-            self.questions.reads.depth(),
+            self.queries.watches.depth(),
+            self.queries.renewals.depth(),
+            self.queries.reads.depth(),
             self.node.applied.backlog.depth(),
         ]);
         depths
@@ -309,7 +309,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             }
             Event::LinkDown { peer, refused, error } => self.on_link_down(peer, refused, error),
             Event::Write(write) => self.on_write(write, now),
-            Event::Ask(asked) => self.on_ask(asked, now),
+            Event::Request(request) => self.on_request(request, now),
             Event::View(reply) => reply(Ok(self.views().load_full())),
             Event::Read(read) => handout.requests.push_read(read),
             Event::Lookup(lookup) => self.upstream.look_up(lookup),
@@ -320,7 +320,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 self.upstream.on_response(from, response, node, handout, network);
             }
             Event::Transfer(transfer) => self.transfers.request(transfer, Reason::Operator, node),
-            Event::ChangeMembers(asked) => self.members.request(asked, node, network),
+            Event::ChangeMembers(request) => self.members.request(request, node, network),
             Event::Members(from, message) => self.members.on_message(from, message, node, network),
             Event::LinkTest(from, test) => self.link_test.on_message(from, test, node, network),
             Event::Condition(from, condition) => self.on_condition(from, condition, now),
@@ -358,8 +358,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     fn on_store_call(&mut self, from: NodeId, call: StoreCall, now: Duration) {
         let Driver { node, network, handout, downstreams, .. } = self;
         network.outlook.alive(from, now);
-        if let StoreCall::Ask { token, patience, question } = call {
-            if let Some(job) = downstreams.question(from, token, patience, question, node) {
+        if let StoreCall::Ask { token, patience, question: query } = call {
+            if let Some(job) = downstreams.start_query(from, token, patience, query, node) {
                 self.on_peer_query(job);
             }
         } else if let Some(response) = downstreams.on_call(from, call, node, &mut handout.requests)
@@ -393,7 +393,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         while self.follow_replies() {
             self.hand_out_and_serve();
         }
-        self.questions.watches.serve(self.node.applied.store(), self.node.now());
+        self.queries.watches.serve(self.node.applied.store(), self.node.now());
         self.downstreams.serve(&self.node, &mut self.network);
         self.upstream.call(&self.node, &self.handout, &mut self.network);
         self.transfers.complete(&self.node);
@@ -407,7 +407,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.handout.hand_out_held(&mut self.node);
         self.handout.hand_out_new_reads(&mut self.node);
         let retry = self.network.election_timeout() * RETRY_ELECTIONS;
-        self.questions.renewals.propose(retry, &mut self.node);
+        self.queries.renewals.propose(retry, &mut self.node);
         self.node.flush();
         self.execute();
         self.node.applied.publish();
@@ -507,9 +507,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if self.removal.was_known_at(now.saturating_sub(self.network.election_timeout())) {
             self.handout.give_up();
             self.upstream.give_up();
-            self.questions.watches.refuse(removal::refusal, now);
+            self.queries.watches.refuse(removal::refusal, now);
         }
-        self.tick_questions(now);
+        self.tick_queries(now);
         self.tick_limits(now);
         self.handout.expire(now, &why, own_cause.is_some());
         if self.upstream.expire(now, &why, &mut self.network) {

@@ -24,15 +24,15 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     #[doc(hidden)]
     pub fn set_pacing(&mut self, turn_work_max: u64, large_every: Option<u64>) {
         self.node.applied.backlog.pacing = Pacing { turn_work_max, large_every };
-        self.questions.reads.turn_work_max = Some(turn_work_max);
+        self.queries.reads.turn_work_max = Some(turn_work_max);
     }
 
     /// Returns whether work is pending, so that the next turn should start without waiting for an
     /// event.
     pub fn has_work(&mut self) -> bool {
         self.node.applied.has_work()
-            || self.questions.reads.has_work()
-            || self.questions.watches.has_work()
+            || self.queries.reads.has_work()
+            || self.queries.watches.has_work()
             || self.snapshots.rebuild().is_some_and(|rebuild| rebuild.has_work())
     }
 
@@ -43,7 +43,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     pub(super) fn end_turn(&mut self) {
-        self.turn_work = self.node.applied.backlog.next_turn() + self.questions.reads.next_turn();
+        self.turn_work = self.node.applied.backlog.next_turn() + self.queries.reads.next_turn();
     }
 
     /// Moves newly chosen entries into the backlog.
@@ -88,10 +88,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             rebuild.applied(slot, &entry);
         }
         if let Some(store) = self.node.applied.store() {
-            self.questions.watches.follow_slot(store);
+            self.queries.watches.follow_slot(store);
         }
         if let Some(batch) = self.node.applied.renewed() {
-            self.questions.renewals.applied(batch, &self.node);
+            self.queries.renewals.applied(batch, &self.node);
             self.service.renewed(batch, self.node.now());
         }
         let Some(command) = contents.as_ref().and_then(|it| it.command.as_ref()) else { return };

@@ -76,7 +76,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         // further ahead. A session's ID is the slot that opened it, so the ID can be compared with
         // the applied slot.
         let is_later = matches!(
-            self.handout.ask_outcomes(),
+            self.handout.outcomes_request(),
             StoreCall::AskOutcomes { session, .. } if session.0 > self.applied().0
         );
         if !is_later {

@@ -5,7 +5,7 @@ use super::Driver;
 use crate::config::tenants::TenantLimits;
 use crate::disk::Log;
 use crate::node::requests::job::Job;
-use crate::node::requests::questions::needs_check;
+use crate::node::requests::queries::needs_check;
 use crate::node::requests::write_window::Demand;
 use crate::node::state::events::{RequestError, Write};
 use crate::node::state::peers::Peers;
@@ -23,7 +23,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let is_doubtful = version < BUDGET_VERSION
             && write.operation.request().is_some_and(|it| needs_check(it, &write.caller));
         if is_doubtful || write.needs_version() > version {
-            self.questions.check(write);
+            self.queries.check(write);
         } else {
             self.enter_gate(write, now);
         }
@@ -68,7 +68,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         } else if let Some((ticket, write)) = gate.hold(write, needs_verdict, now)
             && needs_verdict
         {
-            self.questions.ask_for_room(ticket, write);
+            self.queries.check_space(ticket, write);
         }
     }
 
@@ -83,7 +83,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub(super) fn on_peer_query(&mut self, job: Job) {
         let is_understood = self.node.applied.cluster_version() >= TENANTS_VERSION;
         match self.admission.verdict(&job, &self.node, &self.network.outlook) {
-            Ok(()) => self.ask_store(job),
+            Ok(()) => self.query_store(job),
             Err(error @ RequestError::NoSpace { .. }) if is_understood => {
                 (job.reply)(Ok(Answer::NoSpace(error.to_string())))
             }

@@ -98,15 +98,15 @@ impl LinkTest {
         // Of these three triggers, an overdue client write is noticed first. `is_slow` relies on a
         // latency probe, which starts only after a write is overdue. The leader's report is delayed
         // by the slow link that it must cross.
-        let is_asked = is_leader_slow || service.is_slow(now) || service.has_late_write;
+        let is_needed = is_leader_slow || service.is_slow(now) || service.has_late_write;
         // While the leader is slow, repeat the test whenever its result expires. Test less often if
         // even the smallest round was slow, because the test then overloads this node's links.
         let every = if is_leader_slow && !self.was_long { RESULT_COUNTS } else { TEST_EVERY };
         let may_lead = replica.governing().member(node.id())?.roles.proposer.is_some();
         let retests = may_return && self.has_slow_links && !replica.has_given_way();
         let is_due = |every| self.last.is_none_or(|(_, when)| now >= when + every);
-        if may_lead && ((is_asked && is_due(every)) || (retests && is_due(RETEST_EVERY))) {
-            self.round = begin(BULK_BYTES, is_asked.then_some(leader), node, network);
+        if may_lead && ((is_needed && is_due(every)) || (retests && is_due(RETEST_EVERY))) {
+            self.round = begin(BULK_BYTES, is_needed.then_some(leader), node, network);
             if self.round.is_some() {
                 self.last = Some((leader, now));
             }

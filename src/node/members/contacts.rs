@@ -32,7 +32,7 @@ use tokio::sync::watch;
 /// How often a node with an outdated configuration requests the missing log entries, in addition to
 /// normal catch-up. Each request goes to a different peer, because any one peer may be down or have
 /// no log.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a learner reports to the other members whether it has a store. Before the leader
 /// removes a learner, it needs these reports from the remaining learners. A lost report can
@@ -60,7 +60,7 @@ pub(crate) struct ContactList {
     /// A newer configuration that a peer announced, kept until it arrives through the log.
     newer: Option<KnownMembers>,
     /// When this node last requested entries from a member of `newer`, and from which member.
-    asked: (Duration, Option<NodeId>),
+    last_fetch: (Duration, Option<NodeId>),
     /// Whether this node had a store at the last tick.
     keeps_store: bool,
     /// When this node last reported whether it has a store, and its newest configuration at the
@@ -80,7 +80,7 @@ impl ContactList {
             seen: node.newest().map(|newest| newest.number),
             governing: None,
             newer: None,
-            asked: (Duration::ZERO, None),
+            last_fetch: (Duration::ZERO, None),
             keeps_store: false,
             reported: (Duration::ZERO, None),
             is_told_of_version: false,
@@ -162,7 +162,7 @@ impl ContactList {
                 network.send(&untold, PeerMessage::Members(MemberMessage::Known(known)));
             }
         }
-        self.ask_the_next(node, network);
+        self.fetch_from_next(node, network);
     }
 
     /// Schedules this learner's report of whether it has a store. The cluster's original learners
@@ -180,9 +180,9 @@ impl ContactList {
     }
 
     /// Makes the replica request entries from the next connected member of the newer configuration.
-    fn ask_the_next(&mut self, node: &mut Node<impl World>, network: &Network<impl Peers>) {
-        let (now, (when, last)) = (node.now(), self.asked);
-        let Some(newer) = self.newer.as_ref().filter(|_| now.saturating_sub(when) >= ASK_EVERY)
+    fn fetch_from_next(&mut self, node: &mut Node<impl World>, network: &Network<impl Peers>) {
+        let (now, (when, last)) = (node.now(), self.last_fetch);
+        let Some(newer) = self.newer.as_ref().filter(|_| now.saturating_sub(when) >= POLL_INTERVAL)
         else {
             return;
         };
@@ -191,7 +191,7 @@ impl ContactList {
         let mut linked = linked.into_iter().filter(has_link).peekable();
         let first = linked.peek().copied();
         let next = linked.find(|id| Some(*id) > last).or(first);
-        self.asked = (now, next);
+        self.last_fetch = (now, next);
         if let (Some(next), Some((replica, _))) = (next, node.protocol()) {
             replica.on_peer_progress(next, newer.chosen, newer.configuration);
         }

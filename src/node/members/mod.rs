@@ -46,11 +46,11 @@ use tracing::info;
 const CHANGES_WAITING_MAX: usize = 16;
 
 /// How often the leader is polled for the progress of a change. A change takes a few round trips.
-const ASK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A pending membership change requested by a client of this node.
 struct Waiting {
-    asked: ChangeMembers,
+    request: ChangeMembers,
     /// The configuration that the change is based on, as reported by the leader. The leader
     /// proposes the change only after this number is sent back to it. So while this is `None`,
     /// nothing has been changed.
@@ -65,7 +65,7 @@ impl Waits for Waiting {
     const WAITING_MAX: usize = CHANGES_WAITING_MAX;
 
     fn is_over(&self, now: Duration) -> bool {
-        self.asked.deadline <= now
+        self.request.deadline <= now
     }
 }
 
@@ -112,16 +112,16 @@ impl Members {
     /// Handles a client's request for a membership change.
     pub(crate) fn request(
         &mut self,
-        asked: ChangeMembers,
+        request: ChangeMembers,
         node: &mut Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
         if node.replica().is_none() {
-            (asked.reply)(Err(RequestError::no_genesis()));
+            (request.reply)(Err(RequestError::no_genesis()));
         } else if self.contacts.may_change(node) == Some(false) {
-            (asked.reply)(Ok(Err(too_old())));
+            (request.reply)(Ok(Err(too_old())));
         } else if self.waiting.is_full() {
-            (asked.reply)(Err(RequestError::Busy(format!(
+            (request.reply)(Err(RequestError::Busy(format!(
                 "{CHANGES_WAITING_MAX} changes of the members wait at this node already; nothing \
                  was changed: try again shortly"
             ))));
@@ -129,9 +129,9 @@ impl Members {
             // The token matches responses to this request. It is random, so that a late response to
             // a request from before this node's restart cannot match a new request.
             let token = node.random();
-            let waiting = Waiting { asked, follows: None, tried: None, why: String::new() };
+            let waiting = Waiting { request, follows: None, tried: None, why: String::new() };
             self.waiting.insert(token, waiting);
-            self.ask(token, node, network);
+            self.poll_leader(token, node, network);
         }
     }
 
@@ -171,14 +171,19 @@ impl Members {
         self.contacts.tick(node, network);
         let now = node.now();
         let is_due = |waiting: &Waiting| {
-            waiting.tried.is_none_or(|tried| now.saturating_sub(tried) >= ASK_EVERY)
+            waiting.tried.is_none_or(|tried| now.saturating_sub(tried) >= POLL_INTERVAL)
         };
         let due = self.waiting.tokens(is_due);
-        due.into_iter().for_each(|token| self.ask(token, node, network));
+        due.into_iter().for_each(|token| self.poll_leader(token, node, network));
     }
 
     /// Polls the leader, which may be this node, for the progress of a change.
-    fn ask(&mut self, token: u64, node: &mut Node<impl World>, network: &mut Network<impl Peers>) {
+    fn poll_leader(
+        &mut self,
+        token: u64,
+        node: &mut Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) {
         let leader = node.replica().and_then(|replica| replica.status().leader);
         let may_change = self.contacts.may_change(node) == Some(true);
         let Some(waiting) = self.waiting.get_mut(&token) else { return };
@@ -191,10 +196,10 @@ impl Members {
             };
             return;
         };
-        let (follows, change) = (waiting.follows, waiting.asked.change.clone());
+        let (follows, change) = (waiting.follows, waiting.request.change.clone());
         if leader != node.id() {
-            let asked = MemberMessage::Change { token, follows, change };
-            network.send(&[leader], PeerMessage::Members(asked));
+            let request = MemberMessage::Change { token, follows, change };
+            network.send(&[leader], PeerMessage::Members(request));
         } else if let Some(progress) = self.lead(follows, &change, node, network) {
             self.on_progress(token, progress, node, network);
         }
@@ -215,7 +220,7 @@ impl Members {
                 // number, which would let this request undo a change that was made in between.
                 if waiting.follows.is_none() {
                     waiting.follows = Some(number);
-                    self.ask(token, node, network);
+                    self.poll_leader(token, node, network);
                 }
                 return;
             }
@@ -227,16 +232,16 @@ impl Members {
             ChangeProgress::Refused(failure) => Err(failure),
         };
         if let Some(waiting) = self.waiting.remove(&token) {
-            (waiting.asked.reply)(Ok(outcome));
+            (waiting.request.reply)(Ok(outcome));
         }
     }
 
     /// Fails the requests whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Duration) {
         for waiting in self.waiting.take_overdue(now) {
-            let Waiting { asked, follows, why, .. } = waiting;
+            let Waiting { request, follows, why, .. } = waiting;
             let why = if why.is_empty() { "the leader did not answer" } else { &why };
-            (asked.reply)(Err(match follows {
+            (request.reply)(Err(match follows {
                 None => RequestError::NoQuorum(format!(
                     "the members were not changed before the deadline ({why}); try again"
                 )),

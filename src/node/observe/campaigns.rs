@@ -46,7 +46,7 @@ impl Campaigns {
 
     /// Records that `node` asked this node to take over leadership. The next campaign is labelled
     /// as a transfer only if `node` is the current leader.
-    pub(super) fn asked_by(&mut self, node: NodeId, ballot: Ballot) {
+    pub(super) fn on_transfer_request(&mut self, node: NodeId, ballot: Ballot) {
         self.is_successor = self.follows == Some((node, ballot));
     }
 
@@ -86,7 +86,7 @@ mod tests {
         assert_eq!(campaigns.begin(false), CampaignCause::LeaderDown);
 
         campaigns.follows(LEADER, Ballot::ZERO);
-        campaigns.asked_by(LEADER, Ballot::ZERO);
+        campaigns.on_transfer_request(LEADER, Ballot::ZERO);
         assert_eq!(campaigns.begin(false), CampaignCause::Transfer);
     }
 
@@ -95,12 +95,12 @@ mod tests {
         let mut campaigns = Campaigns::new();
         campaigns.refused(LEADER);
         campaigns.follows(LEADER, Ballot::ZERO);
-        campaigns.asked_by(NodeId(3), Ballot::ZERO);
+        campaigns.on_transfer_request(NodeId(3), Ballot::ZERO);
         campaigns.lost(LEADER);
         assert_eq!(campaigns.begin(false), CampaignCause::LeaderSilent);
 
         campaigns.follows(LEADER, Ballot::ZERO);
-        campaigns.asked_by(LEADER, Ballot::ZERO);
+        campaigns.on_transfer_request(LEADER, Ballot::ZERO);
         campaigns.lost(LEADER);
         assert_eq!(campaigns.begin(false), CampaignCause::LeaderSilent);
     }

@@ -90,7 +90,7 @@ impl Measures {
             Message::Statement(Statement::Prepare { .. }) => self.request = 0,
             Message::Statement(Statement::Accept { .. }) => self.request = 1,
             Message::Statement(Statement::TransferLeadership { ballot }) => {
-                self.campaigns.asked_by(from, *ballot);
+                self.campaigns.on_transfer_request(from, *ballot);
             }
             _ => {}
         }

@@ -197,7 +197,7 @@ fn members(
             let silence = match status.leader {
                 Some(leader) if leader == *id && !is_client => Silence::OfLeader,
                 Some(_) if !leads => Silence::Natural,
-                _ => Silence::AfterQuestion,
+                _ => Silence::AfterRequest,
             };
             let me = *id == node.id();
             MemberStatus {

@@ -105,9 +105,9 @@ impl Traces {
         self.last_token += 1;
         let token = self.last_token;
         let to: Vec<NodeId> = awaited.iter().copied().collect();
-        let ask = TraceMessage::Ask { token, slot: trace.slot.0 };
+        let request = TraceMessage::Ask { token, slot: trace.slot.0 };
         self.pending.insert(token, Pending { trace, awaited, traced });
-        network.send(&to, PeerMessage::Trace(ask));
+        network.send(&to, PeerMessage::Trace(request));
     }
 
     /// Handles a trace request or response from a member.

@@ -179,8 +179,8 @@ impl Downstreams {
     }
 
     fn leave(&mut self, from: NodeId, token: u64, now: Duration) {
-        if let Some(asker) = self.askers.get(&(from, token)) {
-            return asker.leave();
+        if let Some(caller) = self.askers.get(&(from, token)) {
+            return caller.leave();
         }
         self.views.remove(&(from, token));
         if self.left.len() < LEFT_MAX {
@@ -190,12 +190,12 @@ impl Downstreams {
 
     /// Creates the job for a peer's query. Returns `None` if the query is already in progress, or
     /// if this node cannot serve it.
-    pub(crate) fn question(
+    pub(crate) fn start_query(
         &mut self,
         from: NodeId,
         token: u64,
         patience: Duration,
-        question: Question,
+        query: Question,
         node: &Node<impl World>,
     ) -> Option<Job> {
         let is_served = node.is_member(from) && node.applied.store().is_some();
@@ -205,7 +205,7 @@ impl Downstreams {
         // A `Caller` needs a number that identifies the client's connection. For a peer, use the
         // bitwise complement of its node id. The result is very large, so it cannot collide with
         // the number of a local client's connection.
-        let caller = Caller::on(!from.0, question.requester.clone(), question.insight.clone());
+        let caller = Caller::on(!from.0, query.requester.clone(), query.insight.clone());
         self.askers.insert((from, token), caller.clone());
         let responses = Arc::clone(&self.responses);
         let reply = Box::new(move |response| {
@@ -215,7 +215,7 @@ impl Downstreams {
             };
             responses.lock().unwrap_or_else(PoisonError::into_inner).push((from, token, response));
         });
-        Some(Job { question, caller, deadline: node.now() + patience.min(TIMEOUT_MAX), reply })
+        Some(Job { query, caller, deadline: node.now() + patience.min(TIMEOUT_MAX), reply })
     }
 
     /// Handles a request from a downstream node. Returns the response if it is available
@@ -274,7 +274,7 @@ impl Downstreams {
                     Some(self.serve_lookup(from, position, &query, &view, now))
                 }
             }
-            // The driver passes these queries to `Downstreams::question` instead.
+            // The driver passes these queries to `Downstreams::start_query` instead.
             StoreCall::Ask { .. } => None,
             StoreCall::Keep { token } => {
                 if let Some(kept) = self.views.get_mut(&(from, token)) {

@@ -8,7 +8,7 @@ use crate::store::request::Request;
 use std::time::Duration;
 
 pub(crate) struct Job {
-    pub(crate) question: Question,
+    pub(crate) query: Question,
     pub(crate) caller: Caller,
     /// The deadline, on the node's clock.
     pub(crate) deadline: Duration,
@@ -26,8 +26,8 @@ impl Job {
         let needs_insight =
             matches!(request, Request::ShowLease { .. } | Request::ListLeases | Request::Usage(_));
         let insight = if needs_insight { caller.insight().clone() } else { Insight::Nothing };
-        let question = Question::new(request, purpose, caller.requester().clone(), insight);
-        Job { question, caller, deadline, reply }
+        let query = Question::new(request, purpose, caller.requester().clone(), insight);
+        Job { query, caller, deadline, reply }
     }
 
     /// Creates the job for a client's read, watch or lease renewal.

@@ -35,7 +35,7 @@ struct Waiting {
     reason: Reason,
     /// The leader at the time of the request.
     before: Option<NodeId>,
-    asked_at: Duration,
+    sent_at: Duration,
     repeats: u32,
 }
 
@@ -116,7 +116,7 @@ impl Transfers {
             Ok(()) | Err(Stays::NoLeader | Stays::NoSuccessor) => {
                 self.last_token += 1;
                 let waiting =
-                    Waiting { transfer, reason, before: leader, asked_at: node.now(), repeats: 0 };
+                    Waiting { transfer, reason, before: leader, sent_at: node.now(), repeats: 0 };
                 self.waiting.insert(self.last_token, waiting);
             }
         }
@@ -147,9 +147,9 @@ impl Transfers {
         let Some((replica, effects)) = node.protocol() else { return };
         for (_, waiting) in self.waiting.rows_mut() {
             let is_same = waiting.before.is_none() || waiting.before == replica.status().leader;
-            let due = waiting.asked_at + election_timeout * (REPEAT_ELECTIONS << waiting.repeats);
+            let due = waiting.sent_at + election_timeout * (REPEAT_ELECTIONS << waiting.repeats);
             if is_same && waiting.repeats < REPEATS_MAX && due <= now {
-                (waiting.asked_at, waiting.repeats) = (now, waiting.repeats + 1);
+                (waiting.sent_at, waiting.repeats) = (now, waiting.repeats + 1);
                 let _may_succeed_later = replica.request_transfer(waiting.transfer.to, effects);
             }
         }

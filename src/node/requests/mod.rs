@@ -5,7 +5,7 @@
 //! * `waiting` holds the pending reads and writes, using the container in `table`.
 //! * `submit` proposes writes, and `session` numbers them so that duplicates can be detected.
 //! * `write_window` and `rest` apply backpressure to writes.
-//! * `questions` routes the requests that are served from a *store* (a node's copy of the data).
+//! * `queries` routes the requests that are served from a *store* (a node's copy of the data).
 //!   These requests are handled by `reads`, `watches` and `renewals` (of leases).
 //! * `compaction` bounds the history of past revisions.
 //! * `upstream` forwards requests from a node without a store to a node that has a store.
@@ -18,7 +18,7 @@ mod late_writes;
 pub(crate) mod latencies;
 pub(crate) mod leadership_transfer;
 pub(crate) mod pools;
-pub(crate) mod questions;
+pub(crate) mod queries;
 pub(crate) mod reads;
 pub(crate) mod removal;
 mod renewals;

@@ -123,8 +123,8 @@ impl Reads {
 
     fn try_small(&mut self, job: Job, view: &StoreView) {
         let meter = Meter::new(&|work| work > SMALL_WORK_MAX);
-        let response = view.execute(&job.question, &meter);
-        let work = meter.work().max(job.question.request.part_count());
+        let response = view.execute(&job.query, &meter);
+        let work = meter.work().max(job.query.request.part_count());
         self.work += work;
         job.caller.activity().worked(work.saturating_sub(1));
         match response {
@@ -201,11 +201,11 @@ impl Reads {
             && !self.large.is_empty()
             && let Some(job) = self.large.pop_if(|job| Reads::may_run(&self.running, &job.caller))
         {
-            let lowest = match job.question.request {
+            let lowest = match job.query.request {
                 // This read needs the whole history, because its response reports where the history
                 // begins.
                 Request::History(_) => Some(0),
-                _ => job.question.revisions().map(|(lowest, _)| lowest),
+                _ => job.query.revisions().map(|(lowest, _)| lowest),
             };
             let own = lowest.map_or_else(|| view.without_history(), |lowest| view.since(lowest));
             let control = Arc::new(Control::default());
@@ -235,7 +235,7 @@ impl Reads {
 fn run(job: Job, view: OldView<StoreView>, control: Arc<Control>) {
     let must_stop = |_| control.must_stop.load(Relaxed) || job.caller.is_gone() || view.has_ended();
     let meter = Meter::new(&must_stop);
-    let response = view.with(|view| view.execute(&job.question, &meter)).flatten();
+    let response = view.with(|view| view.execute(&job.query, &meter)).flatten();
     job.caller.activity().worked(meter.work());
     let has_lost_view = view.has_ended();
     drop(view);

@@ -383,7 +383,7 @@ impl Handout {
     }
 
     /// Builds the request with which a node without a store polls for the outcomes of its writes.
-    pub(crate) fn ask_outcomes(&self) -> StoreCall {
+    pub(crate) fn outcomes_request(&self) -> StoreCall {
         StoreCall::AskOutcomes {
             nonce: self.session.nonce(),
             session: self.session.id().unwrap_or(SessionId::NONE),

@@ -38,7 +38,7 @@ use std::time::Duration;
 
 /// How often this node polls the upstream while requests are pending (the heartbeat interval). The
 /// upstream sends outcomes unasked, so polls only recover lost messages and test its liveness.
-const ASK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The lower bound of the *silence timeout*: if the upstream responds to no poll for that long,
 /// this node fails over. The bound allows for three polls. The timer does not restart with each
@@ -105,7 +105,7 @@ struct Begun {
 /// A request for the upstream, with the callback for its response.
 enum Wanted {
     Page { query: Query, linearizable: bool, reply: Reply<Found> },
-    Query { question: Question, caller: Caller, reply: Reply<Answer>, permit: Option<Permit> },
+    Query { query: Question, caller: Caller, reply: Reply<Answer>, permit: Option<Permit> },
 }
 
 struct Waiting {
@@ -115,7 +115,7 @@ struct Waiting {
     deadline: Duration,
     tried: Option<Duration>,
     /// When the request was first sent to the current upstream.
-    asked: Option<Duration>,
+    sent: Option<Duration>,
 }
 
 impl Waiting {
@@ -125,8 +125,8 @@ impl Waiting {
             &Wanted::Page { ref query, linearizable, .. } => {
                 StoreCall::Read { token, page, linearizable, patience, query: query.clone() }
             }
-            Wanted::Query { question, .. } => {
-                StoreCall::Ask { token, patience, question: question.clone() }
+            Wanted::Query { query, .. } => {
+                StoreCall::Ask { token, patience, question: query.clone() }
             }
         }
     }
@@ -142,8 +142,8 @@ impl Waiting {
 
     /// Returns whether the request may be slow because it, or a read ahead of it, scans many keys.
     fn may_take_long(&self) -> bool {
-        matches!(&self.wanted, Wanted::Query { question, .. }
-            if !matches!(question.request, Request::RenewLease(_) | Request::Watch(_)))
+        matches!(&self.wanted, Wanted::Query { query, .. }
+            if !matches!(query.request, Request::RenewLease(_) | Request::Watch(_)))
     }
 
     fn is_health_probe(&self) -> bool {
@@ -176,7 +176,7 @@ pub(crate) struct Upstream {
     base: u64,
     /// The current upstream.
     id: Option<NodeId>,
-    asked: Option<Duration>,
+    polled: Option<Duration>,
     /// How long the upstream has left polls unanswered.
     silence: Stopwatch,
     patience: Duration,
@@ -213,7 +213,7 @@ impl Upstream {
     /// Returns whether to postpone a failover because it would abort a listing in progress. It is
     /// postponed if no client's lookup is waiting, and no health probe has waited for long.
     fn protects_listing(&self, now: Duration) -> bool {
-        let is_recent = |it: &Waiting| it.asked.is_none_or(|asked| now < asked + STUCK_AFTER);
+        let is_recent = |it: &Waiting| it.sent.is_none_or(|sent| now < sent + STUCK_AFTER);
         !self.begun.is_empty()
             && self.lookups.values().all(|it| it.is_health_probe() && is_recent(it))
     }
@@ -244,7 +244,7 @@ impl Upstream {
             if waiting.may_take_long() {
                 floor = floor.max(self.probes.responded);
             }
-            waiting.page == 0 && waiting.asked.is_some_and(|asked| waited(asked.max(floor)))
+            waiting.page == 0 && waiting.sent.is_some_and(|sent| waited(sent.max(floor)))
         };
         self.unsettled.is_some_and(|since| waited(since.max(self.leaderless)))
             || self.lookups.values().any(|it| waits(it))
@@ -254,11 +254,15 @@ impl Upstream {
     /// empty read shows that the upstream is not stuck, and that the client's read is expensive.
     fn probe(&mut self, now: Duration) -> Option<StoreCall> {
         let is_slow = |waiting: &Waiting| {
-            waiting.may_take_long() && waiting.asked.is_some_and(|at| now >= at + PROBE_EVERY)
+            waiting.may_take_long() && waiting.sent.is_some_and(|at| now >= at + PROBE_EVERY)
         };
         (self.probes.is_due(now) && self.lookups.values().any(|it| is_slow(it))).then(|| {
-            let (token, question) = self.probes.next(now);
-            StoreCall::Ask { token: self.base.wrapping_add(token), patience: STUCK_AFTER, question }
+            let (token, query) = self.probes.next(now);
+            StoreCall::Ask {
+                token: self.base.wrapping_add(token),
+                patience: STUCK_AFTER,
+                question: query,
+            }
         })
     }
 
@@ -269,22 +273,22 @@ impl Upstream {
     }
 
     /// Queues a client's query for the upstream.
-    pub(crate) fn ask(&mut self, token: u64, job: Job) {
-        let Job { question, caller, deadline, reply } = job;
-        let poll = matches!(question.request, Request::Watch(_))
-            .then(|| self.polls.0.take(caller.tenant(), 1 + question.request.bytes() / POLL_BYTES));
+    pub(crate) fn query(&mut self, token: u64, job: Job) {
+        let Job { query, caller, deadline, reply } = job;
+        let poll = matches!(query.request, Request::Watch(_))
+            .then(|| self.polls.0.take(caller.tenant(), 1 + query.request.bytes() / POLL_BYTES));
         if let Some(None) = poll {
             return reply(Err(RequestError::Busy(format!(
                 "this node keeps no store, and passes on {POLLS_MAX} watches already; watch at a \
                  learner: `paxos members` lists them"
             ))));
         }
-        let wanted = Wanted::Query { question, caller, reply, permit: poll.flatten() };
+        let wanted = Wanted::Query { query, caller, reply, permit: poll.flatten() };
         self.wait_for(token, wanted, 0, deadline);
     }
 
     fn wait_for(&mut self, token: u64, wanted: Wanted, page: u64, deadline: Duration) {
-        let waiting = Waiting { wanted, page, deadline, tried: None, asked: None };
+        let waiting = Waiting { wanted, page, deadline, tried: None, sent: None };
         if self.lookups.is_full() {
             let why =
                 format!("{} reads wait at this node already; try again shortly", self.pending());
@@ -344,15 +348,15 @@ impl Upstream {
         for (token, waiting) in self.lookups.rows_mut() {
             if waiting.is_due(now) {
                 waiting.tried = Some(now);
-                waiting.asked.get_or_insert(now);
+                waiting.sent.get_or_insert(now);
                 let call = waiting.call(self.base.wrapping_add(*token), now);
                 network.send(&[upstream], PeerMessage::Call(call));
             }
         }
-        if self.asked.is_none_or(|asked| now.saturating_sub(asked) >= ASK_EVERY) {
-            self.asked = Some(now);
+        if self.polled.is_none_or(|sent| now.saturating_sub(sent) >= POLL_INTERVAL) {
+            self.polled = Some(now);
             self.silence.goes_on(now);
-            network.send(&[upstream], PeerMessage::Call(handout.ask_outcomes()));
+            network.send(&[upstream], PeerMessage::Call(handout.outcomes_request()));
             if let Some(probe) = self.probe(now) {
                 network.send(&[upstream], PeerMessage::Call(probe));
             }
@@ -374,7 +378,7 @@ impl Upstream {
 
     /// Returns whether the upstream is stuck. This is evaluated only once per poll interval.
     fn gets_nowhere(&self, election_timeout: Duration, now: Duration) -> bool {
-        if self.asked.is_some_and(|asked| now.saturating_sub(asked) < ASK_EVERY) {
+        if self.polled.is_some_and(|sent| now.saturating_sub(sent) < POLL_INTERVAL) {
             return false;
         }
         let elections = election_timeout * STUCK_ELECTIONS;
@@ -435,9 +439,9 @@ impl Upstream {
             self.id = next;
             self.fail_continued();
             // Send all pending requests to the new upstream at once.
-            self.asked = None;
+            self.polled = None;
             for (_, waiting) in self.lookups.rows_mut() {
-                (waiting.tried, waiting.asked) = (None, None);
+                (waiting.tried, waiting.sent) = (None, None);
             }
         }
     }
@@ -468,8 +472,8 @@ impl Upstream {
         if is_upstream {
             self.probes.on_response(token, now);
         }
-        let is_question = |waiting: &Waiting| matches!(waiting.wanted, Wanted::Query { .. });
-        if self.lookups.get(&token).is_some_and(|it| is_question(it))
+        let is_query = |waiting: &Waiting| matches!(waiting.wanted, Wanted::Query { .. });
+        if self.lookups.get(&token).is_some_and(|it| is_query(it))
             && let Some(Wanted::Query { reply, .. }) =
                 self.lookups.remove(&token).map(|it| it.wanted)
         {
@@ -600,9 +604,9 @@ mod tests {
     fn is_stuck_with(request: Request, serves_probes: bool) -> bool {
         let (mut upstream, end) = (Upstream::new(0), Duration::from_secs(10));
         let job = Job::new(request, Purpose::Respond, Caller::named(""), end, Box::new(drop));
-        upstream.ask(1, job);
-        upstream.lookups.get_mut(&1).unwrap().asked = Some(Duration::ZERO);
-        for now in (0..=200).map(|step| ASK_EVERY * step) {
+        upstream.query(1, job);
+        upstream.lookups.get_mut(&1).unwrap().sent = Some(Duration::ZERO);
+        for now in (0..=200).map(|step| POLL_INTERVAL * step) {
             if let Some(StoreCall::Ask { token, .. }) = upstream.probe(now) {
                 let response = Answer::Refused(Refusal::NoLease);
                 upstream.on_query_result(token, response, serves_probes, now);
@@ -626,7 +630,7 @@ mod tests {
             let query = Query::Get { key: bytes::Bytes::from_static(key) };
             let wanted = Wanted::Page { query, linearizable: true, reply: Box::new(drop) };
             upstream.wait_for(2, wanted, 0, LIST_IDLE_MAX);
-            upstream.lookups.get_mut(&2).unwrap().asked = Some(start);
+            upstream.lookups.get_mut(&2).unwrap().sent = Some(start);
             assert_eq!(upstream.protects_listing(STUCK_AFTER / 2), is_probe);
             assert!(!upstream.protects_listing(STUCK_AFTER));
         }

@@ -602,7 +602,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_waits_for_its_slot_is_asked_again() {
+    fn a_read_that_waits_for_its_slot_is_retried() {
         let mut requests = Requests::new(0);
         let token = token_of_a_read(&mut requests);
         let group = requests.read_groups.get_mut(&token).expect("it waits");

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// A client's query that is forwarded to a peer uses the bulk lane if it is larger than this. A
 /// query for a few keys of typical length is smaller.
-const SHORT_QUESTION_BYTES: usize = 1024;
+const SHORT_QUERY_BYTES: usize = 1024;
 
 /// The production implementation of `Peers`, which sends over SSH.
 pub struct Departures {
@@ -110,8 +110,8 @@ pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
         _ if bytes > BULK_BYTES && !planted!(ValuesDelayVotes) => Lane::Bulk,
         // Clients can send any number of large queries. Keep those off the consensus lane, where
         // they would delay votes.
-        PeerMessage::Call(StoreCall::Ask { question, .. })
-            if question.request.bytes() > SHORT_QUESTION_BYTES =>
+        PeerMessage::Call(StoreCall::Ask { question: query, .. })
+            if query.request.bytes() > SHORT_QUERY_BYTES =>
         {
             Lane::Bulk
         }

@@ -72,7 +72,7 @@ fn work(event: &Event) -> Work {
         | Event::Sites(..)
         | Event::Members(..) => Work::Message,
         Event::Write(_)
-        | Event::Ask(_)
+        | Event::Request(_)
         | Event::View(_)
         | Event::Read(_)
         | Event::Lookup(_)

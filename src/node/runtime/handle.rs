@@ -208,7 +208,7 @@ impl NodeHandle {
         let Some(reply) = holding(self.pools.take(caller, &request), reply) else { return };
         let (caller, deadline, reply) =
             (caller.clone(), self.on_node_clock(deadline), Box::new(reply));
-        self.inbox.push_admitted(Event::Ask(Asked {
+        self.inbox.push_admitted(Event::Request(Asked {
             caller,
             request,
             request_id,

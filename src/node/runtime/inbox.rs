@@ -130,7 +130,7 @@ impl Inbox {
             return;
         }
         let lane = match &request {
-            Event::View(_) | Event::Ask(Asked { request: Request::RenewLease(_), .. }) => {
+            Event::View(_) | Event::Request(Asked { request: Request::RenewLease(_), .. }) => {
                 &mut lanes.urgent
             }
             _ => &mut lanes.clients,
@@ -178,7 +178,7 @@ impl Inbox {
         let mut parts = 0;
         let fits = |event: &&Event| {
             let before = parts;
-            parts += if let Event::Ask(asked) = event { asked.request.part_count() } else { 0 };
+            parts += if let Event::Request(call) = event { call.request.part_count() } else { 0 };
             before < CLIENT_PARTS_PER_BATCH
         };
         let clients = lanes.clients.iter().take(CLIENT_EVENTS_PER_BATCH).take_while(fits).count();

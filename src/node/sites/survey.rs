@@ -151,7 +151,7 @@ impl Survey {
         }
         self.looked = now;
         self.sites.retain(|_, site| is_recent(Some(site.responded), now));
-        self.requesters.retain(|_, asked| now < *asked + REQUESTER_COUNTS);
+        self.requesters.retain(|_, surveyed| now < *surveyed + REQUESTER_COUNTS);
         let is_understood = node.applied.cluster_version() >= SITES_VERSION;
         if let Some((relay, leader)) = relay_and_leader(node, network).filter(|_| is_understood) {
             let own = self.measure(leader, Some(relay), arrived, node, network);
@@ -162,16 +162,16 @@ impl Survey {
             return;
         };
         let governing = replica.governing();
-        let asked: BTreeSet<NodeId> = proposers(governing)
+        let surveyed: BTreeSet<NodeId> = proposers(governing)
             .chain(governing.acceptors())
             .chain(self.requesters.keys().copied())
             .chain(self.last_clients.keys().copied().filter(|id| node.is_member(*id)))
             .collect();
-        let asked: Vec<NodeId> = asked.into_iter().filter(|id| *id != me).collect();
+        let surveyed: Vec<NodeId> = surveyed.into_iter().filter(|id| *id != me).collect();
         let distance = |id: NodeId| network.outlook.distance(id, now);
         let is_relayed = |id: NodeId| self.sites.get(&id).is_some_and(|site| site.is_relayed);
         let is_wanted = self.is_wanted || self.sites.values().any(|site| site.is_relayed);
-        if !is_wanted && !asked.iter().any(|id| distance(*id) >= Some(HIGH_LATENCY)) {
+        if !is_wanted && !surveyed.iter().any(|id| distance(*id) >= Some(HIGH_LATENCY)) {
             self.high_latency_at = None;
             return;
         }
@@ -179,11 +179,11 @@ impl Survey {
         let is_high_latency =
             governing.acceptors().filter(is_near).count() < governing.quorums().phase2();
         self.high_latency_at = is_high_latency.then_some(now);
-        let direct: Vec<NodeId> = asked.iter().copied().filter(|id| !is_relayed(*id)).collect();
+        let direct: Vec<NodeId> = surveyed.iter().copied().filter(|id| !is_relayed(*id)).collect();
         let own = self.own_distances(me, &direct, arrived, network, now);
         self.add(me, own, false, now);
         network.send(
-            &asked,
+            &surveyed,
             PeerMessage::Sites(SiteMessage::Survey { are_lines_long: is_high_latency }),
         );
     }

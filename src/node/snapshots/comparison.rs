@@ -60,7 +60,7 @@ pub(super) struct Comparison {
     /// the peers.
     durable: Option<Slot>,
     /// The slot of the last entry that requested a snapshot, and when this node applied it.
-    asked: (Slot, Duration),
+    requested: (Slot, Duration),
     /// The highest slot for which a peer has requested a snapshot. A snapshot at that slot or a
     /// later slot satisfies the request.
     wanted: Slot,
@@ -84,7 +84,7 @@ impl Comparison {
             notes,
             claim: None,
             durable: None,
-            asked: (Slot(0), Duration::ZERO),
+            requested: (Slot(0), Duration::ZERO),
             wanted: Slot(0),
         }
     }
@@ -212,8 +212,8 @@ impl Comparison {
         if self.dispute.is_open() || !discarded.is_empty() {
             self.look_for_dispute(node, disk);
         }
-        if node.applied.compared_at() > self.asked.0 {
-            self.asked = (node.applied.compared_at(), node.now());
+        if node.applied.compared_at() > self.requested.0 {
+            self.requested = (node.applied.compared_at(), node.now());
         }
         let copies = &mut network.copies;
         copies.set_durable(node.id(), node.applied.store().map_or(Slot(0), |_| durable));
@@ -313,7 +313,7 @@ impl Comparison {
     ///
     /// `own` is set if this node itself needs a snapshot, and gives the lowest acceptable slot. On
     /// a follower, this function only passes that request on to the leader.
-    pub(super) fn ask_for_snapshots(
+    pub(super) fn request_snapshots(
         &mut self,
         own: Option<Slot>,
         node: &mut Node<impl World>,
@@ -328,10 +328,10 @@ impl Comparison {
             }
             return;
         }
-        let (asked_at, when) = self.asked;
+        let (requested_at, when) = self.requested;
         let since = node.now().saturating_sub(when);
         let is_due = (since >= COMPARE_EVERY && self.held.stores().len() > 1)
-            || (asked_at < wanted && wanted <= node.applied.slot().next())
+            || (requested_at < wanted && wanted <= node.applied.slot().next())
             || (since >= COMPARE_IN_DISPUTE_EVERY && self.lacks_an_opinion(node, network));
         if is_due && let Some((replica, effects)) = node.protocol() {
             // Truncating up to slot 0 removes nothing. By convention, such a log entry instead

@@ -203,7 +203,7 @@ impl NodeSnapshots {
         self.own.follow_log(&mut *self.disk);
         self.tick_transfer(node, network);
         if self.comparison.tell_again(&self.own, node, network) {
-            self.comparison.ask_for_snapshots(self.wanted(node), node, network);
+            self.comparison.request_snapshots(self.wanted(node), node, network);
         }
         self.release.tick(log.has_room(), &self.comparison, &self.numbers, node, network);
     }
@@ -296,7 +296,7 @@ impl NodeSnapshots {
                 let takes_part = node.newest().is_some_and(|newest| newest.takes_part(from));
                 let is_withheld = self.comparison.withholds(from, node, network);
                 let slot = slot.or(self.held().backed().filter(|_| is_withheld));
-                self.readers.ask(PieceWanted { to: from, slot, offset }, takes_part);
+                self.readers.enqueue(PieceWanted { to: from, slot, offset }, takes_part);
                 self.readers.serve(&mut *self.disk, node.now());
             }
             SnapshotMessage::Piece { slot, file_bytes, offset, checksum, bytes } => {

@@ -112,7 +112,7 @@ struct Incoming {
     /// Chunks that arrived out of order, by offset.
     early: BTreeMap<u64, SnapshotPiece>,
     /// The offset up to which chunks have been requested.
-    asked: u64,
+    requested: u64,
     /// When `kept` last grew, or when the first request was sent to the current source.
     since: Duration,
     patience: Duration,
@@ -147,26 +147,26 @@ impl Incoming {
     }
 
     /// Switches to the source `from`, and requests chunks starting at the first unwritten byte.
-    fn ask_at(&mut self, from: NodeId, now: Duration, network: &mut Network<impl Peers>) {
+    fn request_from(&mut self, from: NodeId, now: Duration, network: &mut Network<impl Peers>) {
         self.from = from;
         self.bytes_seen = (network.bulk_lane(from).map(|lane| lane.snapshot_bytes), now);
-        (self.arrived, self.asked) = (self.kept, self.kept);
+        (self.arrived, self.requested) = (self.kept, self.kept);
         self.early.clear();
         (self.since, self.measured) = (now, (now, self.kept));
         if self.slot.is_none() {
-            let ask = SnapshotMessage::Ask { slot: None, offset: 0 };
-            network.send(&[from], PeerMessage::Snapshot(ask));
+            let request = SnapshotMessage::Ask { slot: None, offset: 0 };
+            network.send(&[from], PeerMessage::Snapshot(request));
         }
-        self.ask_on(network);
+        self.request_more(network);
     }
 
     /// Requests further chunks, up to the in-flight limit.
-    fn ask_on(&mut self, network: &mut Network<impl Peers>) {
+    fn request_more(&mut self, network: &mut Network<impl Peers>) {
         let end = self.kept.saturating_add(CHUNKS_IN_FLIGHT.saturating_mul(self.chunk_bytes));
-        while self.slot.is_some() && self.asked < end.min(self.file_bytes) {
-            let ask = SnapshotMessage::Ask { slot: self.slot, offset: self.asked };
-            network.send(&[self.from], PeerMessage::Snapshot(ask));
-            self.asked = self.asked.saturating_add(self.chunk_bytes);
+        while self.slot.is_some() && self.requested < end.min(self.file_bytes) {
+            let request = SnapshotMessage::Ask { slot: self.slot, offset: self.requested };
+            network.send(&[self.from], PeerMessage::Snapshot(request));
+            self.requested = self.requested.saturating_add(self.chunk_bytes);
         }
     }
 
@@ -175,7 +175,7 @@ impl Incoming {
         self.slot = Some(chunk.slot);
         self.file_bytes = chunk.file_bytes;
         self.chunk_bytes = chunk.bytes.len() as u64;
-        self.asked = self.chunk_bytes;
+        self.requested = self.chunk_bytes;
     }
 
     /// Returns whether the chunk belongs to this snapshot and has not been passed to the disk yet.
@@ -203,8 +203,8 @@ impl Incoming {
             next.push(chunk);
         }
         if next.is_empty() && self.early.len() as u64 + 1 == CHUNKS_IN_FLIGHT {
-            let ask = SnapshotMessage::Ask { slot: self.slot, offset: self.arrived };
-            network.send(&[self.from], PeerMessage::Snapshot(ask));
+            let request = SnapshotMessage::Ask { slot: self.slot, offset: self.arrived };
+            network.send(&[self.from], PeerMessage::Snapshot(request));
         }
         next
     }
@@ -320,14 +320,14 @@ impl SnapshotTransfer {
             kept: 0,
             arrived: 0,
             early: BTreeMap::new(),
-            asked: 0,
+            requested: 0,
             since: now,
             patience: PATIENCE_MIN,
             measured: (now, 0),
             sender: None,
             bytes_seen: (None, now),
         };
-        incoming.ask_at(from, now, network);
+        incoming.request_from(from, now, network);
         self.current = Some(incoming);
     }
 
@@ -363,7 +363,7 @@ impl SnapshotTransfer {
                     // Use the short timeout, because an untried peer may never respond.
                     incoming.patience = PATIENCE_MIN;
                 }
-                incoming.ask_at(next, node.now(), network);
+                incoming.request_from(next, node.now(), network);
             }
             _ => self.fail(node.now()),
         }
@@ -388,13 +388,13 @@ impl SnapshotTransfer {
     ) -> Vec<SnapshotPiece> {
         let is_shunned = self.shuns(from, node);
         let Some(incoming) = self.current.as_mut() else { return Vec::new() };
-        let is_asked = incoming.from == from;
-        let is_first = is_asked && incoming.slot.is_none() && chunk.offset == 0;
+        let is_source = incoming.from == from;
+        let is_first = is_source && incoming.slot.is_none() && chunk.offset == 0;
         let rows = self.rows.filter(|_| !node.lacks_entries());
         let oldest = rows.unwrap_or(node.applied.slot().next());
         let is_head = is_first && needs_rows(node) && lacks_rows(&chunk.bytes);
         if chunk.bytes.is_empty() || chunk.slot < oldest || is_head || is_shunned {
-            if is_asked {
+            if is_source {
                 self.change_source(Duration::MAX, node, network);
             }
             return Vec::new();
@@ -408,7 +408,7 @@ impl SnapshotTransfer {
             self.source = Some((chunk.slot, from));
         }
         let next = incoming.take_in(chunk, network);
-        incoming.ask_on(network);
+        incoming.request_more(network);
         next
     }
 
@@ -426,7 +426,7 @@ impl SnapshotTransfer {
         if next < incoming.kept {
             // The disk thread has discarded its partial file, so request the data again.
             incoming.kept = next;
-            incoming.ask_at(incoming.from, now, network);
+            incoming.request_from(incoming.from, now, network);
             return;
         }
         let patience = now.saturating_sub(incoming.since) * TIMEOUT_FACTOR;
@@ -436,8 +436,8 @@ impl SnapshotTransfer {
         // this file from an earlier download. Skip that part.
         incoming.arrived = incoming.arrived.max(next);
         incoming.early = incoming.early.split_off(&incoming.arrived);
-        incoming.asked = incoming.asked.max(next);
-        incoming.ask_on(network);
+        incoming.requested = incoming.requested.max(next);
+        incoming.request_more(network);
         let (began, kept) = incoming.measured;
         let chunks = (next - kept) / incoming.chunk_bytes;
         if chunks < CHUNKS_MEASURED || incoming.is_complete() {

@@ -147,8 +147,8 @@ impl DueSnapshots {
         if let Payload::TruncationPoint(first_kept) = &entry.payload {
             self.droppable = self.droppable.max(first_kept.previous());
         }
-        let is_asked = entry.payload == Payload::TruncationPoint(Slot(1));
-        if is_asked {
+        let is_requested = entry.payload == Payload::TruncationPoint(Slot(1));
+        if is_requested {
             self.compared_at = slot;
         }
         match (store, &entry.payload) {
@@ -159,14 +159,14 @@ impl DueSnapshots {
                 let size = store.bytes() / parts + store.history().bytes_from(0);
                 let times = size / self.counted_min.max(1);
                 if self.counted >= self.counted_min * times.max(1)
-                    || (is_asked && before >= COORDINATION_VERSION)
+                    || (is_requested && before >= COORDINATION_VERSION)
                 {
                     self.counted = 0;
                     self.due =
                         Some(Due { snapshot: self.snapshot(slot, Some(store)), covers: slot });
                 }
             }
-            (None, Payload::TruncationPoint(first_kept)) if !is_asked => {
+            (None, Payload::TruncationPoint(first_kept)) if !is_requested => {
                 // Never truncate past the applied slot, even if the entry allows it.
                 let covers = first_kept.previous().min(slot);
                 self.due = Some(Due { snapshot: self.snapshot(slot, None), covers });

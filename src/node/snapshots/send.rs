@@ -50,7 +50,7 @@ pub(crate) struct Readers {
 
 impl Readers {
     /// Queues a request for a chunk. `takes_part` is true if the peer has a role.
-    pub(crate) fn ask(&mut self, wanted: PieceWanted, takes_part: bool) {
+    pub(crate) fn enqueue(&mut self, wanted: PieceWanted, takes_part: bool) {
         let waiting = if takes_part { &mut self.waiting } else { &mut self.clients_waiting };
         if waiting.len() < CHUNKS_WAITING_MAX && !waiting.contains(&wanted) {
             waiting.push_back(wanted);
@@ -119,7 +119,7 @@ mod tests {
         let mut now = Duration::from_secs(100);
         for offset in 0..1000 {
             for to in [NodeId(2), NodeId(3)] {
-                readers.ask(PieceWanted { to, slot: None, offset }, true);
+                readers.enqueue(PieceWanted { to, slot: None, offset }, true);
             }
             readers.serve(&mut disk, now);
             now += TICK;
@@ -134,8 +134,8 @@ mod tests {
     fn nodes_with_a_role_do_not_wait_for_clients() {
         let mut readers = Readers::default();
         let wanted = |to| PieceWanted { to: NodeId(to), slot: None, offset: 0 };
-        (10..500).for_each(|client| readers.ask(wanted(client), false));
-        readers.ask(wanted(2), true);
+        (10..500).for_each(|client| readers.enqueue(wanted(client), false));
+        readers.enqueue(wanted(2), true);
         let served: Vec<u64> = (0..3).filter_map(|_| Some(readers.next_wanted()?.to.0)).collect();
         assert_eq!(served, [2, 10, 11]);
     }

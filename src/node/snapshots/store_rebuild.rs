@@ -57,7 +57,7 @@ pub(crate) struct Replay {
     /// return them. Without this buffer, they would need another read, during which more entries
     /// would arrive. The new store would then never catch up while clients write.
     recent: Vec<(Slot, Arc<Entry<Bytes>>)>,
-    asked: Option<Duration>,
+    requested: Option<Duration>,
     attempts: u32,
 }
 
@@ -69,7 +69,7 @@ impl StoreRebuild {
     ) -> StoreRebuild {
         let base = from.as_ref().map(|(newest, _)| *newest);
         let applied = node.applied.anew(from.map(|(_, loaded)| loaded));
-        let replay = Replay { applied, base, recent: Vec::new(), asked: None, attempts: 0 };
+        let replay = Replay { applied, base, recent: Vec::new(), requested: None, attempts: 0 };
         StoreRebuild::Replaying(Box::new(replay))
     }
 
@@ -99,7 +99,7 @@ impl StoreRebuild {
         let (now, first, chosen) = (node.now(), replay.applied.slot().next(), node.applied.slot());
         if first > chosen
             || !replay.applied.backlog.is_empty()
-            || replay.asked.is_some_and(|asked| now < asked + READ_AGAIN)
+            || replay.requested.is_some_and(|requested| now < requested + READ_AGAIN)
         {
             return None;
         }
@@ -107,7 +107,7 @@ impl StoreRebuild {
             free_elsewhere(std::mem::replace(self, StoreRebuild::Fetching(first)));
             return None;
         }
-        replay.asked = Some(now);
+        replay.requested = Some(now);
         replay.attempts += 1;
         replay.recent.clear();
         Some(LogRead { to: node.id(), first, chosen, pieces: 1 })
@@ -116,12 +116,12 @@ impl StoreRebuild {
     /// Queues the entries from a completed log read. Late and duplicate results are ignored.
     pub(crate) fn read_back(&mut self, read: ReadBack) {
         let StoreRebuild::Replaying(replay) = self else { return };
-        let Replay { applied, recent, asked, attempts, .. } = &mut **replay;
+        let Replay { applied, recent, requested, attempts, .. } = &mut **replay;
         let read = (read.first.0..).map(Slot).zip(read.entries);
         for (slot, entry) in read.chain(recent.drain(..)) {
             if slot == applied.backlog.last().unwrap_or(applied.slot()).next() {
                 applied.backlog.push(slot, entry);
-                (*asked, *attempts) = (None, 0);
+                (*requested, *attempts) = (None, 0);
             }
         }
     }

@@ -271,7 +271,7 @@ pub enum Event {
     /// A client's write.
     Write(Write),
     /// A client's request of a kind that none of the more specific variants covers.
-    Ask(Asked),
+    Request(Asked),
     /// Another thread requests a read-only view of the store, because the driver has not published
     /// one. The reply is `None` if this node has no store.
     View(Reply<Option<Arc<StoreView>>>),
@@ -360,7 +360,7 @@ impl Event {
     pub(crate) fn refuse(self, error: impl FnOnce() -> RequestError) -> Option<Event> {
         match self {
             Event::Write(write) => (write.reply)(Err(error())),
-            Event::Ask(asked) => (asked.reply)(Err(error())),
+            Event::Request(call) => (call.reply)(Err(error())),
             Event::View(reply) => reply(Err(error())),
             Event::Read(read) => (read.reply)(Err(error())),
             Event::Lookup(lookup) => (lookup.reply)(Err(error())),

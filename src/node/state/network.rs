@@ -206,7 +206,7 @@ impl<P: Peers> Network<P> {
     /// Returns whether a peer is responding. Meaningful only on the leader.
     pub(crate) fn responds(&self, id: NodeId, now: Duration) -> bool {
         let limit = self.election_timeout() * SILENT_ELECTIONS;
-        let state = |peer: &Peer| peer.state(now, limit, Silence::AfterQuestion);
+        let state = |peer: &Peer| peer.state(now, limit, Silence::AfterRequest);
         self.outlook.peer(id).map(state) == Some(PeerState::Up)
     }
 

@@ -67,7 +67,7 @@ pub(crate) enum Silence {
     /// Silence is normal: both nodes are followers, which talk only to the leader.
     Natural,
     /// This node sends heartbeats or pre-votes, and the peer should respond to them.
-    AfterQuestion,
+    AfterRequest,
     /// The peer is the leader, and should send regular heartbeats to every node with a role.
     OfLeader,
 }
@@ -77,7 +77,7 @@ pub(crate) enum Silence {
 pub(crate) struct Peer {
     pub(crate) last_heard: Option<Duration>,
     /// When this node sent the oldest heartbeat or pre-vote that the peer has not responded to.
-    asked: Option<Duration>,
+    requested: Option<Duration>,
     /// The round-trip time of the last heartbeat or pre-vote that the peer responded to.
     latest: Duration,
     pub(crate) round_trip: Smoothed,
@@ -121,7 +121,7 @@ impl Peer {
     pub(crate) fn state(&self, now: Duration, limit: Duration, silence: Silence) -> PeerState {
         let since = match silence {
             Silence::Natural => None,
-            Silence::AfterQuestion => self.asked,
+            Silence::AfterRequest => self.requested,
             Silence::OfLeader => Some(self.last_heard.unwrap_or_default()),
         };
         let silent = since.is_some_and(|since| now.saturating_sub(since) > limit);
@@ -150,13 +150,13 @@ impl Peer {
         self.latest.saturating_sub(self.quickest.unwrap_or_default())
     }
 
-    /// Records the response to a heartbeat or pre-vote that was sent at time `asked`.
+    /// Records the response to a heartbeat or pre-vote that was sent at time `requested`.
     ///
     /// The round trip is measured even if the pre-vote has timed out. The timeout is derived from
     /// measured round trips, and on a slow network every pre-vote times out at first. If late
     /// responses were ignored, the timeout would never grow, and no leader could be elected.
-    fn on_response(&mut self, asked: Duration, now: Duration) {
-        let took = now.saturating_sub(asked);
+    fn on_response(&mut self, requested: Duration, now: Duration) {
+        let took = now.saturating_sub(requested);
         self.latest = took;
         if took <= self.shortest.unwrap_or(DISTANCE_MAX) {
             self.shortest = Some(took);
@@ -231,13 +231,13 @@ impl PeerTable {
     /// Records that a peer is alive and has no response outstanding.
     pub(super) fn mark_responsive(&mut self, from: NodeId, now: Duration) {
         let peer = self.peers.entry(from).or_default();
-        (peer.last_heard, peer.asked) = (Some(now), None);
+        (peer.last_heard, peer.requested) = (Some(now), None);
     }
 
     /// Records a Paxos message from a peer, and measures the round trip if it is a response.
     pub(crate) fn heard(&mut self, from: NodeId, message: &Message<Bytes>, now: Duration) {
         let peer = self.peers.entry(from).or_default();
-        (peer.last_heard, peer.asked) = (Some(now), None);
+        (peer.last_heard, peer.requested) = (Some(now), None);
         if let Message::Statement(Statement::Heartbeat { ballot, .. }) = message {
             if let Some((_, before)) = self.last_heartbeat.filter(|(known, _)| known == ballot) {
                 self.gap.add(now.saturating_sub(before));
@@ -263,7 +263,9 @@ impl PeerTable {
             }
             Message::Statement(Statement::PreVoteAnswer { round, chosen, .. }) => {
                 peer.chosen = Some(*chosen);
-                if let Some((_, sent)) = self.pre_votes.iter().find(|(asked, _)| asked == round) {
+                if let Some((_, sent)) =
+                    self.pre_votes.iter().find(|(requested, _)| requested == round)
+                {
                     peer.on_response(*sent, now);
                 }
             }
@@ -278,12 +280,12 @@ impl PeerTable {
 
     /// Records the send time of an outgoing heartbeat or pre-vote, and which peers should respond.
     pub(crate) fn said(&mut self, outgoing: &Outgoing<Bytes>, now: Duration) {
-        let asks = |said: &_| {
+        let is_request = |said: &_| {
             matches!(said, Statement::Heartbeat { .. } | Statement::PreVoteRequest { .. })
         };
-        if asks(&outgoing.statement) {
+        if is_request(&outgoing.statement) {
             for peer in &outgoing.to {
-                self.peers.entry(*peer).or_default().asked.get_or_insert(now);
+                self.peers.entry(*peer).or_default().requested.get_or_insert(now);
             }
         }
         match outgoing.statement {
@@ -310,7 +312,7 @@ impl PeerTable {
         let peer = self.peers.entry(peer).or_default();
         (peer.linked, peer.is_told) = (Some(true), false);
         peer.last_heard = Some(now);
-        peer.asked = None;
+        peer.requested = None;
         peer.broken = None;
     }
 
@@ -562,14 +564,14 @@ mod tests {
     }
 
     #[test]
-    fn whoever_was_asked_and_says_nothing_is_suspect() {
+    fn a_peer_that_does_not_respond_is_suspect() {
         let second = |n| Duration::from_secs(n);
         let mut table = PeerTable::default();
         let state = |table: &PeerTable, now, silence| {
             table.peer(PEER).expect("it is known").state(now, LIMIT, silence)
         };
         table.link_up(PEER, second(0));
-        let after = Silence::AfterQuestion;
+        let after = Silence::AfterRequest;
         assert_eq!(state(&table, second(9), after), PeerState::Up, "nobody asked it anything");
         // Silence is measured from the first unanswered request, not from the latest.
         request_pre_votes(&mut table, second(9));
@@ -591,7 +593,7 @@ mod tests {
         request_pre_votes(&mut table, Duration::ZERO);
         let state = |table: &PeerTable| {
             let peer = table.peer(PEER).expect("it is known");
-            (peer.state(Duration::ZERO, LIMIT, Silence::AfterQuestion), peer.last_heard)
+            (peer.state(Duration::ZERO, LIMIT, Silence::AfterRequest), peer.last_heard)
         };
         assert_eq!(state(&table), (PeerState::Unknown, None));
         table.link_up(PEER, Duration::ZERO);

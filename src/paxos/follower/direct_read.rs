@@ -17,7 +17,7 @@
 //! The request has no message type of its own. The follower sends a `HeartbeatAck` without having
 //! received a heartbeat, because that message already has fields for the promise and the voter
 //! generation (the ID of the acceptor's log). The message's `round` field holds the read's *token*
-//! (request ID) with the [`QUESTION`] bit set.
+//! (request ID) with the [`READ_REQUEST_BIT`] bit set.
 
 use crate::paxos::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use crate::paxos::message::{Statement, Value};
@@ -25,14 +25,14 @@ use crate::paxos::proposer::Phase;
 use crate::paxos::replica::Replica;
 
 /// The bit that marks a `HeartbeatAck` as a read request. Real round numbers never get this high.
-const QUESTION: u64 = 1 << 63;
+const READ_REQUEST_BIT: u64 = 1 << 63;
 
 /// The number of acceptors that confirm a direct read: the leader and the follower.
 pub(crate) const WITNESSES: usize = 2;
 
 /// Returns the read's token if `round` marks a direct read request.
 pub(crate) fn token_in(round: u64) -> Option<u64> {
-    (round & QUESTION != 0).then_some(round & !QUESTION)
+    (round & READ_REQUEST_BIT != 0).then_some(round & !READ_REQUEST_BIT)
 }
 
 impl<V: Value> Replica<V> {
@@ -52,15 +52,16 @@ impl<V: Value> Replica<V> {
 
     /// Builds a direct read request for the leader of `ballot`, or returns `None` if a direct read
     /// is not possible.
-    pub(in crate::paxos) fn direct_question(
+    pub(in crate::paxos) fn direct_request(
         &self,
         token: u64,
         ballot: Ballot,
     ) -> Option<Statement<V>> {
-        let generation = self.as_witness().filter(|_| self.has_direct_reads && token < QUESTION)?;
+        let generation =
+            self.as_witness().filter(|_| self.has_direct_reads && token < READ_REQUEST_BIT)?;
         Some(Statement::HeartbeatAck {
             ballot,
-            round: token | QUESTION,
+            round: token | READ_REQUEST_BIT,
             generation: Some(generation),
             promised: self.promised(),
             hears: None,

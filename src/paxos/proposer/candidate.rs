@@ -112,7 +112,7 @@ impl<V: Value> Proposer<V> {
     /// Polls the acceptors whose promises are missing, to find out whether they are still writing
     /// them to disk. The poll is a `PreVoteRequest`, because its response reports the acceptor's
     /// highest promise without waiting for the disk.
-    pub(crate) fn ask_for_promises(
+    pub(crate) fn poll_promises(
         &self,
         round: u64,
         configurations: &Configurations,

@@ -218,7 +218,7 @@ impl<V: Value> Proposer<V> {
             Phase::Idle => return,
             Phase::Preparing(preparing) => out.note(Note::CampaignLost(preparing.ballot)),
             Phase::Leading(leading) => {
-                let why = if leading.transfer.as_ref().is_some_and(|h| h.asked) {
+                let why = if leading.transfer.as_ref().is_some_and(|h| h.requested) {
                     StepDown::Transferred
                 } else {
                     why.unwrap_or(StepDown::Superseded)

@@ -12,7 +12,7 @@ use super::parts::{Compared, Part, Parts, compare};
 use super::source::Source;
 use super::{count_keys, delete_command, incomplete, write};
 use crate::recipes::watch::Pages;
-use crate::recipes::{Ask, txn};
+use crate::recipes::{KvClient, txn};
 use crate::wire::client_request::{
     Attach, Compare, ImportStep, Item, KeyRange, LeaseId, LeaseInfo, Op, Request, Response,
     TXN_OPERATIONS_MAX, Txn, lock_of,
@@ -31,11 +31,11 @@ const DELETES_MAX: usize = TXN_OPERATIONS_MAX / 2;
 
 /// Sends `request` for each lease in `ids`, and returns the leases that exist.
 async fn living(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     ids: impl IntoIterator<Item = &LeaseId>,
     request: impl Fn(LeaseId) -> Request,
 ) -> Result<Vec<LeaseInfo>, Failure> {
-    let ask = async |id| match cluster.ask(request(id), cluster.timeout()).await {
+    let send = async |id| match cluster.send(request(id), cluster.timeout()).await {
         Ok(Response::Lease(lease)) => Ok(Some(lease)),
         Ok(_) => Err(mismatch()),
         Err(failure) if failure.code == Code::NoLease => Ok(None),
@@ -43,14 +43,14 @@ async fn living(
     };
     let mut found = Vec::new();
     for ids in Vec::from_iter(ids).chunks(AT_ONCE) {
-        found.extend(try_join_all(ids.iter().map(|id| ask(**id))).await?.into_iter().flatten());
+        found.extend(try_join_all(ids.iter().map(|id| send(**id))).await?.into_iter().flatten());
     }
     Ok(found)
 }
 
 /// Fails if any of etcd's lease IDs is already in use in the cluster.
 pub(super) async fn check_leases(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     ids: &BTreeSet<LeaseId>,
 ) -> Result<(), Failure> {
     let in_use = living(cluster, ids, |id| Request::ShowLease { id, keys: false }).await?;
@@ -81,7 +81,7 @@ struct Addition<'a, A> {
     revisions: BTreeSet<u64>,
 }
 
-impl<A: Ask> Addition<'_, A> {
+impl<A: KvClient> Addition<'_, A> {
     async fn adopt(&mut self, leases: Vec<(LeaseId, u64)>) -> Result<u64, Failure> {
         let step = ImportStep::Adopt { revision: self.revision, leases: leases.clone() };
         let revision = write(self.cluster, Request::ImportStep(step)).await?;
@@ -194,7 +194,7 @@ impl<A: Ask> Addition<'_, A> {
 /// Copies the keys as of etcd's `revision` and verifies the copy. Returns the comparison result and
 /// the store's new revision.
 pub(super) async fn copy(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     source: &mut Source<'_>,
     revision: u64,
 ) -> Result<(Compared, u64), Failure> {

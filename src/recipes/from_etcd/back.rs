@@ -9,7 +9,7 @@ use super::source::{Source, unread};
 use crate::etcd::messages::{Done, PutRequest, RequestOp, TxnRequest};
 use crate::etcd::methods::Method;
 use crate::recipes::watch::Pages;
-use crate::recipes::{Ask, txn};
+use crate::recipes::{KvClient, txn};
 use crate::wire::client_request::{Item, KeyRange, TXN_OPERATIONS_MAX, Txn};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::CommandResult;
@@ -94,7 +94,11 @@ fn batches(items: impl Iterator<Item = Item>) -> Vec<TxnRequest> {
 
 /// Copies the keys and values as of `revision` to etcd. Keys that have a lease are not copied.
 /// Returns the skipped keys.
-async fn copy(cluster: &impl Ask, etcd: &Source<'_>, revision: u64) -> Result<Vec<Bytes>, Failure> {
+async fn copy(
+    cluster: &impl KvClient,
+    etcd: &Source<'_>,
+    revision: u64,
+) -> Result<Vec<Bytes>, Failure> {
     let keys = KeyRange::Prefix(etcd.plan.prefix.clone());
     let (mut pages, mut leased) =
         (Pages::new(keys, (revision > 0).then_some(revision)), Vec::new());
@@ -104,7 +108,7 @@ async fn copy(cluster: &impl Ask, etcd: &Source<'_>, revision: u64) -> Result<Ve
         let left_out = items.iter().filter(|item| item.lease.is_some());
         leased.extend(left_out.map(|item| Bytes::copy_from_slice(&item.key)));
         for batch in batches(items.into_iter().filter(|item| item.lease.is_none())) {
-            etcd.ask::<Done>(Method::Txn.grpc_path(), &batch).await.map_err(|status| {
+            etcd.request::<Done>(Method::Txn.grpc_path(), &batch).await.map_err(|status| {
                 let message = format!("cannot write to etcd: {}", one_line(&status.message));
                 let hint = "check etcd's health and limits, and its user's permissions";
                 Failure::new(unread(etcd.plan, &status).code, message, hint)
@@ -117,7 +121,7 @@ async fn copy(cluster: &impl Ask, etcd: &Source<'_>, revision: u64) -> Result<Ve
 /// Checks that the cluster and etcd now hold the same keys and values. A difference means that a
 /// client wrote to one of them during the export. Returns the number of keys and etcd's revision.
 async fn compare(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     etcd: &Source<'_>,
     revision: u64,
 ) -> Result<(u64, u64), Failure> {
@@ -150,7 +154,7 @@ async fn compare(
 ///
 /// Keys that disappear because their lease expires are ignored.
 async fn check_unchanged(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     plan: &EtcdSource,
     revision: u64,
     exported: u64,
@@ -171,7 +175,7 @@ async fn check_unchanged(
 }
 
 pub(crate) async fn export(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     plan: &EtcdSource,
 ) -> Result<CommandResult, Failure> {
     let etcd = Source::open(cluster, plan).await?;

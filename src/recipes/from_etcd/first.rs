@@ -4,7 +4,7 @@
 use super::parts::{Compared, Part, Parts, compare};
 use super::source::Source;
 use super::{delete_command, incomplete, write};
-use crate::recipes::Ask;
+use crate::recipes::KvClient;
 use crate::wire::client_request::{Imported, Item, KeyRange, Request};
 use crate::wire::error::{Code, Failure};
 
@@ -18,7 +18,7 @@ struct Copy<'a, A> {
     has_written: bool,
 }
 
-impl<A: Ask> Copy<'_, A> {
+impl<A: KvClient> Copy<'_, A> {
     async fn write(&mut self, Part { items, leases }: Part) -> Result<(), Failure> {
         let (revision, is_first) = (self.revision, !self.has_written);
         let part = Imported { revision, is_first, leases: leases.into_iter().collect(), items };
@@ -63,7 +63,7 @@ impl<A: Ask> Copy<'_, A> {
 /// Copies the keys as of etcd's `revision` and verifies the copy. Returns the comparison result and
 /// the store's new revision.
 pub(super) async fn copy(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     source: &mut Source<'_>,
     revision: u64,
 ) -> Result<(Compared, u64), Failure> {

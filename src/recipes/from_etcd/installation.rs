@@ -49,14 +49,14 @@ async fn page(source: &Source<'_>, files: &TlsFiles, path: &str) -> Option<(u16,
 
 async fn checks_users(source: &Source<'_>) -> bool {
     if let Ok(AuthStatusResponse { enabled, .. }) =
-        source.ask(Method::AuthStatus.grpc_path(), &Empty {}).await
+        source.request(Method::AuthStatus.grpc_path(), &Empty {}).await
     {
         return enabled;
     }
     // etcd 3.4 has no `AuthStatus`, and later versions restrict it to root. Instead, try to log in
     // with empty credentials: the error shows whether authentication is disabled.
     let empty_login = AuthenticateRequest::default();
-    source.ask::<Done>(Method::Authenticate.grpc_path(), &empty_login).await.err()
+    source.request::<Done>(Method::Authenticate.grpc_path(), &empty_login).await.err()
         != Some(Status::NO_AUTHENTICATION)
 }
 
@@ -79,7 +79,7 @@ impl Installation {
             Some((404, _)) => Some(false),
             _ => None,
         };
-        let alarms = source.ask::<AlarmResponse>(Method::Alarm.grpc_path(), &Empty {}).await;
+        let alarms = source.request::<AlarmResponse>(Method::Alarm.grpc_path(), &Empty {}).await;
         let nameless = TlsFiles { identity: None, ..files.clone() };
         let mut found = Installation {
             list: reach::members(source).await,

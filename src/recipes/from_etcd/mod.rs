@@ -27,7 +27,7 @@ mod users;
 pub(crate) use back::export;
 
 use super::paced::Paced;
-use super::{Ask, txn};
+use super::{KvClient, txn};
 use crate::wire::client_request::{
     ClientRequest, Detail, IMPORT_SOURCES_VERSION, IMPORT_STEPS_VERSION, ImportSize, ImportStep,
     Imported, KeyRange, LeaseId, Op, OpResult, RangeRead, Request, Response, Txn,
@@ -77,14 +77,14 @@ async fn survey(source: &Source<'_>) -> Result<Survey, Failure> {
 }
 
 /// Sends a write request and returns the store's new revision.
-async fn write(cluster: &impl Ask, request: Request) -> Result<u64, Failure> {
-    match cluster.ask(request, cluster.timeout()).await? {
+async fn write(cluster: &impl KvClient, request: Request) -> Result<u64, Failure> {
+    match cluster.send(request, cluster.timeout()).await? {
         Response::Written { revision } => Ok(revision),
         _ => Err(mismatch()),
     }
 }
 
-async fn count_keys(cluster: &impl Ask, keys: KeyRange) -> Result<u64, Failure> {
+async fn count_keys(cluster: &impl KvClient, keys: KeyRange) -> Result<u64, Failure> {
     let all = RangeRead { detail: Detail::Count, ..RangeRead::new(keys) };
     match txn(cluster, Txn::of(vec![Op::Get(all)])).await?.results.as_deref() {
         Some([OpResult::Get(found)]) => Ok(found.count),
@@ -92,7 +92,7 @@ async fn count_keys(cluster: &impl Ask, keys: KeyRange) -> Result<u64, Failure> 
     }
 }
 
-async fn check_empty(cluster: &impl Ask, plan: &EtcdSource) -> Result<(), Failure> {
+async fn check_empty(cluster: &impl KvClient, plan: &EtcdSource) -> Result<(), Failure> {
     let (what, prefix, hint) = if plan.adds {
         let hint = "if an interrupted import left them, and no client uses them";
         ("prefix", &plan.prefix[..], format!("{hint}, {}", delete_command(plan)))
@@ -114,11 +114,11 @@ async fn check_empty(cluster: &impl Ask, plan: &EtcdSource) -> Result<(), Failur
 /// Checks that the user may import and that the store has enough space. Returns the cluster
 /// version, or `None` if the cluster is too old to record completed imports.
 async fn check_cluster(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     plan: &EtcdSource,
     size: ImportSize,
 ) -> Result<Option<u16>, Failure> {
-    match cluster.ask(Request::ImportStep(ImportStep::Check(size)), cluster.timeout()).await {
+    match cluster.send(Request::ImportStep(ImportStep::Check(size)), cluster.timeout()).await {
         Ok(Response::ImportRoom { needed_bytes, free_bytes, .. }) if needed_bytes > free_bytes => {
             let message = format!(
                 "nothing was written: the keys take {needed_bytes} bytes of memory, and the store \
@@ -168,7 +168,7 @@ fn incomplete_copy(command: &str, failure: Failure, advice: String) -> Failure {
 
 /// Records in the store that the import is complete. Sidecars (the proxies that serve etcd's API)
 /// wait for this record if they run with `--etcd-await-import`.
-async fn record(cluster: &impl Ask, source: &Source<'_>, version: u16) -> Result<(), Failure> {
+async fn record(cluster: &impl KvClient, source: &Source<'_>, version: u16) -> Result<(), Failure> {
     let (prefix, (words, is_in_use)) = (source.plan.prefix.clone(), reach::serving(source).await);
     let (step, sidecars) = match version {
         IMPORT_SOURCES_VERSION.. => {
@@ -192,7 +192,7 @@ async fn record(cluster: &impl Ask, source: &Source<'_>, version: u16) -> Result
 }
 
 pub(crate) async fn import(
-    cluster: &impl Ask,
+    cluster: &impl KvClient,
     plan: &EtcdSource,
 ) -> Result<CommandResult, Failure> {
     let cluster = &Paced::new(cluster);

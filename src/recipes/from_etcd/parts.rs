@@ -2,7 +2,7 @@
 //! imported copy against etcd.
 
 use super::source::{Reader, Source};
-use crate::recipes::Ask;
+use crate::recipes::KvClient;
 use crate::recipes::watch::Pages;
 use crate::wire::client_request::{Item, KeyRange, LeaseId};
 use crate::wire::error::{Code, Failure};
@@ -78,7 +78,7 @@ pub(super) struct Compared {
 /// * A key in the cluster was not written by the import, according to `is_copy`.
 pub(super) async fn compare(
     (source, revision): (&Source<'_>, u64),
-    (cluster, keys): (&impl Ask, KeyRange),
+    (cluster, keys): (&impl KvClient, KeyRange),
     is_copy: impl Fn(&Item) -> bool,
     are_equal: impl Fn(&Item, &Item) -> bool,
 ) -> Result<Compared, Failure> {

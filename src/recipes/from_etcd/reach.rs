@@ -24,7 +24,7 @@ const WORDS_BYTES_MAX: usize = 4096;
 
 /// Returns etcd's member list, or an empty list if the request fails.
 pub(super) async fn members(source: &Source<'_>) -> MemberListResponse {
-    source.ask(Method::MemberList.grpc_path(), &Empty {}).await.unwrap_or_default()
+    source.request(Method::MemberList.grpc_path(), &Empty {}).await.unwrap_or_default()
 }
 
 fn cluster_id(list: &MemberListResponse) -> Option<u64> {

@@ -1,6 +1,6 @@
 //! Reads keys and leases from etcd for an import, page by page, and reauthenticates when the auth
 //! token expires. An import never writes to etcd. `paxos export --to-etcd` reuses the connection
-//! code in this module, and does write to etcd through [`Source::ask`].
+//! code in this module, and does write to etcd through [`Source::request`].
 
 use crate::etcd::client::{Client, PORT_CLOSED, TlsFiles};
 use crate::etcd::frames::Message;
@@ -13,7 +13,7 @@ use crate::etcd::status::{
     INVALID_ARGUMENT, PERMISSION_DENIED, Status, UNAUTHENTICATED, UNAVAILABLE,
 };
 use crate::files::encoding;
-use crate::recipes::Ask;
+use crate::recipes::KvClient;
 use crate::wire::client_request::{Item, KeyRange, LeaseId};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::one_line;
@@ -98,7 +98,7 @@ pub(super) fn files(plan: &EtcdSource) -> TlsFiles {
 
 /// Connects to etcd, retrying while a restart keeps the port closed. There is no need to wait for a
 /// leader, because etcd delays calls until it has elected one.
-async fn connect(cluster: &impl Ask, plan: &EtcdSource) -> Result<Client, Status> {
+async fn connect(cluster: &impl KvClient, plan: &EtcdSource) -> Result<Client, Status> {
     let (files, started, mut has_told) = (files(plan), Instant::now(), false);
     loop {
         let client = timeout(CONNECT_MAX, Client::connect(&plan.endpoint, &files)).await;
@@ -124,7 +124,7 @@ impl Source<'_> {
     }
 
     pub(super) async fn open<'a>(
-        cluster: &impl Ask,
+        cluster: &impl KvClient,
         plan: &'a EtcdSource,
     ) -> Result<Source<'a>, Failure> {
         let client = connect(cluster, plan).await.map_err(|status| unconnected(plan, &status))?;
@@ -161,7 +161,7 @@ impl Source<'_> {
 
     /// Makes a call. Reauthenticates and retries if the token has expired, or was invalidated by a
     /// change to etcd's users.
-    pub(super) async fn ask<A: Message>(
+    pub(super) async fn request<A: Message>(
         &self,
         path: &str,
         request: &impl Message,
@@ -180,7 +180,7 @@ impl Source<'_> {
     }
 
     async fn call<A: Message>(&self, method: Method, request: &impl Message) -> Result<A, Failure> {
-        self.ask(method.grpc_path(), request).await.map_err(|status| unread(self.plan, &status))
+        self.request(method.grpc_path(), request).await.map_err(|status| unread(self.plan, &status))
     }
 
     /// Creates a cursor that reads at `revision`, where 0 means the latest revision.
@@ -195,14 +195,14 @@ impl Source<'_> {
     pub(super) async fn next(&self, reader: &mut Reader) -> Result<Option<Item>, Failure> {
         if let Some(request) = reader.next.take_if(|_| reader.page.is_empty()) {
             let request = RangeRequest { revision: reader.revision, ..request };
-            let mut page = self.ask(Method::Range.grpc_path(), &request).await;
+            let mut page = self.request(Method::Range.grpc_path(), &request).await;
             // If etcd has compacted the revision being read, continue at the latest revision.
             // Applications do not write during an import, so the two revisions differ only in keys
             // whose leases have expired in between.
             if page.as_ref().is_err_and(|status| *status == Status::COMPACTED) {
                 reader.revision = 0;
                 let newest = RangeRequest { revision: 0, ..request.clone() };
-                page = self.ask(Method::Range.grpc_path(), &newest).await;
+                page = self.request(Method::Range.grpc_path(), &newest).await;
             }
             let page: RangeResponse = page.map_err(|status| unread(self.plan, &status))?;
             if reader.revision == 0 {
@@ -219,8 +219,8 @@ impl Source<'_> {
     /// Returns the lease's granted TTL in seconds, or `None` if the lease has expired.
     pub(super) async fn lease(&mut self, LeaseId(id): LeaseId) -> Result<Option<u64>, Failure> {
         if !self.leases.contains_key(&id) {
-            let asked = TimeToLiveRequest { id, keys: false };
-            let found: TimeToLiveResponse = self.call(Method::TimeToLive, &asked).await?;
+            let request = TimeToLiveRequest { id, keys: false };
+            let found: TimeToLiveResponse = self.call(Method::TimeToLive, &request).await?;
             self.leases.insert(id, u64::try_from(found.granted_ttl).ok().filter(|ttl| *ttl > 0));
         }
         Ok(self.leases[&id])

@@ -84,7 +84,7 @@ pub(super) struct Users {
 }
 
 async fn list(source: &Source<'_>) -> Result<Users, Status> {
-    let users: NameList = source.ask("/etcdserverpb.Auth/UserList", &Empty {}).await?;
+    let users: NameList = source.request("/etcdserverpb.Auth/UserList", &Empty {}).await?;
     let (mut lines, [name_max, rights_max]) = (Vec::new(), USER_BYTES_MAX);
     let mut listed = BTreeMap::new();
     if users.names.len() > USERS_MAX {
@@ -93,14 +93,14 @@ async fn list(source: &Source<'_>) -> Result<Users, Status> {
     for name in users.names {
         let (user, mut words) = (Named { name }, BTreeSet::new());
         let shown = json!(user.name);
-        let roles: NameList = source.ask("/etcdserverpb.Auth/UserGet", &user).await?;
+        let roles: NameList = source.request("/etcdserverpb.Auth/UserGet", &user).await?;
         let mut all = Vec::new();
         for name in roles.names {
             if name == "root" {
                 words.extend(["write", "compact"].map(String::from));
                 continue;
             }
-            let role: Role = source.ask("/etcdserverpb.Auth/RoleGet", &Named { name }).await?;
+            let role: Role = source.request("/etcdserverpb.Auth/RoleGet", &Named { name }).await?;
             all.extend(role.perm);
         }
         for permission in &all {

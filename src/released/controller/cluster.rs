@@ -51,7 +51,7 @@ impl Cluster {
             binary: self.binary.clone(),
             backup: self.backup.clone(),
             host: Arc::new(Current(self.host.clone())),
-            ask: self.ask,
+            prompt: self.ask,
             force: false,
         }
     }

@@ -76,7 +76,7 @@ pub trait Host: Send + Sync {
         paths: &NodePaths,
         _source: &Path,
     ) -> Result<Examined, Unexamined<HostError>> {
-        Examined::by(|call| ask(self, call), paths).map_err(Unexamined::of)
+        Examined::by(|call| dispatch(self, call), paths).map_err(Unexamined::of)
     }
 }
 
@@ -85,7 +85,7 @@ pub trait Host: Send + Sync {
 /// if the caller supplies its own `Host`.
 static SIDECAR_HOSTS: LazyLock<HostPool> = LazyLock::new(|| HostPool::watched(Watched::default()));
 
-fn ask(
+fn dispatch(
     host: &(impl Host + ?Sized),
     call: protocol::Call,
 ) -> Result<protocol::Answer, error::HostError> {
@@ -100,7 +100,7 @@ pub(super) struct Current<H>(pub H);
 
 impl<H: Deref<Target: Host> + Send + Sync> interface::Host for Current<H> {
     fn call(&self, call: protocol::Call) -> Result<protocol::Answer, error::HostError> {
-        ask(&*self.0, call)
+        dispatch(&*self.0, call)
     }
 
     fn receive_for_sidecar(

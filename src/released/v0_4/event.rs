@@ -347,7 +347,7 @@ impl From<Event> for new::Event {
             Event::ReadBack(it) => Self::ReadBack(it),
             Event::LinkUp(it) => Self::LinkUp(it),
             Event::Write(Write(it)) => Self::Write(it),
-            Event::Ask(it) => Self::Ask(it.into()),
+            Event::Ask(it) => Self::Request(it.into()),
             Event::View(reply) => Self::View(adapt(reply)),
             Event::Read(it) => Self::Read(it.into()),
             Event::Lookup(it) => Self::Lookup(it.into()),

@@ -308,8 +308,8 @@ async fn stream(
         () = etcd.revoked.cancelled() => USER_CHANGED,
         _ = has_leader.wait_for(|has| !has), if needs_leader => Status::NO_LEADER,
     };
-    let is_unasked = status == Status::NO_LEADER && !needs_leader;
-    let is_passing = is_unasked || (status == Status::DENIED && etcd.is_cut_off());
+    let is_unexpected = status == Status::NO_LEADER && !needs_leader;
+    let is_passing = is_unexpected || (status == Status::DENIED && etcd.is_cut_off());
     let status = if is_passing { Status::NOT_SERVED } else { passing(status, method, sink.format) };
     if status == Status::NOT_SERVED {
         // Delay the error, because some clients retry without backoff.

@@ -34,7 +34,7 @@ use tracing::{info, warn};
 
 /// How often to check whether the import is complete. The interval is short because it adds to the
 /// migration's write downtime.
-const ASK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 const STALE: &str = "the import in the store was complete while etcd had this port, so it may be \
                      a rehearsal or an earlier migration, and is not served. If etcd has the \
@@ -153,14 +153,14 @@ impl Etcd {
     /// Returns, for each completed import, the addresses on which etcd was serving when that import
     /// finished.
     async fn sources(&self, prefix: Option<Bytes>) -> Result<Vec<String>, Failure> {
-        let ask = |step| async move {
-            keys::ask(&self.cluster, &mut Request::ImportStep(step).into(), TIMEOUT).await
+        let query = |step| async move {
+            keys::send(&self.cluster, &mut Request::ImportStep(step).into(), TIMEOUT).await
         };
-        let found = ask(ImportStep::Find(prefix.clone())).await?;
+        let found = query(ImportStep::Find(prefix.clone())).await?;
         if !matches!(found, Response::ImportFound { is_complete: true, .. }) {
             return Ok(Vec::new());
         }
-        match ask(ImportStep::FindSources(prefix)).await {
+        match query(ImportStep::FindSources(prefix)).await {
             Ok(Response::ImportSources { sources, .. }) => {
                 Ok(sources.iter().map(|it| String::from_utf8_lossy(it).into_owned()).collect())
             }
@@ -190,7 +190,7 @@ impl Etcd {
     ) {
         info!(prefix, "etcd's API answers \"no leader\" until an import from etcd is complete");
         let prefix = prefix.map(Bytes::from);
-        let asking = async {
+        let polling = async {
             let (mut said, mut has_warned) = (None, false);
             loop {
                 match self.sources(prefix.clone()).await {
@@ -215,14 +215,14 @@ impl Etcd {
                     }
                     Err(_) => {}
                 }
-                tokio::time::sleep(ASK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             info!("the import is complete");
             ports.iter().for_each(TcpPort::mark_as_serving);
             self.awaits_import.store(false, Ordering::Release);
             self.metrics.awaits_import.set(0);
         };
-        self.stop.run_until_cancelled(asking).await;
+        self.stop.run_until_cancelled(polling).await;
     }
 }
 

@@ -186,7 +186,7 @@ impl Etcd {
         match requests::put(request)? {
             Op::Put { key, value: Some(value), lease, previous: false } => {
                 let put = Request::Put { key, value, condition: Condition::Always, lease };
-                let Response::Written { revision } = self.ask(put).await? else {
+                let Response::Written { revision } = self.send(put).await? else {
                     return Err(mismatch().into());
                 };
                 Ok(PutResponse { header: self.header_at(revision), prev_kv: None })
@@ -229,7 +229,7 @@ impl Etcd {
 
     pub(super) async fn compact(&self, request: AtRevision) -> Result<Done, Status> {
         let revision = requests::positive(request.revision).ok_or(Status::COMPACTED)?;
-        self.ask(Request::Compact(revision)).await?;
+        self.send(Request::Compact(revision)).await?;
         Ok(Done { header: self.header() })
     }
 }

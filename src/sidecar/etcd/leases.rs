@@ -8,7 +8,7 @@ use crate::etcd::messages::{
     TimeToLiveResponse,
 };
 use crate::etcd::status::Status;
-use crate::recipes::Ask;
+use crate::recipes::KvClient;
 use crate::store::leases::{LeaseInfo, TTL_SECONDS_MAX};
 use crate::store::range::LeaseId;
 use crate::store::request::{Request, Response};
@@ -40,22 +40,23 @@ impl Etcd {
     /// Builds the response to a grant or renewal. The lease's TTL starts while the request is in
     /// progress, but clients count it from the arrival of the response. The reported TTL is
     /// therefore reduced by the time that the request took.
-    fn renewed(&self, lease: &LeaseInfo, asked: Instant) -> Result<Renewed, Status> {
-        match lease.ttl_seconds.saturating_sub(asked.elapsed().as_secs()) {
+    fn renewed(&self, lease: &LeaseInfo, started: Instant) -> Result<Renewed, Status> {
+        match lease.ttl_seconds.saturating_sub(started.elapsed().as_secs()) {
             0 => Err(Status::TIMED_OUT),
             ttl => Ok(Renewed { header: self.header(), id: lease.id.0, ttl: ttl.cast_signed() }),
         }
     }
 
     pub(super) async fn grant(&self, request: GrantRequest) -> Result<Renewed, Status> {
-        let (ttl_seconds, asked) = (u64::try_from(request.ttl).unwrap_or(0), Instant::now());
+        let (ttl_seconds, started) = (u64::try_from(request.ttl).unwrap_or(0), Instant::now());
         if ttl_seconds > TTL_SECONDS_MAX {
             return Err(Status::TTL_TOO_LARGE);
         }
         let id = (request.id != 0).then_some(LeaseId(request.id));
-        match lease_in(self.ask(Request::GrantLease { id, ttl_seconds, note: String::new() }).await)
-        {
-            Ok(lease) => self.renewed(&lease.ok_or_else(mismatch)?, asked),
+        match lease_in(
+            self.send(Request::GrantLease { id, ttl_seconds, note: String::new() }).await,
+        ) {
+            Ok(lease) => self.renewed(&lease.ok_or_else(mismatch)?, started),
             // `ConditionFailed` means either that the lease id is in use, or that the cluster is
             // below version 4 and has no leases. The etcd API first learns the revision from a
             // transaction, which also needs version 4. So if the revision is known, assume that the
@@ -68,16 +69,16 @@ impl Etcd {
     }
 
     pub(super) async fn revoke(&self, lease: Lease) -> Result<Done, Status> {
-        self.ask(Request::RevokeLease(LeaseId(lease.id))).await?;
+        self.send(Request::RevokeLease(LeaseId(lease.id))).await?;
         Ok(Done { header: self.header() })
     }
 
     /// Renews a lease. Renewals bypass the limit on concurrent requests, so that other requests
     /// cannot delay them.
     async fn renew(&self, Lease { id }: Lease) -> Result<Renewed, Status> {
-        let (cluster, asked) = (self.through(), Instant::now());
-        match lease_in(cluster.ask(Request::RenewLease(LeaseId(id)), cluster.timeout()).await)? {
-            Some(lease) => self.renewed(&lease, asked),
+        let (cluster, started) = (self.through(), Instant::now());
+        match lease_in(cluster.send(Request::RenewLease(LeaseId(id)), cluster.timeout()).await)? {
+            Some(lease) => self.renewed(&lease, started),
             None => Ok(Renewed { header: self.header(), id, ttl: 0 }),
         }
     }
@@ -112,7 +113,7 @@ impl Etcd {
         &self,
         TimeToLiveRequest { id, keys }: TimeToLiveRequest,
     ) -> Result<TimeToLiveResponse, Status> {
-        let lease = lease_in(self.ask(Request::ShowLease { id: LeaseId(id), keys }).await)?;
+        let lease = lease_in(self.send(Request::ShowLease { id: LeaseId(id), keys }).await)?;
         let unknown =
             TimeToLiveResponse { header: self.header(), id, ttl: -1, ..Default::default() };
         let Some(lease) = lease else { return Ok(unknown) };
@@ -125,7 +126,7 @@ impl Etcd {
     }
 
     pub(super) async fn leases(&self, _: Empty) -> Result<LeasesResponse, Status> {
-        let Response::Leases { leases, .. } = self.ask(Request::ListLeases).await? else {
+        let Response::Leases { leases, .. } = self.send(Request::ListLeases).await? else {
             return Err(mismatch().into());
         };
         let leases = leases.iter().map(|lease| Lease { id: lease.id.0 }).collect();

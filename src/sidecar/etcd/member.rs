@@ -78,7 +78,7 @@ impl Etcd {
     }
 
     pub(super) async fn status(&self, _: Empty, door: &Door) -> Result<StatusResponse, Status> {
-        let status = self.cluster.ask_in_turn(&self.tenant, Verb::Status, TIMEOUT).await?.json;
+        let status = self.cluster.query(&self.tenant, Verb::Status, TIMEOUT).await?.json;
         let has_leader = !status["leader"].is_null();
         let (bytes, slot) = (&status["store"]["bytes"], |name: &str| status[name].as_u64());
         let revision = slot("revision").unwrap_or(0).max(self.revision());
@@ -102,8 +102,7 @@ impl Etcd {
         if request.action == ACTIVATE && request.alarm != 0 {
             return Err(Status::fixed(UNIMPLEMENTED, "paxos: alarms cannot be raised by hand"));
         } else if request.action != DEACTIVATE && request.alarm <= NO_SPACE {
-            let told =
-                self.cluster.ask_in_turn(&self.tenant, Verb::Probe(Probe::Ready), TIMEOUT).await?;
+            let told = self.cluster.query(&self.tenant, Verb::Probe(Probe::Ready), TIMEOUT).await?;
             let mut checks = told.json["checks"].as_array().into_iter().flatten();
             let is_full = checks.any(|check| check["name"] == "space" && check["why"] != "");
             alarms

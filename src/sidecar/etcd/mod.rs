@@ -204,7 +204,7 @@ impl Etcd {
                     continue;
                 }
                 let nothing = &mut Request::txn(Txn::default()).into();
-                let failure = keys::ask(&self.cluster, nothing, LEADERLESS_MAX).await.err();
+                let failure = keys::send(&self.cluster, nothing, LEADERLESS_MAX).await.err();
                 let code = failure.as_ref().map(|failure| failure.code);
                 if code != Some(Code::NoQuorum) {
                     self.served.fetch_add(1, Ordering::Relaxed);
@@ -234,20 +234,20 @@ impl Etcd {
     }
 
     /// Waits for a concurrency permit, and then sends one request to the cluster.
-    async fn ask(&self, request: Request) -> Result<Response, Failure> {
+    async fn send(&self, request: Request) -> Result<Response, Failure> {
         let (started, effect) = (Instant::now(), request.facts().effect);
         let needs_quorum = !matches!(effect, Effect::Query(Consistency::Local));
         let mut write = matches!(effect, Effect::Write { .. }).then(|| self.series.begin_write());
-        let asking = async {
+        let sending = async {
             let _permit = self.room.wait(&self.tenant, &request, QUEUE_WAIT_MAX).await?;
             self.begin().await?;
             let left = TIMEOUT.saturating_sub(started.elapsed());
             let result =
-                keys::ask_for(&self.cluster, self.user.as_deref(), &mut request.into(), left).await;
+                keys::send_as(&self.cluster, self.user.as_deref(), &mut request.into(), left).await;
             result.inspect_err(|failure| keys::log_refusal(&self.tenant, failure))
         };
         let has_leader = self.has_leader.subscribe();
-        let mut result = asking.await;
+        let mut result = sending.await;
         // A timeout is reported as `NoQuorum`. If the cluster had a quorum the whole time, the real
         // cause was a long queue, so change the error to `Busy`.
         if let Err(Failure { code: code @ Code::NoQuorum, .. }) = &mut result
@@ -274,14 +274,14 @@ impl Etcd {
     async fn begin(&self) -> Result<(), Failure> {
         for request in [Request::txn(Txn::default()), Request::Begin] {
             if self.revision() == 0 {
-                Box::pin(keys::ask(&self.cluster, &mut request.into(), TIMEOUT)).await?;
+                Box::pin(keys::send(&self.cluster, &mut request.into(), TIMEOUT)).await?;
             }
         }
         Ok(())
     }
 
     async fn run(&self, txn: Arc<Txn>, consistency: Consistency) -> Result<TxnResult, Failure> {
-        match self.ask(Request::Txn { txn, consistency }).await? {
+        match self.send(Request::Txn { txn, consistency }).await? {
             Response::Txn(result) => Ok(result),
             _ => Err(mismatch()),
         }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, OnceCell};
 
 /// The interval and the timeout for polling a node's status. Polling starts at the first scrape.
-const ASK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The names of the gRPC status codes, indexed by code.
 const CODES: [&str; 17] = [
@@ -98,17 +98,17 @@ impl Series {
     pub(super) async fn follow(&self, cluster: &Cluster) {
         self.scraped.notified().await;
         loop {
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             self.look(cluster).await;
         }
     }
 
     async fn look(&self, cluster: &Cluster) {
-        let status = ask(cluster, "paxos status --json").await;
+        let status = query(cluster, "paxos status --json").await;
         let mut store = store_in(&status);
         if store.is_none() && !status.is_null() {
             // The connected node stores no data, so get the store size from its peers.
-            let view = ask(cluster, "paxos top --json").await;
+            let view = query(cluster, "paxos top --json").await;
             store = view["peers"]
                 .as_array()
                 .into_iter()
@@ -166,7 +166,7 @@ impl Series {
 }
 
 /// Runs a command on a node and returns its JSON output, or `Null` if the command fails.
-async fn ask(cluster: &Cluster, line: &str) -> Value {
-    let told = query_json(&cluster.client(), line.as_bytes(), ASK_EVERY).await;
+async fn query(cluster: &Cluster, line: &str) -> Value {
+    let told = query_json(&cluster.client(), line.as_bytes(), POLL_INTERVAL).await;
     told.map(|told| told.json).unwrap_or_default()
 }

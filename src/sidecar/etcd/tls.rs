@@ -129,8 +129,8 @@ impl Entrance for TlsListener {
         // Record the host that the client connected to, because etcd's `MemberList` call may return
         // it as this server's address. Prefer the SNI name to the IP address, because the server's
         // certificate may be valid only for the name.
-        if let Some(((host, _), asked)) = plain.reached.as_mut().zip(session.server_name()) {
-            *host = asked.to_owned();
+        if let Some(((host, _), sni)) = plain.reached.as_mut().zip(session.server_name()) {
+            *host = sni.to_owned();
         }
         Visitor { name, has_certificate: certificate.is_some(), ..plain }
     }

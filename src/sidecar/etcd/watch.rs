@@ -54,9 +54,9 @@ const ID_IN_USE: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 #[derive(Default)]
 enum Progress {
     #[default]
-    NotAsked,
+    Idle,
     /// A notification was requested, but has to wait because a watch starts at a future revision.
-    Asked,
+    Requested,
     /// A notification for `revision` is pending. The watches in `behind` have not reached that
     /// revision. The watches in `held` are paused because they have later events.
     At { revision: u64, behind: BTreeSet<i64>, held: BTreeSet<i64> },
@@ -77,7 +77,7 @@ struct Stream<'a> {
     retrying: BTreeSet<i64>,
     progress: Progress,
     /// Whether another progress request arrived while a notification was pending.
-    is_asked_again: bool,
+    is_requested_again: bool,
 }
 
 pub(super) async fn serve(
@@ -86,7 +86,7 @@ pub(super) async fn serve(
     sink: &Sink,
     lost: &CancellationToken,
 ) -> Result<(), Status> {
-    let (watchers, next_id, polls, starved, retrying, progress, is_asked_again) =
+    let (watchers, next_id, polls, starved, retrying, progress, is_requested_again) =
         Default::default();
     let mut stream = Stream {
         etcd,
@@ -98,7 +98,7 @@ pub(super) async fn serve(
         starved,
         retrying,
         progress,
-        is_asked_again,
+        is_requested_again,
     };
     let (mut is_open, mut look) = (true, tokio::time::interval(PROGRESS_PAUSE));
     look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -111,7 +111,7 @@ pub(super) async fn serve(
                 }
             }
             () = sink.account.room(), if may_retry => stream.retry(),
-            _ = look.tick(), if matches!(stream.progress, Progress::Asked) => stream.aim(),
+            _ = look.tick(), if matches!(stream.progress, Progress::Requested) => stream.aim(),
             next = async { sink.account.room().await; input.next().await }, if is_open => {
                 match next? {
                     Some(request) => Box::pin(stream.request(request, input)).await?,
@@ -144,8 +144,8 @@ impl Stream<'_> {
                 self.sink.send(&WatchResponse { canceled: true, ..message })?;
             }
         } else if request.progress_request.is_some() && !self.watchers.is_empty() {
-            if !matches!(self.progress, Progress::NotAsked) {
-                self.is_asked_again = true;
+            if !matches!(self.progress, Progress::Idle) {
+                self.is_requested_again = true;
                 return Ok(());
             }
             // Refresh the known revision, so that it includes writes made through other sidecars.
@@ -203,7 +203,7 @@ impl Stream<'_> {
         let origin = Origin::of(&self.etcd.through());
         self.watchers.insert(id, Watcher::new(keys, start, origin, plan, (permit, charge)));
         self.poll(id, POLL_WAIT);
-        if !matches!(self.progress, Progress::NotAsked) {
+        if !matches!(self.progress, Progress::Idle) {
             self.aim();
         }
         Ok(Ok((id, revision)))
@@ -238,9 +238,10 @@ impl Stream<'_> {
     /// revision.
     fn aim(&mut self) {
         let revision = self.etcd.revision();
-        let (hurried, mut again) = match std::mem::replace(&mut self.progress, Progress::Asked) {
+        let (hurried, mut again) = match std::mem::replace(&mut self.progress, Progress::Requested)
+        {
             Progress::At { behind, held, .. } => (behind, held),
-            Progress::NotAsked | Progress::Asked => Default::default(),
+            Progress::Idle | Progress::Requested => Default::default(),
         };
         if self.watchers.values().all(|watcher| watcher.start <= revision + 1) {
             let is_behind = |(_, watcher): &(&i64, &Watcher)| watcher.reached() < revision;
@@ -265,7 +266,7 @@ impl Stream<'_> {
                 self.sink.send(&self.message(NO_WATCH, revision))?;
             }
             held.into_iter().for_each(|id| self.poll(id, POLL_WAIT));
-            if std::mem::take(&mut self.is_asked_again) {
+            if std::mem::take(&mut self.is_requested_again) {
                 self.aim();
             }
         }
@@ -295,7 +296,7 @@ impl Stream<'_> {
             // Even the store's current revision is too old to be watched. A client such as Patroni
             // restarts its watch at the current revision, and would fail again. So advance the
             // store to a new revision, without changing any keys.
-            Box::pin(self.etcd.ask(Request::Begin)).await?;
+            Box::pin(self.etcd.send(Request::Begin)).await?;
         }
         // Patroni, a JSON client, ignores the cancellation message. Close the stream too, which
         // makes Patroni read its keys again.
@@ -321,7 +322,7 @@ impl Stream<'_> {
         watcher.turn = watcher.turn.take().or(turn);
         let is_held = match &self.progress {
             Progress::At { revision, .. } => cut(&mut page, watcher.position(), *revision),
-            Progress::NotAsked | Progress::Asked => false,
+            Progress::Idle | Progress::Requested => false,
         };
         let is_cut = page.events.last().is_some_and(|last| last.revision == page.next.revision);
         if is_cut && watcher.turn.is_none() {

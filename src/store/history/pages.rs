@@ -29,7 +29,7 @@ const CHANGE_WORK: usize = 8;
 const ROOM_STEPS: u64 = 64;
 
 impl Change {
-    fn of(change: &KeyChange, asked: &Lookback, now: ClusterTime) -> Change {
+    fn of(change: &KeyChange, query: &Lookback, now: ClusterTime) -> Change {
         let item = |row, has_value: bool| {
             let item = Item::of_shared(&change.key, row);
             if has_value { item } else { Item { value: Bytes::new(), ..item } }
@@ -40,8 +40,8 @@ impl Change {
             age_millis: age(change, now),
             user: Arc::clone(&change.user),
             login: change.login.as_ref().map(|login| login.as_str().to_owned()),
-            item: change.after.as_ref().map(|row| item(row, asked.values)),
-            previous: change.before.as_ref().map(|row| item(row, asked.previous_values)),
+            item: change.after.as_ref().map(|row| item(row, query.values)),
+            previous: change.before.as_ref().map(|row| item(row, query.previous_values)),
         }
     }
 }
@@ -57,22 +57,22 @@ impl History {
     /// the page of a cancelled read.
     pub(crate) fn look_back(
         &self,
-        asked: &Lookback,
+        query: &Lookback,
         (revision, present): (u64, Present),
         allows: impl Fn(u64) -> bool,
     ) -> Result<Changes, Refusal> {
-        let from = asked.from.unwrap_or(Position::at(self.first));
-        let (last, now) = (asked.last.unwrap_or(revision), present.time);
+        let from = query.from.unwrap_or(Position::at(self.first));
+        let (last, now) = (query.last.unwrap_or(revision), present.time);
         if from.revision < self.first {
             return Err(Refusal::Compacted { oldest: self.first });
         } else if last > revision || from.revision > revision.saturating_add(1) {
             return Err(Refusal::Future { newest: revision });
         }
         let is_old =
-            |change: &KeyChange| asked.since_millis.is_some_and(|it| age(change, now) > it);
+            |change: &KeyChange| query.since_millis.is_some_and(|it| age(change, now) > it);
         let start = self.index_at(from).max(self.partition(|_, change| is_old(change)));
         let (mut changes, mut bytes, mut looks, mut next) = (Vec::new(), 0, 0, None);
-        let look = key_work(asked.keys.start());
+        let look = key_work(query.keys.start());
         for (index, change) in (start..).zip(self.from(start).take_while(|it| it.revision <= last))
         {
             if changes.len() >= PAGE_CHANGES || bytes >= PAGE_BYTES || looks >= PAGE_LOOKS {
@@ -80,8 +80,8 @@ impl History {
                 next = Some(Position { revision: change.revision, offset });
                 break;
             }
-            let is_wanted = asked.keys.contains(&change.key)
-                && asked.user.as_deref().is_none_or(|user| {
+            let is_wanted = query.keys.contains(&change.key)
+                && query.user.as_deref().is_none_or(|user| {
                     Tenant::of(&change.user, change.login.as_ref()).is_found_by(user)
                 });
             if !allows((look + CHANGE_WORK * usize::from(is_wanted)) as u64) {
@@ -89,7 +89,7 @@ impl History {
             }
             looks += look;
             if is_wanted {
-                changes.push(Change::of(change, asked, now));
+                changes.push(Change::of(change, query, now));
                 bytes += changes.last().map_or(0, Change::bytes);
             }
         }

@@ -98,10 +98,10 @@ pub(crate) async fn authenticate(
     for identity in identities {
         let (outcome, presented) = match identity {
             AgentIdentity::Certificate { certificate, .. } => {
-                let (offered, asked) = (certificate.clone(), SystemTime::now());
+                let (offered, sent_at) = (certificate.clone(), SystemTime::now());
                 let outcome =
                     handle.authenticate_certificate_with(USER, offered, None, &mut agent).await;
-                (outcome, super::credentials::describe(&certificate, asked))
+                (outcome, super::credentials::describe(&certificate, sent_at))
             }
             AgentIdentity::PublicKey { key, .. } => {
                 let presented = format!("the key {}", key.fingerprint(HashAlg::Sha256));

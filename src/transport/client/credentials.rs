@@ -231,11 +231,11 @@ pub fn load_host_check(files: &[PathBuf], host: &str) -> Result<HostCheck, Crede
 /// Describes a rejected certificate for an error message, and mentions if it has expired or is not
 /// yet valid.
 ///
-/// Call this after the node has rejected the login. `asked` is the time at which the login request
-/// was sent. The node checked the certificate at an unknown time between `asked` and now, so the
-/// description mentions a certificate that was invalid at any time in that interval.
-pub(super) fn describe(certificate: &Certificate, asked: SystemTime) -> String {
-    let [asked, now] = [asked, SystemTime::now()]
+/// Call this after the node has rejected the login. `sent_at` is the time at which the login
+/// request was sent. The node checked the certificate at an unknown time between `sent_at` and now,
+/// so the description mentions a certificate that was invalid at any time in that interval.
+pub(super) fn describe(certificate: &Certificate, sent_at: SystemTime) -> String {
+    let [sent_at, now] = [sent_at, SystemTime::now()]
         .map(|time| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
     // Clamp to the end of the year 9999, the latest time that can be formatted.
     let date = |seconds: u64| {
@@ -246,7 +246,7 @@ pub(super) fn describe(certificate: &Certificate, asked: SystemTime) -> String {
         (certificate.key_id(), certificate.valid_after(), certificate.valid_before());
     let fault = if until <= now {
         format!(", which expired at {} and must be renewed", date(until))
-    } else if asked < from {
+    } else if sent_at < from {
         format!(", which is not valid before {} by this machine's clock", date(from))
     } else {
         String::new()

@@ -352,10 +352,10 @@ async fn authenticate(
     };
     let (outcome, presented) = match identity {
         ClientIdentity::Certificate { key, certificate } => {
-            let (offered, asked) = ((**certificate).clone(), std::time::SystemTime::now());
+            let (offered, sent_at) = ((**certificate).clone(), std::time::SystemTime::now());
             let key = PrivateKeyWithHashAlg::new(key.clone(), None);
             let outcome = handle.authenticate_openssh_cert(USER, key, offered).await;
-            (outcome.map_err(broken)?, credentials::describe(certificate, asked))
+            (outcome.map_err(broken)?, credentials::describe(certificate, sent_at))
         }
         ClientIdentity::Key(key) => {
             let presented = format!("the key {}", key.fingerprint(HashAlg::Sha256));

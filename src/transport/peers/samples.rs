@@ -21,14 +21,14 @@ use tokio::sync::{mpsc, watch};
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// The timeout for one request, including the dial.
-const ASK_LIMIT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long to wait before retrying a peer that rejected the subsystem. Such a peer runs an older
 /// version and logs every rejection, so frequent retries would flood its log.
 const AFTER_REFUSAL: Duration = Duration::from_secs(30);
 
-/// The maximum age of a sample that `SampleLinks::ask` returns. If a peer does not respond in time,
-/// its previous sample is returned instead, unless that sample is older than this.
+/// The maximum age of a sample that `SampleLinks::fetch` returns. If a peer does not respond in
+/// time, its previous sample is returned instead, unless that sample is older than this.
 const RESPONSE_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// The size limit of a response. Even a sample from the largest possible cluster is much smaller.
@@ -50,22 +50,22 @@ impl SampleLinks {
 
     /// Queries `peers` concurrently and waits up to `limit`. Returns the name and sample of each
     /// peer that responded.
-    pub(crate) async fn ask(
+    pub(crate) async fn fetch(
         &mut self,
         peers: &[PeerAddress],
         limit: Duration,
     ) -> Vec<(String, Bytes)> {
-        self.links.retain(|_, (questions, _)| !questions.is_closed());
+        self.links.retain(|_, (requests, _)| !requests.is_closed());
         let mut waiting = Vec::new();
         for peer in peers {
-            let (questions, responses) = self.links.entry(peer.id).or_insert_with(|| {
-                let ((questions, asked), (responder, responses)) =
+            let (requests, responses) = self.links.entry(peer.id).or_insert_with(|| {
+                let ((requests, incoming), (responder, responses)) =
                     (mpsc::channel(1), watch::channel(None));
-                self.runtime.spawn(serve(Arc::clone(&self.context), asked, responder));
-                (questions, responses)
+                self.runtime.spawn(serve(Arc::clone(&self.context), incoming, responder));
+                (requests, responses)
             });
             responses.mark_unchanged();
-            let _asked_already = questions.try_send(peer.clone());
+            let _already_queued = requests.try_send(peer.clone());
             waiting.push((peer.name.clone(), responses.clone()));
         }
         let (deadline, mut found) = (tokio::time::Instant::now() + limit, Vec::new());
@@ -82,15 +82,15 @@ impl SampleLinks {
 /// Fetches a sample from one peer for each queued request. Exits when idle.
 async fn serve(
     context: Arc<LinkContext>,
-    mut asked: mpsc::Receiver<PeerAddress>,
+    mut incoming: mpsc::Receiver<PeerAddress>,
     responder: watch::Sender<LatestSample>,
 ) {
     let (mut connection, mut refused_at) = (None, None::<Instant>);
-    while let Ok(Some(peer)) = tokio::time::timeout(IDLE_MAX, asked.recv()).await {
+    while let Ok(Some(peer)) = tokio::time::timeout(IDLE_MAX, incoming.recv()).await {
         let mut sample = None;
         if refused_at.is_none_or(|at| at.elapsed() >= AFTER_REFUSAL) {
-            let asking = Box::pin(ask(&context, &peer, &mut connection));
-            match tokio::time::timeout(ASK_LIMIT, asking).await {
+            let fetching = Box::pin(fetch(&context, &peer, &mut connection));
+            match tokio::time::timeout(REQUEST_TIMEOUT, fetching).await {
                 Ok(Ok(bytes)) => sample = Some((Instant::now(), bytes)),
                 Ok(Err(SampleError::Refused)) => refused_at = Some(Instant::now()),
                 Ok(Err(SampleError::Broken)) | Err(_) => {}
@@ -107,7 +107,7 @@ enum SampleError {
     Broken,
 }
 
-async fn ask(
+async fn fetch(
     context: &LinkContext,
     peer: &PeerAddress,
     connection: &mut Option<Connection>,

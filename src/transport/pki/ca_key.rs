@@ -80,7 +80,7 @@ impl Agent {
     /// # Errors
     /// Returns a message for the user if the agent is not running or does not respond.
     pub fn look(socket: &Path) -> Result<Agent, String> {
-        let response = ask(socket, &[REQUEST_IDENTITIES], LIST_LIMIT)?;
+        let response = send_request(socket, &[REQUEST_IDENTITIES], LIST_LIMIT)?;
         let keys = match response.split_first() {
             Some((&IDENTITIES_ANSWER, list)) => identities(list),
             _ => None,
@@ -118,7 +118,7 @@ impl AgentKey {
         }
         // The flags are zero, because they only apply to RSA.
         request.extend(0_u32.to_be_bytes());
-        let response = ask(&self.socket, &request, SIGN_LIMIT)?;
+        let response = send_request(&self.socket, &request, SIGN_LIMIT)?;
         let signature = match response.split_first() {
             Some((&SIGN_RESPONSE, mut rest)) => field(&mut rest).map(Signature::try_from),
             Some((&FAILURE, _)) => {
@@ -169,11 +169,11 @@ impl Signing for CaKey {
 }
 
 /// Sends one request on a new connection, and returns the response.
-fn ask(socket: &Path, request: &[u8], limit: Duration) -> Result<Vec<u8>, String> {
+fn send_request(socket: &Path, request: &[u8], limit: Duration) -> Result<Vec<u8>, String> {
     let unreachable = |error: io::Error| failed(socket, &format!("cannot be reached: {error}"));
     let mut agent = UnixStream::connect(socket).map_err(unreachable)?;
-    let asked = exchange(&mut agent, request, limit);
-    asked.map_err(|error| match error.kind() {
+    let result = exchange(&mut agent, request, limit);
+    result.map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
             failed(socket, &format!("did not answer within {limit:?}"))
         }
@@ -313,21 +313,21 @@ mod tests {
             let signature = Vec::try_from(key.try_sign(message).unwrap()).unwrap();
             [vec![SIGN_RESPONSE], framed(&signature)].concat()
         };
-        let asked = |response: Vec<u8>| {
+        let sign_with = |response: Vec<u8>| {
             let folder = tempfile::tempdir().unwrap();
             let socket = agent(folder.path(), vec![list(&[&bytes]), response]);
             let held = Agent::look(&socket).unwrap().key(key.public_key()).unwrap();
             let held = CaKey::InAgent(held);
             held.try_sign(b"this").map_err(|_| held.refusal().unwrap())
         };
-        assert!(asked(signed(b"this")).is_ok());
+        assert!(sign_with(signed(b"this")).is_ok());
         for (response, why) in [
             (signed(b"that"), "does not match this key"),
             (vec![FAILURE], "did not sign"),
             (vec![SIGN_RESPONSE, 0, 0], "no signature"),
             (vec![SIGN_RESPONSE, 0, 0, 0, 1, 7], "no signature"),
         ] {
-            let said = asked(response).unwrap_err();
+            let said = sign_with(response).unwrap_err();
             assert!(said.contains(why), "{said}");
         }
     }

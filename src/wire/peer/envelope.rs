@@ -71,7 +71,8 @@ pub fn encode_peer(message: &PeerMessage, protocol: u16) -> Bytes {
 pub fn decode_peer(input: &Bytes) -> Result<PeerMessage, DecodeError> {
     match input.get(1) {
         Some(
-            store_call::FIRST_KIND..=store_call::LAST_KIND | store_call::ASK..=store_call::RESPONSE,
+            store_call::FIRST_KIND..=store_call::LAST_KIND
+            | store_call::REQUEST..=store_call::RESPONSE,
         ) => store_call::decode_either(input).map(|either| match either {
             Either::Call(call) => PeerMessage::Call(call),
             Either::Response(answer) => PeerMessage::Answer(answer),

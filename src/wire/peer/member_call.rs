@@ -164,7 +164,7 @@ struct WireChange<'a>(u8, &'a str, &'a str, u64, u64);
 
 /// The encoded form of `MemberMessage::Change`. Fields: token, `follows`, change.
 #[derive(Serialize, Deserialize)]
-struct WireAsked<'a>(u64, Option<u64>, #[serde(borrow)] WireChange<'a>);
+struct WireChangeRequest<'a>(u64, Option<u64>, #[serde(borrow)] WireChange<'a>);
 
 /// Fields: token, kind, configuration number, and three strings. The strings depend on the kind:
 ///
@@ -268,7 +268,7 @@ pub(super) fn encode_members(message: &MemberMessage, out: &mut Vec<u8>) {
         }
         MemberMessage::Change { token, follows, change } => {
             let follows = follows.map(|number| number.0);
-            encode(VERSION, CHANGE, &WireAsked(*token, follows, change.into()), out);
+            encode(VERSION, CHANGE, &WireChangeRequest(*token, follows, change.into()), out);
         }
         MemberMessage::Progress { token, progress } => {
             encode(VERSION, PROGRESS, &wire_progress(*token, progress), out);
@@ -298,7 +298,7 @@ pub(super) fn decode_members(input: &[u8]) -> Result<MemberMessage, DecodeError>
             })
         }
         CHANGE => {
-            let WireAsked(token, follows, change) = decode(MEMBERS, fields)?;
+            let WireChangeRequest(token, follows, change) = decode(MEMBERS, fields)?;
             let follows = follows.map(ConfigurationNumber);
             MemberMessage::Change { token, follows, change: change.check()? }
         }
@@ -393,7 +393,7 @@ mod tests {
         let change = |kind, first| {
             let mut bytes = Vec::new();
             let change = WireChange(kind, "n", "", first, 0);
-            encode(VERSION, CHANGE, &WireAsked(1, None, change), &mut bytes);
+            encode(VERSION, CHANGE, &WireChangeRequest(1, None, change), &mut bytes);
             decode_members(&bytes)
         };
         for refused in [change(PROMOTE, 8), change(QUORUMS, 1 << 16), change(QUORUMS + 1, 0)] {

@@ -15,12 +15,12 @@ const VERSION: u8 = 1;
 
 // The *kind* byte identifies the type of a message. These values must differ from the kinds of all
 // other peer messages, including those that other modules define.
-const ASK: u8 = 56;
+const REQUEST: u8 = 56;
 const CHUNK: u8 = 57;
 const HELD: u8 = 58;
 
 /// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`].
-pub(super) const FIRST_KIND: u8 = ASK;
+pub(super) const FIRST_KIND: u8 = REQUEST;
 pub(super) const LAST_KIND: u8 = HELD;
 
 /// A message about snapshots.
@@ -66,7 +66,7 @@ struct WireChunk<'a>(u64, u64, u64, u32, #[serde(borrow)] &'a serde_bytes::Bytes
 pub(super) fn encode_snapshot(message: &SnapshotMessage, out: &mut Vec<u8>) {
     match message {
         SnapshotMessage::Ask { slot, offset } => {
-            encode(VERSION, ASK, &(slot.map(|slot| slot.0), *offset), out);
+            encode(VERSION, REQUEST, &(slot.map(|slot| slot.0), *offset), out);
         }
         SnapshotMessage::Piece { slot, file_bytes, offset, checksum, bytes } => {
             let bytes = serde_bytes::Bytes::new(bytes);
@@ -83,7 +83,7 @@ pub(super) fn encode_snapshot(message: &SnapshotMessage, out: &mut Vec<u8>) {
 pub(super) fn decode_snapshot(input: &Bytes) -> Result<SnapshotMessage, DecodeError> {
     let (kind, fields) = split(SNAPSHOT, VERSION, input)?;
     Ok(match kind {
-        ASK => {
+        REQUEST => {
             let (slot, offset): (Option<u64>, u64) = decode(SNAPSHOT, fields)?;
             SnapshotMessage::Ask { slot: slot.map(Slot), offset }
         }

@@ -9,13 +9,13 @@
 //! the log, so every learner reports the same outcome. A learner serves a forwarded read by the
 //! same rules as its own reads.
 
-use super::store_question::{self, WireQuestion, WireResponse};
+use super::store_question::{self, WireQuery, WireResponse};
 use crate::store::answer::{Answer, Question};
 use crate::store::command::SessionId;
 use crate::store::outcome::Refusal;
 use crate::store::outcome::code::OutcomeCode;
 use crate::store::versions::TENANTS_VERSION;
-use crate::wire::frame::{QUESTIONS_PROTOCOL, TENANTS_PROTOCOL};
+use crate::wire::frame::{QUERIES_PROTOCOL, TENANTS_PROTOCOL};
 use crate::wire::show::answer::Record;
 use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
@@ -42,19 +42,19 @@ const VERSION: u8 = 1;
 
 // The *kind* byte identifies a message's type. Its values must be unique among all peer messages.
 // Paxos messages use lower values than these.
-const ASK_OUTCOMES: u8 = 32;
+const GET_OUTCOMES: u8 = 32;
 const READ: u8 = 33;
 const LEAVE: u8 = 34;
 const OUTCOMES: u8 = 35;
 const FOUND: u8 = 36;
 const UNREADABLE: u8 = 37;
 const KEEP: u8 = 38;
-/// `ASK` and `RESPONSE` require peer protocol 3.
-pub(super) const ASK: u8 = 80;
+/// `REQUEST` and `RESPONSE` require peer protocol 3.
+pub(super) const REQUEST: u8 = 80;
 pub(super) const RESPONSE: u8 = 81;
 
-/// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`], plus `ASK` and `RESPONSE`.
-pub(super) const FIRST_KIND: u8 = ASK_OUTCOMES;
+/// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`], plus `REQUEST` and `RESPONSE`.
+pub(super) const FIRST_KIND: u8 = GET_OUTCOMES;
 pub(super) const LAST_KIND: u8 = KEEP;
 
 /// A request to a learner from a node that stores no data.
@@ -206,7 +206,7 @@ type Text<'a> = &'a serde_bytes::Bytes;
 
 /// Fields: high and low halves of the nonce, session id, sequence numbers.
 #[derive(Serialize, Deserialize)]
-struct WireAskOutcomes(u64, u64, u64, #[serde(deserialize_with = "sequences")] Vec<u64>);
+struct WireGetOutcomes(u64, u64, u64, #[serde(deserialize_with = "sequences")] Vec<u64>);
 
 /// Deserializes at most `SEQUENCES_MAX` numbers, so that an oversized list is rejected before
 /// memory is allocated for all of it.
@@ -278,8 +278,8 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
     match call {
         StoreCall::AskOutcomes { nonce, session, sequences } => {
             let (high, low) = halves(*nonce);
-            let fields = WireAskOutcomes(high, low, session.0, sequences.clone());
-            encode(VERSION, ASK_OUTCOMES, &fields, out);
+            let fields = WireGetOutcomes(high, low, session.0, sequences.clone());
+            encode(VERSION, GET_OUTCOMES, &fields, out);
         }
         StoreCall::Read { token, page, linearizable, patience, query } => {
             let micros = u64::try_from(patience.as_micros()).unwrap_or(u64::MAX);
@@ -298,7 +298,7 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
         // An older peer would fail to decode this `Ask`, and never respond. Every peer responds to
         // a `Read`, so send a `Read` whose fields encode the request (see `store_question`).
         StoreCall::Ask { token, patience, question }
-            if protocol < QUESTIONS_PROTOCOL
+            if protocol < QUERIES_PROTOCOL
                 || (protocol < TENANTS_PROTOCOL
                     && (question.request.is_about_tenants()
                         || question.request.facts().cluster_version >= TENANTS_VERSION)) =>
@@ -309,7 +309,7 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
         }
         StoreCall::Ask { token, patience, question } => {
             let micros = u64::try_from(patience.as_micros()).unwrap_or(u64::MAX);
-            encode(VERSION, ASK, &(token, micros, WireQuestion::new(question, protocol)), out);
+            encode(VERSION, REQUEST, &(token, micros, WireQuery::new(question, protocol)), out);
         }
         StoreCall::Keep { token } => encode(VERSION, KEEP, token, out),
         StoreCall::Leave { token } => encode(VERSION, LEAVE, token, out),
@@ -334,12 +334,12 @@ pub(crate) fn encode_response(answer: &StoreAnswer, protocol: u16, out: &mut Vec
             encode(VERSION, FOUND, &fields, out);
         }
         StoreAnswer::Answered { token, answer: Answer::Refused(Refusal::OverBudget(_)) }
-            if protocol < QUESTIONS_PROTOCOL =>
+            if protocol < QUERIES_PROTOCOL =>
         {
             let why = "the transaction compares too many keys or values; split it";
             encode(VERSION, UNREADABLE, &(token, 0, true, why), out);
         }
-        StoreAnswer::Answered { token, answer } if protocol < QUESTIONS_PROTOCOL => {
+        StoreAnswer::Answered { token, answer } if protocol < QUERIES_PROTOCOL => {
             let (token, found) = (*token, store_question::as_record(answer));
             encode_response(&StoreAnswer::Found { token, page: 0, found }, protocol, out);
         }
@@ -362,14 +362,14 @@ pub(crate) enum Either {
 pub(super) fn decode_either(input: &Bytes) -> Result<Either, DecodeError> {
     let (kind, fields) = split(STORE_CALL, VERSION, input)?;
     Ok(match kind {
-        ASK_OUTCOMES => {
-            let WireAskOutcomes(high, low, session, sequences) = decode(STORE_CALL, fields)?;
+        GET_OUTCOMES => {
+            let WireGetOutcomes(high, low, session, sequences) = decode(STORE_CALL, fields)?;
             let (nonce, session) = (whole(high, low), SessionId(session));
             Either::Call(StoreCall::AskOutcomes { nonce, session, sequences })
         }
         READ => Either::Call(decode::<WireRead<'_>>(STORE_CALL, fields)?.check(input)),
-        ASK => {
-            let (token, micros, question): (u64, u64, WireQuestion) = decode(STORE_CALL, fields)?;
+        REQUEST => {
+            let (token, micros, question): (u64, u64, WireQuery) = decode(STORE_CALL, fields)?;
             let (patience, question) = (Duration::from_micros(micros), question.into());
             Either::Call(StoreCall::Ask { token, patience, question })
         }

@@ -26,11 +26,11 @@ use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-const QUESTION: &str = "question to a store";
+const WHAT: &str = "question to a store";
 
 /// The version and kind bytes of a question or answer in the legacy form.
 const VERSION: u8 = 1;
-const ASKED: u8 = 0;
+const REQUEST: u8 = 0;
 const RESPONSE: u8 = 1;
 const REFUSED: u8 = 2;
 
@@ -43,7 +43,7 @@ const REFUSED: u8 = 2;
 /// 5. The user's permission to see who holds a lease (`Insight`).
 /// 6. The login name that the client reported.
 #[derive(Serialize, Deserialize)]
-pub(super) struct WireQuestion(
+pub(super) struct WireQuery(
     #[serde(with = "RequestMirror")] Request,
     WirePurpose,
     String,
@@ -66,8 +66,8 @@ enum WirePurpose {
     Check { request_id: Option<String> },
 }
 
-impl WireQuestion {
-    pub(super) fn new(question: &Question, protocol: u16) -> WireQuestion {
+impl WireQuery {
+    pub(super) fn new(question: &Question, protocol: u16) -> WireQuery {
         let Question { request, purpose, requester, insight, .. } = question;
         let purpose = match purpose.clone() {
             Purpose::Respond => WirePurpose::Respond,
@@ -85,12 +85,12 @@ impl WireQuestion {
         let (user, scope) = (requester.user.to_string(), spans(&requester.scope));
         let login = requester.login.as_ref().filter(|_| protocol >= TENANTS_PROTOCOL);
         let login = login.map(|login| login.as_str().to_owned());
-        WireQuestion(request.clone(), purpose, user, scope, insight, login)
+        WireQuery(request.clone(), purpose, user, scope, insight, login)
     }
 }
 
-impl From<WireQuestion> for Question {
-    fn from(WireQuestion(request, purpose, user, spans, insight, login): WireQuestion) -> Question {
+impl From<WireQuery> for Question {
+    fn from(WireQuery(request, purpose, user, spans, insight, login): WireQuery) -> Question {
         let purpose = match purpose {
             WirePurpose::Respond => Purpose::Respond,
             WirePurpose::Results { revision, succeeded, wrote } => {
@@ -181,14 +181,14 @@ pub(crate) fn as_list(question: &Question) -> Query {
         Purpose::Results(outcome) => Listed(question.request.clone(), Some(outcome.number())),
         Purpose::Check { .. } => Listed(Request::txn(Txn::default()), None),
     };
-    Query::List { prefix: encoded(ASKED, &listed), after: None, limit: 0, keys_only: true }
+    Query::List { prefix: encoded(REQUEST, &listed), after: None, limit: 0, keys_only: true }
 }
 
 /// Extracts a question in the legacy form. Returns `None` for an ordinary query.
 pub(super) fn in_list(query: &Query) -> Option<Question> {
     let Query::List { prefix, limit: 0, .. } = query else { return None };
-    let (ASKED, fields) = split(QUESTION, VERSION, prefix).ok()? else { return None };
-    let Listed(request, applied) = decode(QUESTION, fields).ok()?;
+    let (REQUEST, fields) = split(WHAT, VERSION, prefix).ok()? else { return None };
+    let Listed(request, applied) = decode(WHAT, fields).ok()?;
     let results = |number| Purpose::Results(TxnOutcome::from_number(number));
     let purpose = applied.map_or(Purpose::Respond, results);
     Some(Question::new(request, purpose, Requester::default(), Insight::Nothing))
@@ -210,11 +210,11 @@ pub(crate) fn as_record(answer: &Answer) -> Found {
 /// Extracts an answer in the legacy form. Returns `None` for ordinary records.
 pub(super) fn in_record(found: &Found) -> Option<Answer> {
     let [Record { key, value: Some(value), .. }] = &found.records[..] else { return None };
-    match split(QUESTION, VERSION, value).ok().filter(|_| key.is_empty())? {
+    match split(WHAT, VERSION, value).ok().filter(|_| key.is_empty())? {
         (RESPONSE, fields) => {
-            decode(QUESTION, fields).ok().map(|Recorded(response)| Answer::Response(response))
+            decode(WHAT, fields).ok().map(|Recorded(response)| Answer::Response(response))
         }
-        (REFUSED, fields) => Refusal::unpacked(decode(QUESTION, fields).ok()?).map(Answer::Refused),
+        (REFUSED, fields) => Refusal::unpacked(decode(WHAT, fields).ok()?).map(Answer::Refused),
         _ => None,
     }
 }

@@ -15,11 +15,11 @@ const TRACE: &str = "trace of a slot";
 const VERSION: u8 = 1;
 
 // The *kind* byte identifies a message's type. Its values must be unique among all peer messages.
-const ASK: u8 = 40;
+const REQUEST: u8 = 40;
 const TOLD: u8 = 41;
 
 /// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`].
-pub(super) const FIRST_KIND: u8 = ASK;
+pub(super) const FIRST_KIND: u8 = REQUEST;
 pub(super) const LAST_KIND: u8 = TOLD;
 
 /// The maximum number of events that one node reports for one slot. A slot that is chosen at the
@@ -52,7 +52,7 @@ pub enum TraceMessage {
 
 /// Fields: token, slot.
 #[derive(Serialize, Deserialize)]
-struct WireAsk(u64, u64);
+struct WireTraceRequest(u64, u64);
 
 /// Fields: token, events as JSON, whether events may have been dropped.
 #[derive(Serialize, Deserialize)]
@@ -60,7 +60,9 @@ struct WireTold(u64, Vec<String>, bool);
 
 pub(super) fn encode_trace(message: &TraceMessage, out: &mut Vec<u8>) {
     match message {
-        TraceMessage::Ask { token, slot } => encode(VERSION, ASK, &WireAsk(*token, *slot), out),
+        TraceMessage::Ask { token, slot } => {
+            encode(VERSION, REQUEST, &WireTraceRequest(*token, *slot), out)
+        }
         TraceMessage::Told { token, events, forgot } => {
             let events = events.iter().map(ProtocolEvent::to_json).collect();
             encode(VERSION, TOLD, &WireTold(*token, events, *forgot), out);
@@ -71,8 +73,8 @@ pub(super) fn encode_trace(message: &TraceMessage, out: &mut Vec<u8>) {
 pub(super) fn decode_trace(input: &[u8]) -> Result<TraceMessage, DecodeError> {
     let (kind, fields) = split(TRACE, VERSION, input)?;
     match kind {
-        ASK => {
-            let WireAsk(token, slot) = decode(TRACE, fields)?;
+        REQUEST => {
+            let WireTraceRequest(token, slot) = decode(TRACE, fields)?;
             Ok(TraceMessage::Ask { token, slot })
         }
         TOLD => {

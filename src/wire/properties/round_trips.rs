@@ -17,9 +17,7 @@ use crate::store::request::{Request, Response};
 use crate::store::txn::{Attach, Op, OpResult, TXN_DEPTH_MAX, Txn, TxnResult};
 use crate::store::versions::{NEWEST, TENANTS_VERSION};
 use crate::wire::error::{Failure, general};
-use crate::wire::frame::{
-    HEALTH_PROTOCOL, PROTOCOL_VERSIONS, QUESTIONS_PROTOCOL, TENANTS_PROTOCOL,
-};
+use crate::wire::frame::{HEALTH_PROTOCOL, PROTOCOL_VERSIONS, QUERIES_PROTOCOL, TENANTS_PROTOCOL};
 use crate::wire::log::command::{decode_command, encode_command, request_number};
 use crate::wire::log::marks::*;
 use crate::wire::log::record::{
@@ -72,13 +70,15 @@ fn round_trip<T: Generate + Debug + PartialEq>(
 }
 
 fn check_request(mut framed: Framed) {
-    let bytes = written(|out| encode_framed(framed.id, framed.timeout, &framed.asked, out));
+    let bytes =
+        written(|out| encode_framed(framed.id, framed.timeout, &framed.client_request, out));
     assert_eq!(rpc_size::refusal(&bytes), Ok(None));
     // Reads that existed in the first release still use that release's encoding. It has no request
     // id, and an empty `after` is decoded as `None`.
-    if framed.asked.request.facts().cluster_version == 1 && !framed.asked.writes() {
-        framed.asked.request_id = None;
-        if let Request::List(scan) = &mut framed.asked.request {
+    if framed.client_request.request.facts().cluster_version == 1 && !framed.client_request.writes()
+    {
+        framed.client_request.request_id = None;
+        if let Request::List(scan) = &mut framed.client_request.request {
             scan.after.take_if(|after| after.is_empty());
         }
     }
@@ -153,7 +153,7 @@ fn as_received(mut message: PeerMessage, protocol: u16) -> Option<PeerMessage> {
         PeerMessage::Call(StoreCall::Ask { question, .. }) if protocol < TENANTS_PROTOCOL => {
             let Question { request, purpose, requester, insight, .. } = question;
             requester.login = None;
-            let is_sent_as_list = protocol < QUESTIONS_PROTOCOL
+            let is_sent_as_list = protocol < QUERIES_PROTOCOL
                 || request.is_about_tenants()
                 || request.facts().cluster_version >= TENANTS_VERSION;
             if is_sent_as_list {
@@ -169,7 +169,7 @@ fn as_received(mut message: PeerMessage, protocol: u16) -> Option<PeerMessage> {
                 | Answer::NoSpace(_)
                 | Answer::Refused(Refusal::OverBudget(_) | Refusal::ForeignLease(_)),
             ..
-        }) if protocol < QUESTIONS_PROTOCOL => return None,
+        }) if protocol < QUERIES_PROTOCOL => return None,
         PeerMessage::Sites(SiteMessage::Distances(it)) if protocol < HEALTH_PROTOCOL => {
             (it.tail_round_trips, it.comparison) = Default::default();
         }
@@ -244,7 +244,7 @@ proptest! {
 /// Checks a write in all three encodings: RPC frame, log command and forwarded peer request.
 fn check_everywhere(request: Request) {
     let (timeout, requester) = (Duration::from_secs(1), Requester::default());
-    check_request(Framed { id: 1, timeout, asked: request.clone().into() });
+    check_request(Framed { id: 1, timeout, client_request: request.clone().into() });
     let command = Command {
         session: SessionId(1),
         sequence: 1,

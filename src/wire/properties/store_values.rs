@@ -34,7 +34,7 @@ conversions! {
 // Requests.
 generators! {
     enum Dialect { First, Second }
-    struct Framed { id, timeout = timeout, asked }
+    struct Framed { id, timeout = timeout, client_request }
     struct ClientRequest { request, request_id }
     enum Request {
         Put { key = not_empty, value, condition, lease },

@@ -160,8 +160,8 @@ fn result_fields(txn: &Txn, succeeded: bool, results: &[OpResult]) -> Vec<Fields
             of("put").with_some("previous", previous.as_ref().map(|item| item_fields(item, true)))
         }
         (op, OpResult::Delete { count, previous }) => {
-            let is_asked = matches!(op, Op::Delete { previous: true, .. });
-            let previous = is_asked.then(|| all(previous, true));
+            let is_requested = matches!(op, Op::Delete { previous: true, .. });
+            let previous = is_requested.then(|| all(previous, true));
             of("delete").with("deleted", *count).with_some("previous", previous)
         }
         (op, OpResult::Get(found)) => {

@@ -19,7 +19,7 @@ pub(super) const STDIN: &[u8] = b"-";
 /// A data request, and the arguments that it was parsed from.
 #[derive(Debug)]
 pub(crate) struct DataWords {
-    pub(crate) asked: ClientRequest,
+    pub(crate) client_request: ClientRequest,
     /// Whether to print the value without a trailing newline.
     pub(crate) raw: bool,
     pub(super) sorted: Sorted,
@@ -34,12 +34,12 @@ impl DataWords {
         reads_stdin: bool,
     ) -> Result<Self, Failure> {
         let id = sorted.value("--request-id").map(|word| parse_id(word, "--request-id"));
-        let asked = ClientRequest { request, request_id: id.transpose()? };
-        Ok(DataWords { asked, raw: sorted.has("--raw"), sorted, reads_stdin })
+        let client_request = ClientRequest { request, request_id: id.transpose()? };
+        Ok(DataWords { client_request, raw: sorted.has("--raw"), sorted, reads_stdin })
     }
 
     fn kind(&self) -> Kind {
-        self.asked.request.facts().kind
+        self.client_request.request.facts().kind
     }
 
     fn value_mut(&mut self) -> Option<&mut Vec<u8>> {
@@ -59,7 +59,7 @@ impl DataWords {
     /// Returns the options of a `list` request, whose output can be arbitrarily long. Returns
     /// `None` for `list --count` and for all other requests.
     pub(crate) fn listing(&self) -> Option<&Scan> {
-        let Request::List(scan) = &self.asked.request else { return None };
+        let Request::List(scan) = &self.client_request.request else { return None };
         (scan.detail != Detail::Count).then_some(scan)
     }
 
@@ -75,7 +75,7 @@ impl DataWords {
         }
         let given = Arguments::of_words(&self.sorted);
         if let Meaning::Request(request) = (data::verb(self.kind()).parse)(&given)? {
-            self.asked.request = request;
+            self.client_request.request = request;
         }
         self.reads_stdin = false;
         Ok(())

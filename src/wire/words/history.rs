@@ -52,16 +52,16 @@ pub(super) const UNDO: VerbSpec = VerbSpec {
 };
 
 pub(super) fn parse_history(given: &Arguments<'_>) -> Result<Meaning, Failure> {
-    let mut asked = Lookback::new(match given.has("--prefix") {
+    let mut query = Lookback::new(match given.has("--prefix") {
         true => KeyRange::Prefix(parse_prefix(operand(given, 0))?),
         false => KeyRange::Key(parse_key(operand(given, 0))?),
     });
-    asked.from = given.revision("--from-revision")?.map(Position::at);
-    asked.since_millis = given.duration("--since")?.map(|since| since.as_millis() as u64);
-    asked.user = given.value("--user").map(|user| String::from_utf8_lossy(user).into_owned());
-    (asked.values, asked.previous_values) = (given.has("--values"), given.has("--values"));
+    query.from = given.revision("--from-revision")?.map(Position::at);
+    query.since_millis = given.duration("--since")?.map(|since| since.as_millis() as u64);
+    query.user = given.value("--user").map(|user| String::from_utf8_lossy(user).into_owned());
+    (query.values, query.previous_values) = (given.has("--values"), given.has("--values"));
     let limit = given.number("--limit", 1, u64::MAX)?;
-    Ok(Recipe::History(Box::new(HistoryPlan { asked, limit })).into())
+    Ok(Recipe::History(Box::new(HistoryPlan { query, limit })).into())
 }
 
 pub(super) fn parse_undo(given: &Arguments<'_>) -> Result<Meaning, Failure> {

@@ -222,7 +222,7 @@ mod tests {
             else {
                 panic!("not about keys")
             };
-            (words.reads_stdin(), words.asked, words.raw, timeout, format)
+            (words.reads_stdin(), words.client_request, words.raw, timeout, format)
         };
         for typed in [
             &b"paxos put -o json --if-value='' --request-id r -- -k 'a b'"[..],
@@ -244,7 +244,7 @@ mod tests {
         assert!(!words.reads_stdin());
         assert_eq!(words.take_value(|_| true).unwrap(), "-");
         words.set_value(b"v".to_vec()).unwrap();
-        let request = &words.asked.request;
+        let request = &words.client_request.request;
         assert!(matches!(request, client_request::Request::Put { value, .. } if value == "v"));
         assert_eq!(words.take_value(|_| true), None);
     }

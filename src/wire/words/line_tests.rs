@@ -27,7 +27,7 @@ fn verb(line: &str) -> Verb {
 /// Returns the request of a data command, and whether `--raw` was given.
 fn data(verb: Verb) -> (ClientRequest, bool) {
     let Verb::Data(words) = verb else { panic!("{verb:?} is not about keys") };
-    (words.asked, words.raw)
+    (words.client_request, words.raw)
 }
 
 fn put(key: &'static str, value: &'static str, condition: Condition) -> (ClientRequest, bool) {
@@ -38,7 +38,9 @@ fn put(key: &'static str, value: &'static str, condition: Condition) -> (ClientR
 impl PartialEq for Verb {
     fn eq(&self, other: &Verb) -> bool {
         let meaning = |verb: &Verb| match verb {
-            Verb::Data(words) => format!("{:?}", (&words.asked, words.raw, words.reads_stdin())),
+            Verb::Data(words) => {
+                format!("{:?}", (&words.client_request, words.raw, words.reads_stdin()))
+            }
             Verb::Recipe(recipe, _) => format!("{recipe:?}"),
             other => format!("{other:?}"),
         };

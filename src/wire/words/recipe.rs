@@ -204,7 +204,7 @@ pub(crate) struct RegisterPlan {
 /// The options of `history`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HistoryPlan {
-    pub(crate) asked: Lookback,
+    pub(crate) query: Lookback,
     /// The maximum number of changes to list.
     pub(crate) limit: Option<u64>,
 }

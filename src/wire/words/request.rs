@@ -85,8 +85,8 @@ pub(super) fn parse_verb(spec: &'static VerbSpec, sorted: &Sorted) -> Result<Ver
 }
 
 fn parse_health(sorted: &Sorted) -> Result<Verb, Failure> {
-    let mut asked = Probe::ALL.into_iter().filter(|probe| sorted.has(probe.flag()));
-    match (asked.next(), asked.next()) {
+    let mut probes = Probe::ALL.into_iter().filter(|probe| sorted.has(probe.flag()));
+    match (probes.next(), probes.next()) {
         (None, _) => Ok(Verb::Health),
         (Some(probe), None) => Ok(Verb::Probe(probe)),
         (Some(one), Some(other)) => Err(Failure::usage(

@@ -206,7 +206,7 @@ impl Verb {
     /// twice.
     pub(crate) fn is_repeatable(&self) -> bool {
         match self {
-            Verb::Data(words) => words.asked.is_repeatable(),
+            Verb::Data(words) => words.client_request.is_repeatable(),
             Verb::Recipe(..)
             | Verb::Batch { .. }
             | Verb::Transfer { .. }
@@ -227,7 +227,8 @@ impl Verb {
     pub(crate) fn at_terminal(self) -> Verb {
         match self {
             Verb::Data(DataWords {
-                asked: ClientRequest { request: Request::DeleteRange(keys), request_id: None },
+                client_request:
+                    ClientRequest { request: Request::DeleteRange(keys), request_id: None },
                 sorted,
                 ..
             }) => Verb::Recipe(Recipe::Delete { keys, is_dry: false }, sorted),
@@ -238,7 +239,7 @@ impl Verb {
     /// Returns whether the command may change any state.
     pub(crate) fn is_write(&self) -> bool {
         match self {
-            Verb::Data(words) => words.asked.writes(),
+            Verb::Data(words) => words.client_request.writes(),
             Verb::Recipe(..)
             | Verb::Batch { .. }
             | Verb::Transfer { .. }
@@ -255,7 +256,8 @@ impl Verb {
     pub(crate) fn needs_quorum(&self) -> bool {
         match self {
             Verb::Data(words) => {
-                words.asked.writes() || words.sorted.value("--consistency") != Some(b"local")
+                words.client_request.writes()
+                    || words.sorted.value("--consistency") != Some(b"local")
             }
             Verb::Snapshot(SnapshotCommand::Save { consistency }) => {
                 *consistency != Consistency::Local

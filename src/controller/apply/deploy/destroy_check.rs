@@ -8,7 +8,7 @@
 //! different keys.
 
 use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::client::ASK_LIMIT;
+use crate::controller::facts::observe::client::QUERY_TIMEOUT;
 use crate::controller::facts::observe::membership::newest;
 use crate::controller::facts::placement::host_notes::noted_nodes;
 use crate::controller::facts::placement::whereabouts::{
@@ -55,7 +55,7 @@ pub(crate) fn must_be_meant(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>,
 
 /// Returns the members that the running nodes report, except members that never got a certificate.
 fn reported_members(cluster: &Cluster) -> Option<Vec<KnownMember>> {
-    let responses = cluster.node_client().ok()?.ask_all(&cluster.contacts(), ASK_LIMIT);
+    let responses = cluster.node_client().ok()?.query_all(&cluster.contacts(), QUERY_TIMEOUT);
     // Ignore the report of a node that has no leader, because it may have missed membership
     // changes.
     let status = newest(&responses).filter(|status| status.leader.is_some())?;

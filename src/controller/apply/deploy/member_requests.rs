@@ -10,7 +10,7 @@
 use crate::controller::apply::nodes::NodeManager;
 use crate::controller::apply::nodes::guard::Disruption;
 use crate::controller::desired::NodeSpec;
-use crate::controller::facts::observe::client::{ASK_LIMIT, NodeResponse, ROUND_TRIP, leader};
+use crate::controller::facts::observe::client::{NodeResponse, QUERY_TIMEOUT, ROUND_TRIP, leader};
 use crate::controller::facts::observe::membership::{Membership, newest};
 use crate::controller::host::node_command::say;
 use crate::controller::host::reach::run::CommandOutput;
@@ -47,7 +47,7 @@ const STANDSTILL_LIMIT: Duration = Duration::from_secs(120);
 /// operator can resume the command later.
 const STORED_LIMIT: Duration = Duration::from_secs(30);
 
-const ASK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The response to a membership change request.
 #[derive(Deserialize)]
@@ -143,7 +143,7 @@ impl NodeManager<'_> {
             }
             response => response.map(Some),
         };
-        let changed = poll_unless_stopped(STOP_GRACE, CHANGE_LIMIT, ASK_EVERY, look)?;
+        let changed = poll_unless_stopped(STOP_GRACE, CHANGE_LIMIT, POLL_INTERVAL, look)?;
         changed.ok_or_else(|| {
             let why = last.map_or_else(String::new, |failure| format!(": {}", failure.message));
             let message = format!("the members were not changed within {CHANGE_LIMIT:?}{why}");
@@ -162,10 +162,10 @@ impl NodeManager<'_> {
 
     fn request(&self, change: &MemberChange) -> Result<Option<String>, Failure> {
         let verb = Verb::ChangeMembers(change.clone());
-        let request = ParsedCommand { verb, timeout: ASK_LIMIT, format: Some(Format::Json) };
+        let request = ParsedCommand { verb, timeout: QUERY_TIMEOUT, format: Some(Format::Json) };
         let line = String::from_utf8_lossy(&request.to_line()).into_owned();
-        let responses = self.ask_all();
-        let Some(node) = self.best_to_ask(&responses) else {
+        let responses = self.query_all();
+        let Some(node) = self.request_target(&responses) else {
             let message = "no node of the inventory knows a leader";
             return Err(Failure::new(Code::NoQuorum, message, ctl_hint!("see {}", "status")));
         };
@@ -181,7 +181,7 @@ impl NodeManager<'_> {
         let mut last = "it has no address".to_owned();
         for contact in self.cluster.contacts().iter().filter(|contact| contact.name == node.name) {
             let endpoint = self.client.endpoint(contact);
-            match self.client.run(say(&endpoint, line, ASK_LIMIT + ROUND_TRIP)) {
+            match self.client.run(say(&endpoint, line, QUERY_TIMEOUT + ROUND_TRIP)) {
                 Ok(said) => return Ok(said),
                 Err(why) => last = why,
             }
@@ -191,7 +191,7 @@ impl NodeManager<'_> {
 
     /// Picks the node to send a request to: the leader if it is in the inventory, otherwise a node
     /// that knows the leader.
-    fn best_to_ask(&self, responses: &BTreeMap<String, NodeResponse>) -> Option<&NodeSpec> {
+    fn request_target(&self, responses: &BTreeMap<String, NodeResponse>) -> Option<&NodeSpec> {
         let rank = |node: &&NodeSpec| {
             let status = responses.get(&node.name)?.as_ref().ok()?;
             let leader = status.leader.as_ref()?;
@@ -204,7 +204,7 @@ impl NodeManager<'_> {
     /// Asks `node` to transfer leadership if it is the leader. Errors are ignored, because the
     /// caller stops the node either way.
     pub(super) fn hand_over(&self, node: &NodeSpec) {
-        if leader(&self.ask_all()).as_ref() == Some(&node.name) {
+        if leader(&self.query_all()).as_ref() == Some(&node.name) {
             let _leads_on = self.send(node, "paxos leader resign");
         }
     }
@@ -221,7 +221,7 @@ impl NodeManager<'_> {
     }
 
     fn roles_of(&self, node: &str) -> Result<RoleSet, Failure> {
-        let members = Membership::reported(&self.ask_all());
+        let members = Membership::reported(&self.query_all());
         let member = members.as_ref().and_then(|members| members.member(node));
         member.map(|member| member.role_set()).ok_or_else(|| {
             let message = format!("{node} is no member of the cluster");
@@ -274,7 +274,7 @@ impl NodeManager<'_> {
         self.follow(node, "learn its roles", |status| {
             status.roles.iter().any(|role| role == "learner")
         })?;
-        let responses = self.client.ask(&[node], ASK_LIMIT);
+        let responses = self.client.query(&[node], QUERY_TIMEOUT);
         if responses.values().flatten().any(|status| status.log_first_slot > 1) {
             let name = &node.name;
             let message = format!(
@@ -290,7 +290,7 @@ impl NodeManager<'_> {
     /// Waits until a member has applied every slot chosen before this call. Returns at once for a
     /// member without roles, which receives no log.
     pub(super) fn wait_for_log(&self, node: &NodeSpec) -> Result<(), Failure> {
-        let chosen = newest(&self.ask_all()).map_or(0, |status| status.chosen_slot);
+        let chosen = newest(&self.query_all()).map_or(0, |status| status.chosen_slot);
         if self.roles_of(&node.name)? == RoleSet::default() {
             return Ok(());
         }
@@ -308,7 +308,7 @@ impl NodeManager<'_> {
         loop {
             let before = reached;
             let look = || -> Result<Option<bool>, Failure> {
-                let responses = self.client.ask(&[node], ASK_LIMIT);
+                let responses = self.client.query(&[node], QUERY_TIMEOUT);
                 let Some(status) = responses.values().flatten().next() else { return Ok(None) };
                 let received =
                     status.snapshot_transfer.as_ref().map(|t| (t.slot, t.received_bytes));
@@ -316,7 +316,7 @@ impl NodeManager<'_> {
                 let is_done = is_done(status);
                 Ok((is_done || (before.is_some() && reached != before)).then_some(is_done))
             };
-            match poll_unless_stopped(STOP_GRACE, STANDSTILL_LIMIT, ASK_EVERY, look)? {
+            match poll_unless_stopped(STOP_GRACE, STANDSTILL_LIMIT, POLL_INTERVAL, look)? {
                 Some(true) => return Ok(()),
                 Some(false) => {}
                 None if before.is_none() && reached.is_some() => {}
@@ -335,7 +335,7 @@ impl NodeManager<'_> {
     /// Queries the members and returns the shortage of learners that removing `leaving` would
     /// cause.
     fn lacking_copies(&self, leaving: &str) -> Option<Lack> {
-        match self.ask_members() {
+        match self.query_members() {
             Ok((Some(members), responses)) => lacking_copies(&members, &responses, leaving),
             _ => Some(Lack::default()),
         }
@@ -347,7 +347,7 @@ impl NodeManager<'_> {
     fn let_stores_catch_up(&self, leaving: &str) -> Result<(), Failure> {
         if self.roles_of(leaving).is_ok_and(|roles| roles.learner) {
             let lack = || self.lacking_copies(leaving).map(|lack| lack.progress);
-            let _stands_still = poll_while_advancing(REFUSAL_LIMIT, ASK_EVERY, lack)?;
+            let _stands_still = poll_while_advancing(REFUSAL_LIMIT, POLL_INTERVAL, lack)?;
         }
         Ok(())
     }
@@ -360,7 +360,7 @@ impl NodeManager<'_> {
             last = self.lacking_copies(leaving)?;
             Some(last.progress)
         };
-        poll_while_advancing(STORED_LIMIT, ASK_EVERY, lack)?.map_err(|_| {
+        poll_while_advancing(STORED_LIMIT, POLL_INTERVAL, lack)?.map_err(|_| {
             let Lack { dropped, holding, needed, .. } = last;
             let message = format!(
                 "the data of {leaving} was not deleted: the logs have dropped the entries up to \
@@ -378,11 +378,11 @@ impl NodeManager<'_> {
     /// Each entry was stored by a quorum when it was chosen. But a member of that quorum may have
     /// been removed since, which can leave too few copies among the current acceptors.
     pub(super) fn wait_until_held(&self) -> Result<(), Failure> {
-        let responses = self.ask_all();
+        let responses = self.query_all();
         let members = newest(&responses).into_iter().flat_map(|status| &status.members);
         let chosen = members.filter_map(|member| member.chosen_slot).max().unwrap_or(0);
         let held = || -> Result<Option<()>, Failure> {
-            let (Some(members), responses) = self.ask_members()? else { return Ok(None) };
+            let (Some(members), responses) = self.query_members()? else { return Ok(None) };
             let holds = |name: &&str| {
                 let status = responses.get(*name).and_then(|response| response.as_ref().ok());
                 status.is_some_and(|status| status.durable_slot >= chosen)
@@ -390,7 +390,7 @@ impl NodeManager<'_> {
             let holding = members.having("acceptor").iter().filter(|name| holds(name)).count();
             Ok((holding >= members.phase2).then_some(()))
         };
-        poll_unless_stopped(STOP_GRACE, STANDSTILL_LIMIT, ASK_EVERY, held)?.ok_or_else(|| {
+        poll_unless_stopped(STOP_GRACE, STANDSTILL_LIMIT, POLL_INTERVAL, held)?.ok_or_else(|| {
             let message = format!(
                 "too few acceptors hold the log up to slot {chosen} after {STANDSTILL_LIMIT:?}; no \
                  node was stopped"

@@ -172,7 +172,7 @@ impl Deployer<'_> {
     /// Saves the current membership in the state file. A later deployment uses this copy if no node
     /// is running that it could query.
     pub(super) fn remember_members(&mut self) -> Result<(), Failure> {
-        let responses = self.manager()?.ask_all();
+        let responses = self.manager()?.query_all();
         if let (Some(status), Some(state)) = (newest(&responses), &mut self.state)
             && state.note(status.into())
         {

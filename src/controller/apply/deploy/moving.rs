@@ -51,7 +51,7 @@ impl NodeManager<'_> {
     pub(crate) fn comes_to_serve(&self) -> bool {
         let mut serves = false;
         comes_true(FIND_LIMIT, LOOK_EVERY, || {
-            let responses = self.ask_all();
+            let responses = self.query_all();
             serves = responses.values().flatten().any(takes_part);
             serves && responses.values().flatten().all(takes_part)
         });

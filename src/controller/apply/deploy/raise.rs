@@ -11,7 +11,7 @@
 use crate::controller::apply::nodes::NodeManager;
 use crate::controller::apply::nodes::exclusive::Exclusive;
 use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::client::{ASK_LIMIT, NodeResponse};
+use crate::controller::facts::observe::client::{NodeResponse, QUERY_TIMEOUT};
 use crate::controller::facts::observe::membership::Membership;
 use crate::controller::host::wait::in_parallel;
 use crate::controller::host::{NodePaths, Wanted, names};
@@ -39,7 +39,7 @@ pub(crate) fn cluster_version(responses: &BTreeMap<String, NodeResponse>) -> Res
 /// accepted the last version change, so at least one of the disks holds the latest version.
 pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failure> {
     let members = Membership::from(&cluster.formed()?);
-    let responses = NodeManager::of(cluster)?.ask_all();
+    let responses = NodeManager::of(cluster)?.query_all();
     let mut message = match cluster_version(&responses) {
         Ok(version) => return Ok(version),
         Err(failure) => failure.message,
@@ -73,7 +73,7 @@ pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failu
 /// Returns the cluster version, and a flag that is true if all nodes respond and none supports a
 /// newer version.
 pub(crate) fn version(cluster: &Cluster) -> Result<(u16, bool), Failure> {
-    let responses = NodeManager::of(cluster)?.ask_all();
+    let responses = NodeManager::of(cluster)?.query_all();
     let version = cluster_version(&responses)?;
     let supports_no_newer = |status: &StatusReport| status.cluster_versions.1 <= version;
     let is_newest =
@@ -102,12 +102,12 @@ pub(crate) fn raise_version(cluster: &Cluster, next: u16) -> Result<(), Failure>
 impl NodeManager<'_> {
     /// Raises the cluster version step by step up to `newest`. The caller must hold the host locks.
     pub(super) fn raise_up_to(&self, newest: u16) -> Result<(), Failure> {
-        let version = cluster_version(&self.ask_all())?;
+        let version = cluster_version(&self.query_all())?;
         (version + 1..=newest).try_for_each(|next| self.raise(next))
     }
 
     fn raise(&self, next: u16) -> Result<(), Failure> {
-        let responses = self.ask_all();
+        let responses = self.query_all();
         let version = cluster_version(&responses)?;
         if version >= next {
             return Ok(());
@@ -132,7 +132,7 @@ impl NodeManager<'_> {
         let command = format!("paxos version raise {next}");
         let mut last = "no node was asked".to_owned();
         for node in &self.cluster.topology.nodes {
-            match self.client.tell(node, &command, ASK_LIMIT) {
+            match self.client.tell(node, &command, QUERY_TIMEOUT) {
                 Ok(()) => return Ok(()),
                 Err(why) => last = format!("{}: {why}", node.name),
             }

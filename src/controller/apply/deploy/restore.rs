@@ -76,7 +76,7 @@ pub(crate) fn planned_limit(cluster: &Cluster) -> Option<u64> {
 
 /// Returns the smallest `store_bytes_max` that the running nodes report.
 pub(crate) fn reported_limit(cluster: &Cluster) -> Option<u64> {
-    let responses = NodeManager::of(cluster).ok()?.ask_all();
+    let responses = NodeManager::of(cluster).ok()?.query_all();
     responses.values().flatten().filter_map(|status| Some(status.store.as_ref()?.bytes_max)).min()
 }
 

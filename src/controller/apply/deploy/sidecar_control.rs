@@ -46,7 +46,7 @@ fn inspect(
     keys: Option<&ClusterKeys>,
     sidecar: &Sidecar,
 ) -> Result<SidecarState, Failure> {
-    let (name, found) = (sidecar.name(), sidecar.ask(cluster, keys, Task::Look(None))?);
+    let (name, found) = (sidecar.name(), sidecar.execute(cluster, keys, Task::Look(None))?);
     if !found.supports_stop && found.key.is_some() {
         let message = format!("sidecar {name}: its binary is too old for this command");
         let hint = ctl_hint!("use systemctl on its host, or upgrade first: {}", "upgrade");
@@ -66,7 +66,7 @@ pub(crate) fn stop(cluster: &Cluster, sidecars: &[Sidecar]) -> Result<Vec<Option
     let keys = cluster.open_keys().ok().flatten();
     let stopped = in_parallel(sidecars, |sidecar| {
         let pid = inspect(cluster, keys.as_ref(), sidecar)?.pid;
-        sidecar.ask(cluster, keys.as_ref(), Task::Stop).map(|_| pid)
+        sidecar.execute(cluster, keys.as_ref(), Task::Stop).map(|_| pid)
     });
     stopped.into_iter().collect()
 }
@@ -93,7 +93,7 @@ pub(crate) fn start(
             std::thread::sleep(std::mem::replace(&mut pause, RECONNECT_PAUSE));
         }
         say(&format!("{verb} {}", sidecar.key_name()))?;
-        sidecar.ask(cluster, keys.as_ref(), Task::Restart)?;
+        sidecar.execute(cluster, keys.as_ref(), Task::Restart)?;
         started.push(sidecar.key_name());
     }
     Ok(started)

@@ -145,14 +145,14 @@ impl Deployer<'_> {
             Certify(rights) => {
                 let owner = sidecar.owner(keys);
                 let found =
-                    sidecar.ask(cluster, Some(keys), Task::Prepare { owner: owner.clone() })?;
+                    sidecar.execute(cluster, Some(keys), Task::Prepare { owner: owner.clone() })?;
                 sidecar.save(cluster, keys, |record| record.owner = owner)?;
                 sidecar.certify(&self.issuer, &found.key.unwrap_or_default(), rights.clone())
             }
             &Install { reload } => {
                 let files = sidecar.files(cluster, keys)?;
                 let delivered = Some(checksum(&files));
-                sidecar.ask(
+                sidecar.execute(
                     cluster,
                     Some(keys),
                     Task::Install { files, reload, refresh: false },
@@ -161,7 +161,7 @@ impl Deployer<'_> {
             }
             Start { setup, .. } => {
                 sidecar.save(cluster, keys, |it| it.has_copies = Some(!setup.copies.is_empty()))?;
-                sidecar.ask(cluster, Some(keys), Task::Start(setup.clone())).map(drop)
+                sidecar.execute(cluster, Some(keys), Task::Start(setup.clone())).map(drop)
             }
             Remove => remove_from_host(cluster, sidecar, Some(keys))?.iter().try_for_each(|path| {
                 say(&format!("not deleted, because paxos-ctl did not create it: {path}"))
@@ -169,7 +169,9 @@ impl Deployer<'_> {
             SetUsers(text) => {
                 let (files, reload, refresh) =
                     ([(USERS.into(), text.clone())].into(), false, false);
-                sidecar.ask(cluster, Some(keys), Task::Install { files, reload, refresh }).map(drop)
+                sidecar
+                    .execute(cluster, Some(keys), Task::Install { files, reload, refresh })
+                    .map(drop)
             }
             RevokeOld(id) => {
                 wait_for_login(cluster, sidecar, keys, id)?;
@@ -198,7 +200,7 @@ fn wait_for_login(
 ) -> Result<(), Failure> {
     let newest = sidecar.certificate(keys)?.filter(|newest| newest.key_id() != old);
     let logged_in = poll_until(LOGIN_WAIT_MAX, LOGIN_POLL_INTERVAL, || {
-        let report = sidecar.ask(cluster, Some(keys), Task::Look(None))?.report;
+        let report = sidecar.execute(cluster, Some(keys), Task::Look(None))?.report;
         Ok::<_, Failure>(
             report.filter(|it| it.is_connected && newest.iter().any(|new| it.uses(new))),
         )
@@ -219,11 +221,11 @@ pub(super) fn remove_from_host(
     sidecar: &Sidecar,
     keys: Option<&ClusterKeys>,
 ) -> Result<Vec<String>, Failure> {
-    let mut found = sidecar.ask(cluster, keys, Task::Remove)?;
+    let mut found = sidecar.execute(cluster, keys, Task::Remove)?;
     if found.lacks_program {
         let program = program(cluster, sidecar, found.architecture)?;
         cluster.host.receive_for_sidecar(&sidecar.connection, &sidecar.paths, &program)?;
-        found = sidecar.ask(cluster, keys, Task::Remove)?;
+        found = sidecar.execute(cluster, keys, Task::Remove)?;
     }
     Ok(found.left.iter().map(|path| format!("{}:{path}", sidecar.name())).collect())
 }

@@ -55,7 +55,7 @@ impl NodeManager<'_> {
         }
         let (begun, mut found) = (Instant::now(), None);
         poll_unless_stopped(SETTLE_LIMIT, CATCH_UP_LIMIT, POLL_EVERY, || {
-            found = self.ask_faults()?;
+            found = self.query_faults()?;
             let Some(found) = &found else { return Ok(Some(())) };
             let catches_up = |it: &MemberFault| matches!(it.cause, Cause::Lagging | Cause::NoStore);
             // If the cluster is already down, a disruption cannot cause an outage and is allowed.
@@ -163,7 +163,7 @@ pub(crate) fn warnings_before_stop(cluster: &Cluster, nodes: &[&NodeSpec]) -> Ve
     let Ok(client) = keys.and_then(|keys| NodeClient::new(&keys, &cluster.topology.cluster)) else {
         return Vec::new();
     };
-    let (responses, notes) = client.ask_with_notes(&cluster.contacts(), WARNING_LIMIT);
+    let (responses, notes) = client.query_with_info(&cluster.contacts(), WARNING_LIMIT);
     let Some(members) = Membership::reported(&responses) else { return Vec::new() };
     let found = ClusterFaults::reported(members, &responses, &notes.margins, |_| false);
     let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();

@@ -12,7 +12,7 @@ use super::nodes::stop::stop_node;
 use crate::controller::desired::{Connection, NodeSpec};
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::observe::client::{
-    ASK_LIMIT, Contact, NodeClient, NodeResponse, leader,
+    Contact, NodeClient, NodeResponse, QUERY_TIMEOUT, leader,
 };
 use crate::controller::facts::observe::faults::{ClusterFaults, takes_part};
 use crate::controller::facts::observe::membership::Membership;
@@ -74,7 +74,7 @@ pub(crate) fn restart_in_turn(
     must_be_here(cluster, &nodes)?;
     let _exclusive = Exclusive::of_all(cluster, "restart")?;
     let manager = NodeManager::of(cluster)?;
-    let found = manager.ask_faults()?;
+    let found = manager.query_faults()?;
     sort_for_rolling(&mut nodes, found.as_ref());
     if let Some(first) = nodes.first()
         && let Err(failure) = manager.must_spare(&first.name, Disruption::Restart)
@@ -119,13 +119,13 @@ impl<'a> NodeManager<'a> {
     }
 
     /// Returns the status of every node.
-    pub(crate) fn ask_all(&self) -> BTreeMap<String, NodeResponse> {
-        self.client.ask_all(&self.cluster.contacts(), ASK_LIMIT)
+    pub(crate) fn query_all(&self) -> BTreeMap<String, NodeResponse> {
+        self.client.query_all(&self.cluster.contacts(), QUERY_TIMEOUT)
     }
 
     /// Returns the node that leads now.
     pub(crate) fn find_leader(&self) -> Result<&'a NodeSpec, Failure> {
-        let leader = leader(&self.ask_all()).ok_or_else(|| {
+        let leader = leader(&self.query_all()).ok_or_else(|| {
             let hint = ctl_hint!("see {}, or name the node", "status");
             Failure::new(Code::NoQuorum, "no node knows a leader", hint)
         })?;
@@ -153,7 +153,7 @@ impl<'a> NodeManager<'a> {
 
     /// Asks a node to reload its settings file, and checks that it did.
     pub(crate) fn reload_settings(&self, node: &NodeSpec) -> Result<(), Failure> {
-        self.client.tell(node, "paxos config reload", ASK_LIMIT).map_err(|why| {
+        self.client.tell(node, "paxos config reload", QUERY_TIMEOUT).map_err(|why| {
             let message = format!("{} did not confirm its new settings: {why}", node.name);
             let hint = paxos_hint!("it loads them if it can; see \"{}\" there", "config show")
                 + &ctl_hint!(", or restart it: {}", "restart" + node.name);
@@ -169,10 +169,11 @@ impl<'a> NodeManager<'a> {
         }
         let everybody = self.cluster.named_nodes(&[])?;
         let chosen = |status: &StatusReport| status.chosen_slot;
-        let target = self.client.ask(&everybody, ASK_LIMIT).values().flatten().map(chosen).max();
+        let target =
+            self.client.query(&everybody, QUERY_TIMEOUT).values().flatten().map(chosen).max();
         // There is no overall timeout, because transferring a large store takes minutes.
         let caught_up = poll_while_advancing(CATCH_UP_LIMIT, LOOK_EVERY, || {
-            let responses = self.client.ask(&[node], ASK_LIMIT);
+            let responses = self.client.query(&[node], QUERY_TIMEOUT);
             let status = responses.values().flatten().next();
             let applied = status.map(|status| status.applied_slot);
             let transfer = status.and_then(|status| status.snapshot_transfer.as_ref());
@@ -195,7 +196,7 @@ impl<'a> NodeManager<'a> {
 
     /// Returns the membership and each member's status. Members missing from the inventory are
     /// queried too.
-    pub(crate) fn ask_members(
+    pub(crate) fn query_members(
         &self,
     ) -> Result<(Option<Membership>, BTreeMap<String, NodeResponse>), Failure> {
         self.survey().map(|survey| (survey.membership, survey.responses))
@@ -203,7 +204,7 @@ impl<'a> NodeManager<'a> {
 
     /// Returns the members and their faults, or `None` if the members are unknown. Uses the members
     /// that the nodes report, because the inventory may have been edited since the last deployment.
-    pub(crate) fn ask_faults(&self) -> Result<Option<ClusterFaults>, Failure> {
+    pub(crate) fn query_faults(&self) -> Result<Option<ClusterFaults>, Failure> {
         let Survey { membership, responses, margins } = self.survey()?;
         let may_run = |name: &str| {
             self.cluster.known_node(name).and_then(|node| self.cluster.runs(node)).unwrap_or(true)
@@ -229,14 +230,15 @@ impl<'a> NodeManager<'a> {
             }
             contacts.extend((!node.is_some_and(NodeSpec::dials_out)).then_some(direct));
         }
-        let (mut responses, notes) = self.client.ask_with_notes(&contacts, ASK_LIMIT);
+        let (mut responses, notes) = self.client.query_with_info(&contacts, QUERY_TIMEOUT);
         let membership =
             Membership::reported(&responses).or_else(|| state.as_ref().map(Into::into));
         let known = |name: &str| contacts.iter().any(|contact| contact.name == name);
         let members = membership.iter().flat_map(|membership| &membership.members);
         let strangers = members.filter(|member| !known(&member.name));
         let strangers = strangers.filter_map(|member| Contact::at(&member.name, &member.address));
-        let (more, more_notes) = self.client.ask_with_notes(&Vec::from_iter(strangers), ASK_LIMIT);
+        let (more, more_notes) =
+            self.client.query_with_info(&Vec::from_iter(strangers), QUERY_TIMEOUT);
         responses.extend(more);
         let margins = notes.margins.into_iter().chain(more_notes.margins).collect();
         Ok(Survey { membership, responses, margins })
@@ -277,7 +279,7 @@ impl<'a> NodeManager<'a> {
         let mut progress = Vec::new();
         loop {
             let look = || -> Result<Option<()>, Failure> {
-                let responses = self.client.ask(&waiting, ASK_LIMIT);
+                let responses = self.client.query(&waiting, QUERY_TIMEOUT);
                 waiting.retain(|node| !responses.get(&node.name).is_some_and(Result::is_ok));
                 let before = std::mem::take(&mut missing);
                 for node in &waiting {
@@ -347,7 +349,7 @@ impl<'a> NodeManager<'a> {
     pub(crate) fn wait_leader(&self, nodes: &[&NodeSpec], grace: Duration) -> Result<(), Failure> {
         let mut responses = BTreeMap::new();
         let look = || -> Result<Option<()>, Failure> {
-            responses = self.client.ask(nodes, ASK_LIMIT);
+            responses = self.client.query(nodes, QUERY_TIMEOUT);
             Ok(responses.values().flatten().any(takes_part).then_some(()))
         };
         if poll_unless_stopped(grace, LEADER_LIMIT, LOOK_EVERY, look)?.is_some() {

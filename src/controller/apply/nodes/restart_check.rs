@@ -3,7 +3,7 @@
 use super::NodeManager;
 use crate::config::{Environment, Loaded, SettingsError};
 use crate::controller::desired::{Connection, NodeSpec};
-use crate::controller::facts::observe::client::{ASK_LIMIT, Contact};
+use crate::controller::facts::observe::client::{Contact, QUERY_TIMEOUT};
 use crate::controller::host::found::FileState;
 use crate::controller::host::node_command::say;
 use crate::controller::host::{HostState, Layout, NodePaths, Wanted, in_keys, names};
@@ -73,7 +73,7 @@ impl NodeManager<'_> {
     /// different versions and support different settings.
     fn fault_of_settings(&self, node: &NodeSpec, found: &HostState) -> Option<String> {
         let endpoint = self.client.endpoint(&Contact::of(node));
-        let said = self.client.run(say(&endpoint, "paxos config diff -o json", ASK_LIMIT)).ok();
+        let said = self.client.run(say(&endpoint, "paxos config diff -o json", QUERY_TIMEOUT)).ok();
         let said: Option<Value> = said.and_then(|said| serde_json::from_slice(&said.stdout).ok());
         let said = said.unwrap_or_default();
         if said["error"]["code"] == Code::BadSettings.name() {

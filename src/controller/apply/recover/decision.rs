@@ -14,7 +14,7 @@ use crate::controller::apply::nodes::stop::halt;
 use crate::controller::apply::rotation::commands::KeyManager;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Say;
-use crate::controller::facts::observe::client::ASK_LIMIT;
+use crate::controller::facts::observe::client::QUERY_TIMEOUT;
 use crate::controller::facts::state::{ClusterState, RecoveryRecord};
 use crate::controller::host::found::FileState;
 use crate::controller::host::remains::Remains;
@@ -138,7 +138,7 @@ impl<'a> Recovery<'a> {
         self.start(node)?;
         let manager = NodeManager::of(self.cluster)?;
         manager.wait_responsive(&[node])?;
-        Ok(manager.client.ask(&[node], ASK_LIMIT).values().flatten().find_map(of))
+        Ok(manager.client.query(&[node], QUERY_TIMEOUT).values().flatten().find_map(of))
     }
 
     /// Returns the revision at which the store should continue after the recovery. A log entry

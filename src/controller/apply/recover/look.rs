@@ -9,7 +9,7 @@ use super::{Recovery, Survivor, SurvivorReport, undecided};
 use crate::controller::apply::nodes::NodeManager;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::client::{ASK_LIMIT, NodeResponse};
+use crate::controller::facts::observe::client::{NodeResponse, QUERY_TIMEOUT};
 use crate::controller::facts::observe::faults::takes_part;
 use crate::controller::facts::observe::membership::newest;
 use crate::controller::facts::placement::homes::must_be_here;
@@ -228,7 +228,7 @@ impl<'a> Recovery<'a> {
         let running: Vec<&NodeSpec> = running.map(|(node, _)| *node).collect();
         let mut contacts = cluster.contacts();
         contacts.retain(|contact| running.iter().any(|node| node.name == contact.name));
-        let responses = cluster.node_client()?.ask_all(&contacts, ASK_LIMIT);
+        let responses = cluster.node_client()?.query_all(&contacts, QUERY_TIMEOUT);
         let (mut held, mut silent) = (BTreeMap::new(), Vec::new());
         let stopped = nodes.iter().filter(|node| !running.iter().any(|runs| runs == *node));
         for node in stopped {

@@ -31,7 +31,7 @@ use super::rotation::commands::{KeyManager, Signing};
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::node_settings::settings_for_recovery;
-use crate::controller::facts::observe::client::ASK_LIMIT;
+use crate::controller::facts::observe::client::QUERY_TIMEOUT;
 use crate::controller::facts::observe::membership::Membership;
 use crate::controller::facts::state::{ClusterState, RecoveryRecord};
 use crate::controller::host::remains::Remains;
@@ -299,7 +299,7 @@ impl<'a> Recovery<'a> {
             let learner = members.member(&node.name).is_some_and(|member| member.has("learner"));
             manager.wait_caught_up(&NodeSpec { learner, ..(*node).clone() })?;
         }
-        let responses = manager.client.ask(&order, ASK_LIMIT);
+        let responses = manager.client.query(&order, QUERY_TIMEOUT);
         let stores = responses.values().flatten();
         let jumped = stores.filter(|status| status.cluster_version >= Some(COORDINATION_VERSION));
         let revision = jumped.filter_map(|status| status.revision).max();

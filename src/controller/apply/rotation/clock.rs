@@ -57,12 +57,12 @@ impl KeyManager<'_> {
         let offsets =
             in_parallel(nodes, |node| Some((self.offset(&keys, node)?, node.name.clone())));
         let mut offsets: Vec<(i64, String)> = offsets.into_iter().flatten().collect();
-        let asked = offsets.len();
+        let queried = offsets.len();
         offsets.retain(|(ahead, _)| ahead.unsigned_abs() > BACKDATE.as_secs());
         let nodes = offsets.iter().map(|(_, name)| name.clone()).collect();
         offsets.sort_unstable();
         // Require a majority, so that one node with a wrong clock cannot block all renewals.
-        (offsets.len() * 2 > asked)
+        (offsets.len() * 2 > queried)
             .then(|| Disagreement { nodes, ahead: offsets[offsets.len() / 2].0 })
     }
 

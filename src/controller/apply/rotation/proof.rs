@@ -6,7 +6,7 @@
 
 use super::commands::KeyManager;
 use crate::controller::desired::NodeSpec;
-use crate::controller::facts::observe::client::{ASK_LIMIT, NodeClient, NodeResponse, leader};
+use crate::controller::facts::observe::client::{NodeClient, NodeResponse, QUERY_TIMEOUT, leader};
 use crate::controller::host::NodePaths;
 use crate::controller::host::probed::{Dial, Outcome};
 use crate::controller::host::wait::{STOP_GRACE, in_parallel, poll_unless_stopped};
@@ -41,7 +41,7 @@ impl KeyManager<'_> {
         nodes: &[&NodeSpec],
         others: &[&NodeSpec],
     ) -> Result<Option<String>, String> {
-        let responses = node_client.ask(nodes, ASK_LIMIT);
+        let responses = node_client.query(nodes, QUERY_TIMEOUT);
         let refused =
             responses.iter().find_map(|(node, response)| Some((node, response.as_ref().err()?)));
         if let Some((node, why)) = refused {
@@ -94,7 +94,7 @@ impl KeyManager<'_> {
     ) -> Result<(), Failure> {
         let mut missing = None;
         let look = || {
-            missing = missing_since(since, &node.name, || node_client.ask(nodes, ASK_LIMIT));
+            missing = missing_since(since, &node.name, || node_client.query(nodes, QUERY_TIMEOUT));
             Ok::<_, Failure>(missing.is_none().then_some(()))
         };
         if poll_unless_stopped(STOP_GRACE, CONNECT_LIMIT, POLL_EVERY, look)?.is_some() {
@@ -116,13 +116,13 @@ impl KeyManager<'_> {
 fn missing_since(
     since: Instant,
     node: &str,
-    ask: impl FnOnce() -> BTreeMap<String, NodeResponse>,
+    query: impl FnOnce() -> BTreeMap<String, NodeResponse>,
 ) -> Option<String> {
     // A message arrived after `since` if its reported age is less than `within`. Compute `within`
     // before the query. Otherwise it would include the duration of the query, and a message from
     // before `since` could pass the check.
     let within = since.elapsed();
-    missing_link(&ask(), node, within)
+    missing_link(&query(), node, within)
 }
 
 /// Describes a link whose last message is older than `within`, if any. For a follower, checks its

@@ -15,7 +15,7 @@ use super::commands::KeyManager;
 use super::delivery::Delivered;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Say;
-use crate::controller::facts::observe::client::{ASK_LIMIT, NodeClient, leader};
+use crate::controller::facts::observe::client::{NodeClient, QUERY_TIMEOUT, leader};
 use crate::controller::keys::ClusterKeys;
 use crate::wire::error::Failure;
 
@@ -44,10 +44,11 @@ impl KeyManager<'_> {
     fn publish_by(&self, keys: &ClusterKeys, nodes: &[&NodeSpec]) -> Result<(), String> {
         let node_client = NodeClient::new(keys, &self.cluster.topology.cluster);
         let node_client = node_client.map_err(|failure| failure.message)?;
-        let leader = leader(&node_client.ask(nodes, ASK_LIMIT)).ok_or("no leader is known")?;
+        let leader =
+            leader(&node_client.query(nodes, QUERY_TIMEOUT)).ok_or("no leader is known")?;
         // Prefer the leader. Any other node forwards the command to it.
         let node = nodes.iter().find(|node| node.name == leader).unwrap_or(&nodes[0]);
-        let command = format!("paxos trust publish --timeout {}ms", ASK_LIMIT.as_millis());
-        node_client.tell(node, &command, ASK_LIMIT)
+        let command = format!("paxos trust publish --timeout {}ms", QUERY_TIMEOUT.as_millis());
+        node_client.tell(node, &command, QUERY_TIMEOUT)
     }
 }

@@ -27,7 +27,7 @@ use crate::controller::apply::nodes::NodeManager;
 use crate::controller::apply::nodes::exclusive::Exclusive;
 use crate::controller::apply::nodes::guard::sort_for_rolling;
 use crate::controller::facts::cluster::Say;
-use crate::controller::facts::observe::client::{ASK_LIMIT, leader};
+use crate::controller::facts::observe::client::{QUERY_TIMEOUT, leader};
 use crate::controller::keys::ClusterKeys;
 use crate::controller::keys::ca_stages::Phase;
 use crate::controller::keys::issuer::Issuer;
@@ -154,7 +154,7 @@ impl KeyManager<'_> {
             let nodes = self.in_turn(&keys, phase);
             // `in_turn` queries the nodes to find the leader, which fails without an operator
             // certificate. In that case, list the nodes in inventory order.
-            let nodes = nodes.unwrap_or_else(|_unasked| self.cluster.node_names());
+            let nodes = nodes.unwrap_or_else(|_query_failed| self.cluster.node_names());
             steps(role, phase, goal, keys.trust_bundle().epoch, &nodes)
         };
         let under_way = keys.rotating()?;
@@ -305,7 +305,7 @@ impl KeyManager<'_> {
     fn in_turn(&self, keys: &ClusterKeys, phase: Phase) -> Result<Vec<String>, Failure> {
         let mut nodes = self.nodes_not_left_out();
         let manager = NodeManager { cluster: self.cluster, client: self.strict_client(keys)? };
-        let responses = manager.client.ask(&nodes, ASK_LIMIT);
+        let responses = manager.client.query(&nodes, QUERY_TIMEOUT);
         let leader = leader(&responses);
         if leader.is_none() && phase == Phase::DroppingNew {
             // This is a rollback, so no node depends on the CA that is being dropped. Without a
@@ -320,7 +320,7 @@ impl KeyManager<'_> {
             phase.drops_ca() && active.is_some_and(|bundle| bundle.epoch == epoch)
         };
         nodes.retain(|node| !has_dropped(&node.name));
-        sort_for_rolling(&mut nodes, manager.ask_faults()?.as_ref());
+        sort_for_rolling(&mut nodes, manager.query_faults()?.as_ref());
         Ok(nodes.into_iter().map(|node| node.name.clone()).collect())
     }
 

@@ -305,7 +305,7 @@ pub(crate) fn deliver(
         // this differs from the checksum of the complete credentials, so the next run tries again.
         let delivered = Some(checksum(files));
         let task = Task::Install { files: files.clone(), reload: true, refresh: false };
-        sidecar.ask(cluster, Some(keys), task)?;
+        sidecar.execute(cluster, Some(keys), task)?;
         Sidecar::clone(sidecar).save(cluster, keys, |record| record.delivered = delivered)
     });
     let results = ready.iter().zip(results);
@@ -361,8 +361,8 @@ fn refresh(
 ) -> Result<SidecarState, Failure> {
     let task = Task::Install { files: Files::new(), reload: true, refresh: true };
     match sidecar.record.as_ref().and_then(|record| record.has_copies) {
-        Some(true) => sidecar.ask(cluster, Some(keys), task),
+        Some(true) => sidecar.execute(cluster, Some(keys), task),
         Some(false) => Ok(SidecarState::default()),
-        None => Ok(sidecar.ask(cluster, Some(keys), task).unwrap_or_default()),
+        None => Ok(sidecar.execute(cluster, Some(keys), task).unwrap_or_default()),
     }
 }

@@ -194,8 +194,17 @@ impl TestCluster {
         let file = "i.yaml".into();
         let (binary, backup) = (None, None);
 
-        let cluster =
-            Cluster { topology, file, keys_dir, tool, binary, backup, host, ask, force: false };
+        let cluster = Cluster {
+            topology,
+            file,
+            keys_dir,
+            tool,
+            binary,
+            backup,
+            host,
+            prompt: ask,
+            force: false,
+        };
         let scene = TestCluster { folder, cluster, hosts };
         scene.resume().unwrap();
         scene

@@ -24,7 +24,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The timeout for a status query.
-pub const ASK_LIMIT: Duration = Duration::from_secs(5);
+pub const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Extra time added to a command's timeout to allow for the network round trip.
 pub(crate) const ROUND_TRIP: Duration = Duration::from_secs(1);
@@ -151,37 +151,41 @@ impl NodeClient {
     }
 
     /// Queries the status of all `nodes` concurrently, with the timeout `limit`.
-    pub fn ask(&self, nodes: &[&NodeSpec], limit: Duration) -> BTreeMap<String, NodeResponse> {
+    pub fn query(&self, nodes: &[&NodeSpec], limit: Duration) -> BTreeMap<String, NodeResponse> {
         let contacts: Vec<Contact> = nodes.iter().map(|node| Contact::of(node)).collect();
-        self.ask_all(&contacts, limit)
+        self.query_all(&contacts, limit)
     }
 
-    /// Like [`NodeClient::ask`], but the nodes do not have to be in the inventory. The result has
+    /// Like [`NodeClient::query`], but the nodes do not have to be in the inventory. The result has
     /// one entry per node name. If several contacts have the same name, the entry is an error only
     /// if all of them failed.
-    pub fn ask_all(&self, contacts: &[Contact], limit: Duration) -> BTreeMap<String, NodeResponse> {
-        self.ask_with_notes(contacts, limit).0
+    pub fn query_all(
+        &self,
+        contacts: &[Contact],
+        limit: Duration,
+    ) -> BTreeMap<String, NodeResponse> {
+        self.query_with_info(contacts, limit).0
     }
 
-    /// Like `ask_all`, but also returns the cluster-wide information from the responses.
-    pub(crate) fn ask_with_notes(
+    /// Like `query_all`, but also returns the cluster-wide information from the responses.
+    pub(crate) fn query_with_info(
         &self,
         contacts: &[Contact],
         limit: Duration,
     ) -> (BTreeMap<String, NodeResponse>, ClusterNotes) {
-        let ask = |node: &Contact| {
+        let query = |node: &Contact| {
             let (name, endpoint) = (node.name.clone(), self.endpoint(node));
             async move {
                 let said = say(&endpoint, "paxos status -o json", limit).await;
                 (name, said.as_ref().ok().and_then(read_notes), said.and_then(read_status))
             }
         };
-        let asked = self.runtime.block_on(futures::future::join_all(contacts.iter().map(ask)));
-        let all = || asked.iter().filter_map(|(_, notes, _)| notes.as_ref());
+        let results = self.runtime.block_on(futures::future::join_all(contacts.iter().map(query)));
+        let all = || results.iter().filter_map(|(_, notes, _)| notes.as_ref());
         let last_backup = LastBackupReport::newest(all().filter_map(|it| it.last_backup));
         let placement = all().find_map(|it| it.placement.clone());
         let (mut responses, mut margins) = (BTreeMap::new(), BTreeMap::new());
-        for (name, notes, response) in asked {
+        for (name, notes, response) in results {
             margins.extend(notes.and_then(|it| it.margin).map(|margin| (name.clone(), margin)));
             if response.is_ok() || !responses.contains_key(&name) {
                 responses.insert(name, response);

@@ -144,7 +144,7 @@ fn responding<'a>(cluster: &Cluster, nodes: &[&'a NodeSpec]) -> Vec<&'a NodeSpec
     let keys = if nodes.is_empty() { None } else { cluster.open_keys().ok().flatten() };
     let client = keys.and_then(|keys| NodeClient::new(&keys, &cluster.topology.cluster).ok());
     let Some(client) = client else { return Vec::new() };
-    let responses = client.ask(nodes, RESPONSE_TIMEOUT);
+    let responses = client.query(nodes, RESPONSE_TIMEOUT);
     let responses = |node: &&&NodeSpec| responses.get(&node.name).is_some_and(Result::is_ok);
     nodes.iter().filter(responses).copied().collect()
 }

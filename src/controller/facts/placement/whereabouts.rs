@@ -8,7 +8,7 @@
 use super::host_notes::noted_paths;
 use crate::controller::desired::Connection;
 use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::client::{ASK_LIMIT, Contact};
+use crate::controller::facts::observe::client::{Contact, QUERY_TIMEOUT};
 use crate::controller::facts::state::{Handout, KnownMember};
 use crate::controller::host::agent::ports::SettingsOwner;
 use crate::controller::host::error::HostError;
@@ -177,7 +177,7 @@ fn responds(cluster: &Cluster, name: &str, address: &str) -> bool {
     let (Ok(client), Some(contact)) = (cluster.node_client(), Contact::at(name, address)) else {
         return false;
     };
-    client.ask_all(&[contact], ASK_LIMIT).values().any(Result::is_ok)
+    client.query_all(&[contact], QUERY_TIMEOUT).values().any(Result::is_ok)
 }
 
 /// Formats the strays as a semicolon-separated list for a message.

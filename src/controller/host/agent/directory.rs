@@ -93,8 +93,8 @@ fn may_enter(path: &Path, account: Option<Account>) -> bool {
     match account {
         Some(Account { user, group }) if rustix::process::geteuid().is_root() => {
             let mut test = Command::new("test");
-            let asked = test.arg("-x").arg(path).current_dir("/").uid(user).gid(group).status();
-            asked.is_ok_and(|status| status.success())
+            let result = test.arg("-x").arg(path).current_dir("/").uid(user).gid(group).status();
+            result.is_ok_and(|status| status.success())
         }
         account => fs::metadata(path).is_ok_and(|found| system::enters(&found, account)),
     }

@@ -118,14 +118,14 @@ fn unless_hidden<T: Default>(read: io::Result<T>, other_user: Option<&String>) -
 
 /// Queries the node's status over its local socket and returns the JSON response.
 pub(crate) fn status(paths: &NodePaths) -> Result<String, HostError> {
-    let ask = || -> Result<String, Box<dyn Error>> {
+    let query = || -> Result<String, Box<dyn Error>> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (path, _held) = paths.open()?.socket(names::SOCKET)?;
         let endpoint = NodeEndpoint::Socket(path);
         let said = runtime.block_on(say(&endpoint, "paxos status -o json", STATUS_LIMIT))?;
         Ok(String::from_utf8_lossy(&said.stdout).into_owned())
     };
-    ask().map_err(|reason| {
+    query().map_err(|reason| {
         let hint = ctl_hint!("see whether it runs, and its log: `{}`", "logs" + paths.node);
         HostError::new(paths, "ask it how it is", reason.to_string(), hint)
     })

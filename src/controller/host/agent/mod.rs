@@ -67,7 +67,7 @@ pub fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
             };
             agent.works.store(true, Ordering::Relaxed);
             let missing_addresses =
-                Reply::asks_for_addresses(&call).map_or_else(Vec::new, look::missing_addresses);
+                Reply::queries_addresses(&call).map_or_else(Vec::new, look::missing_addresses);
             let response = agent.execute(call).unwrap_or_else(Answer::from);
             agent.works.store(false, Ordering::Relaxed);
             write_frame(&mut output, &Reply { response, missing_addresses }.encode())?;

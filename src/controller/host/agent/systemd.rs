@@ -31,7 +31,7 @@ const SYSTEMCTL: &str = "systemctl";
 /// The timeout for one `systemctl` command. It is long enough for `daemon-reload`, which takes
 /// seconds on a large host. Without a timeout, a hung systemd would block the controller for
 /// minutes.
-const ASK_LIMIT: Duration = Duration::from_secs(30);
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long systemd may take to spawn a process. This excludes the process's own initialisation.
 const START_LIMIT: Duration = Duration::from_secs(15);
@@ -127,13 +127,13 @@ impl Systemd {
         }
         let state = self.stop_and_wait(name)?;
         if state.enabled {
-            self.ask(&["disable", "--quiet", name])?;
+            self.run(&["disable", "--quiet", name])?;
         }
         if state.active == "failed" {
-            self.ask(&["reset-failed", name])?;
+            self.run(&["reset-failed", name])?;
         }
         remove_ours(&self.units.join(name))?;
-        self.ask(&["daemon-reload"]).map(drop)
+        self.run(&["daemon-reload"]).map(drop)
     }
 
     /// Enables and starts the unit, and returns the pid once the process matches `identity`.
@@ -143,12 +143,12 @@ impl Systemd {
     pub(crate) fn launch(&self, name: &str, changed: bool, identity: &Identity) -> io::Result<u32> {
         let before = self.show(name)?;
         if changed || before.stale {
-            self.ask(&["daemon-reload"])?;
+            self.run(&["daemon-reload"])?;
         }
         if !before.enabled {
-            self.ask(&["enable", "--quiet", name])?;
+            self.run(&["enable", "--quiet", name])?;
         }
-        self.ask(&["start", "--no-block", name])?;
+        self.run(&["start", "--no-block", name])?;
         let look = || -> io::Result<Option<u32>> {
             let state = self.show(name)?;
             if state.pid != 0 && identity.is_process(state.pid) {
@@ -170,7 +170,7 @@ impl Systemd {
         if self.show(name)?.is_over() {
             return Ok(false);
         }
-        self.ask(&["stop", "--no-block", name]).map(|_nothing| true)
+        self.run(&["stop", "--no-block", name]).map(|_nothing| true)
     }
 
     fn stop_and_wait(&self, name: &str) -> io::Result<UnitState> {
@@ -190,14 +190,14 @@ impl Systemd {
     pub fn forget(&self, cluster: &str) -> io::Result<()> {
         let name = unit::name(cluster);
         if self.stop_and_wait(&name)?.enabled {
-            self.ask(&["disable", "--quiet", &name])?;
+            self.run(&["disable", "--quiet", &name])?;
         }
         let folder = self.units.join(unit::drop_in_folder(cluster));
         if remove_ours(&folder.join(unit::DROP_IN))? {
             // Ignore a failure to remove the directory, which may still contain the operator's own
             // drop-ins.
             let _not_empty = fs::remove_dir(&folder);
-            self.ask(&["daemon-reload"])?;
+            self.run(&["daemon-reload"])?;
         }
         let link = self.links.join(unit::program_name(cluster));
         unless_missing(fs::remove_file(link)).map(|_removed| ())
@@ -209,7 +209,7 @@ impl Systemd {
     /// The same as for [`Systemd::forget`].
     pub fn remove_template(&self) -> io::Result<()> {
         if remove_ours(&self.units.join(unit::TEMPLATE))? {
-            self.ask(&["daemon-reload"])?;
+            self.run(&["daemon-reload"])?;
         }
         Ok(())
     }
@@ -235,27 +235,27 @@ impl Systemd {
     }
 
     fn show(&self, name: &str) -> io::Result<UnitState> {
-        let text = self.ask(&["show", "--property", PROPERTIES, name])?;
+        let text = self.run(&["show", "--property", PROPERTIES, name])?;
         Ok(UnitState::parse(&text))
     }
 
     /// Runs `systemctl` and returns its standard output. Kills the command on a timeout. If the
     /// command fails, the error includes its standard error.
-    fn ask(&self, words: &[&str]) -> io::Result<String> {
-        let asked = format!("systemctl {}", words.join(" "));
+    fn run(&self, words: &[&str]) -> io::Result<String> {
+        let command_line = format!("systemctl {}", words.join(" "));
         let mut command = Command::new(&self.systemctl);
         // Force English, because our error messages quote the output of `systemctl`.
         command.args(words).arg("--no-ask-password").env("LC_ALL", "C");
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|error| {
-            io::Error::new(error.kind(), format!("cannot run {asked}: {error}"))
+            io::Error::new(error.kind(), format!("cannot run {command_line}: {error}"))
         })?;
         // The output is short enough to fit in the pipe buffer, so it can be read after the command
         // exits.
-        if poll_until(ASK_LIMIT, LOOK_EVERY, || child.try_wait())?.is_none() {
+        if poll_until(SYSTEMCTL_TIMEOUT, LOOK_EVERY, || child.try_wait())?.is_none() {
             let _ended_already = child.kill();
             let _status = child.wait();
-            let message = format!("{asked} did not end within {ASK_LIMIT:?}");
+            let message = format!("{command_line} did not end within {SYSTEMCTL_TIMEOUT:?}");
             return Err(io::Error::new(io::ErrorKind::TimedOut, message));
         }
         let Output { status, stdout, stderr } = child.wait_with_output()?;
@@ -266,7 +266,7 @@ impl Systemd {
             "" => status.to_string(),
             said => said.to_owned(),
         };
-        Err(io::Error::other(format!("{asked}: {said}")))
+        Err(io::Error::other(format!("{command_line}: {said}")))
     }
 }
 
@@ -424,7 +424,7 @@ esac
         }
 
         /// Returns the `systemctl` commands that ran since the last call, except `show`.
-        fn asked(&self) -> Vec<String> {
+        fn calls(&self) -> Vec<String> {
             let path = self.path("systemctl.calls");
             let text = fs::read_to_string(&path).unwrap_or_default();
             let _none_yet = fs::remove_file(path);
@@ -453,9 +453,9 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
         let pid = host.start("/var/lib/paxos/c").unwrap();
         host.started.set(Some(pid));
         assert!(host.identity.is_process(pid));
-        let asked =
+        let calls =
             ["daemon-reload", "enable --quiet paxos@c.service", "start --no-block paxos@c.service"];
-        assert_eq!(host.asked(), asked);
+        assert_eq!(host.calls(), calls);
         let template = fs::read_to_string(host.path("units/paxos@.service")).unwrap();
         assert_eq!(template, unit::template());
         assert_eq!(fs::read_link(host.path("links/c.program")).unwrap(), host.path("paxos"));
@@ -464,7 +464,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
 
     #[test]
     fn an_unchanged_unit_is_reloaded_only_if_systemd_has_not_read_it() {
-        for (stale, asked) in [
+        for (stale, calls) in [
             ("no", &["start --no-block paxos@c.service"][..]),
             ("yes", &["daemon-reload", "start --no-block paxos@c.service"][..]),
         ] {
@@ -474,7 +474,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
             let stale = format!("NeedDaemonReload={stale}");
             host.is(&["ActiveState=failed", "InvocationID=1", "UnitFileState=enabled", &stale]);
             host.started.set(Some(host.start("/var/lib/paxos/c").unwrap()));
-            assert_eq!(host.asked(), asked);
+            assert_eq!(host.calls(), calls);
         }
     }
 
@@ -487,10 +487,10 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
         host.on_start(ended);
         assert_eq!(host.start("/data/c").unwrap(), 7);
         assert!(fs::read_to_string(&path).unwrap().contains("ReadWritePaths=\"/data/c\""));
-        host.asked();
+        host.calls();
         assert_eq!(host.start("/var/lib/paxos/c").unwrap(), 7);
         assert!(!path.exists());
-        assert_eq!(host.asked()[0], "daemon-reload");
+        assert_eq!(host.calls()[0], "daemon-reload");
     }
 
     #[test]
@@ -513,11 +513,11 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
             host.is(&[&format!("ActiveState={state}")]);
             assert!(!host.systemd.stop("c").unwrap());
         }
-        assert!(host.asked().is_empty());
+        assert!(host.calls().is_empty());
         for state in ["active", "activating"] {
             host.is(&[&format!("ActiveState={state}")]);
             assert!(host.systemd.stop("c").unwrap());
-            assert_eq!(host.asked(), ["stop --no-block paxos@c.service"]);
+            assert_eq!(host.calls(), ["stop --no-block paxos@c.service"]);
         }
     }
 
@@ -531,14 +531,14 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
         fs::write(host.path("units/paxos@.service"), unit::template()).unwrap();
         host.is(&["ActiveState=inactive", "UnitFileState=enabled"]);
         host.systemd.forget("c").unwrap();
-        assert_eq!(host.asked(), ["disable --quiet paxos@c.service", "daemon-reload"]);
+        assert_eq!(host.calls(), ["disable --quiet paxos@c.service", "daemon-reload"]);
         assert!(drop_ins.join("override.conf").exists() && !drop_ins.join(unit::DROP_IN).exists());
         host.is(&["ActiveState=inactive"]);
         host.systemd.forget("c").unwrap();
-        assert!(host.asked().is_empty(), "twice is fine");
+        assert!(host.calls().is_empty(), "twice is fine");
         host.systemd.remove_template().unwrap();
         host.systemd.remove_template().unwrap();
-        assert_eq!(host.asked(), ["daemon-reload"]);
+        assert_eq!(host.calls(), ["daemon-reload"]);
         assert!(!host.path("units/paxos@.service").exists());
     }
 
@@ -551,13 +551,13 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
         assert!(error.contains("paxos@.service was not written by paxos-ctl"), "{error}");
         assert!(host.systemd.remove_template().is_err());
         assert_eq!(fs::read_to_string(host.path("units/paxos@.service")).unwrap(), theirs);
-        assert!(host.asked().is_empty());
+        assert!(host.calls().is_empty());
     }
 
     #[test]
     fn errors_of_systemctl_are_quoted() {
         let host = FakeSystemd::new();
-        let error = host.systemd.ask(&["refuse"]).unwrap_err().to_string();
+        let error = host.systemd.run(&["refuse"]).unwrap_err().to_string();
         assert_eq!(error, "systemctl refuse: no such thing");
         let nowhere = Systemd::new("/nowhere/systemctl", "/", "/");
         let error = nowhere.stop("c").unwrap_err().to_string();

@@ -223,7 +223,7 @@ impl Bootstrap {
         Ok(Bootstrap { ssh, machine, found })
     }
 
-    fn ask(&mut self, words: &str) -> Result<String, ConnectError> {
+    fn request(&mut self, words: &str) -> Result<String, ConnectError> {
         let sent = self.ssh.send(format!("{words}\n").as_bytes());
         let response =
             sent.and_then(|()| self.ssh.output.read_line(Instant::now() + RESPONSE_TIMEOUT));
@@ -235,7 +235,7 @@ impl Bootstrap {
     /// # Errors
     /// Fails if the connection is lost or the directory is inaccessible.
     pub fn look(&mut self, directory: &Path) -> Result<(bool, bool), ConnectError> {
-        let response = self.ask(&format!("look - - {}", directory.display()))?;
+        let response = self.request(&format!("look - - {}", directory.display()))?;
         let (directory, log) = response.split_once(' ').unwrap_or_default();
         if directory == "closed" {
             let user = &self.machine.user;
@@ -274,7 +274,7 @@ impl Bootstrap {
             );
             return Err(ConnectError::new(reason, hint));
         }
-        if self.ask(&format!("put {size} {} {}", hex(digest), path.display()))? == "have" {
+        if self.request(&format!("put {size} {} {}", hex(digest), path.display()))? == "have" {
             return Ok(());
         }
         let deadline = Instant::now() + UPLOAD_LIMIT;
@@ -314,7 +314,7 @@ impl Bootstrap {
     pub(super) fn get_found(mut self, to: &Path) -> Result<(), ConnectError> {
         let failed = |reason: String| ConnectError::new(reason, "try again");
         let path = self.found.take().ok_or_else(|| failed("there is none".to_owned()))?;
-        let sum = self.ask(&format!("get {FETCHED_BYTES_MAX} - {}", path.display()))?;
+        let sum = self.request(&format!("get {FETCHED_BYTES_MAX} - {}", path.display()))?;
         let _ends = self.ssh.ends_within(UPLOAD_LIMIT);
         let here = |error| failed(format!("cannot write {}: {error}", to.display()));
         let mut file = File::create(to).map_err(here)?;

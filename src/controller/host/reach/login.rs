@@ -204,12 +204,12 @@ impl Login {
         static KNOWN: LazyLock<Mutex<HashMap<Login, Result<bool, String>>>> =
             LazyLock::new(Mutex::default);
         let mut known = KNOWN.lock().expect("no holder of this lock panics");
-        known.entry(self.clone()).or_insert_with(|| self.ask_the_way()).clone()
+        known.entry(self.clone()).or_insert_with(|| self.query_proxy()).clone()
     }
 
-    fn ask_the_way(&self) -> Result<bool, String> {
-        let asked = deaf(SSH).arg("-G").args(self.words()).output();
-        let output = asked.map_err(|error| format!("cannot run {SSH}: {error}"))?;
+    fn query_proxy(&self) -> Result<bool, String> {
+        let effective_config = deaf(SSH).arg("-G").args(self.words()).output();
+        let output = effective_config.map_err(|error| format!("cannot run {SSH}: {error}"))?;
         if !output.status.success() {
             return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
         }
@@ -270,7 +270,7 @@ pub(crate) mod tests {
         }
     }
 
-    fn asked(login: &Login) -> String {
+    fn effective_config(login: &Login) -> String {
         let output = std::process::Command::new(SSH).arg("-G").args(login.words()).output();
         let output = output.expect("ssh is installed");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -279,7 +279,7 @@ pub(crate) mod tests {
 
     #[test]
     fn an_inventory_cannot_switch_the_check_of_host_keys_off() {
-        let text = asked(&login());
+        let text = effective_config(&login());
         let strict = text.lines().any(|line| line == "stricthostkeychecking true");
         assert!(strict, "{text}");
         assert!(text.contains("port 2222") && text.contains("user ops"), "{text}");

@@ -63,10 +63,10 @@ impl Host for RemoteHost {
     fn call(&self, call: Call) -> Result<Answer, HostError> {
         match &call {
             Call::Acquire(paths, holder) => self.acquire(paths, holder),
-            Call::Sidecar(about) => self.ask_for_sidecar(about, &call),
+            Call::Sidecar(about) => self.sidecar_request(about, &call),
             Call::Renew(_) => self.renew(&call),
             Call::Release(paths) => self.release(paths, &call),
-            _ => match self.ask(&call)? {
+            _ => match self.request(&call)? {
                 Some(response) => Ok(response),
                 None => self.respond_without_agent(&call),
             },
@@ -117,7 +117,7 @@ impl Host for RemoteHost {
 
     fn missing_addresses(&self, paths: &NodePaths) -> Result<Vec<String>, HostError> {
         let mut session = self.connected(paths, "look at the host")?;
-        let reply = Session::exchange(&mut session, &Reply::asking_for_addresses(paths))?;
+        let reply = Session::exchange(&mut session, &Reply::address_query(paths))?;
         Ok(reply.map_or_else(Vec::new, |reply| reply.missing_addresses))
     }
 
@@ -171,9 +171,9 @@ impl RemoteHost {
     }
 
     /// Sends a call to the agent. Returns `None` if the host has no agent.
-    fn ask(&self, call: &Call) -> Result<Option<Answer>, HostError> {
+    fn request(&self, call: &Call) -> Result<Option<Answer>, HostError> {
         let (ref paths, what) = call.subject();
-        Session::ask(&mut *self.connected(paths, &what)?, call)
+        Session::request(&mut *self.connected(paths, &what)?, call)
     }
 
     /// Runs `work` with a session for the given sidecar. Operations on the sidecars of one host run
@@ -197,11 +197,11 @@ impl RemoteHost {
         Ok(result)
     }
 
-    fn ask_for_sidecar(&self, about: &SidecarCall, call: &Call) -> Result<Answer, HostError> {
+    fn sidecar_request(&self, about: &SidecarCall, call: &Call) -> Result<Answer, HostError> {
         self.with_sidecar(&about.connection, &about.paths, |session, _| {
             let architecture = session.as_ref().and_then(Session::architecture).map(str::to_owned);
             let (paths, what) = call.subject();
-            let found = match (Session::ask(session, call)?, session.as_mut(), &about.action) {
+            let found = match (Session::request(session, call)?, session.as_mut(), &about.action) {
                 (Some(Answer::Sidecar(found)), ..) => Ok(*found),
                 (Some(response), ..) => {
                     *session = None;
@@ -234,7 +234,7 @@ impl RemoteHost {
     ) -> Result<(), HostError> {
         let held: Vec<(NodePaths, LockOwner)> = self.holders().values().cloned().collect();
         for (at, holder) in held {
-            match Session::ask(session, &Call::Acquire(at.clone(), holder.clone()))? {
+            match Session::request(session, &Call::Acquire(at.clone(), holder.clone()))? {
                 Some(Answer::Held(Some(busy))) => {
                     *session = None;
                     let reason = format!("lost the lock on this host to {}", busy.who);
@@ -266,10 +266,10 @@ impl RemoteHost {
     fn acquire(&self, paths: &NodePaths, holder: &LockOwner) -> Result<Answer, HostError> {
         let before = self.holders().remove(&paths.directory);
         let comes_again = before.is_some_and(|(_, own)| own.run == holder.run && own.comes_again);
-        let asked = LockOwner { comes_again, ..holder.clone() };
-        let response = self.ask(&Call::Acquire(paths.clone(), asked.clone()))?;
+        let requester = LockOwner { comes_again, ..holder.clone() };
+        let response = self.request(&Call::Acquire(paths.clone(), requester.clone()))?;
         if matches!(response, None | Some(Answer::Held(None))) {
-            self.note_held(paths, &asked, response.is_some());
+            self.note_held(paths, &requester, response.is_some());
         }
         Ok(response.unwrap_or(Answer::Held(None)))
     }
@@ -278,7 +278,7 @@ impl RemoteHost {
     /// the agent renews the lock itself. If it is closed, the lock has already been released.
     fn renew(&self, call: &Call) -> Result<Answer, HostError> {
         if let Ok(mut session) = self.session.try_lock() {
-            Session::ask(&mut session, call)?;
+            Session::request(&mut session, call)?;
         }
         Ok(Answer::Done)
     }
@@ -289,7 +289,7 @@ impl RemoteHost {
         // give up, because the lock is released anyway when the connection closes.
         let free = || Ok::<_, Infallible>(self.session.try_lock().ok());
         if let Ok(Some(mut session)) = poll_until(RELEASE_LIMIT, RELEASE_LOOK_EVERY, free) {
-            Session::ask(&mut session, call)?;
+            Session::request(&mut session, call)?;
         }
         Ok(Answer::Done)
     }

@@ -151,7 +151,7 @@ impl Session {
 
     /// Sends a call to the agent. Returns `None` if no agent is running. Closes the session if the
     /// connection fails.
-    pub(crate) fn ask(
+    pub(crate) fn request(
         session: &mut Option<Session>,
         call: &Call,
     ) -> Result<Option<Answer>, HostError> {

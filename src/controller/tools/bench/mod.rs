@@ -81,7 +81,7 @@ struct BenchClient {
 
 impl BenchClient {
     async fn call(&self, request: Request) -> Result<Response, Failure> {
-        self.cluster.ask(&request.into(), TIMEOUT_DEFAULT).await
+        self.cluster.send(&request.into(), TIMEOUT_DEFAULT).await
     }
 
     /// Deletes a key. Succeeds if the key is already gone.
@@ -156,7 +156,7 @@ pub(crate) fn run(
     });
     // Printing progress with `say` returns an error once the user has pressed Ctrl-C. Ignore the
     // error, because the keys must still be deleted.
-    let _asked_to_stop = say("delete the keys");
+    let _interrupted = say("delete the keys");
     let left =
         runtime.block_on(delete_keys(&clients)).err().map(|why| LeftKeys::new(&prefix, &why));
     match (measured, left) {

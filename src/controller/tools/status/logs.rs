@@ -8,7 +8,7 @@
 use crate::client::endpoint::{ChannelEvent, NodeEndpoint};
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::client::{ASK_LIMIT, Contact};
+use crate::controller::facts::observe::client::{Contact, QUERY_TIMEOUT};
 use crate::controller::facts::placement::homes::must_be_here;
 use crate::controller::host::NodePaths;
 use crate::wire::error::{Code, Failure};
@@ -141,8 +141,8 @@ pub(crate) fn merged_logs(
                     failures = read.into_iter().flatten().collect();
                 }
                 ended = &mut showing => {
-                    let asked_in_vain = is_read && failures.len() == count;
-                    return if asked_in_vain { Err(nobody(&failures)) } else { Ok(ended) };
+                    let all_failed = is_read && failures.len() == count;
+                    return if all_failed { Err(nobody(&failures)) } else { Ok(ended) };
                 }
                 _ = &mut interrupted => return Ok(LogsEnd::Interrupted),
             }
@@ -271,7 +271,7 @@ impl Source {
     }
 
     async fn read(&mut self) -> Result<(), String> {
-        let limit = self.endpoint.with_start_time(ASK_LIMIT);
+        let limit = self.endpoint.with_start_time(QUERY_TIMEOUT);
         let stream = self.endpoint.ask(self.command().as_bytes(), limit).await;
         let stream = stream.map_err(|error| error.to_string())?;
         let (mut input, mut output) = (stream.input, stream.output);

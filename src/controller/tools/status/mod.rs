@@ -12,7 +12,7 @@ use super::status::advice::advise;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::found::{Facts, NodeFacts};
-use crate::controller::facts::observe::client::{ASK_LIMIT, ClusterNotes};
+use crate::controller::facts::observe::client::{ClusterNotes, QUERY_TIMEOUT};
 use crate::controller::facts::observe::differences;
 use crate::controller::facts::observe::differences::Difference;
 use crate::controller::facts::observe::membership::Membership;
@@ -54,7 +54,7 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     let client = cluster.node_client();
     let mut notes = ClusterNotes::default();
     if let Ok(client) = &client {
-        (seen.responses, notes) = client.ask_with_notes(&cluster.contacts(), ASK_LIMIT);
+        (seen.responses, notes) = client.query_with_info(&cluster.contacts(), QUERY_TIMEOUT);
     }
     let found = nodes.iter().filter_map(|node| {
         let found = seen.found.get(&node.name)?.as_ref().ok()?;
@@ -67,7 +67,7 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
             return Err(elsewhere.failure());
         }
         if seen.found.values().any(runs) {
-            return Err(unable_to_ask(cluster, failure));
+            return Err(credentials_error(cluster, failure));
         }
     }
     let is_silent = |node: &&&NodeSpec| {
@@ -159,7 +159,7 @@ fn exists(cluster: &Cluster, found: &HostStates) -> bool {
 }
 
 /// Builds the error for running nodes that cannot be queried because the credentials are unusable.
-fn unable_to_ask(cluster: &Cluster, failure: Failure) -> Failure {
+fn credentials_error(cluster: &Cluster, failure: Failure) -> Failure {
     if !matches!(cluster.open_keys(), Ok(None)) {
         return Failure { code: Code::BadSettings, ..failure };
     }

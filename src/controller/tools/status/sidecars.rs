@@ -43,7 +43,7 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Vec<SidecarStatus>, Failure> {
     let all = Sidecar::all(cluster)?;
     let keys = cluster.open_keys().ok().flatten();
     Ok(in_parallel(&all, |sidecar| {
-        describe(sidecar, keys.as_ref(), sidecar.ask(cluster, keys.as_ref(), Task::Look(None)))
+        describe(sidecar, keys.as_ref(), sidecar.execute(cluster, keys.as_ref(), Task::Look(None)))
     }))
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn any_awaits_import(cluster: &Cluster, facts: &Facts) -> bool {
     let reached = Vec::from_iter(facts.sidecars.iter().flatten().filter(|it| it.found.is_ok()));
     let keys = cluster.open_keys().ok().flatten();
     let found =
-        in_parallel(&reached, |it| it.sidecar.ask(cluster, keys.as_ref(), Task::Look(None)));
+        in_parallel(&reached, |it| it.sidecar.execute(cluster, keys.as_ref(), Task::Look(None)));
     found.into_iter().flatten().filter_map(|it| it.report).any(|it| it.awaits_import)
 }
 

@@ -14,7 +14,7 @@ mod traces;
 pub mod transfer;
 pub mod verdict;
 
-use crate::controller::facts::observe::client::{ASK_LIMIT, NodeResponse, ROUND_TRIP, leader};
+use crate::controller::facts::observe::client::{NodeResponse, QUERY_TIMEOUT, ROUND_TRIP, leader};
 use crate::controller::facts::observe::membership::Membership;
 use crate::controller::host::wait::{comes_true, poll_until};
 use crate::wire::words::logs::LOG_LINES_MAX;
@@ -135,7 +135,7 @@ pub struct Interrupted(pub String);
 /// The interface through which the checks send commands to nodes.
 pub trait Nodes {
     /// Runs the commands concurrently, each with timeout `limit`. Returns the results in order.
-    fn ask(&self, asks: &[Ask], limit: Duration) -> Vec<NodeCommand>;
+    fn ask(&self, requests: &[Ask], limit: Duration) -> Vec<NodeCommand>;
 
     /// Runs one command while `streams` send requests before, during and after it.
     fn ask_meanwhile(&self, ask: &Ask, streams: &[Stream], limit: Duration) -> Meanwhile;
@@ -232,20 +232,21 @@ impl Checks<'_> {
 
     /// Runs the same command on each named node.
     fn each(&self, names: &[&str], command: &str) -> BTreeMap<String, NodeCommand> {
-        let asks: Vec<Ask> = names.iter().map(|name| Ask::of(name, command)).collect();
-        let asked = self.nodes.ask(&asks, ASK_LIMIT);
-        asked.into_iter().map(|asked| (asked.node.clone(), asked)).collect()
+        let requests: Vec<Ask> = names.iter().map(|name| Ask::of(name, command)).collect();
+        let output = self.nodes.ask(&requests, QUERY_TIMEOUT);
+        output.into_iter().map(|output| (output.node.clone(), output)).collect()
     }
 
     fn request(&self, node: &str, words: &str) -> NodeCommand {
-        let ask = Ask::of(node, format!("paxos {words} --timeout {}s", REQUEST_LIMIT.as_secs()));
-        let mut asked = self.nodes.ask(&[ask], REQUEST_LIMIT + ROUND_TRIP);
-        asked.pop().unwrap_or_default()
+        let request =
+            Ask::of(node, format!("paxos {words} --timeout {}s", REQUEST_LIMIT.as_secs()));
+        let mut output = self.nodes.ask(&[request], REQUEST_LIMIT + ROUND_TRIP);
+        output.pop().unwrap_or_default()
     }
 
     fn statuses(&self, names: &[&str]) -> BTreeMap<String, NodeResponse> {
-        let asked = self.each(names, "paxos status -o json");
-        asked.into_iter().map(|(name, asked)| (name, status(&asked))).collect()
+        let output = self.each(names, "paxos status -o json");
+        output.into_iter().map(|(name, output)| (name, status(&output))).collect()
     }
 
     /// Fetches each node's recent events, going back at least to the position that `marks` holds
@@ -258,9 +259,9 @@ impl Checks<'_> {
         let (mut recordings, mut names) = (BTreeMap::new(), names.to_vec());
         let mut lines = EVENTS_FIRST;
         loop {
-            let asked = self.each(&names, &format!("{RECORDER} --lines {lines}"));
-            for (name, asked) in asked {
-                let recording = recording(&asked);
+            let output = self.each(&names, &format!("{RECORDER} --lines {lines}"));
+            for (name, output) in output {
+                let recording = recording(&output);
                 let mark = marks.get(&name).copied().flatten().flatten();
                 let is_enough = lines >= LOG_LINES_MAX
                     || recording.as_ref().map_or(true, |events| reaches(events, mark));
@@ -281,9 +282,9 @@ impl Checks<'_> {
         let mut histories: BTreeMap<String, Recording> = BTreeMap::new();
         for word in HISTORY {
             let command = format!("{RECORDER} --lines {LOG_LINES_MAX} --grep {word}");
-            for (name, asked) in self.each(names, &command) {
+            for (name, output) in self.each(names, &command) {
                 let history = histories.entry(name).or_insert_with(|| Ok(Vec::new()));
-                match (&mut *history, recording(&asked)) {
+                match (&mut *history, recording(&output)) {
                     (Ok(events), Ok(more)) => events.extend(more),
                     (Ok(_), Err(error)) => *history = Err(error),
                     (Err(_), _) => {}
@@ -298,9 +299,9 @@ impl Checks<'_> {
 
     /// Returns the position of each node's newest event, or `None` if the query fails.
     fn marks(&self, names: &[&str]) -> BTreeMap<String, Option<Mark>> {
-        let asked = self.each(names, &format!("{RECORDER} --lines 1"));
-        let mark = |asked: &NodeCommand| recording(asked).and_then(|events| mark(&events)).ok();
-        asked.into_iter().map(|(name, asked)| (name, mark(&asked))).collect()
+        let output = self.each(names, &format!("{RECORDER} --lines 1"));
+        let mark = |output: &NodeCommand| recording(output).and_then(|events| mark(&events)).ok();
+        output.into_iter().map(|(name, output)| (name, mark(&output))).collect()
     }
 
     /// Returns a unique key for a check and node, and registers it for cleanup.
@@ -319,8 +320,8 @@ impl Checks<'_> {
         ];
         let names = self.proposers();
         let all = |name: &&str| WORDS.map(|words| Ask::of(name, words));
-        let asks: Vec<Ask> = names.iter().flat_map(all).collect();
-        let asked = self.nodes.ask(&asks, ASK_LIMIT);
+        let requests: Vec<Ask> = names.iter().flat_map(all).collect();
+        let outputs = self.nodes.ask(&requests, QUERY_TIMEOUT);
         let responses = |[said, health, log, recorder]: &[NodeCommand; 4]| ProposerResponses {
             node: said.node.clone(),
             status: status(said),
@@ -328,7 +329,7 @@ impl Checks<'_> {
             log: log.clone(),
             recorder: recorder.clone(),
         };
-        asked.as_chunks().0.iter().map(responses).collect()
+        outputs.as_chunks().0.iter().map(responses).collect()
     }
 
     fn exchange(&self) -> Vec<Exchange> {
@@ -336,14 +337,14 @@ impl Checks<'_> {
         let timeout = format!("--timeout {}s", REQUEST_LIMIT.as_secs());
         let keys: Vec<String> = names.iter().map(|name| self.key("client", name)).collect();
         let value = |name: &str| format!("through-{name}");
-        let ask = |command: &dyn Fn(&str, &str) -> String| -> Vec<NodeCommand> {
-            let asks = names.iter().zip(&keys);
-            let asks =
-                asks.map(|(name, key)| Ask::of(name, format!("{} {timeout}", command(name, key))));
-            self.nodes.ask(&asks.collect::<Vec<_>>(), REQUEST_LIMIT + ROUND_TRIP)
+        let send = |command: &dyn Fn(&str, &str) -> String| -> Vec<NodeCommand> {
+            let requests = names.iter().zip(&keys);
+            let requests = requests
+                .map(|(name, key)| Ask::of(name, format!("{} {timeout}", command(name, key))));
+            self.nodes.ask(&requests.collect::<Vec<_>>(), REQUEST_LIMIT + ROUND_TRIP)
         };
-        let puts = ask(&|name, key| format!("paxos put {key} {}", value(name)));
-        let gets = ask(&|_, key| format!("paxos get {key}"));
+        let puts = send(&|name, key| format!("paxos put {key} {}", value(name)));
+        let gets = send(&|_, key| format!("paxos get {key}"));
         let exchange = |((name, put), get): ((&&str, NodeCommand), NodeCommand)| Exchange {
             value: value(name),
             put,
@@ -395,9 +396,9 @@ impl Checks<'_> {
                 None => format!("paxos leader resign --timeout {}s", REQUEST_LIMIT.as_secs()),
                 Some(_) => "paxos leader".to_owned(),
             };
-            let ask = Ask::of(&before, command);
+            let request = Ask::of(&before, command);
             let limit = REQUEST_LIMIT + ROUND_TRIP;
-            let done = self.nodes.ask_meanwhile(&ask, &self.streams(&before), limit);
+            let done = self.nodes.ask_meanwhile(&request, &self.streams(&before), limit);
             (transfer.requests, transfer.unreached) = (done.requests, done.unreached);
             if only.is_none() {
                 (transfer.resigned, transfer.span) = (Some(done.asked), done.span);
@@ -478,8 +479,8 @@ impl Checks<'_> {
                 let state = status.map(|status| (status.state, status.leader));
                 watch.states.entry(name).or_default().push(state);
             }
-            for (name, asked) in self.each(&names, "paxos metrics") {
-                watch.elections.entry(name).or_default().push(elections(&asked));
+            for (name, output) in self.each(&names, "paxos metrics") {
+                watch.elections.entry(name).or_default().push(elections(&output));
             }
             watch.span = begun.elapsed();
             false
@@ -556,7 +557,8 @@ impl Checks<'_> {
     fn find_earlier(&self) {
         let command = format!("paxos list {PREFIX} --keys-only --limit {EARLIER_MAX}");
         let listed = self.each(&self.proposers(), &command);
-        let lines = listed.values().find(|asked| asked.done()).map_or("", |asked| &*asked.stdout);
+        let lines =
+            listed.values().find(|output| output.done()).map_or("", |output| &*output.stdout);
         // Skip keys that contain special characters. `verify` did not write them, and they would be
         // unsafe to put in the command line of `paxos delete`.
         let plain = |c: char| c.is_ascii_alphanumeric() || "_/.-".contains(c);
@@ -574,26 +576,26 @@ impl Checks<'_> {
         let timeout = REQUEST_LIMIT.as_secs();
         let delete =
             |key: &String| Ask::of(&node, format!("paxos delete {key} --timeout {timeout}s"));
-        let asks: Vec<Ask> = keys.iter().map(delete).collect();
-        for asks in asks.chunks(DELETES_AT_ONCE) {
-            let _best_effort = self.nodes.ask(asks, REQUEST_LIMIT + ROUND_TRIP);
+        let requests: Vec<Ask> = keys.iter().map(delete).collect();
+        for requests in requests.chunks(DELETES_AT_ONCE) {
+            let _best_effort = self.nodes.ask(requests, REQUEST_LIMIT + ROUND_TRIP);
         }
     }
 }
 
 /// Parses a status report. Ignores the exit code, which is 69 for a node without a quorum.
-fn status(asked: &NodeCommand) -> NodeResponse {
-    serde_json::from_str(&asked.stdout).map_err(|_| asked.words())
+fn status(output: &NodeCommand) -> NodeResponse {
+    serde_json::from_str(&output.stdout).map_err(|_| output.words())
 }
 
-fn recording(asked: &NodeCommand) -> Recording {
-    if asked.done() { read(&asked.stdout) } else { Err(asked.words()) }
+fn recording(output: &NodeCommand) -> Recording {
+    if output.done() { read(&output.stdout) } else { Err(output.words()) }
 }
 
-fn elections(asked: &NodeCommand) -> Counted {
+fn elections(output: &NodeCommand) -> Counted {
     let line =
-        asked.stdout.lines().find_map(|line| line.strip_prefix(ELECTIONS)?.trim().parse().ok());
+        output.stdout.lines().find_map(|line| line.strip_prefix(ELECTIONS)?.trim().parse().ok());
     line.ok_or_else(|| {
-        if asked.done() { format!("its metrics do not hold {ELECTIONS}") } else { asked.words() }
+        if output.done() { format!("its metrics do not hold {ELECTIONS}") } else { output.words() }
     })
 }

@@ -14,7 +14,7 @@ use crate::client::endpoint::{
 };
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::found::Facts;
-use crate::controller::facts::observe::client::{ASK_LIMIT, Contact, NodeClient, ROUND_TRIP};
+use crate::controller::facts::observe::client::{Contact, NodeClient, QUERY_TIMEOUT, ROUND_TRIP};
 use crate::controller::facts::observe::membership::Membership;
 use crate::controller::host::node_command::say;
 use crate::controller::host::reach::run::CommandOutput;
@@ -111,16 +111,16 @@ impl SshNodes {
             .map_err(|error| error.to_string())
     }
 
-    async fn one(&self, ask: &Ask, limit: Duration) -> NodeCommand {
+    async fn one(&self, request: &Ask, limit: Duration) -> NodeCommand {
         let begun = Instant::now();
-        let limit = self.patience(&ask.node, limit);
-        let said = match self.endpoint(&ask.node) {
-            Some(endpoint) => say(&endpoint, &ask.command, limit).await,
+        let limit = self.patience(&request.node, limit);
+        let said = match self.endpoint(&request.node) {
+            Some(endpoint) => say(&endpoint, &request.command, limit).await,
             None => Err("no such node is known".to_owned()),
         };
         match &said {
-            Ok(_) => self.silent.borrow_mut().remove(&ask.node),
-            Err(_) => self.silent.borrow_mut().insert(ask.node.clone()),
+            Ok(_) => self.silent.borrow_mut().remove(&request.node),
+            Err(_) => self.silent.borrow_mut().insert(request.node.clone()),
         };
         let said = said.unwrap_or_else(|error| CommandOutput {
             stderr: error.into_bytes(),
@@ -128,8 +128,8 @@ impl SshNodes {
         });
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         NodeCommand {
-            node: ask.node.clone(),
-            command: ask.command.clone(),
+            node: request.node.clone(),
+            command: request.command.clone(),
             exit: said.exit,
             stdout: text(&said.stdout),
             stderr: text(&said.stderr),
@@ -139,16 +139,16 @@ impl SshNodes {
 }
 
 impl Nodes for SshNodes {
-    fn ask(&self, asks: &[Ask], limit: Duration) -> Vec<NodeCommand> {
-        let asked = futures::future::join_all(asks.iter().map(|ask| self.one(ask, limit)));
-        self.node_client.run(asked)
+    fn ask(&self, requests: &[Ask], limit: Duration) -> Vec<NodeCommand> {
+        let result = futures::future::join_all(requests.iter().map(|ask| self.one(ask, limit)));
+        self.node_client.run(result)
     }
 
     fn interrupted(&self) -> bool {
         self.interrupted.load(Ordering::Relaxed)
     }
 
-    fn ask_meanwhile(&self, ask: &Ask, streams: &[Stream], limit: Duration) -> Meanwhile {
+    fn ask_meanwhile(&self, request: &Ask, streams: &[Stream], limit: Duration) -> Meanwhile {
         let begun = Instant::now();
         let (stage, stages) = watch::channel(CommandStage::Flow);
         let (began, mut beginnings) = mpsc::channel(streams.len().max(1));
@@ -178,25 +178,25 @@ impl Nodes for SshNodes {
         let flows = futures::future::join_all(streams.iter().map(flow));
         drop((began, topped));
         let command = async {
-            let stream = self.open(&ask.node, limit).await;
+            let stream = self.open(&request.node, limit).await;
             // Wait for all streams to start. Each stream drops its sender for `beginnings` when it
             // receives its first response, so `recv` returns `None` once all have started. Below,
             // `toppings` signals in the same way that all bursts have been sent.
             let all = async { while beginnings.recv().await.is_some() {} };
             let _without_the_others = timeout(BEGIN_LIMIT, all).await;
             // Sending fails only if all streams have already ended.
-            let _all_broke = stage.send(CommandStage::Ask);
+            let _all_broke = stage.send(CommandStage::Burst);
             let all = async { while toppings.recv().await.is_some() {} };
             let _without_the_others = timeout(TOP_LIMIT, all).await;
             let from = begun.elapsed();
-            let asked = over(stream, ask, limit).await;
+            let result = over(stream, request, limit).await;
             let span = (from, begun.elapsed());
             let _all_broke = stage.send(CommandStage::Over);
-            (asked, span)
+            (result, span)
         };
-        let (flows, (asked, span)) =
+        let (flows, (result, span)) =
             self.node_client.run(async { futures::future::join(flows, command).await });
-        let mut meanwhile = Meanwhile { asked, span, ..Meanwhile::default() };
+        let mut meanwhile = Meanwhile { asked: result, span, ..Meanwhile::default() };
         for (node, requests) in flows {
             match requests {
                 Ok(requests) => _ = meanwhile.requests.insert(node, requests),
@@ -209,13 +209,17 @@ impl Nodes for SshNodes {
 
 /// Runs a command on an already open batch connection, so that the measured time excludes
 /// connection setup.
-async fn over(stream: Result<CommandStream, String>, ask: &Ask, limit: Duration) -> NodeCommand {
+async fn over(
+    stream: Result<CommandStream, String>,
+    request: &Ask,
+    limit: Duration,
+) -> NodeCommand {
     let begun = Instant::now();
-    let (node, command) = (ask.node.clone(), ask.command.clone());
-    let mut asked = NodeCommand { node, command, ..NodeCommand::default() };
+    let (node, command) = (request.node.clone(), request.command.clone());
+    let mut result = NodeCommand { node, command, ..NodeCommand::default() };
     let line = async {
         let CommandStream { mut input, mut output } = stream?;
-        let words = ask.command.strip_prefix("paxos ").unwrap_or(&ask.command);
+        let words = request.command.strip_prefix("paxos ").unwrap_or(&request.command);
         // Ignore write errors, because reading the output gives a more useful error.
         let _gone = input.send(format!("@0 {words}\n").into_bytes().into()).await;
         let mut said = Vec::new();
@@ -239,16 +243,16 @@ async fn over(stream: Result<CommandStream, String>, ask: &Ask, limit: Duration)
         Ok(said) => {
             let line: Option<BatchResponse> = serde_json::from_str(&said).ok();
             let exit = |error: &BatchError| Code::from_name(&error.code).map(Code::exit);
-            asked.exit = line.and_then(|line| match (line.ok, &line.error) {
+            result.exit = line.and_then(|line| match (line.ok, &line.error) {
                 (true, _) => Some(0),
                 (false, error) => error.as_ref().and_then(exit).map(i32::from),
             });
-            asked.stdout = said;
+            result.stdout = said;
         }
-        Err(why) => asked.stderr = why,
+        Err(why) => result.stderr = why,
     }
-    asked.took = begun.elapsed();
-    asked
+    result.took = begun.elapsed();
+    result
 }
 
 fn pending(sent: Duration) -> Timed {
@@ -260,7 +264,7 @@ fn pending(sent: Duration) -> Timed {
 enum CommandStage {
     Flow,
     /// The streams should send their bursts now. The command follows immediately afterwards.
-    Ask,
+    Burst,
     Over,
 }
 
@@ -337,7 +341,7 @@ impl Flow {
             }
             match stage {
                 CommandStage::Flow => {}
-                CommandStage::Ask => {
+                CommandStage::Burst => {
                     left = left.saturating_sub(1);
                     if left == 0 {
                         drop(topped.take());
@@ -358,7 +362,7 @@ impl Flow {
             let stage = *stages.borrow_and_update();
             let wanted = match stage {
                 CommandStage::Flow => false,
-                CommandStage::Ask => more,
+                CommandStage::Burst => more,
                 CommandStage::Over => true,
             };
             if wanted || self.open.get() < OPEN_MAX {
@@ -427,7 +431,7 @@ impl Flow {
 fn wanted_members(cluster: &Cluster, client: &NodeClient) -> Result<Membership, Failure> {
     let mut facts = Facts { state: cluster.state()?, ..Facts::default() };
     if facts.state.as_ref().is_some_and(|state| state.voters.is_some()) {
-        facts.told = Membership::reported(&client.ask_all(&cluster.contacts(), ASK_LIMIT));
+        facts.told = Membership::reported(&client.query_all(&cluster.contacts(), QUERY_TIMEOUT));
     }
     Ok(Membership::from(&*scaled(&cluster.topology, &facts)))
 }

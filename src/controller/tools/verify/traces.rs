@@ -326,7 +326,7 @@ pub fn proposer_acceptor(roster: &Membership, probe: &Probe) -> Verdict {
 fn phase(
     leader: (&str, &[ProtocolEvent]),
     acceptor: (&str, &[ProtocolEvent]),
-    (question, response): (What, What),
+    (request, response): (What, What),
     about: impl Fn(&ProtocolEvent) -> bool,
 ) -> Vec<String> {
     if leader.0 == acceptor.0 {
@@ -338,7 +338,7 @@ fn phase(
             vec![format!("{own} leads and votes, and recorded no {what} of its own")]
         };
     }
-    let there = RecordedMessage { what: question, from: leader, to: acceptor };
+    let there = RecordedMessage { what: request, from: leader, to: acceptor };
     let back = RecordedMessage { what: response, from: acceptor, to: leader };
     [there, back].iter().filter_map(|leg| leg.missing(&about)).collect()
 }
@@ -354,10 +354,10 @@ pub fn acceptor_receives(roster: &Membership, probe: &Probe) -> Verdict {
         let Some(events) = findings.read(name, probe.since(name)) else { continue };
         let mut heard: BTreeMap<(&str, &str), usize> = BTreeMap::new();
         // Count only Prepare and Accept. Other messages are not specific to the acceptor role.
-        let asks = |event: &&ProtocolEvent| {
+        let is_request = |event: &&ProtocolEvent| {
             event.event == Direction::Received && matches!(event.what, What::Prepare | What::Accept)
         };
-        for event in events.iter().filter(asks) {
+        for event in events.iter().filter(is_request) {
             for peer in proposers.iter().filter(|peer| with(event, peer)) {
                 *heard.entry((*peer, event.what.word())).or_default() += 1;
             }

@@ -107,9 +107,9 @@ pub(super) fn no_leader(roster: &Membership, transfer: &Transfer) -> Verdict {
         (Some(before), _, Some(only)) if before == only => findings.saw(format!(
             "{only} is the only proposer, so leadership cannot move; it was not asked to resign"
         )),
-        (Some(before), Some(asked), _) => {
+        (Some(before), Some(command), _) => {
             node.clone_from(before);
-            judge_resigning(&mut findings, before, asked, transfer.after.as_ref());
+            judge_resigning(&mut findings, before, command, transfer.after.as_ref());
         }
         (Some(before), None, _) => match &transfer.refused {
             Some(why) => {
@@ -137,17 +137,17 @@ pub(super) fn no_leader(roster: &Membership, transfer: &Transfer) -> Verdict {
 fn judge_resigning(
     findings: &mut Findings,
     before: &str,
-    asked: &NodeCommand,
+    command: &NodeCommand,
     after: Option<&String>,
 ) {
-    let took = ms(asked.took);
-    if asked.stdout.to_lowercase().contains(NEVER_SAID)
-        || asked.stderr.to_lowercase().contains(NEVER_SAID)
+    let took = ms(command.took);
+    if command.stdout.to_lowercase().contains(NEVER_SAID)
+        || command.stderr.to_lowercase().contains(NEVER_SAID)
     {
-        findings.wrong(format!("{} answers \"Not the leader\"", asked.failure()));
+        findings.wrong(format!("{} answers \"Not the leader\"", command.failure()));
     }
     match after {
-        _ if !asked.done() => findings.wrong(asked.failure()),
+        _ if !command.done() => findings.wrong(command.failure()),
         None => findings.wrong(format!("{before} resigned, and there has been no leader since")),
         Some(after) if after == before => {
             findings.wrong(format!("{before} was asked to resign, and still leads"));

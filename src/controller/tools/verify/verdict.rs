@@ -264,15 +264,15 @@ pub(super) fn proposer_reachable(roster: &Membership, reaches: &[ProposerRespons
             }
             _ => findings.wrong(reach.health.failure()),
         }
-        for (asked, is_log) in [(&reach.log, true), (&reach.recorder, false)] {
+        for (command, is_log) in [(&reach.log, true), (&reach.recorder, false)] {
             let what = if is_log { "log" } else { "recorder" };
-            let lines = asked.stdout.lines().count();
-            if asked.done() {
+            let lines = command.stdout.lines().count();
+            if command.done() {
                 findings.saw(format!("{node}: {what}: {lines} lines could be read"))
-            } else if is_log && asked.exit == Some(Code::NotFound.exit().into()) {
+            } else if is_log && command.exit == Some(Code::NotFound.exit().into()) {
                 findings.saw(format!("{node}: log: kept by what started the node"))
             } else {
-                findings.wrong(asked.failure())
+                findings.wrong(command.failure())
             }
         }
     }
@@ -319,9 +319,9 @@ pub(super) struct Exchange {
 pub(super) fn client_request(exchanges: &[Exchange]) -> Verdict {
     let mut findings = Findings::default();
     for Exchange { value, put, get } in exchanges {
-        for asked in [put, get] {
-            if !asked.done() {
-                findings.wrong(asked.failure());
+        for command in [put, get] {
+            if !command.done() {
+                findings.wrong(command.failure());
             }
         }
         let node = &put.node;

@@ -193,7 +193,7 @@ impl Node {
     ) -> Pending {
         let pending = Pending::default();
         let answer = pending.clone();
-        self.driver.step(Event::Ask(Asked {
+        self.driver.step(Event::Request(Asked {
             caller: caller.clone(),
             request,
             request_id: id.map(str::to_owned),

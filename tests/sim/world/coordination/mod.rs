@@ -269,7 +269,7 @@ impl World {
     ) -> Pending<CallResult> {
         self.checks.validity.requested(&request);
         let (pending, reply) = Pending::new();
-        self.event(to, Event::Ask(Asked { caller, request, request_id, deadline, reply }));
+        self.event(to, Event::Request(Asked { caller, request, request_id, deadline, reply }));
         pending
     }
 

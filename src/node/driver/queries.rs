@@ -4,7 +4,7 @@ use super::Driver;
 use crate::disk::Log;
 use crate::node::requests::compaction::HistoryBudget;
 use crate::node::requests::job::Job;
-use crate::node::requests::questions::{Next, needs_check};
+use crate::node::requests::queries::{Next, needs_check};
 use crate::node::requests::upkeep::Needs;
 use crate::node::state::events::Asked;
 use crate::node::state::peers::Peers;
@@ -21,47 +21,47 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.history_limit = bytes;
     }
 
-    pub(super) fn on_ask(&mut self, asked: Asked, now: Duration) {
-        if asked.request.facts().writes() {
-            return self.on_write(self.questions.write_of(asked), now);
+    pub(super) fn on_request(&mut self, call: Asked, now: Duration) {
+        if call.request.facts().writes() {
+            return self.on_write(self.queries.write_of(call), now);
         }
         let has_store = self.store().is_some();
         let is_doubtful = !has_store
             && self.node.applied.writable_version() < BUDGET_VERSION
-            && matches!(asked.request, Request::RenewLease(_))
-            && needs_check(&asked.request, &asked.caller);
+            && matches!(call.request, Request::RenewLease(_))
+            && needs_check(&call.request, &call.caller);
         if is_doubtful {
-            self.questions.check_renewal(Job::of(asked));
+            self.queries.check_renewal(Job::of(call));
         } else {
-            self.ask_store(Job::of(asked));
+            self.query_store(Job::of(call));
         }
     }
 
-    pub(super) fn ask_store(&mut self, mut job: Job) {
-        if let Request::History(_) | Request::ImportStep(_) = job.question.request
+    pub(super) fn query_store(&mut self, mut job: Job) {
+        if let Request::History(_) | Request::ImportStep(_) = job.query.request
             && let Some(budget) = self.history_budget()
         {
-            job.question.present = budget.present(self.node.time());
+            job.query.present = budget.present(self.node.time());
         }
-        self.questions.ask(job, &self.node, &mut self.handout.requests, &mut self.upstream);
+        self.queries.route(job, &self.node, &mut self.handout.requests, &mut self.upstream);
     }
 
     /// Continues the queued reads.
     pub(super) fn serve_reads(&mut self) {
-        for job in self.questions.reads.serve(&self.node) {
-            self.ask_store(job);
+        for job in self.queries.reads.serve(&self.node) {
+            self.query_store(job);
         }
     }
 
     /// Continues the requests that take several steps. When a step completes, its callback queues
     /// the next step, and this function runs the queued steps. Returns whether there were any.
     pub(super) fn follow_replies(&mut self) -> bool {
-        let mail = self.questions.take_mail();
+        let mail = self.queries.take_mail();
         let has_mail = !mail.is_empty();
         for next in mail {
             match next {
-                Next::Ask(job) => self.ask_store(job),
-                Next::Serve(job) => self.questions.serve(job, &self.node, &mut self.upstream),
+                Next::Route(job) => self.query_store(job),
+                Next::Serve(job) => self.queries.serve(job, &self.node, &mut self.upstream),
                 Next::Version(version) => self.node.applied.learn_version(version),
                 Next::Write(write) => self.enter_gate(write, self.now()),
                 Next::Verdict(ticket, verdict) => {
@@ -98,18 +98,18 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.upkeep.tick(Needs { history, is_pressing, needs_memory_of_ids }, &mut self.node);
     }
 
-    pub(super) fn tick_questions(&mut self, now: Duration) {
+    pub(super) fn tick_queries(&mut self, now: Duration) {
         self.node.applied.free_history();
         if self.handout.requests.begin_clearing() {
-            self.questions.clear_window(now);
+            self.queries.clear_window(now);
         }
-        let Driver { node, questions, .. } = self;
-        if questions.renewals.expire(now, || node.timeout_reason()) {
+        let Driver { node, queries, .. } = self;
+        if queries.renewals.expire(now, || node.timeout_reason()) {
             self.handout.requests.latencies.write_timeout.get_or_insert_default();
         }
-        questions.reads.expire(now);
+        queries.reads.expire(now);
         if let Some((store, replica)) = node.applied.store().zip(node.replica()) {
-            questions.watches.tick(store, replica.passes_on_to().is_some(), now);
+            queries.watches.tick(store, replica.passes_on_to().is_some(), now);
         }
     }
 
@@ -131,7 +131,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let store = self.store();
         metrics.history_oldest_revision.set(count(store.map_or(0, |s| s.history().oldest())));
         self.admission.quotas.measure(store, &metrics.quotas);
-        let (watchers, lagging) = self.questions.watches.counts();
+        let (watchers, lagging) = self.queries.watches.counts();
         metrics.watchers.set(count(watchers as u64));
         metrics.watchers_lagging.set(count(lagging as u64));
         let leases = store.map(|store| store.leases()).unwrap_or_default();

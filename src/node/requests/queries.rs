@@ -55,14 +55,14 @@ pub(crate) type Ticket = (u64, u64);
 
 /// A follow-up step that a reply callback leaves for the driver.
 pub(crate) enum Next {
-    Ask(Job),
+    Route(Job),
     /// Run the query now: the store includes every write acknowledged before the query arrived.
     Serve(Job),
     /// A store has reported this cluster version.
     Version(u16),
     /// The write has passed its check.
     Write(Write),
-    /// The result of `ask_for_room`: whether the store has space for the queued write with this
+    /// The result of `check_space`: whether the store has space for the queued write with this
     /// ticket.
     Verdict(Ticket, Result<(), RequestError>),
     /// The read started by `clear_window` has finished.
@@ -112,7 +112,7 @@ impl Subject {
     fn request(&self) -> Option<&Request> {
         match self {
             Subject::Write(write) => write.operation.request(),
-            Subject::Renewal(job) => Some(&job.question.request),
+            Subject::Renewal(job) => Some(&job.query.request),
         }
     }
 
@@ -138,23 +138,23 @@ impl Subject {
 }
 
 impl Check {
-    fn ask_verdict(self, request_id: Option<String>) {
+    fn request_check(self, request_id: Option<String>) {
         let Some(request) = self.subject.request().cloned() else { return self.pass() };
-        self.ask(request, Purpose::Check { request_id }, Stage::Verdict);
+        self.query(request, Purpose::Check { request_id }, Stage::Verdict);
     }
 
-    fn ask_lease_keys(self, mut leases: BTreeSet<LeaseId>) {
+    fn query_lease_keys(self, mut leases: BTreeSet<LeaseId>) {
         let has_scope = self.subject.caller().requester().scope.is_some();
         let Some(id) = leases.pop_first().filter(|_| has_scope) else { return self.pass() };
         let stage = Stage::LeaseKeys { id, others: leases };
-        self.ask(Request::ShowLease { id, keys: true }, Purpose::Respond, stage);
+        self.query(Request::ShowLease { id, keys: true }, Purpose::Respond, stage);
     }
 
-    fn ask(self, request: Request, purpose: Purpose, stage: Stage) {
+    fn query(self, request: Request, purpose: Purpose, stage: Stage) {
         let (caller, deadline) = (self.subject.caller().clone(), self.subject.deadline());
         let mailbox = self.mailbox.clone();
         let reply = Box::new(move |response| self.on_response(stage, response));
-        mailbox.push(Next::Ask(Job::new(request, purpose, caller, deadline, reply)));
+        mailbox.push(Next::Route(Job::new(request, purpose, caller, deadline, reply)));
     }
 
     fn on_response(self, stage: Stage, response: Result<Answer, RequestError>) {
@@ -170,21 +170,21 @@ impl Check {
             (Stage::Verdict, Ok(Answer::Response(_))) => {
                 self.mailbox.push(Next::Version(HISTORY_VERSION));
                 let leases = self.subject.request().map(holders::used_by).unwrap_or_default();
-                self.ask_lease_keys(leases);
+                self.query_lease_keys(leases);
             }
             (Stage::LeaseKeys { id, .. }, Ok(Answer::Response(Response::Lease(lease))))
                 if !self.subject.may_use(&lease) =>
             {
                 self.refuse(Refusal::ForeignLease(id));
             }
-            (Stage::LeaseKeys { others, .. }, Ok(_)) => self.ask_lease_keys(others),
+            (Stage::LeaseKeys { others, .. }, Ok(_)) => self.query_lease_keys(others),
         }
     }
 
     fn pass(self) {
         self.mailbox.push(match self.subject {
             Subject::Write(write) => Next::Write(write),
-            Subject::Renewal(job) => Next::Ask(job),
+            Subject::Renewal(job) => Next::Route(job),
         });
     }
 
@@ -219,7 +219,7 @@ impl PendingWrite {
         let response = match (outcome, &self.request) {
             (Ok(Outcome::Txn(applied)), request) => match request.response_to(applied) {
                 Some(response) => response,
-                None => return self.ask_results(Purpose::Results(applied)),
+                None => return self.query_results(Purpose::Results(applied)),
             },
             (Ok(Outcome::Granted(id)), Request::GrantLease { ttl_seconds, .. }) => {
                 Response::Lease(LeaseInfo::fresh(id, *ttl_seconds))
@@ -232,10 +232,10 @@ impl PendingWrite {
         (self.reply)(Ok(Ok(response)));
     }
 
-    fn ask_results(self, purpose: Purpose) {
+    fn query_results(self, purpose: Purpose) {
         let PendingWrite { mailbox, caller, request, deadline, reply } = self;
         let reply = Box::new(move |response| reply(results_in(response)));
-        mailbox.push(Next::Ask(Job::new(request, purpose, caller, deadline, reply)));
+        mailbox.push(Next::Route(Job::new(request, purpose, caller, deadline, reply)));
     }
 }
 
@@ -250,7 +250,7 @@ fn results_in(response: Result<Answer, RequestError>) -> Result<CallResult, Requ
 
 /// The pending queries on this node, grouped by kind.
 #[derive(Default)]
-pub(crate) struct Questions {
+pub(crate) struct Queries {
     pub(crate) watches: Watches,
     pub(crate) renewals: Renewals,
     pub(crate) reads: Reads,
@@ -258,15 +258,15 @@ pub(crate) struct Questions {
     passed_on: u64,
 }
 
-impl Questions {
+impl Queries {
     pub(crate) fn take_mail(&mut self) -> Vec<Next> {
         std::mem::take(&mut self.mailbox.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Converts a client's request to a `Write`. Once the write is applied, its callback builds the
     /// client's response from the outcome, and queries the history for any missing results.
-    pub(crate) fn write_of(&self, asked: Asked) -> Write {
-        let Asked { caller, request, request_id, deadline, reply } = asked;
+    pub(crate) fn write_of(&self, call: Asked) -> Write {
+        let Asked { caller, request, request_id, deadline, reply } = call;
         let (operation, mailbox) = (Operation::Request(request.clone()), self.mailbox.clone());
         let pending = PendingWrite { mailbox, caller: caller.clone(), request, deadline, reply };
         let reply = Box::new(move |outcome| pending.on_outcome(outcome));
@@ -276,18 +276,18 @@ impl Questions {
     /// Sends a client's write to a store for checking. The write proceeds if it passes.
     pub(crate) fn check(&self, write: Write) {
         let (mailbox, request_id) = (self.mailbox.clone(), write.scoped_id());
-        Check { mailbox, subject: Subject::Write(write) }.ask_verdict(request_id);
+        Check { mailbox, subject: Subject::Write(write) }.request_check(request_id);
     }
 
     /// Checks the permission for a lease renewal before it is forwarded, because a peer with an
     /// older version would not check it.
     pub(crate) fn check_renewal(&self, job: Job) {
-        Check { mailbox: self.mailbox.clone(), subject: Subject::Renewal(job) }.ask_verdict(None);
+        Check { mailbox: self.mailbox.clone(), subject: Subject::Renewal(job) }.request_check(None);
     }
 
     /// Asks a node with a store whether the store has space for `write`. The write waits in the
     /// admission queue meanwhile.
-    pub(crate) fn ask_for_room(&self, ticket: Ticket, write: &Write) {
+    pub(crate) fn check_space(&self, ticket: Ticket, write: &Write) {
         let Some(request) = write.operation.request().cloned() else { return };
         let mailbox = self.mailbox.clone();
         let reply = Box::new(move |response: Result<Answer, RequestError>| {
@@ -299,7 +299,7 @@ impl Questions {
         });
         let (purpose, caller) =
             (Purpose::Check { request_id: write.scoped_id() }, write.caller.clone());
-        self.mailbox.push(Next::Ask(Job::new(request, purpose, caller, write.deadline, reply)));
+        self.mailbox.push(Next::Route(Job::new(request, purpose, caller, write.deadline, reply)));
     }
 
     /// Starts an empty linearizable read, in order to free capacity in the write window (the limit
@@ -315,12 +315,12 @@ impl Questions {
         });
         let (request, caller) = (Request::txn(Txn::default()), Caller::named(""));
         let job = Job::new(request, Purpose::Respond, caller, now + CLEARING_TIMEOUT, reply);
-        self.mailbox.push(Next::Ask(job));
+        self.mailbox.push(Next::Route(job));
     }
 
     /// Routes a query: serves it at once, waits for a read index first, or forwards it to a node
     /// with a store.
-    pub(crate) fn ask(
+    pub(crate) fn route(
         &mut self,
         job: Job,
         node: &Node<impl World>,
@@ -328,23 +328,22 @@ impl Questions {
         upstream: &mut Upstream,
     ) {
         let Some(store) = node.applied.store() else { return self.pass_on(job, node, upstream) };
-        let is_linearizable = match job.question.request.facts().effect {
+        let is_linearizable = match job.query.request.facts().effect {
             // If the local store permits the renewal, accept that result even though the store may
             // be stale, as the `renewals` module does. Waiting for a read index could delay the
             // renewal until an expensive write has been applied.
             Effect::Renew(id) if store.may_renew(id, job.caller.requester()) == Some(true) => {
                 Consistency::Local
             }
-            _ if matches!(job.question.purpose, Purpose::Check { .. }) => Consistency::Linearizable,
+            _ if matches!(job.query.purpose, Purpose::Check { .. }) => Consistency::Linearizable,
             Effect::Read(consistency) | Effect::Query(consistency) => consistency,
             Effect::Stream(scan) => scan.consistency,
             Effect::Write { .. } | Effect::Watch(_) | Effect::Renew(_) => Consistency::Local,
         } == Consistency::Linearizable;
         // The query may need a revision or cluster version that this store has not reached. The
         // store may just be lagging, so it must catch up before it refuses the query.
-        let may_lag =
-            job.question.revisions().is_some_and(|(_, highest)| store.revision() < highest)
-                || store.cluster_version() < HISTORY_VERSION;
+        let may_lag = job.query.revisions().is_some_and(|(_, highest)| store.revision() < highest)
+            || store.cluster_version() < HISTORY_VERSION;
         if !is_linearizable && !may_lag {
             return self.serve(job, node, upstream);
         }
@@ -360,7 +359,7 @@ impl Questions {
     pub(crate) fn serve(&mut self, job: Job, node: &Node<impl World>, upstream: &mut Upstream) {
         let Some(store) = node.applied.store() else { return self.pass_on(job, node, upstream) };
         let version = store.cluster_version();
-        match (job.question.request.facts().effect, &job.question.purpose) {
+        match (job.query.request.facts().effect, &job.query.purpose) {
             _ if version < HISTORY_VERSION => {
                 (job.reply)(Ok(Answer::Refused(Refusal::Version(version))))
             }
@@ -384,12 +383,12 @@ impl Questions {
     }
 
     fn pass_on(&mut self, mut job: Job, node: &Node<impl World>, upstream: &mut Upstream) {
-        if let Request::Watch(poll) = &mut job.question.request {
+        if let Request::Watch(poll) = &mut job.query.request {
             let wait = PASSED_ON_WAIT_MAX.min(job.deadline.saturating_sub(node.now()) / 2);
             poll.wait_millis = poll.wait_millis.min(wait.as_millis() as u64);
         }
         self.passed_on += 1;
-        upstream.ask(FIRST_TOKEN + self.passed_on, job);
+        upstream.query(FIRST_TOKEN + self.passed_on, job);
     }
 }
 

@@ -169,7 +169,7 @@ impl State {
         self.running.len() - self.polls + self.unsent.len()
     }
 
-    fn has_room(&self, output: &Output) -> bool {
+    fn has_space(&self, output: &Output) -> bool {
         self.in_flight() < IN_FLIGHT_MAX && !load::is_full(self.bytes, output.holder())
     }
 
@@ -188,7 +188,7 @@ impl State {
 
     /// Dequeues the next frame if the channel has capacity for it.
     fn next_turn(&mut self, output: &Output) -> Option<Turn> {
-        if self.waiting_bytes == 0 || self.is_decoding || !self.has_room(output) {
+        if self.waiting_bytes == 0 || self.is_decoding || !self.has_space(output) {
             return None;
         }
         let is_repeated = !self.dropped.is_empty();
@@ -229,7 +229,7 @@ impl<B: Backend> Calls<B> {
         while !input.is_empty() {
             let may_start = {
                 let mut state = self.lock();
-                state.is_held = state.has_queue() || !state.has_room(&self.output);
+                state.is_held = state.has_queue() || !state.has_space(&self.output);
                 let most = || if self.output.holder().is_tight() { 1 } else { WAITING_BYTES_MAX };
                 if (state.is_held && state.waiting_bytes >= most()) || state.corrupt.is_some() {
                     break;

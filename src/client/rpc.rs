@@ -506,8 +506,8 @@ async fn read_to_end(mut receiver: impl Receives, shared: &Shared) {
             }
             ChannelEvent::Stderr(bytes) => {
                 const SAID_BYTES_MAX: usize = 1024;
-                let room = SAID_BYTES_MAX.saturating_sub(said.len()).min(bytes.len());
-                said.push_str(&String::from_utf8_lossy(&bytes[..room]));
+                let space = SAID_BYTES_MAX.saturating_sub(said.len()).min(bytes.len());
+                said.push_str(&String::from_utf8_lossy(&bytes[..space]));
             }
             ChannelEvent::Exit(exit) => break format!("the node ended it with {exit} {said}"),
             ChannelEvent::Closed(reason) => break format!("{reason} {said}"),

@@ -8,7 +8,7 @@
 //! The abstraction costs one indirect call per system call.
 
 use super::large_files;
-pub(super) use crate::files::is_no_room;
+pub(super) use crate::files::is_out_of_space;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 use std::ffi::OsString;
@@ -165,8 +165,8 @@ impl Handle for File {
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         let reserve = || rustix::fs::fallocate(self, FallocateFlags::empty(), 0, bytes);
         let cannot = |errno| matches!(errno, Some(Errno::OPNOTSUPP | Errno::NOSYS));
-        large_files::make_room_for(bytes);
-        match with_all_room(|| Ok(rustix::io::retry_on_intr(reserve)?)) {
+        large_files::free_space_for(bytes);
+        match retry_after_freeing(|| Ok(rustix::io::retry_on_intr(reserve)?)) {
             // Some file systems cannot preallocate. That is harmless: the log then fills each new
             // file by writing to it, so a full disk is still detected before the file is needed for
             // records.
@@ -180,7 +180,7 @@ impl Handle for File {
     }
 
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        with_all_room(|| self.write_all_at(bytes, offset))
+        retry_after_freeing(|| self.write_all_at(bytes, offset))
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -200,9 +200,9 @@ impl Handle for File {
 /// Runs `action`, and retries it once if the disk is full and space can be reclaimed. The space of
 /// large deleted files is normally released in the background. Before the retry, all of it is
 /// released immediately.
-fn with_all_room(action: impl Fn() -> io::Result<()>) -> io::Result<()> {
+fn retry_after_freeing(action: impl Fn() -> io::Result<()>) -> io::Result<()> {
     match action() {
-        Err(error) if is_no_room(&error) && large_files::free_all() => action(),
+        Err(error) if is_out_of_space(&error) && large_files::free_all() => action(),
         other => other,
     }
 }

@@ -24,7 +24,7 @@ const STEP_BYTES: u64 = 512 << 10;
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// The files that background threads are truncating. The list stays short, because
-/// [`make_room_for`] empties it before each large file is allocated.
+/// [`free_space_for`] empties it before each large file is allocated.
 static SHRINKING: Mutex<Vec<Weak<File>>> = Mutex::new(Vec::new());
 
 fn shrinking() -> MutexGuard<'static, Vec<Weak<File>>> {
@@ -33,7 +33,7 @@ fn shrinking() -> MutexGuard<'static, Vec<Weak<File>>> {
 
 /// Prepares for allocating a file of `bytes` bytes. If that file is large, finishes all pending
 /// deletions.
-pub(super) fn make_room_for(bytes: u64) {
+pub(super) fn free_space_for(bytes: u64) {
     if bytes >= LARGE_FILE_BYTES {
         free_all();
     }
@@ -90,10 +90,10 @@ mod tests {
         file.write_all_at(&vec![1; LARGE_FILE_BYTES as usize], 0).unwrap();
         std::fs::hard_link(&first, &second).unwrap();
         remove(&first).unwrap();
-        make_room_for(LARGE_FILE_BYTES);
+        free_space_for(LARGE_FILE_BYTES);
         assert_eq!(file.metadata().unwrap().len(), LARGE_FILE_BYTES, "it has another name");
         remove(&second).unwrap();
-        make_room_for(LARGE_FILE_BYTES);
+        free_space_for(LARGE_FILE_BYTES);
         // Check the allocated blocks instead of the length. The background thread may call
         // `set_len` once more after the file has been emptied. That increases the length again, but
         // allocates no blocks.

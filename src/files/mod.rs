@@ -24,6 +24,6 @@ use std::io;
 
 /// Returns whether the error means that the disk is full or a disk quota is exceeded. Unlike other
 /// I/O errors, these are treated as transient.
-pub(crate) fn is_no_room(error: &io::Error) -> bool {
+pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -247,7 +247,7 @@ impl<V> Effects<V> {
 
     /// Takes the records to append to the log, in order.
     pub fn take_records(&mut self) -> Vec<Record<V>> {
-        take_leaving_room(&mut self.records)
+        take_and_reserve(&mut self.records)
     }
 
     /// Takes the messages that may be sent immediately.
@@ -263,7 +263,7 @@ impl<V> Effects<V> {
     /// Takes the newly chosen entries, in slot order and without gaps. Each entry is returned
     /// exactly once during the lifetime of the process.
     pub fn take_chosen(&mut self) -> Vec<(Slot, Arc<Entry<V>>)> {
-        take_leaving_room(&mut self.chosen)
+        take_and_reserve(&mut self.chosen)
     }
 
     /// Takes the rejected requests.
@@ -339,7 +339,7 @@ impl<V> Effects<V> {
 const USUAL_BATCH: usize = 32;
 
 /// Takes the items and leaves a preallocated vector, to avoid repeated reallocation in every batch.
-fn take_leaving_room<T>(items: &mut Vec<T>) -> Vec<T> {
+fn take_and_reserve<T>(items: &mut Vec<T>) -> Vec<T> {
     if items.is_empty() {
         return Vec::new();
     }

@@ -9,8 +9,8 @@
 
 use super::budget::{AS_BYTES, Terms};
 use super::cluster::Cluster;
+use super::limiter::RequestLimiter;
 use super::metrics::{Interface, Metrics};
-use super::room::Room;
 use crate::api::send_all;
 use crate::client::TIMEOUT_MAX;
 use crate::tenants::loans::Loan;
@@ -71,7 +71,7 @@ impl Requests<'_> {
 /// Serves the channel until the client disconnects, and returns the exit status. Each response
 /// counts against the memory account `unread` until the client has read it.
 pub(super) async fn serve(
-    (cluster, room, metrics): (&Cluster, &Room, &Metrics),
+    (cluster, limiter, metrics): (&Cluster, &RequestLimiter, &Metrics),
     permit: Result<Loan, Failure>,
     dialect: Dialect,
     stdin: Stdin,
@@ -85,7 +85,7 @@ pub(super) async fn serve(
     // The mutex `turn` ensures that responses are written one at a time. A response already counts
     // against `unread` while it waits for the mutex. The mutex holds the cluster ID that was last
     // sent to the client. If the ID changes, the client is sent a new greeting with the new ID.
-    let (turn, budget) = (&Mutex::new(announced), &room.budget);
+    let (turn, budget) = (&Mutex::new(announced), &limiter.budget);
     let refusal = permit.as_ref().err();
     let respond = |(Framed { id, timeout, client_request: mut call }, body): (
         Framed,
@@ -99,7 +99,7 @@ pub(super) async fn serve(
             Some(busy) if !is_of_holder => Err(busy.clone()),
             // A watch request only waits for events, so it is exempt from the limit on concurrent
             // requests (`requests_max`).
-            _ => (!is_poll).then(|| room.enter_for(&call.request)).transpose(),
+            _ => (!is_poll).then(|| limiter.enter_for(&call.request)).transpose(),
         };
         let result = match entered {
             Ok(_permit) => budget.send(cluster, &mut call, terms).await,

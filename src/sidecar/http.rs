@@ -6,9 +6,9 @@
 
 use super::budget::{self, AS_BYTES, AS_TEXT, Terms};
 use super::key_routes::{Headers, HttpCall, Parts, timeout_alone};
+use super::limiter::RequestLimiter;
 use super::metrics::Interface;
 use super::pages::Pages;
-use super::room::Room;
 use super::routes::{Route, Routed, routes};
 use super::target::{Observed, Resource, resource};
 use super::waits::Waits;
@@ -59,7 +59,7 @@ pub struct Http {
     /// metrics, which the other endpoints use.
     pub pages: Pages,
     /// Limits the number of concurrent requests and their memory.
-    pub room: Arc<Room>,
+    pub room: Arc<RequestLimiter>,
     /// The timeout for requests that do not specify one.
     pub timeout: Duration,
     /// The file with the bearer token that requests must carry. If `None`, access is controlled by
@@ -251,9 +251,9 @@ impl Http {
             Some(waits) => Some(waits.enter(&Tenant::default()).await?),
             None => None,
         };
-        let (cluster, room) = (Arc::clone(&self.pages.cluster), Arc::clone(&self.room));
+        let (cluster, limiter) = (Arc::clone(&self.pages.cluster), Arc::clone(&self.room));
         let context =
-            streams::Context { cluster, room, unread: self.unread(request), timeout, _permit };
+            streams::Context { cluster, limiter, unread: self.unread(request), timeout, _permit };
         let response = streams::respond(context, recipe, style, request.body().clone()).await?;
         Ok(if has_events { with_header(response, header::VARY, "Accept") } else { response })
     }

@@ -12,7 +12,7 @@
 //! * [`etcd`] serves the etcd API, configured by [`etcd_settings`]. [`delegate`] gives each etcd
 //!   user a separate connection to the cluster.
 //! * [`keys`] sends the reads and writes of all interfaces to the cluster.
-//! * [`room`] limits concurrent requests, [`budget`] limits their memory, and [`waits`] limits
+//! * [`limiter`] limits concurrent requests, [`budget`] limits their memory, and [`waits`] limits
 //!   long-lived connections.
 //!
 //! The sidecar guarantees two things:
@@ -36,10 +36,10 @@ mod hangup;
 pub mod http;
 pub(crate) mod key_routes;
 mod keys;
+mod limiter;
 mod lists;
 pub mod metrics;
 mod pages;
-mod room;
 mod routes;
 pub mod settings;
 mod streams;
@@ -65,9 +65,9 @@ use cluster::Cluster;
 use etcd::Etcd;
 use etcd_settings::Port;
 use http::{Http, Listening};
+use limiter::RequestLimiter;
 use metrics::Metrics;
 use pages::Pages;
-use room::Room;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketType, connect, socket};
 use settings::SidecarSettings;
@@ -103,20 +103,20 @@ pub(crate) async fn run_until(
 ) -> Result<(), Failure> {
     let metrics = Arc::new(Metrics::default());
     let cluster = Arc::new(Cluster::from_config(&settings.ssh_config, Arc::clone(&metrics))?);
-    let room = Room::new(settings.requests_max, metrics.requests_in_progress.clone());
-    let room = Arc::new(room);
+    let limiter = RequestLimiter::new(settings.requests_max, metrics.requests_in_progress.clone());
+    let limiter = Arc::new(limiter);
     let stop = CancellationToken::new();
     let mut serving = JoinSet::new();
     let pages = Pages { cluster: Arc::clone(&cluster), metrics: Arc::clone(&metrics) };
     let waits = || Waits::within(settings.connections_max);
     let http = |token_file| {
-        let (pages, room, timeout) = (pages.clone(), Arc::clone(&room), settings.timeout);
-        let http = Http { pages, room, timeout, token_file };
+        let (pages, limiter, timeout) = (pages.clone(), Arc::clone(&limiter), settings.timeout);
+        let http = Http { pages, room: limiter, timeout, token_file };
         Arc::new(Listening { http, waits: Arc::new(waits()) })
     };
     let limits =
         Limits { connections_max: waits().connections_max(), body_bytes_max: TXN_TEXT_BYTES_MAX };
-    let bounds = || (limits, Grace::FOR_WRITES, room.budget.for_http());
+    let bounds = || (limits, Grace::FOR_WRITES, limiter.budget.for_http());
     if let Some(path) = &settings.api_socket {
         let socket = bind(path, |path| Socket::bind(path, settings.access))?;
         serving.spawn(serve_within(socket, bounds(), http(None), stop.clone()));
@@ -133,7 +133,7 @@ pub(crate) async fn run_until(
     let etcd_token = settings.etcd_port.as_ref().and_then(Port::token);
     let token_file = settings.api_listen.as_ref().map(|(_, file)| file.clone()).or(etcd_token);
     if settings.etcd_socket.is_some() || settings.etcd_port.is_some() {
-        let parts = (Arc::clone(&cluster), Arc::clone(&room), Arc::clone(&metrics));
+        let parts = (Arc::clone(&cluster), Arc::clone(&limiter), Arc::clone(&metrics));
         let etcd = Etcd::new(parts, stop.clone());
         guard = Box::pin(etcd::open(etcd, &settings, &mut serving)).await?;
     }
@@ -141,7 +141,7 @@ pub(crate) async fn run_until(
     let socket = socket.map(|path| bind(path, |path| LocalSocket::bind_at(path, settings.access)));
     let verbs = socket.transpose()?.map(|socket| {
         socket.connections().set_max(limits.connections_max);
-        let verbs = Verbs::new(Arc::clone(&cluster), metrics, Arc::clone(&room), waits());
+        let verbs = Verbs::new(Arc::clone(&cluster), metrics, Arc::clone(&limiter), waits());
         let socket = socket.reading_ahead(SMALL_BYTES);
         tokio::spawn(socket.serve(Arc::new(verbs), Watchdog::default().watch(local::watched())))
     });
@@ -155,15 +155,15 @@ pub(crate) async fn run_until(
     if let Some(verbs) = verbs {
         verbs.abort();
     }
-    finish(serving, &room).await;
+    finish(serving, &limiter).await;
     Ok(())
 }
 
 /// Waits for the requests in progress.
-async fn finish(mut serving: JoinSet<()>, room: &Room) {
+async fn finish(mut serving: JoinSet<()>, limiter: &RequestLimiter) {
     let ended = async {
         while serving.join_next().await.is_some() {}
-        room.emptied().await;
+        limiter.emptied().await;
     };
     match tokio::time::timeout(STOP_MAX, ended).await {
         Ok(()) => info!("stopped"),

@@ -4,7 +4,7 @@
 
 use super::budget::Terms;
 use super::cluster::Cluster;
-use super::room::Room;
+use super::limiter::RequestLimiter;
 use crate::api::http::{self, EVENT_STREAM, Response};
 use crate::recipes::KvClient;
 use crate::recipes::command::{self, Console, Style};
@@ -27,7 +27,7 @@ const STALL_MAX: Duration = Duration::from_secs(120);
 /// The resources that a recipe needs.
 pub(super) struct Context {
     pub(super) cluster: Arc<Cluster>,
-    pub(super) room: Arc<Room>,
+    pub(super) limiter: Arc<RequestLimiter>,
     /// Tracks and limits the memory used by output that the client has not read yet.
     pub(super) unread: Arc<Account>,
     /// The timeout of each cluster request.
@@ -62,14 +62,14 @@ impl KvClient for Running {
         request: Request,
         timeout: Duration,
     ) -> Result<client_request::Response, Failure> {
-        let Context { cluster, room, unread, .. } = &self.context;
+        let Context { cluster, limiter, unread, .. } = &self.context;
         *lock(&self.unprinted) = None;
-        tokio::time::timeout(STALL_MAX, unread.room()).await.map_err(|_| {
+        tokio::time::timeout(STALL_MAX, unread.wait_for_capacity()).await.map_err(|_| {
             let hint = "connect again, and read the stream as it comes";
             Failure::new(Code::Interrupted, "the client reads the stream too slowly", hint)
         })?;
         let (call, terms) = (&mut request.into(), Terms::of_stream(timeout));
-        let (response, reserved) = Box::pin(room.budget.send(cluster, call, terms)).await?;
+        let (response, reserved) = Box::pin(limiter.budget.send(cluster, call, terms)).await?;
         *lock(&self.unprinted) = reserved;
         Ok(response)
     }

@@ -12,9 +12,9 @@
 
 use super::budget::{self, AS_TEXT, Budgeted, Terms};
 use super::cluster::{Cluster, not_taken};
+use super::limiter::{RequestLimiter, RequestPermit};
 use super::lists::Listing;
 use super::metrics::{Interface, Metrics};
-use super::room::{Room, RoomPermit};
 use super::waits::Waits;
 use super::{calls, keys};
 use crate::api::exec::dialect_of;
@@ -64,7 +64,7 @@ const RELAYED_CHUNKS_MAX: usize = (64 << 20) / CHUNK_OVERHEAD_BYTES;
 pub struct Verbs {
     cluster: Arc<Cluster>,
     metrics: Arc<Metrics>,
-    room: Arc<Room>,
+    limiter: Arc<RequestLimiter>,
     waits: Arc<Waits>,
 }
 
@@ -72,7 +72,8 @@ impl Sessions for Verbs {
     fn start(&self, session: ExecSession) {
         let verbs = self.clone();
         tokio::spawn(async move {
-            let (output, unread) = (session.output.clone(), verbs.room.budget.responses.client());
+            let (output, unread) =
+                (session.output.clone(), verbs.limiter.budget.responses.client());
             tokio::select! {
                 () = verbs.serve(session, &unread) => {}
                 () = unread.blocks_others() => output.cut_off(),
@@ -82,25 +83,25 @@ impl Sessions for Verbs {
 }
 
 impl Verbs {
-    /// Creates the handler. Each command needs a permit from the concurrency limiter `room`.
+    /// Creates the handler. Each command needs a permit from the concurrency limiter `limiter`.
     pub(super) fn new(
         cluster: Arc<Cluster>,
         metrics: Arc<Metrics>,
-        room: Arc<Room>,
+        limiter: Arc<RequestLimiter>,
         waits: Waits,
     ) -> Verbs {
-        Verbs { cluster, metrics, room, waits: Arc::new(waits) }
+        Verbs { cluster, metrics, limiter, waits: Arc::new(waits) }
     }
 
     /// Acquires a request permit. A long-running command also gets one of the permits for
     /// long-lived connections.
-    fn enter(&self, verb: &Verb) -> Result<(RoomPermit<'_>, Option<Loan>), Failure> {
+    fn enter(&self, verb: &Verb) -> Result<(RequestPermit<'_>, Option<Loan>), Failure> {
         if let Verb::Data(words) = verb {
-            return Ok((self.room.enter_for(&words.client_request.request)?, None));
+            return Ok((self.limiter.enter_for(&words.client_request.request)?, None));
         }
         let lasts = verb.is_batch() || verb.is_endless() || matches!(verb, Verb::Top(..));
         Ok((
-            self.room.enter()?,
+            self.limiter.enter()?,
             lasts.then(|| self.waits.try_enter(&Tenant::default())).transpose()?,
         ))
     }
@@ -112,7 +113,7 @@ impl Verbs {
             return finish(session.output, Code::Usage.exit()).await;
         };
         if let Some(dialect) = dialect_of(&line) {
-            let parts = (&*self.cluster, &*self.room, &*self.metrics);
+            let parts = (&*self.cluster, &*self.limiter, &*self.metrics);
             let exit = calls::serve(
                 parts,
                 self.waits.try_enter(&Tenant::default()),
@@ -187,7 +188,7 @@ impl Verbs {
     ) -> Result<Option<u8>, Failure> {
         let ParsedCommand { mut verb, timeout, format } = request;
         let responding = async {
-            let budget = &self.room.budget;
+            let budget = &self.limiter.budget;
             let _value = read_value(&mut verb, stdin, Some(&budget.requests)).await?;
             let Verb::Data(DataWords { client_request: mut call, raw, .. }) = verb else {
                 unreachable!("only requests about keys are calls")
@@ -222,7 +223,7 @@ impl Verbs {
         let Verb::Data(words) = &line.verb else { return None };
         let (scan, format) = (words.listing()?.clone(), line.format.unwrap_or_default());
         let has_history = self.cluster.floor().is_understood.load(Ordering::Relaxed);
-        let (cluster, budget) = (&*self.cluster, &self.room.budget);
+        let (cluster, budget) = (&*self.cluster, &self.limiter.budget);
         let listing = Listing { cluster, budget, unread, scan, format };
         (has_history && line.timeout <= TIMEOUT_MAX).then_some(listing)
     }
@@ -249,7 +250,7 @@ impl Verbs {
         };
         match command {
             Ok(command) => {
-                let exit = converse(command, stdin, output, &self.room.budget.relayed).await;
+                let exit = converse(command, stdin, output, &self.limiter.budget.relayed).await;
                 if shows_keys && exit.is_some() {
                     let _best_effort = keys::level_with_node(&self.cluster, LEVEL_MAX).await;
                 }
@@ -336,7 +337,7 @@ async fn relay(
         (memory.part(usize::MAX, SMALL_BYTES), mpsc::channel(RELAYED_CHUNKS_MAX));
     let receiving = async {
         loop {
-            let held = |bytes: Bytes| backlog.has_room().then(|| backlog.hold(bytes.into()));
+            let held = |bytes: Bytes| backlog.has_capacity().then(|| backlog.hold(bytes.into()));
             let (event, is_last) = match receiver.next().await {
                 ChannelEvent::Stdout(bytes) => (held(bytes).map(ChannelEvent::Stdout), false),
                 ChannelEvent::Stderr(bytes) => (held(bytes).map(ChannelEvent::Stderr), false),

@@ -167,14 +167,14 @@ impl<S: ReadEngine> View<S> {
             Request::ShowLease { id, keys } => {
                 let mut info = self.lease(*id).ok_or(Refusal::NoLease)?;
                 info.holder = self.holder(*id, &query.insight);
-                let mut room = RESPONSE_BYTES_MAX;
+                let mut budget = RESPONSE_BYTES_MAX;
                 let all = keys.then(|| leases::keys(self.rows(), *id)).into_iter().flatten();
                 for key in all.take_while(|key| meter.allows(work_of_row(key.len()))) {
-                    info.more_keys = room == 0;
+                    info.more_keys = budget == 0;
                     if info.more_keys {
                         break;
                     }
-                    room = room.saturating_sub(key.len() + size_of_val(&key));
+                    budget = budget.saturating_sub(key.len() + size_of_val(&key));
                     info.keys.push(key);
                 }
                 Ok(Response::Lease(info))
@@ -210,13 +210,13 @@ impl<S: ReadEngine> View<S> {
     fn list_leases(&self, insight: &Insight, meter: &Meter<'_>) -> Response {
         let all = leases::all(self.rows()).take(LEASES_LISTED_MAX).take_while(|_| meter.allows(1));
         let mut leases: Vec<_> = all.filter_map(|id| self.lease(id)).collect();
-        let mut room = HOLDERS_BYTES_MAX;
+        let mut budget = HOLDERS_BYTES_MAX;
         for lease in &mut leases {
-            if room == 0 || !meter.allows(insight.work()) {
+            if budget == 0 || !meter.allows(insight.work()) {
                 break;
             }
             lease.holder = self.holder(lease.id, insight);
-            room = room.saturating_sub(lease.holder.as_ref().map_or(0, LeaseHolder::bytes));
+            budget = budget.saturating_sub(lease.holder.as_ref().map_or(0, LeaseHolder::bytes));
         }
         Response::Leases { leases, count: self.leases().count }
     }
@@ -287,9 +287,9 @@ impl<S: ReadEngine> View<S> {
     /// Returns the next keys under `prefix`, as many as fit in a response. Works at any cluster
     /// version.
     pub(crate) fn page(&self, prefix: &[u8], after: Option<bytes::Bytes>) -> Items {
-        let (read, mut room) = (RangeRead::new(KeyRange::prefix(prefix)), RESPONSE_BYTES_MAX);
+        let (read, mut budget) = (RangeRead::new(KeyRange::prefix(prefix)), RESPONSE_BYTES_MAX);
         Past::at(self, self.revision(), &Meter::endless())
-            .read(&RangeRead { after, ..read }, &mut room)
+            .read(&RangeRead { after, ..read }, &mut budget)
     }
 
     fn check_revision(&self, revision: u64) -> Result<(), Refusal> {
@@ -302,8 +302,8 @@ impl<S: ReadEngine> View<S> {
             At::Revision(revision) => revision,
         };
         self.check_revision(revision)?;
-        let mut room = RESPONSE_BYTES_MAX;
-        Ok((revision, Past::at(self, revision, meter).read(&read, &mut room)))
+        let mut budget = RESPONSE_BYTES_MAX;
+        Ok((revision, Past::at(self, revision, meter).read(&read, &mut budget)))
     }
 
     fn list_page(&self, scan: &Scan, meter: &Meter<'_>) -> Result<Response, Refusal> {
@@ -355,7 +355,7 @@ struct Replay<'a, S> {
     meter: &'a Meter<'a>,
     before: Past<'a, S>,
     now: Past<'a, S>,
-    room: usize,
+    budget: usize,
     /// Whether the transaction created a revision. If not, the changes that follow `before` in the
     /// history belong to another write, and must not be replayed.
     wrote: bool,
@@ -364,7 +364,7 @@ struct Replay<'a, S> {
 impl<'a, S: ReadEngine> Replay<'a, S> {
     fn new(view: &'a View<S>, revision: u64, wrote: bool, meter: &'a Meter<'a>) -> Replay<'a, S> {
         let [before, now] = [revision; 2].map(|revision| Past::at(view, revision, meter));
-        Replay { view, meter, before, now, room: RESPONSE_BYTES_MAX, wrote }
+        Replay { view, meter, before, now, budget: RESPONSE_BYTES_MAX, wrote }
     }
 
     fn run(&mut self, txn: &Txn) -> Result<(bool, Vec<OpResult>), Refusal> {
@@ -381,8 +381,9 @@ impl<'a, S: ReadEngine> Replay<'a, S> {
 
     /// Returns the item that `change` replaced, unless the response is full.
     fn replaced(&mut self, change: &KeyChange) -> Option<Item> {
-        let item = Item::of_shared(&change.key, change.before.as_ref().filter(|_| self.room > 0)?);
-        self.room = self.room.saturating_sub(item.bytes());
+        let item =
+            Item::of_shared(&change.key, change.before.as_ref().filter(|_| self.budget > 0)?);
+        self.budget = self.budget.saturating_sub(item.bytes());
         Some(item)
     }
 
@@ -407,11 +408,11 @@ impl<'a, S: ReadEngine> Replay<'a, S> {
                 OpResult::Delete { count, previous: items }
             }
             Op::Get(read) => OpResult::Get(match read.revision {
-                None if planted!(TxnReadsMissItsWrites) => self.before.read(read, &mut self.room),
-                None => self.now.read(read, &mut self.room),
+                None if planted!(TxnReadsMissItsWrites) => self.before.read(read, &mut self.budget),
+                None => self.now.read(read, &mut self.budget),
                 Some(revision) => {
                     self.view.check_revision(revision)?;
-                    Past::at(self.view, revision, self.meter).read(read, &mut self.room)
+                    Past::at(self.view, revision, self.meter).read(read, &mut self.budget)
                 }
             }),
             Op::Txn(nested) => {

@@ -68,9 +68,9 @@ pub(crate) fn lock_of(key: &[u8]) -> Option<(&[u8], LeaseId)> {
 pub(crate) fn holder_count<'a>(values: impl IntoIterator<Item = &'a Bytes>) -> usize {
     let mut values = values.into_iter();
     let Some(first) = values.next() else { return 0 };
-    let room = std::str::from_utf8(first).ok().and_then(|text| text.parse().ok());
-    let room = room.filter(|room| (2..=HOLDERS_MAX).contains(room)).unwrap_or(1);
-    1 + values.take(room as usize - 1).take_while(|value| *value == first).count()
+    let capacity = std::str::from_utf8(first).ok().and_then(|text| text.parse().ok());
+    let capacity = capacity.filter(|capacity| (2..=HOLDERS_MAX).contains(capacity)).unwrap_or(1);
+    1 + values.take(capacity as usize - 1).take_while(|value| *value == first).count()
 }
 
 /// Builds a read for the first key in the queue. That key belongs to the holder of the lock, or to
@@ -201,9 +201,11 @@ impl Contender {
         };
         let is_there = |item: &Item| Compare::create_revision(&item.key, item.create_revision);
         self.still_waits = before.iter().take(TXN_OPERATIONS_MAX).map(is_there).collect();
-        let room = self.holders + u64::from(planted!(OneHolderTooMany));
+        let capacity = self.holders + u64::from(planted!(OneHolderTooMany));
         match before {
-            _ if (before.len() as u64) < room && before.iter().all(|b| b.value == self.value) => {
+            _ if (before.len() as u64) < capacity
+                && before.iter().all(|b| b.value == self.value) =>
+            {
                 Standing::Holds(token)
             }
             [last] if self.holders == 1 => Standing::Waits(KeyRange::Key(last.key.clone())),

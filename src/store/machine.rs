@@ -239,7 +239,7 @@ impl<E: Engine> Store<E> {
     /// Returns whether this request ID would open a session beyond its client's session limit.
     pub(crate) fn denies_session(&self, id: &str) -> bool {
         ClientSequence::of(id, self.meta.cluster_version).is_some_and(|it| it.sequence == 0)
-            && !sessions::has_room_for_session(&self.sessions, &self.meta, id)
+            && !sessions::may_open_session(&self.sessions, &self.meta, id)
     }
 
     /// Returns the combined size of a key and its value, and the key's create revision.

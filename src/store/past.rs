@@ -66,14 +66,14 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         written <= self.revision || (written == self.revision + 1 && self.changed.contains(key))
     }
 
-    /// Executes `read`, and subtracts the result's size from the byte budget `room`. The result may
-    /// exceed the budget by one key.
-    pub(super) fn read(&self, read: &RangeRead, room: &mut usize) -> Items {
+    /// Executes `read`, and subtracts the result's size from the byte budget `budget`. The result
+    /// may exceed the budget by one key.
+    pub(super) fn read(&self, read: &RangeRead, budget: &mut usize) -> Items {
         let count = self.count(read);
         if read.detail == Detail::Count {
             return Items { items: Vec::new(), count, more: false };
         }
-        let mut selection = Selection::new(read, *room);
+        let mut selection = Selection::new(read, *budget);
         let mut end = None;
         self.view.rows().scan(Space::Keys, start(read), |key, row| {
             let goes_on = read.keys.contains(key) && self.meter.allows(selection.work_of(key, row));
@@ -91,7 +91,7 @@ impl<'a, S: ReadEngine> Past<'a, S> {
                 selection.offer(&change.key, row);
             }
         }
-        let (items, more) = selection.finish(room);
+        let (items, more) = selection.finish(budget);
         Items { items, count, more }
     }
 
@@ -176,7 +176,7 @@ impl<S: ReadEngine> Keys for PastKeys<'_, S> {
 struct Selection<'a> {
     read: &'a RangeRead,
     limit: usize,
-    room: usize,
+    budget: usize,
     items: Vec<Item>,
     /// The size of `items` in a response.
     bytes: usize,
@@ -189,10 +189,10 @@ struct Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    fn new(read: &'a RangeRead, room: usize) -> Selection<'a> {
+    fn new(read: &'a RangeRead, budget: usize) -> Selection<'a> {
         let limit = read.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
         let items = Vec::new();
-        Selection { read, limit, room, items, bytes: 0, kept: 0, new_key_bytes: 0, more: false }
+        Selection { read, limit, budget, items, bytes: 0, kept: 0, new_key_bytes: 0, more: false }
     }
 
     fn work_of(&self, key: &[u8], row: &[u8]) -> u64 {
@@ -216,7 +216,7 @@ impl<'a> Selection<'a> {
         {
             return;
         }
-        let is_full = self.items.len() >= self.limit || self.bytes >= self.room;
+        let is_full = self.items.len() >= self.limit || self.bytes >= self.budget;
         let item = Item::of_shared(key, row);
         self.bytes += self.bytes_of(&item);
         self.new_key_bytes += key.len();
@@ -234,7 +234,7 @@ impl<'a> Selection<'a> {
         self.items
             .sort_by(|one, other| order_in(read, one, other).then_with(|| one.key.cmp(&other.key)));
         (self.kept, self.bytes, self.new_key_bytes) = (0, 0, 0);
-        while self.kept < self.items.len().min(self.limit) && self.bytes < self.room {
+        while self.kept < self.items.len().min(self.limit) && self.bytes < self.budget {
             self.bytes += self.bytes_of(&self.items[self.kept]);
             self.kept += 1;
         }
@@ -242,10 +242,10 @@ impl<'a> Selection<'a> {
         self.items.truncate(self.kept);
     }
 
-    /// Returns the items and whether any were left out. Subtracts their size from `room`.
-    fn finish(mut self, room: &mut usize) -> (Vec<Item>, bool) {
+    /// Returns the items and whether any were left out. Subtracts their size from `budget`.
+    fn finish(mut self, budget: &mut usize) -> (Vec<Item>, bool) {
         self.cut();
-        *room = room.saturating_sub(self.bytes);
+        *budget = budget.saturating_sub(self.bytes);
         if self.read.detail == Detail::Keys {
             self.items.iter_mut().for_each(|item| item.value = Bytes::new());
         }

@@ -151,7 +151,7 @@ pub(super) fn was_used(rows: &impl ReadEngine, scoped_id: &str) -> bool {
 }
 
 /// Returns whether so few client sessions are free that the per-user limit in
-/// `has_room_for_session` could take effect. It tests the worst case, in which one user holds all
+/// `may_open_session` could take effect. It tests the worst case, in which one user holds all
 /// open sessions.
 pub(super) fn is_short_of_sessions(meta: &Meta) -> bool {
     let free = CLIENT_SESSIONS_MAX.saturating_sub(meta.sessions);
@@ -160,7 +160,7 @@ pub(super) fn is_short_of_sessions(meta: &Meta) -> bool {
 
 /// Returns whether the client that owns this request ID may open another session. If it may not,
 /// its write is still executed, but opens no session.
-pub(super) fn has_room_for_session(counts: &SessionCounts, meta: &Meta, scoped_id: &str) -> bool {
+pub(super) fn may_open_session(counts: &SessionCounts, meta: &Meta, scoped_id: &str) -> bool {
     let is_shared = meta.cluster_version >= TENANTS_VERSION;
     let held = if is_shared { counts.held_by(client_of(scoped_id)) } else { 0 };
     let free = CLIENT_SESSIONS_MAX.saturating_sub(meta.sessions);
@@ -297,7 +297,7 @@ impl<E: Engine> Writer<'_, E> {
         let client = client_of(request_id);
         if sequence == 0 {
             return self.once_by_request_id(slot, request_id, &command.operation, |writer| {
-                if has_room_for_session(writer.sessions, &writer.meta, request_id) {
+                if may_open_session(writer.sessions, &writer.meta, request_id) {
                     writer.open_session(slot, client, nonce);
                 }
                 execute(writer)

@@ -48,12 +48,12 @@ pub(crate) fn read_end(
 ) -> io::Result<(Vec<u8>, u64)> {
     let (mut text, mut first_end) = (Vec::new(), None);
     for mut file in files {
-        let room = bytes_max.saturating_sub(text.len() as u64);
-        let start = file.metadata()?.len().saturating_sub(room);
+        let budget = bytes_max.saturating_sub(text.len() as u64);
+        let start = file.metadata()?.len().saturating_sub(budget);
         file.seek(SeekFrom::Start(start))?;
         let mut older = Vec::new();
         // Limit the read, because the file may still be growing.
-        file.take(room).read_to_end(&mut older)?;
+        file.take(budget).read_to_end(&mut older)?;
         if first_end.is_some() && older.last().is_some_and(|byte| *byte != b'\n') {
             older.push(b'\n');
         }
@@ -102,7 +102,7 @@ impl LogFile {
     }
 
     /// Rotates the file if appending `bytes` bytes would make it larger than `bytes_max`.
-    pub(crate) fn make_room(&mut self, bytes: u64, bytes_max: u64) {
+    pub(crate) fn rotate_if_needed(&mut self, bytes: u64, bytes_max: u64) {
         self.follow();
         // Query the size every time, because other writers append to the file and logrotate may
         // truncate it.
@@ -159,7 +159,7 @@ mod tests {
 
         fn write(&mut self, letters: &str) {
             for letter in letters.chars() {
-                self.0.make_room(2, 4);
+                self.0.rotate_if_needed(2, 4);
                 writeln!(self.0.file, "{letter}").unwrap();
             }
         }

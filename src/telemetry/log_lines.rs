@@ -56,10 +56,10 @@ pub(crate) fn set_file_bytes_max(bytes_max: u64) {
 }
 
 /// Rotates the log file, if there is one, when appending `bytes` bytes would exceed its size limit.
-fn make_room(bytes: usize) {
+fn rotate_if_needed(bytes: usize) {
     if let Some(file) = FILE.get() {
         let mut file = file.lock().unwrap_or_else(PoisonError::into_inner);
-        file.make_room(bytes as u64, FILE_BYTES_MAX.load(Ordering::Relaxed));
+        file.rotate_if_needed(bytes as u64, FILE_BYTES_MAX.load(Ordering::Relaxed));
     }
 }
 
@@ -117,9 +117,9 @@ fn write_all(items: &Receiver<Item>, dropped: &AtomicU64, mut to: impl Write) {
     loop {
         match items.recv_timeout(LOOK_EVERY) {
             Err(RecvTimeoutError::Disconnected) => return,
-            Err(RecvTimeoutError::Timeout) => make_room(0),
+            Err(RecvTimeoutError::Timeout) => rotate_if_needed(0),
             Ok(Item::Line(line)) => {
-                make_room(line.len());
+                rotate_if_needed(line.len());
                 let _closed = to.write_all(&line);
             }
             Ok(Item::Mark(written)) => {

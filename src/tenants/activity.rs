@@ -154,9 +154,9 @@ impl Records {
         if let Some(known) = self.tenants.get(tenant) {
             return Arc::clone(known);
         }
-        let has_room = self.pruned().tenants.len() < TENANTS_MAX;
+        let has_capacity = self.pruned().tenants.len() < TENANTS_MAX;
         if tenant.user.is_some()
-            && (!has_room || self.counts.of_certificate(tenant) >= OF_CERTIFICATE_MAX)
+            && (!has_capacity || self.counts.of_certificate(tenant) >= OF_CERTIFICATE_MAX)
         {
             return self.of(&Tenant { user: None, ..tenant.clone() });
         }
@@ -165,7 +165,7 @@ impl Records {
         let recent = Recent { began, current, previous, refusals, last_refused_by, unlogged };
         let (held, recent) = (Default::default(), Mutex::new(recent));
         let activity = Arc::new(Activity { tenant: tenant.clone(), held, recent });
-        if has_room {
+        if has_capacity {
             self.counts.add(tenant, 1);
             self.tenants.insert(tenant.clone(), Arc::clone(&activity));
         }
@@ -197,14 +197,14 @@ impl Recent {
         self.last_refused_by = Some(cause);
         let (logged, count) = self.unlogged.entry(cause).or_default();
         *count += 1;
-        (logged.is_none_or(|when| now >= when + LOG_EVERY) && log_has_room(now)).then(|| {
+        (logged.is_none_or(|when| now >= when + LOG_EVERY) && may_log(now)).then(|| {
             *logged = Some(now);
             std::mem::take(count)
         })
     }
 }
 
-fn log_has_room(now: Instant) -> bool {
+fn may_log(now: Instant) -> bool {
     let mut lines = lock(&LINES);
     lines.take_if(|(since, _)| now >= *since + LOG_EVERY);
     let (_, count) = lines.get_or_insert((now, 0));

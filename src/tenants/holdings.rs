@@ -167,7 +167,7 @@ impl Holdings {
     }
 
     /// Evicts connections until the total usage is within the hard limit.
-    fn make_room(&self) {
+    fn evict_to_limit(&self) {
         let clients = lock(&self.clients);
         while self.bytes() > HELD_BYTES_MAX {
             let (mut shares, connections) =
@@ -197,7 +197,7 @@ impl Connection {
             None => return,
         }
         if to > from && self.node.bytes() > HELD_BYTES_MAX {
-            self.node.make_room();
+            self.node.evict_to_limit();
         }
     }
 

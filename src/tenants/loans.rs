@@ -63,7 +63,7 @@ impl Loans {
 
     /// Revokes a permit from a tenant that holds a larger share than `wanting`. Returns false if
     /// there is no such tenant.
-    pub(crate) fn make_room_for(&self, wanting: &Tenant) -> bool {
+    pub(crate) fn evict_for(&self, wanting: &Tenant) -> bool {
         self.displace(&mut lock(&self.state), wanting).is_some()
     }
 

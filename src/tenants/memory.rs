@@ -53,7 +53,7 @@ pub(crate) struct Account {
     /// The total number of bytes that have been sent to the client or freed. If it stops growing
     /// while memory is in use, the client is stalled.
     released: AtomicUsize,
-    has_room_again: Notify,
+    capacity_freed: Notify,
     /// A fair mutex that serves waiting reservations in arrival order.
     turn: Mutex<()>,
 }
@@ -116,18 +116,18 @@ impl Account {
         self.released.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         let used = self.used();
         used < self.limit
-            && (used < self.reserve || self.parent.as_ref().is_none_or(|it| it.has_room()))
+            && (used < self.reserve || self.parent.as_ref().is_none_or(|it| it.has_capacity()))
     }
 
     /// Waits until the account has free capacity. This method is cancel-safe.
-    pub(crate) async fn room(&self) {
-        while !self.has_room() {
-            let again = self.chain().map(|account| Box::pin(account.has_room_again.notified()));
+    pub(crate) async fn wait_for_capacity(&self) {
+        while !self.has_capacity() {
+            let again = self.chain().map(|account| Box::pin(account.capacity_freed.notified()));
             let again = futures::future::select_all(again);
-            if !self.has_room() {
+            if !self.has_capacity() {
                 again.await;
             }
         }
@@ -142,7 +142,7 @@ impl Account {
     /// Charges `bytes` if the account has free capacity and no earlier reservation is waiting.
     pub(crate) fn try_reserve(self: &Arc<Account>, bytes: usize) -> Option<Charge> {
         let _turn = self.turn.try_lock().ok()?;
-        self.has_room().then(|| self.charge(bytes))
+        self.has_capacity().then(|| self.charge(bytes))
     }
 
     /// Waits for free capacity, in arrival order, and then charges `bytes`. Fails with `busy` if
@@ -154,7 +154,7 @@ impl Account {
     ) -> Result<Charge, Failure> {
         let waiting = async {
             let _turn = self.turn.lock().await;
-            self.room().await;
+            self.wait_for_capacity().await;
             self.charge(bytes)
         };
         timeout(patience, waiting).await.map_err(|_| {
@@ -166,7 +166,7 @@ impl Account {
 
     /// Returns whether a reservation is waiting for free capacity.
     pub(crate) fn is_waited_for(&self) -> bool {
-        !self.has_room() && self.turn.try_lock().is_err()
+        !self.has_capacity() && self.turn.try_lock().is_err()
     }
 
     /// Waits until this account's client is stalled and `is_needed` returns true. A client is
@@ -240,7 +240,7 @@ impl Charge {
             account.released.fetch_add(bytes, Ordering::Relaxed);
             let has_passed = |mark| before >= mark && before - bytes < mark;
             if has_passed(account.limit) || has_passed(account.reserve) {
-                account.has_room_again.notify_waiters();
+                account.capacity_freed.notify_waiters();
             }
         }
     }
@@ -371,16 +371,16 @@ mod tests {
         let whole = Account::new(2000);
         let (slow, other) = (whole.part(1000, 10), whole.part(1000, 10));
         let unread = slow.hold(vec![0; 1000]);
-        assert!(!slow.has_room() && other.has_room());
+        assert!(!slow.has_capacity() && other.has_capacity());
         let more = slow.charge(1000);
-        assert!(other.has_room());
+        assert!(other.has_capacity());
         let own = other.charge(10);
-        let mut waiting = Box::pin(other.room());
+        let mut waiting = Box::pin(other.wait_for_capacity());
         assert!((&mut waiting).now_or_never().is_none());
         drop(more);
         assert!(waiting.now_or_never().is_some());
         drop((unread, own));
-        assert_eq!((slow.has_room(), whole.used()), (true, 0));
+        assert_eq!((slow.has_capacity(), whole.used()), (true, 0));
     }
 
     #[tokio::test]

@@ -17,9 +17,9 @@ use ratatui::widgets::{Paragraph, Widget};
 const LABEL: usize = 12;
 
 pub(super) fn draw(view: &mut View, area: Rect, buffer: &mut Buffer) {
-    let (mut lines, room) = (lines(view, area.width), usize::from(area.height));
-    view.lower_scroll = view.lower_scroll.min(lines.len().saturating_sub(room));
-    let shown: Vec<_> = lines.drain(view.lower_scroll..).take(room).collect();
+    let (mut lines, height) = (lines(view, area.width), usize::from(area.height));
+    view.lower_scroll = view.lower_scroll.min(lines.len().saturating_sub(height));
+    let shown: Vec<_> = lines.drain(view.lower_scroll..).take(height).collect();
     Paragraph::new(shown).render(area, buffer);
 }
 

@@ -56,10 +56,10 @@ pub(super) fn distinct(names: &[&str], columns: usize) -> Vec<String> {
     // identical afterwards. This many rounds are enough unless the keys were crafted to be
     // confusing.
     const ROUNDS_MAX: usize = 4;
-    let (front, room) = (columns / 3, columns.saturating_sub(1));
+    let (front, available) = (columns / 3, columns.saturating_sub(1));
     let without_middle = |name: &&str| match width(name) <= columns {
         true => (*name).to_owned(),
-        false => format!("{}…{}", head(name, front), tail(name, room - front)),
+        false => format!("{}…{}", head(name, front), tail(name, available - front)),
     };
     let mut short: Vec<String> = names.iter().map(without_middle).collect();
     for _ in 0..ROUNDS_MAX {

@@ -147,23 +147,23 @@ async fn handle(
 async fn respond(served: &Served, request: hyper::Request<Incoming>) -> Response {
     let Served { service, permit, .. } = served;
     let (mut head, body) = request.into_parts();
-    let room = (served.limits.body_bytes_max, &served.requests);
-    let (status, why) = match body::read(&head, body, room, permit, served.grace.before_first).await
-    {
-        Ok(_) if !permit.set_used() => {
-            (StatusCode::SERVICE_UNAVAILABLE, "there are too many connections".to_owned())
-        }
-        // `OPTIONS *` only checks that the server responds (RFC 9110, 9.3.7).
-        Ok(_) if head.method == Method::OPTIONS && head.uri == "*" => {
-            return text(StatusCode::OK, "");
-        }
-        Ok(body) => {
-            served.peer.waits(Some(Filler::StatusLine));
-            head.extensions.insert(Arc::clone(&served.unread));
-            return service.answer(Request::from_parts(head, body)).await;
-        }
-        Err(refusal) => refusal,
-    };
+    let memory = (served.limits.body_bytes_max, &served.requests);
+    let (status, why) =
+        match body::read(&head, body, memory, permit, served.grace.before_first).await {
+            Ok(_) if !permit.set_used() => {
+                (StatusCode::SERVICE_UNAVAILABLE, "there are too many connections".to_owned())
+            }
+            // `OPTIONS *` only checks that the server responds (RFC 9110, 9.3.7).
+            Ok(_) if head.method == Method::OPTIONS && head.uri == "*" => {
+                return text(StatusCode::OK, "");
+            }
+            Ok(body) => {
+                served.peer.waits(Some(Filler::StatusLine));
+                head.extensions.insert(Arc::clone(&served.unread));
+                return service.answer(Request::from_parts(head, body)).await;
+            }
+            Err(refusal) => refusal,
+        };
     // Close the connection, because the rest of the request body has not been read.
     let response = with_header(service.refuse(status, why), CONNECTION, "close");
     match status {

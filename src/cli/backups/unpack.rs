@@ -146,19 +146,19 @@ fn spool(path: &Path, mut source: impl Read) -> Result<File, Failure> {
     let mut copy = temporary()?;
     io::copy(&mut source, &mut copy).map_err(|error| {
         let message = format!("cannot copy {} to a temporary file: {error}", path.display());
-        Failure::new(Code::Internal, message, MORE_ROOM)
+        Failure::new(Code::Internal, message, TMPDIR_HINT)
     })?;
     Ok(copy)
 }
 
-pub(super) const MORE_ROOM: &str = "set TMPDIR to a folder with room for the backup";
+pub(super) const TMPDIR_HINT: &str = "set TMPDIR to a folder with room for the backup";
 
 /// Creates an unnamed temporary file, which disappears when the process exits.
 pub(super) fn temporary() -> Result<File, Failure> {
     tempfile::tempfile().map_err(|error| {
         let folder = std::env::temp_dir();
         let message = format!("cannot create a file in {}: {error}", folder.display());
-        Failure::new(Code::Internal, message, MORE_ROOM)
+        Failure::new(Code::Internal, message, TMPDIR_HINT)
     })
 }
 

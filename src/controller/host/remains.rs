@@ -65,12 +65,12 @@ impl Remains {
         let learned = recovered.learned.iter();
         held.extend(learned.map(|(slot, entry)| (*slot, known_chosen(*slot, entry.clone()))));
         let last = held.keys().next_back().copied().unwrap_or_default().max(recovered.chosen);
-        let (mut votes, mut left_out, mut room) = (Vec::new(), Vec::new(), VOTES_BYTES_MAX);
+        let (mut votes, mut left_out, mut space) = (Vec::new(), Vec::new(), VOTES_BYTES_MAX);
         for vote in held.values() {
             let bytes = encode_vote(vote);
-            match room.checked_sub(bytes.len()) {
+            match space.checked_sub(bytes.len()) {
                 Some(left) => {
-                    room = left;
+                    space = left;
                     votes.push(ByteBuf::from(bytes));
                 }
                 None => left_out.push(vote.slot.0),

@@ -166,8 +166,8 @@ async fn copy(
         match event {
             ChannelEvent::Stdout(bytes) => file.write_all(&bytes).map_err(here)?,
             ChannelEvent::Stderr(bytes) => {
-                let room = COMPLAINT_BYTES_MAX.saturating_sub(complaint.len());
-                complaint.extend_from_slice(&bytes[..bytes.len().min(room)]);
+                let space = COMPLAINT_BYTES_MAX.saturating_sub(complaint.len());
+                complaint.extend_from_slice(&bytes[..bytes.len().min(space)]);
             }
             ChannelEvent::Exit(0) => return file.sync_all().map_err(here),
             ChannelEvent::Exit(_) => {

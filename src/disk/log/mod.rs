@@ -362,7 +362,7 @@ impl Log for DiskLog {
     }
 
     fn has_room(&self) -> bool {
-        self.shared.has_room()
+        self.shared.has_space()
     }
 
     fn lacks_inodes(&self) -> bool {

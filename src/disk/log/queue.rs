@@ -30,7 +30,7 @@ pub(crate) struct Shared {
     /// Signalled when a sync is requested or the log is closing.
     wake: Condvar,
     /// Whether the disk was full when the log last tried to create a segment.
-    lacks_room: AtomicBool,
+    lacks_space: AtomicBool,
     /// Whether the disk was full because it had no free inodes.
     lacks_inodes: AtomicBool,
     /// See [`crate::disk::Log::expect_truncation`].
@@ -93,11 +93,11 @@ impl Shared {
             is_directory_missing: false,
         };
         let (state, wake) = (Mutex::new(state), Condvar::new());
-        let (lacks_room, lacks_inodes, expects_truncation, allows_sparse) = Default::default();
+        let (lacks_space, lacks_inodes, expects_truncation, allows_sparse) = Default::default();
         Shared {
             state,
             wake,
-            lacks_room,
+            lacks_space,
             lacks_inodes,
             expects_truncation,
             allows_sparse,
@@ -146,12 +146,12 @@ impl Shared {
     }
 
     /// Returns `false` if the disk is known to have no space for the next segment.
-    pub(crate) fn has_room(&self) -> bool {
-        !self.lacks_room.load(Ordering::Relaxed)
+    pub(crate) fn has_space(&self) -> bool {
+        !self.lacks_space.load(Ordering::Relaxed)
     }
 
     pub(super) fn lacks_inodes(&self) -> bool {
-        !self.has_room() && self.lacks_inodes.load(Ordering::Relaxed)
+        !self.has_space() && self.lacks_inodes.load(Ordering::Relaxed)
     }
 
     /// After a disk-full error in `directory`, records whether the cause is a lack of inodes.
@@ -160,8 +160,8 @@ impl Shared {
     }
 
     /// Records whether there is disk space for the next segment.
-    pub(super) fn found_room(&self, has_room: bool) {
-        self.lacks_room.store(!has_room, Ordering::Relaxed);
+    pub(super) fn set_has_space(&self, has_space: bool) {
+        self.lacks_space.store(!has_space, Ordering::Relaxed);
     }
 
     pub(super) fn expects_truncation(&self) -> bool {
@@ -320,7 +320,7 @@ impl Shared {
     }
 
     /// Sleeps for `retry` after a disk-full error. Returns `true` if the log is closing.
-    pub(super) fn wait_for_room(&self, retry: Duration) -> bool {
+    pub(super) fn wait_for_space(&self, retry: Duration) -> bool {
         self.beat.busy(Work::NoRoom);
         let going_on = |state: &mut QueueState| !state.stopping;
         let waited = self.wake.wait_timeout_while(self.state(), retry, going_on);

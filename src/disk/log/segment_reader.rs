@@ -157,8 +157,8 @@ impl SegmentReader {
 
     /// Returns the next valid block, or `None` at the end of the segment.
     pub(crate) fn next_block(&mut self, is_last_segment: bool) -> Result<Option<Block>, LogError> {
-        let room = self.header.bytes - self.offset;
-        if room < BLOCK_HEADER_BYTES as u64 {
+        let space = self.header.bytes - self.offset;
+        if space < BLOCK_HEADER_BYTES as u64 {
             return Ok(None);
         }
         let (seed, offset) = (self.header.seed, self.offset);
@@ -167,7 +167,7 @@ impl SegmentReader {
         if !is_last_segment && is_pattern(seed, offset, &start) {
             return Ok(None);
         }
-        let may_be_marked = self.header.is_sparse && room >= sparse::MARGIN_BYTES as u64;
+        let may_be_marked = self.header.is_sparse && space >= sparse::MARGIN_BYTES as u64;
         if !may_be_marked || !self.is_mark(start)? {
             return self.block(start, is_last_segment);
         }
@@ -201,11 +201,12 @@ impl SegmentReader {
         start: [u8; BLOCK_HEADER_BYTES],
         may_be_torn: bool,
     ) -> Result<Option<Block>, LogError> {
-        let (seed, offset, room) = (self.header.seed, self.offset, self.header.bytes - self.offset);
+        let (seed, offset, space) =
+            (self.header.seed, self.offset, self.header.bytes - self.offset);
         let Some(header) = BlockHeader::decode(&start, seed, offset) else {
             return self.end(may_be_torn, "the block's header does not match its checksum");
         };
-        if u64::from(header.block_bytes) > room || header.first != self.position {
+        if u64::from(header.block_bytes) > space || header.first != self.position {
             return self.end(may_be_torn, "the block does not follow the one before it");
         }
         let mut block = vec![0; header.block_bytes as usize];
@@ -253,9 +254,9 @@ impl SegmentReader {
         if !may_be_torn {
             return Err(damaged(why));
         }
-        let room = usize::try_from(self.header.bytes - self.offset)
+        let space = usize::try_from(self.header.bytes - self.offset)
             .map_err(|_| damaged("the segment is larger than memory"))?;
-        let mut tail = vec![0; room];
+        let mut tail = vec![0; space];
         self.input.get_ref().file.read(&mut tail, self.offset).map_err(|source| LogError::Io {
             action: "read",
             path: self.path.clone(),
@@ -276,7 +277,7 @@ impl SegmentReader {
                 Ok(None)
             }
             Tail::Damaged(_) if planted!(DamageIsTorn) => {
-                self.torn_bytes = room;
+                self.torn_bytes = space;
                 Ok(None)
             }
             Tail::Damaged(reason) => Err(damaged(reason)),

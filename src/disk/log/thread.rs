@@ -9,7 +9,7 @@
 use super::queue::Shared;
 use super::writer::{Failure, Spare, Step, Writer};
 use crate::disk::LogEvent;
-use crate::disk::files::is_no_room;
+use crate::disk::files::is_out_of_space;
 use crate::telemetry::watchdog::Work;
 use crate::wire::error::REPORT_DEFECT;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 /// The retry interval while the disk is full. Retries are cheap, and writes resume promptly once an
 /// operator frees space.
-const NO_ROOM_RETRY: Duration = Duration::from_millis(500);
+const DISK_FULL_RETRY: Duration = Duration::from_millis(500);
 
 /// The retry interval for preparing the next segment file on a full disk. It is long because each
 /// attempt briefly uses all remaining space.
@@ -52,7 +52,7 @@ pub(crate) fn run(shared: &Arc<Shared>, mut writer: Writer, mut on_event: impl F
             }
             Step::NoRoom => {
                 shared.find_cause(writer.directory());
-                if shared.wait_for_room(NO_ROOM_RETRY) {
+                if shared.wait_for_space(DISK_FULL_RETRY) {
                     break;
                 }
             }
@@ -95,7 +95,7 @@ fn prepare(shared: &Arc<Shared>, writer: &Writer) -> Option<Preparation> {
         loop {
             match make().inspect_err(|_| shared.find_cause(&directory)) {
                 Ok(spare) => return Some(spare),
-                Err(error) if !is_no_room(&error) => return None,
+                Err(error) if !is_out_of_space(&error) => return None,
                 Err(_) if needed.recv_timeout(SPARE_RETRY) == Err(RecvTimeoutError::Timeout) => {}
                 Err(_) => return None,
             }

@@ -35,7 +35,7 @@ use super::spare::Beginning;
 pub use super::spare::Spare;
 use super::sparse::{self, MARK_BYTES};
 use crate::disk::LogEvent;
-use crate::disk::files::{Storage, is_no_room};
+use crate::disk::files::{Storage, is_out_of_space};
 use crate::disk::scrub::Extent;
 use crate::paxos::record::{LogPosition, Record};
 use crate::telemetry::watchdog::Work;
@@ -272,7 +272,7 @@ impl Writer {
         match step {
             Step::NoRoom if !self.full => {
                 self.full = true;
-                self.shared.found_room(false);
+                self.shared.set_has_space(false);
                 self.shared.metrics.disk_full.set(1);
                 tracing::error!(
                     "no room for the log; nothing is accepted until there is, nothing is lost"
@@ -285,7 +285,7 @@ impl Writer {
                 self.shared.metrics.sync_seconds.observe(took);
                 if self.full {
                     self.full = false;
-                    self.shared.found_room(true);
+                    self.shared.set_has_space(true);
                     self.shared.metrics.disk_full.set(0);
                     tracing::info!("there is room for the log again");
                     on_event(LogEvent::Room);
@@ -308,7 +308,7 @@ impl Writer {
         let is_sparse = self.wants_sparse();
         Some(move || {
             let made = Spare::make(&directory, bytes, is_sparse, &*storage);
-            shared.found_room(!made.as_ref().is_err_and(is_no_room));
+            shared.set_has_space(!made.as_ref().is_err_and(is_out_of_space));
             made
         })
     }
@@ -319,7 +319,7 @@ impl Writer {
 
     /// Returns whether the disk had enough space at the last attempt to create a segment.
     pub fn has_room(&self) -> bool {
-        self.shared.has_room()
+        self.shared.has_space()
     }
 
     /// Supplies a prepared segment file. Otherwise the writer creates the file when it needs it.
@@ -338,8 +338,8 @@ impl Writer {
     fn fill_block(&mut self) {
         let Segment { header, offset, horizon, .. } = &self.segment;
         let for_mark = if header.is_sparse { MARK_BYTES as u64 } else { 0 };
-        let room = (header.bytes - offset).saturating_sub(for_mark);
-        let bytes_max = usize::try_from(room).map_or(BLOCK_BYTES_MAX, |r| r.min(BLOCK_BYTES_MAX));
+        let space = (header.bytes - offset).saturating_sub(for_mark);
+        let bytes_max = usize::try_from(space).map_or(BLOCK_BYTES_MAX, |r| r.min(BLOCK_BYTES_MAX));
         self.written = Vec::with_capacity(self.batch.len());
         self.block.start();
         while let Some(record) = self.batch.front() {
@@ -387,7 +387,7 @@ impl Writer {
 
     fn after_write(&mut self, written: io::Result<()>, next: WriterState) -> Result<Step, Failure> {
         match written {
-            Err(error) if !is_no_room(&error) => {
+            Err(error) if !is_out_of_space(&error) => {
                 Err(Failure { action: "write to", path: self.segment.path.clone(), error })
             }
             Err(_) if !planted!(FullIsWritten) => Ok(Step::NoRoom),
@@ -447,7 +447,7 @@ impl Writer {
                 self.segment = segment;
                 self.shared.metrics.segments.inc();
                 self.shared.metrics.bytes.inc_by(bytes);
-                self.shared.found_room(true);
+                self.shared.set_has_space(true);
                 self.state = WriterState::Between;
                 self.publish_extent();
                 if self.must_leave_segment() {
@@ -455,7 +455,7 @@ impl Writer {
                 }
                 Ok(Step::Rotated)
             }
-            Err(error) if is_no_room(&error) => Ok(Step::NoRoom),
+            Err(error) if is_out_of_space(&error) => Ok(Step::NoRoom),
             Err(error) => {
                 Err(Failure { action: "add a segment to", path: directory.clone(), error })
             }

@@ -23,7 +23,7 @@ use super::store_notes::StoreNotes;
 use super::{
     Loaded, PIECE_BYTES, RebuildStep, Snapshot, SnapshotEvent, SnapshotHead, SnapshotPiece,
 };
-use crate::disk::files::{Handle, is_no_room};
+use crate::disk::files::{Handle, is_out_of_space};
 use crate::disk::scrub::STEP_PAUSE;
 use crate::paxos::ballot::Slot;
 use std::sync::Arc;
@@ -399,7 +399,7 @@ impl SnapshotWorker {
             }
             Err(error) => {
                 self.folder.remove_unfinished(WRITTEN);
-                if matches!(&error, SnapshotError::Io { source, .. } if is_no_room(source)) {
+                if matches!(&error, SnapshotError::Io { source, .. } if is_out_of_space(source)) {
                     self.folder.remove_unfinished(DISCARDED);
                 }
                 self.failed = writing.snapshot.map(|snapshot| (snapshot, now));

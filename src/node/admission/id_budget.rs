@@ -122,12 +122,12 @@ impl<'a> IdBudget<'a> {
         let by_bytes = if planted!(IdsWithoutBudget) {
             by_number
         } else {
-            self.room().saturating_sub(self.ids) / ID_BYTES
+            self.capacity().saturating_sub(self.ids) / ID_BYTES
         };
         by_number.min(by_bytes).saturating_sub(under_way as u64)
     }
 
-    fn room(&self) -> u64 {
+    fn capacity(&self) -> u64 {
         self.limit / OWN_PART + self.limit.saturating_sub(self.data).min(self.limit / BORROWED_PART)
     }
 
@@ -155,7 +155,7 @@ impl<'a> IdBudget<'a> {
                 self.has_far_too_many_outcomes() || (self.has_too_many_outcomes() && has_many);
             return (is_full && self.runs_ahead(id)).then_some(Resource::Outcomes);
         }
-        let has_room = match under_way {
+        let has_space = match under_way {
             _ if self.can_drop_all() => {
                 let stake = ledger.ids(tenant, self.store);
                 let times = match stake.own {
@@ -168,12 +168,12 @@ impl<'a> IdBudget<'a> {
             Some(writes) => self.admits(self.ids + (writes as u64 + 1) * ID_BYTES, now),
             None => self.admits(self.ids.saturating_sub(self.limit / EXCESS_PART), now),
         };
-        (!has_room).then_some(Resource::RequestIds)
+        (!has_space).then_some(Resource::RequestIds)
     }
 
     /// Returns whether ids may grow to `ids` bytes, under the rule for cluster versions below 4.
     fn admits(&self, ids: u64, now: ClusterTime) -> bool {
-        ids <= self.room()
+        ids <= self.capacity()
             || self.store.request_ids().0 <= REQUEST_IDS_MAX
             || self.store.has_old_request_ids(now)
     }

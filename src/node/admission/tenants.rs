@@ -130,7 +130,7 @@ impl Admission {
             // Charge the key to the reserve if it is new, or has grown since it was last charged. A
             // key rarely grows, because a put to an existing key may not use the reserve. But two
             // puts can both be admitted before the key exists, and the second can be larger.
-            let takes_room = |key: &&[u8]| {
+            let takes_space = |key: &&[u8]| {
                 store.size_and_origin(key).is_some_and(|(_, created)| {
                     match self.ledger.lock_bytes(key) {
                         Some(noted) => noted < bytes,
@@ -138,7 +138,7 @@ impl Admission {
                     }
                 })
             };
-            let row = match (outcome, contender(request).filter(takes_room)) {
+            let row = match (outcome, contender(request).filter(takes_space)) {
                 (Outcome::Granted(id), _) => LockRow::Lease(id),
                 (_, Some(key)) => LockRow::Key(key.to_vec()),
                 _ => return,

@@ -521,7 +521,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.members.tick(&mut self.node, &mut self.network);
         self.members.expire(now);
         let may_tell = self.members.may_tell(&self.node);
-        self.admission.tick(self.log.has_room(), may_tell, &self.node, &mut self.network);
+        self.admission.tick(self.log.has_space(), may_tell, &self.node, &mut self.network);
         let Driver { autopilot, members, node, network, recorder, .. } = self;
         autopilot.tick(members, node, network, recorder);
         self.snapshots.tick(&mut self.log, may_tell, &mut self.node, &mut self.network);

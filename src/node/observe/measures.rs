@@ -145,8 +145,8 @@ impl Measures {
     pub(crate) fn take_in(&mut self, mut notes: Vec<Note>, phase2: usize, now: Duration) {
         self.phase2 = phase2;
         notes.retain(|note| self.note(note, now));
-        let room = NOTES_MAX.saturating_sub(self.notes.len());
-        self.notes.extend(notes.into_iter().take(room));
+        let space = NOTES_MAX.saturating_sub(self.notes.len());
+        self.notes.extend(notes.into_iter().take(space));
     }
 
     /// Takes the notes buffered since the last call.

@@ -109,7 +109,7 @@ impl Renewals {
         });
     }
 
-    fn has_room_for_batch(&self, now: Duration) -> bool {
+    fn can_add_batch(&self, now: Duration) -> bool {
         let is_late = now >= self.last_batch_made + BATCH_GROWS_FOR;
         self.batches.len() < if is_late { LATE_BATCHES_MAX } else { BATCHES_MAX }
     }
@@ -127,7 +127,7 @@ impl Renewals {
         };
         let retry = node.resend_after(retry);
         let is_new_leader = self.leadership.replace(leadership) != Some(leadership);
-        while !self.unsent.is_empty() && self.has_room_for_batch(node.now()) {
+        while !self.unsent.is_empty() && self.can_add_batch(node.now()) {
             let waiting = self.unsent.drain(..self.unsent.len().min(BATCH_LEASES_MAX)).collect();
             self.last_batch += 1;
             self.last_batch_made = node.now();

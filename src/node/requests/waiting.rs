@@ -276,8 +276,7 @@ impl Requests {
         self.write_bytes += demand.bytes;
         self.growth += demand.growth;
         let token = self.token();
-        let may_leave =
-            (self.held.is_empty() && self.window.has_room_for(demand)) || !is_limited(&write);
+        let may_leave = (self.held.is_empty() && self.window.fits(demand)) || !is_limited(&write);
         if may_leave {
             self.window.enter(demand);
         } else {
@@ -302,9 +301,9 @@ impl Requests {
     /// Returns the next held write that may be submitted. Refuses held writes that are too close to
     /// their deadline.
     pub(super) fn next_held(&mut self, now: Duration) -> Option<u64> {
-        while self.window.has_room() && !self.held.is_empty() {
+        while self.window.has_capacity() && !self.held.is_empty() {
             let QueuedWrite { token, demand } =
-                self.held.pop_if(|held| self.window.has_room_for(held.demand))?;
+                self.held.pop_if(|held| self.window.fits(held.demand))?;
             let waiting = self.writes.get_mut(&token).expect("a held write waits");
             if now + self.window.needed() <= waiting.write.deadline {
                 waiting.entered = Some(now);

@@ -120,7 +120,7 @@ impl Default for WriteWindow {
 
 impl WriteWindow {
     /// Returns whether the window has any capacity left. If so, a write of any size may be sent.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.used < self.size || planted!(OverloadQueued)
     }
 
@@ -129,10 +129,10 @@ impl WriteWindow {
     /// The limit on work is compared only with the work already in flight, so the new write may
     /// exceed it by any amount. Plain writes are exempt from that limit, and so can overtake
     /// expensive writes.
-    pub(super) fn has_room_for(&self, demand: Demand) -> bool {
+    pub(super) fn fits(&self, demand: Demand) -> bool {
         let takes_work = self.work + self.abandoned < WINDOW_WORK && !self.waits_for_history;
         let must_rest = self.rests && demand.work > LARGE_WORK;
-        self.has_room() && (demand.work == 0 || takes_work) && !must_rest
+        self.has_capacity() && (demand.work == 0 || takes_work) && !must_rest
     }
 
     pub(super) fn enter(&mut self, demand: Demand) {
@@ -213,7 +213,7 @@ mod tests {
         let (mut now, mut took) = (Duration::ZERO, Duration::ZERO);
         let mut left = std::collections::VecDeque::new();
         for _ in 0..20_000 {
-            while window.has_room() {
+            while window.has_capacity() {
                 window.enter(plain(cost));
                 left.push_back(now);
             }

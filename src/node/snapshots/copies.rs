@@ -51,11 +51,11 @@ impl Release {
     }
 
     /// On the leader, finds the newest slot for which enough stores hold identical snapshots, and
-    /// proposes truncating the logs up to that slot. `has_room` is whether this node has free disk
+    /// proposes truncating the logs up to that slot. `has_space` is whether this node has free disk
     /// space for its own log.
     pub(super) fn tick(
         &mut self,
-        has_room: bool,
+        has_space: bool,
         comparison: &Comparison,
         numbers: &SnapshotMetrics,
         node: &mut Node<impl World>,
@@ -84,7 +84,8 @@ impl Release {
         let counted = if planted!(OnlyLiveStoresCount) { stores.len() } else { configured };
         let safe = comparison.held().agreed(&stores, copies_needed(governing, counted));
         let on_any = comparison.held().agreed(&stores, 1);
-        let is_full = |id: &NodeId| if *id == me { !has_room } else { is_full(*id, node, network) };
+        let is_full =
+            |id: &NodeId| if *id == me { !has_space } else { is_full(*id, node, network) };
         let forced = on_any.filter(|_| on_any > safe && waiting.iter().any(is_full));
         self.too_few_copies.take_if(|slot| safe >= Some(*slot));
         let has_dropped = droppable.max(replica.truncation_point()) > Slot(0);

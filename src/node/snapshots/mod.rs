@@ -188,7 +188,7 @@ impl NodeSnapshots {
         }
         self.follow_role(node);
         let received = self.transfer.progress().map(|progress| progress.received_bytes);
-        if self.changes.make_room(received, node, &mut *self.disk) {
+        if self.changes.drop_for_download(received, node, &mut *self.disk) {
             self.clear(false);
         }
         self.end_old_views(node);
@@ -196,7 +196,7 @@ impl NodeSnapshots {
         self.repair_log(log.damage(), node);
         self.readers.serve(&mut *self.disk, now);
         self.disk.logged(node.applied.since_snapshot());
-        if !log.has_room() {
+        if !log.has_space() {
             self.own.await_comparison(now, |_| false);
         }
         self.truncate(node, network);
@@ -205,7 +205,7 @@ impl NodeSnapshots {
         if self.comparison.tell_again(&self.own, node, network) {
             self.comparison.request_snapshots(self.wanted(node), node, network);
         }
-        self.release.tick(log.has_room(), &self.comparison, &self.numbers, node, network);
+        self.release.tick(log.has_space(), &self.comparison, &self.numbers, node, network);
     }
 
     fn tick_transfer(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {

@@ -24,7 +24,7 @@ const STANDSTILL_MAX: Duration = Duration::from_secs(10);
 /// Whether the store has been dropped to free memory for a peer's snapshot. This happens at most
 /// once each time the node falls behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Room {
+enum EarlyDrop {
     NotMade,
     /// The store was dropped. `bytes` is the amount of the snapshot that has been downloaded, and
     /// `since` is the time at which the download last made progress.
@@ -51,7 +51,7 @@ pub(super) struct StoreChanges {
     rebuild: Option<StoreRebuild>,
     /// See [`LARGE_STORE_BYTES`].
     large_store: u64,
-    room: Room,
+    early_drop: EarlyDrop,
     /// Whether the snapshots on disk come from a store that was discarded as corrupted.
     is_damaged: bool,
     /// Whether the disk thread may still assume that this node needs a store. Under that
@@ -65,7 +65,7 @@ impl StoreChanges {
         StoreChanges {
             rebuild: None,
             large_store: LARGE_STORE_BYTES,
-            room: Room::NotMade,
+            early_drop: EarlyDrop::NotMade,
             is_damaged: false,
             wants_rows: true,
         }
@@ -94,7 +94,7 @@ impl StoreChanges {
     ///
     /// If the snapshot turns out not to be needed, or the download stalls, the store is reloaded
     /// from the local disk. The download may continue in parallel.
-    pub(super) fn make_room(
+    pub(super) fn drop_for_download(
         &mut self,
         received: Option<u64>,
         node: &mut Node<impl World>,
@@ -103,24 +103,26 @@ impl StoreChanges {
         let now = node.now();
         let is_large = node.applied.store().is_some_and(|store| store.memory() >= self.large_store);
         let is_fetching = matches!(self.rebuild, Some(StoreRebuild::Fetching(_)));
-        match self.room {
-            Room::NotMade if is_large && received.is_some() && node.lacks_entries() => {
+        match self.early_drop {
+            EarlyDrop::NotMade if is_large && received.is_some() && node.lacks_entries() => {
                 node.applied.drop_store();
                 self.begin();
-                self.room = Room::Made { bytes: 0, since: now };
+                self.early_drop = EarlyDrop::Made { bytes: 0, since: now };
                 return true;
             }
-            Room::Made { .. } if self.rebuild.is_none() => self.room = Room::Used,
-            Room::Made { bytes, .. }
+            EarlyDrop::Made { .. } if self.rebuild.is_none() => self.early_drop = EarlyDrop::Used,
+            EarlyDrop::Made { bytes, .. }
                 if !is_fetching || received.is_some_and(|now| now != bytes) =>
             {
-                self.room = Room::Made { bytes: received.unwrap_or(0), since: now };
+                self.early_drop = EarlyDrop::Made { bytes: received.unwrap_or(0), since: now };
             }
-            Room::Made { since, .. } if !node.lacks_entries() || now > since + STANDSTILL_MAX => {
-                self.room = Room::Used;
+            EarlyDrop::Made { since, .. }
+                if !node.lacks_entries() || now > since + STANDSTILL_MAX =>
+            {
+                self.early_drop = EarlyDrop::Used;
                 self.rebuild_from_own_disk(node, disk);
             }
-            Room::Used if !node.lacks_entries() => self.room = Room::NotMade,
+            EarlyDrop::Used if !node.lacks_entries() => self.early_drop = EarlyDrop::NotMade,
             _ => {}
         }
         false
@@ -155,7 +157,7 @@ impl StoreChanges {
     /// Starts a rebuild. The caller must make the disk thread stop its work for the previous store.
     pub(super) fn begin(&mut self) {
         info!("builds a store, and serves its clients from that of a peer meanwhile");
-        (self.wants_rows, self.room) = (true, Room::Used);
+        (self.wants_rows, self.early_drop) = (true, EarlyDrop::Used);
         self.set_rebuild(Some(StoreRebuild::Clearing));
     }
 
@@ -172,7 +174,7 @@ impl StoreChanges {
     /// Continues the rebuild after the disk thread has stopped its work for the previous store.
     pub(super) fn cleared(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
         let Some(StoreRebuild::Clearing) = self.rebuild else { return };
-        if matches!(self.room, Room::Made { .. }) {
+        if matches!(self.early_drop, EarlyDrop::Made { .. }) {
             self.rebuild = Some(StoreRebuild::Fetching(node.dropped()));
         } else {
             self.rebuild_from_own_disk(node, disk);
@@ -206,7 +208,7 @@ impl StoreChanges {
             free_elsewhere(loaded);
             return false;
         }
-        self.room = Room::Used;
+        self.early_drop = EarlyDrop::Used;
         self.set_rebuild(Some(StoreRebuild::replaying(node, Some((newest, loaded)))));
         true
     }

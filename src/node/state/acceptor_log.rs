@@ -80,7 +80,7 @@ impl<L: Log> AcceptorLog<L> {
     }
 
     /// Returns whether the disk has space for the next log file.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_space(&self) -> bool {
         self.log.has_room()
     }
 
@@ -132,8 +132,8 @@ impl<L: Log> AcceptorLog<L> {
         if pledges.is_empty() {
             return;
         }
-        let room = PLEDGES_WAITING_MAX.saturating_sub(self.held.len());
-        self.held.extend(pledges.into_iter().take(room));
+        let space = PLEDGES_WAITING_MAX.saturating_sub(self.held.len());
+        self.held.extend(pledges.into_iter().take(space));
     }
 
     /// Records that the log is durable up to `position`.

@@ -63,12 +63,12 @@ impl<V> Leading<V> {
     /// Returns the kind of batch that may be sent next, or `None` if the pipeline is full.
     pub(super) fn free_capacity(&self, high_latency: bool, now: u64) -> Option<Capacity> {
         let taken = self.batches.iter().filter(|batch| batch.capacity == Capacity::Any).count();
-        let has_room = self.bytes_in_flight() < self.flight_bytes_max || planted!(FlightUnbounded);
+        let has_space = self.bytes_in_flight() < self.flight_bytes_max || planted!(FlightUnbounded);
         let may_add = high_latency
             && self.bytes_in_flight() < BATCH_BYTES_MAX
             && self.batches.back().is_some_and(|last| last.proposed < now);
         let limit = if may_add { HIGH_LATENCY_BATCHES_MAX } else { BATCHES_IN_FLIGHT_MAX };
-        if taken < limit && has_room {
+        if taken < limit && has_space {
             return Some(Capacity::Any);
         }
         let is_free = self.batches.len() - taken < URGENT_BATCHES_MAX;

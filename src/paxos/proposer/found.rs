@@ -24,12 +24,12 @@ pub(super) fn fill_gaps<V: Value>(
     window: u64,
 ) -> VecDeque<Arc<Entry<V>>> {
     let mut entries = VecDeque::new();
-    let mut room = window;
+    let mut gaps_left = window;
     let mut next = start;
     while let Some(first) = found.first_entry() {
         let gap = first.key().0 - next.0;
-        let Some(left) = room.checked_sub(gap) else { break };
-        room = left;
+        let Some(left) = gaps_left.checked_sub(gap) else { break };
+        gaps_left = left;
         if !planted!(GapsClosed) {
             entries.extend((0..gap).map(|_| Arc::new(Entry::noop())));
         }

@@ -246,7 +246,7 @@ impl<V: Value> Proposer<V> {
             let last = configurations.last_slot_of(leading.configuration);
             let last = last.filter(|_| !planted!(PhaseOneOnce));
             let end = last.map_or(window_end, |last| last.min(window_end));
-            let room = end.0.saturating_sub(leading.next.previous().0);
+            let space = end.0.saturating_sub(leading.next.previous().0);
             let has_own = !leading.recovered.is_empty() || !leading.own.is_empty();
             // While a large value is in flight, do not hold small batches back. Otherwise another
             // large value could arrive in the meantime, join the same batch, and slow down the
@@ -257,12 +257,12 @@ impl<V: Value> Proposer<V> {
             let waits = self.are_links_short && may_wait && !leading.batches.is_empty();
             let capacity =
                 leading.free_capacity(high_latency && !self.are_links_short, self.queue.now());
-            let Some(capacity) = capacity.filter(|_| room > 0 && !waits) else { return };
-            let room = usize::try_from(room).unwrap_or(usize::MAX).min(BATCH_ENTRIES_MAX);
+            let Some(capacity) = capacity.filter(|_| space > 0 && !waits) else { return };
+            let space = usize::try_from(space).unwrap_or(usize::MAX).min(BATCH_ENTRIES_MAX);
             let (entries, commands) = match capacity {
-                Capacity::Any => self.next_batch(room, stamps, last.is_some(), out),
+                Capacity::Any => self.next_batch(space, stamps, last.is_some(), out),
                 Capacity::Urgent if has_own || last.is_some() => return,
-                Capacity::Urgent => self.urgent_batch(room, stamps, out),
+                Capacity::Urgent => self.urgent_batch(space, stamps, out),
             };
             if entries.is_empty() {
                 return;
@@ -296,14 +296,14 @@ impl<V: Value> Proposer<V> {
         }
     }
 
-    /// Builds a batch of up to `room` entries, and returns it with its number of commands.
+    /// Builds a batch of up to `space` entries, and returns it with its number of commands.
     ///
     /// `fills` is true while a membership change is pending. The change takes effect only after the
     /// remaining slots of the old configuration are chosen, and reads are blocked until then. To
     /// shorten that wait, those slots are filled with no-ops, which replicate faster than commands.
     fn next_batch(
         &mut self,
-        room: usize,
+        space: usize,
         stamps: Stamps,
         fills: bool,
         out: &mut Outbox<'_, V>,
@@ -314,7 +314,7 @@ impl<V: Value> Proposer<V> {
             is_open && leading.may_stamp(stamps) && (!fills || planted!(ChangeFilledWithCommands));
         let mut entries: Vec<Arc<Entry<V>>> = Vec::new();
         let (mut bytes, mut commands) = (0, 0);
-        while entries.len() < room && bytes < BATCH_BYTES_MAX {
+        while entries.len() < space && bytes < BATCH_BYTES_MAX {
             let slot = Slot(leading.next.0 + entries.len() as u64);
             let entry = if let Some(found) = leading.recovered.pop_front() {
                 let is_first_noop = leading.recovered.is_empty();
@@ -344,7 +344,7 @@ impl<V: Value> Proposer<V> {
     /// large values.
     fn urgent_batch(
         &mut self,
-        room: usize,
+        space: usize,
         stamps: Stamps,
         out: &mut Outbox<'_, V>,
     ) -> (Vec<Arc<Entry<V>>>, u64) {
@@ -352,7 +352,7 @@ impl<V: Value> Proposer<V> {
         while let Phase::Leading(leading) = &self.phase
             && leading.transfer.is_none()
             && leading.may_stamp(stamps)
-            && entries.len() < room
+            && entries.len() < space
             && bytes < BULK_BYTES / 2
             && let Some(command) = self.queue.pop_urgent(out)
         {

@@ -119,7 +119,7 @@ impl Input {
         }
         while self.fill().await? {
             self.splitter.check()?;
-            if !self.account().has_room() {
+            if !self.account().has_capacity() {
                 return Err(self.user.refuse(Resource::RequestMemory));
             }
         }

@@ -213,7 +213,7 @@ async fn admit(
     };
     let (share, waits) = (connection.share(etcd), &connection.door.waits);
     let etcd = &share.etcd;
-    if !account(connection, &share, method).has_room() {
+    if !account(connection, &share, method).has_capacity() {
         return Err(etcd.refuse(Resource::RequestMemory));
     }
     let waiting = account(connection, &share, method).charge(CALL_BYTES);
@@ -348,25 +348,29 @@ async fn serve_one(
     format: Format,
     input: &mut Input,
 ) -> Result<Vec<u8>, Status> {
-    let (door, etcd, room) = (&connection.door, &share.etcd, &share.responses);
+    let (door, etcd, memory) = (&connection.door, &share.etcd, &share.responses);
     let call = (format, input);
     let serving = match method {
-        Method::Range => reply(call, |it| etcd.range(it, room)),
-        Method::Put => reply(call, |it| etcd.put(it, room)),
-        Method::Delete => reply(call, |it| etcd.delete(it, room)),
-        Method::Txn => reply(call, |it| etcd.txn(it, &share.requests, room)),
+        Method::Range => reply(call, |it| etcd.range(it, memory)),
+        Method::Put => reply(call, |it| etcd.put(it, memory)),
+        Method::Delete => reply(call, |it| etcd.delete(it, memory)),
+        Method::Txn => reply(call, |it| etcd.txn(it, &share.requests, memory)),
         Method::Compact => reply(call, |it| etcd.compact(it)),
         Method::Grant => reply(call, |it| etcd.grant(it)),
         Method::Revoke => reply(call, |it| etcd.revoke(it)),
         Method::TimeToLive => {
-            reply(call, |it| etcd.room_in(room).and_then(|()| etcd.time_to_live(it)))
+            reply(call, |it| etcd.wait_for_space(memory).and_then(|()| etcd.time_to_live(it)))
         }
-        Method::Leases => reply(call, |it| etcd.room_in(room).and_then(|()| etcd.leases(it))),
+        Method::Leases => {
+            reply(call, |it| etcd.wait_for_space(memory).and_then(|()| etcd.leases(it)))
+        }
         Method::Lock => reply_charged(format, call.1, |it, charge| etcd.lock(it, charge)),
         Method::Unlock => reply(call, |it| etcd.unlock(it)),
         Method::Campaign => reply_charged(format, call.1, |it, charge| etcd.campaign(it, charge)),
         Method::Proclaim => reply(call, |it| etcd.proclaim(it)),
-        Method::Leader => reply(call, |it| etcd.room_in(room).and_then(|()| etcd.leader(it))),
+        Method::Leader => {
+            reply(call, |it| etcd.wait_for_space(memory).and_then(|()| etcd.leader(it)))
+        }
         Method::Resign => reply(call, |it| etcd.resign(it)),
         Method::Status => reply(call, |it| etcd.status(it, door)),
         Method::Alarm => reply(call, |it| etcd.alarm(it)),

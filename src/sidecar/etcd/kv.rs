@@ -3,7 +3,7 @@
 
 use super::memory::Account;
 use super::requests::{self, key_value};
-use super::{Etcd, ROOM_WAIT_MAX};
+use super::{Etcd, MEMORY_WAIT_MAX};
 use crate::etcd::messages::{
     AtRevision, DeleteRequest, DeleteResponse, Done, Header, PutRequest, PutResponse, RangeRequest,
     RangeResponse, RequestOp, ResponseOp, TxnRequest, TxnResponse,
@@ -100,18 +100,18 @@ fn is_serializable(request: &TxnRequest) -> bool {
 }
 
 impl Etcd {
-    /// Runs a transaction. First waits until `room`, the connection's memory budget for responses,
-    /// has free capacity.
+    /// Runs a transaction. First waits until `account`, the connection's memory budget for
+    /// responses, has free capacity.
     async fn execute(
         &self,
         txn: Txn,
         consistency: Consistency,
-        room: &Arc<Account>,
+        account: &Arc<Account>,
     ) -> Result<TxnResponse, Status> {
         let (may_write, txn) = (txn.may_write(), Arc::new(txn));
         let (mut turn, mut needs_turn) = (None, false);
         loop {
-            self.room_in(room).await?;
+            self.wait_for_space(account).await?;
             if needs_turn && turn.is_none() {
                 turn = Some(self.turn().await?);
             }
@@ -124,10 +124,10 @@ impl Etcd {
             let mut before = last - u64::from(wrote(&results));
             needs_turn = bytes >= RESPONSE_BYTES_MAX;
             if !may_write && bytes > KEPT_BYTES_MAX {
-                if needs_turn && turn.is_none() && self.responses.has_room() {
+                if needs_turn && turn.is_none() && self.responses.has_capacity() {
                     turn = self.large_responses.try_take(&self.tenant, 1);
                 }
-                if !room.has_room() || (needs_turn && turn.is_none()) {
+                if !account.has_capacity() || (needs_turn && turn.is_none()) {
                     turn = None;
                     continue;
                 }
@@ -152,35 +152,35 @@ impl Etcd {
     /// Waits for a permit to assemble a very large response, which a node sends in several pages.
     /// Then waits until there is free memory for responses.
     pub(super) async fn turn(&self) -> Result<Permit, Status> {
-        let turn = self.large_responses.wait_for(&self.tenant, ROOM_WAIT_MAX).await;
+        let turn = self.large_responses.wait_for(&self.tenant, MEMORY_WAIT_MAX).await;
         let turn = turn.ok_or(Status::TOO_MANY_REQUESTS)?;
-        self.room_in(&self.responses).await.map(|()| turn)
+        self.wait_for_space(&self.responses).await.map(|()| turn)
     }
 
     async fn execute_one(
         &self,
         (operation, consistency): (Op, Consistency),
-        room: &Arc<Account>,
+        responses: &Arc<Account>,
     ) -> Result<(Option<Header>, ResponseOp), Status> {
-        let mut done = self.execute(Txn::of(vec![operation]), consistency, room).await?;
+        let mut done = self.execute(Txn::of(vec![operation]), consistency, responses).await?;
         Ok((done.header, done.responses.pop().ok_or_else(mismatch)?))
     }
 
     pub(super) async fn range(
         &self,
         request: RangeRequest,
-        room: &Arc<Account>,
+        responses: &Arc<Account>,
     ) -> Result<RangeResponse, Status> {
         let consistency = consistency(request.serializable);
         let read = Op::Get(requests::read(request)?);
-        let (header, done) = self.execute_one((read, consistency), room).await?;
+        let (header, done) = self.execute_one((read, consistency), responses).await?;
         Ok(RangeResponse { header, ..done.response_range.ok_or_else(mismatch)? })
     }
 
     pub(super) async fn put(
         &self,
         request: PutRequest,
-        room: &Arc<Account>,
+        responses: &Arc<Account>,
     ) -> Result<PutResponse, Status> {
         check_size(&request)?;
         match requests::put(request)? {
@@ -192,7 +192,7 @@ impl Etcd {
                 Ok(PutResponse { header: self.header_at(revision), prev_kv: None })
             }
             put => {
-                let executing = self.execute_one((put, consistency(false)), room);
+                let executing = self.execute_one((put, consistency(false)), responses);
                 let (header, done) = Box::pin(executing).await?;
                 Ok(PutResponse { header, ..done.response_put.ok_or_else(mismatch)? })
             }
@@ -202,10 +202,10 @@ impl Etcd {
     pub(super) async fn delete(
         &self,
         request: DeleteRequest,
-        room: &Arc<Account>,
+        responses: &Arc<Account>,
     ) -> Result<DeleteResponse, Status> {
         let delete = (requests::delete(request)?, consistency(false));
-        let (header, done) = self.execute_one(delete, room).await?;
+        let (header, done) = self.execute_one(delete, responses).await?;
         Ok(DeleteResponse { header, ..done.response_delete_range.ok_or_else(mismatch)? })
     }
 
@@ -213,18 +213,18 @@ impl Etcd {
         &self,
         request: TxnRequest,
         memory: &Arc<Account>,
-        room: &Arc<Account>,
+        responses: &Arc<Account>,
     ) -> Result<TxnResponse, Status> {
         let (consistency, size) = (consistency(is_serializable(&request)), check_size(&request));
         let txn = requests::txn(request)?;
         if txn.may_write() {
             size?;
         }
-        if !memory.has_room() {
+        if !memory.has_capacity() {
             return Err(self.refuse(Resource::RequestMemory));
         }
         let _parts = memory.charge(bytes_of_parts(&txn));
-        self.execute(txn, consistency, room).await
+        self.execute(txn, consistency, responses).await
     }
 
     pub(super) async fn compact(&self, request: AtRevision) -> Result<Done, Status> {

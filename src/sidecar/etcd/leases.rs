@@ -91,11 +91,11 @@ impl Etcd {
     ) -> Result<(), Status> {
         let (mut renewing, mut is_open) = (FuturesOrdered::new(), true);
         while is_open || !renewing.is_empty() {
-            let has_capacity = renewing.is_empty() || input.account().has_room();
+            let has_capacity = renewing.is_empty() || input.account().has_capacity();
             let may_read = is_open && has_capacity && renewing.len() < RENEWALS_MAX;
             tokio::select! {
                 Some(renewed) = renewing.next() => sink.send(&renewed?)?,
-                next = async { sink.account.room().await; input.next().await }, if may_read => {
+                next = async { sink.account.wait_for_capacity().await; input.next().await }, if may_read => {
                     let Some(lease) = next? else {
                         is_open = false;
                         continue;

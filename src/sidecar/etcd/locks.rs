@@ -149,7 +149,7 @@ impl Etcd {
     pub(super) async fn observe(&self, request: LeaderRequest, sink: &Sink) -> Result<(), Status> {
         let (mut observer, cluster) = (Observer::new(request.name), self.through());
         loop {
-            sink.account.room().await;
+            sink.account.wait_for_capacity().await;
             if let Some(leader) = observer.next(&cluster).await? {
                 sink.send(&LeaderResponse { header: self.header(), kv: Some(key_value(leader)) })?;
             }

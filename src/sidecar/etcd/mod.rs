@@ -49,8 +49,8 @@ pub use requests::translates;
 use super::cluster::Cluster;
 use super::delegate::Delegate;
 use super::keys::{self, Through};
+use super::limiter::RequestLimiter;
 use super::metrics::{Interface, Metrics};
-use super::room::Room;
 use crate::etcd::messages::Header;
 use crate::etcd::status::{FAILED_PRECONDITION, INTERNAL, INVALID_ARGUMENT, Status};
 use crate::tenants::activity::Activity;
@@ -77,7 +77,7 @@ const QUEUE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// How long a request may wait until enough memory is free to hold its response. This matches
 /// Kubernetes' timeout for a list request.
-const ROOM_WAIT_MAX: Duration = Duration::from_secs(60);
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// An etcd client can mark a call as requiring a leader (the `hasleader` header). Such calls fail
 /// once the cluster has had no quorum for this long.
@@ -116,7 +116,7 @@ pub(super) struct Etcd {
     advertised_id: Option<u64>,
     awaits_import: Arc<AtomicBool>,
     cluster: Arc<Cluster>,
-    room: Arc<Room>,
+    limiter: Arc<RequestLimiter>,
     metrics: Arc<Metrics>,
     series: Arc<series::Series>,
     stop: CancellationToken,
@@ -133,7 +133,7 @@ pub(super) struct Etcd {
 
 impl Etcd {
     pub(super) fn new(
-        (cluster, room, metrics): (Arc<Cluster>, Arc<Room>, Arc<Metrics>),
+        (cluster, limiter, metrics): (Arc<Cluster>, Arc<RequestLimiter>, Arc<Metrics>),
         stop: CancellationToken,
     ) -> Etcd {
         Etcd {
@@ -144,7 +144,7 @@ impl Etcd {
             advertised_id: None,
             awaits_import: Arc::default(),
             cluster,
-            room,
+            limiter,
             metrics,
             stop,
             has_leader: tokio::sync::watch::Sender::new(true),
@@ -181,12 +181,12 @@ impl Etcd {
 
     /// Waits until the memory account `responses` is below its limit, so that it can hold another
     /// response.
-    async fn room_in(&self, responses: &Account) -> Result<(), Status> {
-        if responses.has_room() {
+    async fn wait_for_space(&self, responses: &Account) -> Result<(), Status> {
+        if responses.has_capacity() {
             return Ok(());
         }
         Resource::Buffers.count_full();
-        let waited = tokio::time::timeout(ROOM_WAIT_MAX, responses.room()).await;
+        let waited = tokio::time::timeout(MEMORY_WAIT_MAX, responses.wait_for_capacity()).await;
         waited.map_err(|_| self.refuse(Resource::Buffers))
     }
 
@@ -239,7 +239,7 @@ impl Etcd {
         let needs_quorum = !matches!(effect, Effect::Query(Consistency::Local));
         let mut write = matches!(effect, Effect::Write { .. }).then(|| self.series.begin_write());
         let sending = async {
-            let _permit = self.room.wait(&self.tenant, &request, QUEUE_WAIT_MAX).await?;
+            let _permit = self.limiter.wait(&self.tenant, &request, QUEUE_WAIT_MAX).await?;
             self.begin().await?;
             let left = TIMEOUT.saturating_sub(started.elapsed());
             let result =

@@ -122,21 +122,21 @@ fn compare(given: etcd::Compare) -> Result<Compare, Status> {
     Ok(Compare { keys, relation, target: target(number) })
 }
 
-fn operation(given: RequestOp, room: usize) -> Result<Op, Status> {
+fn operation(given: RequestOp, ops_left: usize) -> Result<Op, Status> {
     match given {
         RequestOp { request_range: Some(request), .. } => read(*request).map(Op::Get),
         RequestOp { request_put: Some(request), .. } => put(*request),
         RequestOp { request_delete_range: Some(request), .. } => delete(*request),
-        RequestOp { request_txn: Some(request), .. } => nested(*request, room).map(Op::Txn),
+        RequestOp { request_txn: Some(request), .. } => nested(*request, ops_left).map(Op::Txn),
         _ => Err(Status::NO_KEY),
     }
 }
 
-fn nested(request: TxnRequest, room: usize) -> Result<Txn, Status> {
+fn nested(request: TxnRequest, ops_left: usize) -> Result<Txn, Status> {
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
-    let room = room.checked_sub(longest).ok_or(Status::TOO_MANY_OPERATIONS)?;
+    let ops_left = ops_left.checked_sub(longest).ok_or(Status::TOO_MANY_OPERATIONS)?;
     let branch = |given: Vec<RequestOp>| -> Result<Vec<Op>, Status> {
-        given.into_iter().map(|given| operation(given, room)).collect()
+        given.into_iter().map(|given| operation(given, ops_left)).collect()
     };
     let compares = request.compare.into_iter().map(compare).collect::<Result<_, _>>()?;
     Ok(Txn { compares, then: branch(request.success)?, otherwise: branch(request.failure)? })

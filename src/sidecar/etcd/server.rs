@@ -113,7 +113,7 @@ impl Connection {
     /// its headers in memory while it waits for authentication.
     pub(super) fn charge_stranger(&self) -> Result<Charge, Status> {
         let charge = || self.of_strangers.charge(CALL_BYTES + HEAD_BYTES_MAX as usize);
-        self.of_strangers.has_room().then(charge).ok_or(Status::TOO_MANY_REQUESTS)
+        self.of_strangers.has_capacity().then(charge).ok_or(Status::TOO_MANY_REQUESTS)
     }
 
     /// Returns the resources that `user` holds on this connection, creating the entry on first use.

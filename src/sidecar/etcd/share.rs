@@ -62,7 +62,7 @@ impl Share {
         let (unread, all) = (Arc::clone(&responses), Arc::clone(&door.etcd.responses));
         let (tenant, cut) = (etcd.tenant.clone(), cut.clone());
         tokio::spawn(watched.clone().run_until_cancelled_owned(async move {
-            unread.stalled(reserve, STALL_MAX, || !all.has_room()).await;
+            unread.stalled(reserve, STALL_MAX, || !all.has_capacity()).await;
             Activity::of(&tenant).displaced(Resource::Buffers);
             cut.cancel();
         }));

@@ -110,9 +110,9 @@ pub(super) async fn serve(
                     stream.polled(polled).await?;
                 }
             }
-            () = sink.account.room(), if may_retry => stream.retry(),
+            () = sink.account.wait_for_capacity(), if may_retry => stream.retry(),
             _ = look.tick(), if matches!(stream.progress, Progress::Requested) => stream.aim(),
-            next = async { sink.account.room().await; input.next().await }, if is_open => {
+            next = async { sink.account.wait_for_capacity().await; input.next().await }, if is_open => {
                 match next? {
                     Some(request) => Box::pin(stream.request(request, input)).await?,
                     // The client has closed its sending side, but its watches continue. A JSON
@@ -178,7 +178,7 @@ impl Stream<'_> {
                 status => return Ok(Err(status.message.into())),
             },
         };
-        if !input.account().has_room() {
+        if !input.account().has_capacity() {
             return Ok(Err(self.etcd.refuse(Resource::RequestMemory).message.into()));
         }
 
@@ -310,10 +310,10 @@ impl Stream<'_> {
         self.retrying.remove(&id);
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
         let is_putting_together = watcher.turn.is_some();
-        let has_room = is_putting_together || self.sink.account.has_room();
+        let has_space = is_putting_together || self.sink.account.has_capacity();
         let mut page = match page {
-            Ok(page) if has_room || page.events.is_empty() => page,
-            Err(failure) if has_room => return Box::pin(self.failed(id, failure)).await,
+            Ok(page) if has_space || page.events.is_empty() => page,
+            Err(failure) if has_space => return Box::pin(self.failed(id, failure)).await,
             _ => {
                 self.starved.push_back(id);
                 return Ok(());
@@ -333,7 +333,8 @@ impl Stream<'_> {
         let mut messages = watcher.take(page).into_iter().peekable();
         let reached = watcher.reached();
         let is_in_present = watcher.start <= self.etcd.revision() + 1;
-        let may_notify = has_room && is_in_present && !matches!(self.progress, Progress::At { .. });
+        let may_notify =
+            has_space && is_in_present && !matches!(self.progress, Progress::At { .. });
         if may_notify && watcher.is_due() {
             self.sink.send(&self.message(id, reached))?;
         }

@@ -26,7 +26,7 @@ const CHANGE_WORK: usize = 8;
 /// A page reports how much free space the history has. The figure is rounded down to a multiple of
 /// `memory limit / ROOM_STEPS`, because an exact figure would reveal the size of other users'
 /// changes.
-const ROOM_STEPS: u64 = 64;
+const FREE_SPACE_STEPS: u64 = 64;
 
 impl Change {
     fn of(change: &KeyChange, query: &Lookback, now: ClusterTime) -> Change {
@@ -94,16 +94,16 @@ impl History {
             }
         }
         let first_age_millis = self.get(0).map_or(0, |oldest| age(oldest, now));
-        let step = (present.bytes_max / ROOM_STEPS).max(1);
+        let step = (present.bytes_max / FREE_SPACE_STEPS).max(1);
         let [room, store_room] = [present.bytes_max, present.free_bytes]
-            .map(|bytes_max| self.room_from(start, bytes_max) / step * step);
+            .map(|bytes_max| self.headroom_from(start, bytes_max) / step * step);
         Ok(Changes { changes, next, last, first: self.first, first_age_millis, room, store_room })
     }
 
     /// Returns how many bytes the history can grow before the change at `index` is compacted.
     /// Compaction starts when the history reaches `bytes_max`, and drops the oldest changes until
     /// `bytes_max / FREED_PART` bytes are free.
-    fn room_from(&self, index: usize, bytes_max: u64) -> u64 {
+    fn headroom_from(&self, index: usize, bytes_max: u64) -> u64 {
         let goal = bytes_max - bytes_max / FREED_PART;
         let until_one_begins = bytes_max.saturating_sub(self.memory_from(0));
         until_one_begins.max(goal.saturating_sub(self.memory_from(index)))

@@ -65,7 +65,7 @@ pub struct Undo {
     /// Two limits in bytes, as reported with the first page of history: how much the history can
     /// grow, and how much history and data together can grow. If either is exceeded, compaction
     /// discards the changes that are being undone.
-    room: Option<(u64, u64)>,
+    headroom: Option<(u64, u64)>,
     /// Who made the first of the changes to undo: the user, and the login name if one was recorded.
     author: Option<(String, Option<String>)>,
 }
@@ -79,7 +79,14 @@ impl Undo {
             Goal::Revision(revision) => (Some(Position::at(revision)), Some(revision)),
             Goal::To(revision) => (Some(Position::at(revision.saturating_add(1))), None),
         };
-        Undo { goal, read: Some(read), steps: BTreeMap::new(), bytes: 0, room: None, author: None }
+        Undo {
+            goal,
+            read: Some(read),
+            steps: BTreeMap::new(),
+            bytes: 0,
+            headroom: None,
+            author: None,
+        }
     }
 
     /// Returns the next history request to send, or `None` once the plan is complete.
@@ -90,7 +97,7 @@ impl Undo {
     /// Adds the response to the request from [`Undo::read`].
     pub fn take(&mut self, page: Changes) {
         let Some(read) = self.read.take() else { return };
-        self.room.get_or_insert((page.room, page.store_room));
+        self.headroom.get_or_insert((page.room, page.store_room));
         self.read = read.after(&page);
         page.changes.into_iter().for_each(|change| self.note(change));
         if let Goal::Revision(revision) = self.goal
@@ -169,7 +176,7 @@ impl Undo {
             step.wanted.as_ref().map_or(0, added)
         };
         let history: u64 = self.writes().map(memory).sum();
-        let (room, store_room) = self.room.unwrap_or_default();
+        let (room, store_room) = self.headroom.unwrap_or_default();
         history > room || history + self.writes().map(data).sum::<u64>() > store_room
     }
 

@@ -312,9 +312,9 @@ impl Txn {
         self.writes(TXN_OPERATIONS_MAX, TXN_DEPTH_MAX).map(drop)
     }
 
-    fn writes(&self, room: usize, depth: usize) -> Result<Writes<'_>, TxnError> {
+    fn writes(&self, limit: usize, depth: usize) -> Result<Writes<'_>, TxnError> {
         let longest = self.compares.len().max(self.then.len()).max(self.otherwise.len());
-        let room = room.checked_sub(longest).ok_or(TxnError::TooManyOperations)?;
+        let limit = limit.checked_sub(longest).ok_or(TxnError::TooManyOperations)?;
         let depth = depth.checked_sub(1).ok_or(TxnError::TooDeep)?;
         let mut all = Writes::default();
         for branch in [&self.then, &self.otherwise] {
@@ -328,7 +328,7 @@ impl Txn {
                         one
                     }
                     Op::Get(_) => Writes::default(),
-                    Op::Txn(nested) => nested.writes(room, depth)?,
+                    Op::Txn(nested) => nested.writes(limit, depth)?,
                 })?;
             }
             all.join(writes);

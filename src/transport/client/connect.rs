@@ -54,7 +54,7 @@ pub(super) async fn reach(
         let _has_no_other_node = SILENCE.try_with(|silence| silence.notify_one());
         return connecting.await.map(Stream::Dialled);
     };
-    unused_login::wait_for_room(&endpoint.host, endpoint.port).await;
+    unused_login::wait_for_capacity(&endpoint.host, endpoint.port).await;
     let through = Through::start(words, &endpoint.host, endpoint.port);
     let through = through.map_err(|source| {
         let (target, program) = (target.to_string(), words.join(" "));

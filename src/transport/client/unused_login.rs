@@ -60,7 +60,7 @@ fn recent() -> MutexGuard<'static, Vec<LoginAttempt>> {
 }
 
 /// Waits until another proxy command for this node may start. The caller applies the dial timeout.
-pub(super) async fn wait_for_room(host: &str, port: u16) {
+pub(super) async fn wait_for_capacity(host: &str, port: u16) {
     let target = (host.to_owned(), port);
     let running = || recent().iter().filter(|login| login.target == target).count();
     while running() >= RECENT_MAX {

@@ -398,9 +398,11 @@ pub fn write_file(path: &Path, bytes: &[u8], mode: u32) -> Result<(), IssueError
 }
 
 /// Like [`write_file`], but returns `Ok(false)` instead of an error if the disk is full.
-pub(crate) fn write_if_room(path: &Path, bytes: &[u8], mode: u32) -> io::Result<bool> {
+pub(crate) fn write_if_space(path: &Path, bytes: &[u8], mode: u32) -> io::Result<bool> {
     match write_file(path, bytes, mode) {
-        Err(IssueError::Write { source, .. }) if crate::files::is_no_room(&source) => Ok(false),
+        Err(IssueError::Write { source, .. }) if crate::files::is_out_of_space(&source) => {
+            Ok(false)
+        }
         written => written.map(|()| true).map_err(io::Error::other),
     }
 }
@@ -409,7 +411,7 @@ pub(crate) fn write_if_room(path: &Path, bytes: &[u8], mode: u32) -> io::Result<
 /// contents. If the disk is full, deletes the old file and retries. If the disk is still full,
 /// returns `Ok` and leaves no file.
 pub(crate) fn write_note(path: &Path, text: &str) -> io::Result<()> {
-    let write = || write_if_room(path, text.as_bytes(), 0o600);
+    let write = || write_if_space(path, text.as_bytes(), 0o600);
     if !write()? && fs::remove_file(path).is_ok() {
         write()?;
     }

@@ -186,9 +186,9 @@ impl ConnectionPermit {
         state.forget(self.number);
         let (users, tenant) = (&self.admission.users, Tenant::named(user.unwrap_or_default()));
         let is_over = self.is_spare && state.connections - state.strangers.len() > most;
-        if is_over && !users.make_room_for(&tenant) {
+        if is_over && !users.evict_for(&tenant) {
             Activity::of(&tenant).refused(Resource::Connections);
-            return Err(no_room(most));
+            return Err(full_message(most));
         }
         self.loan = user.and_then(|_| users.try_take(&tenant, control.cutter()));
         Ok(())
@@ -209,7 +209,7 @@ impl Drop for ConnectionPermit {
 }
 
 /// Returns the error message for a client that is rejected because the node is full.
-pub(super) fn no_room(limit: usize) -> String {
+pub(super) fn full_message(limit: usize) -> String {
     format!(
         "this node has {limit} connections, as many as it allows; \
          use another node, or close connections"
@@ -297,14 +297,14 @@ mod tests {
             permit.authenticated(user, &SocketControl::default()).map(|()| permit)
         };
         let mut greedy: Vec<_> = (0..8).map(|_| log_in(Some("greedy")).unwrap()).collect();
-        assert_eq!(log_in(Some("greedy")).unwrap_err(), no_room(8));
+        assert_eq!(log_in(Some("greedy")).unwrap_err(), full_message(8));
         let mut others = Vec::new();
         for user in [Some("bob"), None, Some("bob"), Some("carol")] {
             others.push(log_in(user).unwrap());
             let newest = greedy.pop().unwrap();
             assert!(newest.loan.as_ref().unwrap().lost.is_cancelled());
         }
-        assert_eq!(log_in(Some("greedy")).unwrap_err(), no_room(8));
+        assert_eq!(log_in(Some("greedy")).unwrap_err(), full_message(8));
         drop((greedy, others));
         assert!(admission.users.is_unused());
     }

@@ -387,7 +387,7 @@ fn admit(
             counters.connections_refused.increment();
             let limit = shared.admission.connections_max();
             throttled!(warn, %source, limit, "connection closed: as many as allowed are open");
-            shared.farewell.send(stream, VERSION_LINE, &limits::no_room(limit));
+            shared.farewell.send(stream, VERSION_LINE, &limits::full_message(limit));
         }
         Entry::ConnectionPermit { permit, cut } => {
             if cut > 0 {

@@ -99,12 +99,12 @@ async fn send(
     mut bytes: Bytes,
 ) -> Result<bool, russh::Error> {
     while !bytes.is_empty() {
-        let room = match &mut reserve {
-            Some(reserve) => reserve.room(write).await,
+        let capacity = match &mut reserve {
+            Some(reserve) => reserve.capacity(write).await,
             None => Some(bytes.len()),
         };
-        let Some(room) = room else { return Ok(false) };
-        let chunk = bytes.split_to(room.min(bytes.len()));
+        let Some(capacity) = capacity else { return Ok(false) };
+        let chunk = bytes.split_to(capacity.min(bytes.len()));
         if stderr {
             write.extended_data_bytes(STDERR, chunk).await?;
         } else {

@@ -75,7 +75,7 @@ impl WindowReserve {
 
     /// Waits until output may be sent, and returns the allowed number of bytes. Returns `None` if
     /// the reader has exited or the reserve is used up.
-    pub(super) async fn room(&mut self, write: &ChannelWriteHalf<Msg>) -> Option<usize> {
+    pub(super) async fn capacity(&mut self, write: &ChannelWriteHalf<Msg>) -> Option<usize> {
         let mut probe_at =
             Instant::now() + if self.has_prompted { PROBE_EVERY } else { PROMPT_AFTER };
         loop {

@@ -5,7 +5,7 @@ use crate::controller::host::error::HostError;
 use crate::controller::host::executable::CHUNK_BYTES;
 use crate::controller::host::watch::Watched;
 use crate::controller::host::{Layout, NodePaths, in_keys, mount, names, started, system};
-use crate::files::is_no_room;
+use crate::files::is_out_of_space;
 use crate::transport::pki::certify::{self, Certificate};
 use crate::transport::pki::identity::{BUNDLE, HOST_CERTIFICATE, PEER_CERTIFICATE};
 use crate::transport::pki::no_follow::{self, Confined};
@@ -65,7 +65,7 @@ pub(super) fn keep_reserve(paths: &NodePaths) {
     if let Ok(keys) = keys(paths)
         && keys.has(RESERVE).is_ok_and(|has| !has)
     {
-        let _no_room = keys.write(RESERVE, &vec![0; RESERVE_BYTES], 0o600);
+        let _disk_full = keys.write(RESERVE, &vec![0; RESERVE_BYTES], 0o600);
     }
 }
 
@@ -90,7 +90,7 @@ pub(crate) fn receive(
         };
         let mut written = folder.write(file, bytes, mode);
         if name == in_keys(BUNDLE) {
-            if written.as_ref().is_err_and(is_no_room) && folder.remove(RESERVE).is_ok() {
+            if written.as_ref().is_err_and(is_out_of_space) && folder.remove(RESERVE).is_ok() {
                 written = folder.write(file, bytes, mode);
             } else {
                 keep_reserve(paths);

@@ -17,7 +17,7 @@ use crate::controller::host::protocol::{Answer, Call};
 use crate::controller::host::sidecar::actions;
 use crate::controller::host::watch::Watched;
 use crate::controller::host::{Layout, NodePaths, names, system};
-use crate::files::is_no_room;
+use crate::files::is_out_of_space;
 use std::error::Error;
 use std::io;
 use std::path::Path;
@@ -155,7 +155,7 @@ pub(crate) fn failed<T, E: Error + 'static>(
         let causes = std::iter::successors(Some(first), |error| (*error).source());
         let causes: Vec<&io::Error> = causes.filter_map(|cause| cause.downcast_ref()).collect();
         let is_denied = causes.iter().any(|cause| cause.kind() == io::ErrorKind::PermissionDenied);
-        let is_disk_full = causes.into_iter().any(is_no_room);
+        let is_disk_full = causes.into_iter().any(is_out_of_space);
         let denied = is_denied.then(|| ownership::hint(paths)).flatten();
         let hint = denied.unwrap_or_else(|| {
             "check the owner of the directories and the space on the disk, and try again".to_owned()

@@ -14,7 +14,7 @@ use crate::controller::host::process::Identity;
 use crate::controller::host::system::{self, SETTINGS};
 use crate::controller::host::wait::poll_until;
 use crate::controller::host::{unit, unless_missing};
-use crate::transport::pki::certify::{write_file, write_if_room};
+use crate::transport::pki::certify::{write_file, write_if_space};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
@@ -323,7 +323,7 @@ fn write_ours(path: &Path, text: &str) -> io::Result<bool> {
     match read_ours(path)? {
         Some(old) if old == text => Ok(false),
         // If the disk is full, keep the old template so that the node can still start.
-        Some(_) if path.ends_with(unit::TEMPLATE) => write_if_room(path, text.as_bytes(), 0o644),
+        Some(_) if path.ends_with(unit::TEMPLATE) => write_if_space(path, text.as_bytes(), 0o644),
         _ => write_file(path, text.as_bytes(), 0o644).map(|()| true).map_err(io::Error::other),
     }
 }

@@ -138,8 +138,8 @@ fn keep(from: Option<impl Read>, into: &Mutex<Vec<u8>>) {
     let Some(from) = from else { return };
     let _broken = each_chunk(from, |chunk| {
         let mut kept = whole(into);
-        let room = KEPT_BYTES_MAX.saturating_sub(kept.len());
-        kept.write_all(&chunk[..chunk.len().min(room)])
+        let space = KEPT_BYTES_MAX.saturating_sub(kept.len());
+        kept.write_all(&chunk[..chunk.len().min(space)])
     });
 }
 

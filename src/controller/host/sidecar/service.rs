@@ -17,7 +17,7 @@ use std::process::Command;
 use std::{fs, io};
 
 /// The free disk space required before a restart. It is more than a restart usually writes.
-const ROOM_BYTES: usize = 1 << 20;
+const FREE_BYTES_MIN: usize = 1 << 20;
 
 fn systemd(paths: &SidecarPaths) -> Option<Systemd> {
     Systemd::running().filter(|_| paths.is_system_wide())
@@ -61,7 +61,7 @@ pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
     // sidecar deletes it.
     let trial = format!(".{SETTINGS}.room");
     if paths.identity().find().is_some() {
-        directory.write(&trial, &vec![0; ROOM_BYTES], 0o600)?;
+        directory.write(&trial, &vec![0; FREE_BYTES_MIN], 0o600)?;
         directory.remove(&trial)?;
     }
     let changes_group = read_settings(paths)?.changes_group(setup);

@@ -164,7 +164,7 @@ impl Nodes for SshNodes {
                 stages: stages.clone(),
                 sent: RefCell::default(),
                 open: Cell::default(),
-                room: Notify::new(),
+                has_capacity: Notify::new(),
             };
             let (began, topped) = (began.clone(), topped.clone());
             async move {
@@ -280,7 +280,7 @@ struct Flow {
     /// The number of requests in flight.
     open: Cell<usize>,
     /// Notified on each response.
-    room: Notify,
+    has_capacity: Notify,
 }
 
 /// The relevant fields of a `paxos batch` response.
@@ -372,7 +372,7 @@ impl Flow {
                 changed = stages.changed() => if changed.is_err() {
                     return CommandStage::Over;
                 },
-                () = self.room.notified() => {}
+                () = self.has_capacity.notified() => {}
             }
         }
     }
@@ -418,7 +418,7 @@ impl Flow {
         };
         request.answered = Some(self.begun.elapsed());
         self.open.set(self.open.get().saturating_sub(1));
-        self.room.notify_one();
+        self.has_capacity.notify_one();
         // A read may run before the first write, so `not_found` counts as success.
         request.ok = line.ok || line.error.as_ref().is_some_and(|error| error.code == "not_found");
         if let Some(error) = line.error {

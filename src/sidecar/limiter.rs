@@ -23,7 +23,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// The concurrency limiter for requests.
 #[derive(Debug)]
-pub struct Room {
+pub struct RequestLimiter {
     permits: Arc<Pool>,
     releases: Arc<Pool>,
     taken: Gauge,
@@ -33,19 +33,19 @@ pub struct Room {
 
 /// A permit for one request, released on drop.
 #[derive(Debug)]
-pub struct RoomPermit<'a> {
+pub struct RequestPermit<'a> {
     /// `None` for a lease renewal. Renewals are limited per connection instead.
     _permit: Option<Permit>,
     taken: &'a Gauge,
 }
 
-impl Room {
+impl RequestLimiter {
     /// Creates a limiter that allows a single user up to `count` concurrent requests. The gauge
     /// `taken` tracks the permits in use.
-    pub fn new(count: usize, taken: Gauge) -> Room {
+    pub fn new(count: usize, taken: Gauge) -> RequestLimiter {
         let [permits, releases] =
             [count.min(usize::MAX / 2), RELEASES_MAX].map(|it| Pool::new(Resource::Requests, it));
-        Room { permits, releases, taken, budget: Budget::default() }
+        RequestLimiter { permits, releases, taken, budget: Budget::default() }
     }
 
     /// Acquires a permit for a client that has no user identity of its own, and so uses the
@@ -53,18 +53,18 @@ impl Room {
     ///
     /// # Errors
     /// Fails with `busy` if no permit is free.
-    pub fn enter(&self) -> Result<RoomPermit<'_>, Failure> {
+    pub fn enter(&self) -> Result<RequestPermit<'_>, Failure> {
         self.or_busy(self.permits.take(&Tenant::default(), 1))
     }
 
     /// Like `enter`, with two exceptions. A lease renewal is always admitted. A request that
     /// releases a lock or a lease takes a reserved permit if one is free, and an ordinary permit
     /// otherwise.
-    pub(super) fn enter_for(&self, request: &Request) -> Result<RoomPermit<'_>, Failure> {
+    pub(super) fn enter_for(&self, request: &Request) -> Result<RequestPermit<'_>, Failure> {
         self.for_holder(&Tenant::default(), request).map_or_else(|| self.enter(), Ok)
     }
 
-    fn for_holder(&self, tenant: &Tenant, request: &Request) -> Option<RoomPermit<'_>> {
+    fn for_holder(&self, tenant: &Tenant, request: &Request) -> Option<RequestPermit<'_>> {
         if matches!(request, Request::RenewLease(_)) {
             return Some(self.permit(None));
         }
@@ -78,19 +78,19 @@ impl Room {
         tenant: &Tenant,
         request: &Request,
         limit: Duration,
-    ) -> Result<RoomPermit<'_>, Failure> {
+    ) -> Result<RequestPermit<'_>, Failure> {
         match self.for_holder(tenant, request) {
             Some(permit) => Ok(permit),
             None => self.or_busy(self.permits.wait_for(tenant, limit).await),
         }
     }
 
-    fn permit(&self, _permit: Option<Permit>) -> RoomPermit<'_> {
+    fn permit(&self, _permit: Option<Permit>) -> RequestPermit<'_> {
         self.taken.inc();
-        RoomPermit { _permit, taken: &self.taken }
+        RequestPermit { _permit, taken: &self.taken }
     }
 
-    fn or_busy(&self, permit: Option<Permit>) -> Result<RoomPermit<'_>, Failure> {
+    fn or_busy(&self, permit: Option<Permit>) -> Result<RequestPermit<'_>, Failure> {
         permit.map(|permit| self.permit(Some(permit))).ok_or_else(|| {
             let count = self.permits.limit();
             Failure::new(
@@ -109,7 +109,7 @@ impl Room {
     }
 }
 
-impl Drop for RoomPermit<'_> {
+impl Drop for RequestPermit<'_> {
     fn drop(&mut self) {
         self.taken.dec();
     }
@@ -120,15 +120,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_full_room_takes_no_more_and_is_waited_for() {
-        let room = Room::new(2, Gauge::default());
-        let (first, second) = (room.enter().unwrap(), room.enter().unwrap());
-        assert_eq!(room.enter().unwrap_err().code, Code::Busy);
-        assert_eq!(room.taken.get(), 2);
+    async fn a_full_limiter_rejects_requests_and_can_be_drained() {
+        let limiter = RequestLimiter::new(2, Gauge::default());
+        let (first, second) = (limiter.enter().unwrap(), limiter.enter().unwrap());
+        assert_eq!(limiter.enter().unwrap_err().code, Code::Busy);
+        assert_eq!(limiter.taken.get(), 2);
         drop(first);
-        assert!(room.enter().is_ok());
+        assert!(limiter.enter().is_ok());
         drop(second);
-        room.emptied().await;
-        assert_eq!(room.taken.get(), 0);
+        limiter.emptied().await;
+        assert_eq!(limiter.taken.get(), 0);
     }
 }

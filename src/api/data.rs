@@ -42,12 +42,12 @@ impl<B: Backend> Executor<B> {
         if needs_task(access, &request) {
             return Some(Box::new(request));
         }
-        self.hand_on(access, request, deadline, done);
+        self.submit(access, request, deadline, done);
         None
     }
 
     /// Submits a request to the node, and calls `done` once with the result.
-    pub(super) fn hand_on(
+    pub(super) fn submit(
         &self,
         access: &Access,
         ClientRequest { request, request_id }: ClientRequest,
@@ -125,7 +125,7 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<Response, Failure> {
         let ((sender, response), writes) = (oneshot::channel(), request.writes());
-        self.hand_on(access, request, deadline, |done| _ = sender.send(done));
+        self.submit(access, request, deadline, |done| _ = sender.send(done));
         let response = in_time(deadline, async { response.await.map_err(drop) }, || ()).await;
         response.unwrap_or_else(|()| Err(no_response(writes)))
     }

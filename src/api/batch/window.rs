@@ -217,7 +217,7 @@ impl<B: Backend> Batch<B> {
         // Use a weak reference, so that a pending request does not keep a disconnected client's
         // batch alive.
         let (batch, request) = (Arc::downgrade(self), submitted.request.clone());
-        self.executor.hand_on(&self.access, submitted, deadline, move |result| {
+        self.executor.submit(&self.access, submitted, deadline, move |result| {
             let Some(batch) = batch.upgrade() else { return };
             let mailbox = batch.mailbox.clone().filter(|mailbox| !mailbox.is_own());
             let end =

@@ -214,11 +214,11 @@ pub fn lines(keys_dir: &Path, id: &str) -> io::Result<Vec<Record>> {
 /// Returns the completed steps, in order.
 pub fn done_steps(lines: &[Record]) -> Vec<&str> {
     let mut done = Vec::new();
-    let mut in_hand = None;
+    let mut current = None;
     for line in lines {
         match line {
-            Record::Step { what, .. } => in_hand = Some(what.as_str()),
-            Record::Done { .. } => done.extend(in_hand.take()),
+            Record::Step { what, .. } => current = Some(what.as_str()),
+            Record::Done { .. } => done.extend(current.take()),
             Record::Begin { .. } | Record::End { .. } => {}
         }
     }

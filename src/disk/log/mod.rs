@@ -438,7 +438,7 @@ pub(super) struct Books {
 
 impl Books {
     /// Indexes an appended record.
-    pub(super) fn hand_over(&mut self, position: LogPosition, record: &Record<Bytes>) {
+    pub(super) fn index_queued(&mut self, position: LogPosition, record: &Record<Bytes>) {
         let Books { index, waiting } = self;
         index.note(record, |entry| {
             waiting.push_back((position, entry.clone()));

@@ -115,7 +115,7 @@ impl Shared {
         let mut state = self.state();
         for record in &records {
             state.waiting_bytes += record_bytes(record);
-            state.books.hand_over(end, record);
+            state.books.index_queued(end, record);
             end = LogPosition(end.0 + 1);
         }
         state.queue.extend(records);

@@ -104,8 +104,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     pub(super) fn tick_health(&mut self) {
-        let Driver { service, node, handout, upstream, queries, .. } = self;
-        service.tick(queries.renewals.waited(node.now()), node, &mut handout.requests, upstream);
+        let Driver { service, node, proposals, upstream, queries, .. } = self;
+        service.tick(queries.renewals.waited(node.now()), node, &mut proposals.requests, upstream);
         self.network.refresh_findings(&self.node);
         self.judge_readiness();
         self.condition.is_log_damaged = self.snapshots.is_log_damaged();

@@ -38,7 +38,7 @@ use crate::node::requests::leadership_transfer::Transfers;
 use crate::node::requests::queries::Queries;
 use crate::node::requests::removal::{self, Removal, RemovedIds};
 use crate::node::requests::rest::Rest;
-use crate::node::requests::submit::Handout;
+use crate::node::requests::submit::ProposalQueue;
 use crate::node::requests::upkeep::UpkeepTimer;
 use crate::node::requests::upstream::Upstream;
 use crate::node::sites::placement::Placement;
@@ -86,7 +86,7 @@ pub struct Driver<L, P, W> {
     snapshots: NodeSnapshots,
     log: AcceptorLog<L>,
     network: Network<P>,
-    handout: Handout,
+    proposals: ProposalQueue,
     rest: Rest,
     transfers: Transfers,
     upstream: Upstream,
@@ -139,13 +139,13 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         let (members, removal) = (Members::new(&node, removed), Removal::at_start(&node));
         let upstream = Upstream::new(node.random());
-        let handout = Handout::new(node_principal(id, &cluster), node.random());
+        let proposals = ProposalQueue::new(node_principal(id, &cluster), node.random());
         let autopilot = Autopilot::new(metrics.autopilot.clone());
         Ok(Driver {
             node,
             log: AcceptorLog::new(log, end, memory),
             network,
-            handout,
+            proposals,
             rest: Rest::default(),
             transfers: Transfers::default(),
             upstream,
@@ -225,18 +225,18 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     /// Returns the number of requests that await a response.
     pub fn pending(&self) -> usize {
-        self.handout.requests.pending() + self.upstream.pending() + self.gate.pending()
+        self.proposals.requests.pending() + self.upstream.pending() + self.gate.pending()
     }
 
     /// Returns the length and the limit of each queue, including the queues of the Paxos core.
     pub fn depths(&self) -> Vec<Depth> {
         let mut depths = self.replica().map_or_else(Vec::new, Replica::depths);
-        depths.extend(self.handout.requests.depths());
+        depths.extend(self.proposals.requests.depths());
         depths.extend(self.downstreams.depths());
         depths.extend(self.network.outlook.depths());
         depths.extend(self.snapshots.depths());
         depths.extend([
-            self.handout.depth(),
+            self.proposals.depth(),
             self.recorder.depth(),
             self.traces.depth(),
             self.measures.depth(),
@@ -292,7 +292,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     fn on_event(&mut self, event: Event, now: Duration) {
-        let Driver { node, network, handout, recorder, .. } = self;
+        let Driver { node, network, proposals, recorder, .. } = self;
         match event {
             Event::Peer(from, message) => self.on_peer(from, message, now),
             Event::Persisted(position, took) => self.on_persisted(position, took),
@@ -305,19 +305,19 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Event::RollbackCheck(from, seen) => self.on_rollback_check(from, seen, now),
             Event::LinkUp(peer) => {
                 network.link_up(peer, now);
-                handout.send_anew(peer, node);
+                proposals.send_anew(peer, node);
             }
             Event::LinkDown { peer, refused, error } => self.on_link_down(peer, refused, error),
             Event::Write(write) => self.on_write(write, now),
             Event::Request(request) => self.on_request(request, now),
             Event::View(reply) => reply(Ok(self.views().load_full())),
-            Event::Read(read) => handout.requests.push_read(read),
+            Event::Read(read) => proposals.requests.push_read(read),
             Event::Lookup(lookup) => self.upstream.look_up(lookup),
             Event::Leave(token) => self.upstream.leave(token, network),
             Event::StoreCall(from, call) => self.on_store_call(from, call, now),
             Event::StoreResponse(from, response) => {
                 network.outlook.alive(from, now);
-                self.upstream.on_response(from, response, node, handout, network);
+                self.upstream.on_response(from, response, node, proposals, network);
             }
             Event::Transfer(transfer) => self.transfers.request(transfer, Reason::Operator, node),
             Event::ChangeMembers(request) => self.members.request(request, node, network),
@@ -356,13 +356,14 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     fn on_store_call(&mut self, from: NodeId, call: StoreCall, now: Duration) {
-        let Driver { node, network, handout, downstreams, .. } = self;
+        let Driver { node, network, proposals, downstreams, .. } = self;
         network.outlook.alive(from, now);
         if let StoreCall::Ask { token, patience, question: query } = call {
             if let Some(job) = downstreams.start_query(from, token, patience, query, node) {
                 self.on_peer_query(job);
             }
-        } else if let Some(response) = downstreams.on_call(from, call, node, &mut handout.requests)
+        } else if let Some(response) =
+            downstreams.on_call(from, call, node, &mut proposals.requests)
         {
             downstreams.send(from, response, network);
         }
@@ -384,34 +385,34 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Ends a turn: sends the batched messages, and responds to the completed requests.
     pub fn finish(&mut self) {
         self.build_store();
-        self.handout.follow_leadership(&mut self.node, &mut self.network.outlook);
+        self.proposals.follow_leadership(&mut self.node, &mut self.network.outlook);
         self.serve_reads();
         self.follow_replies();
-        self.hand_out_and_serve();
+        self.submit_and_serve();
         // Completing one step of a request can queue its next step. The loop terminates because
         // each request has only a few steps.
         while self.follow_replies() {
-            self.hand_out_and_serve();
+            self.submit_and_serve();
         }
         self.queries.watches.serve(self.node.applied.store(), self.node.now());
         self.downstreams.serve(&self.node, &mut self.network);
-        self.upstream.call(&self.node, &self.handout, &mut self.network);
+        self.upstream.call(&self.node, &self.proposals, &mut self.network);
         self.transfers.complete(&self.node);
         self.log.learned(self.applied(), self.node.effects.end(), self.now());
         self.end_turn();
     }
 
-    fn hand_out_and_serve(&mut self) {
+    fn submit_and_serve(&mut self) {
         self.follow_history();
         self.follow_rest();
-        self.handout.hand_out_held(&mut self.node);
-        self.handout.hand_out_new_reads(&mut self.node);
+        self.proposals.submit_held(&mut self.node);
+        self.proposals.submit_new_reads(&mut self.node);
         let retry = self.network.election_timeout() * RETRY_ELECTIONS;
         self.queries.renewals.propose(retry, &mut self.node);
         self.node.flush();
         self.execute();
         self.node.applied.publish();
-        let served = self.handout.requests.serve_reads(self.applied(), self.now());
+        let served = self.proposals.requests.serve_reads(self.applied(), self.now());
         self.measures.reads_served(served);
     }
 
@@ -505,13 +506,13 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         // Once this node has been removed from the cluster, it waits one election timeout before it
         // fails its pending requests. They usually complete in that time.
         if self.removal.was_known_at(now.saturating_sub(self.network.election_timeout())) {
-            self.handout.give_up();
+            self.proposals.give_up();
             self.upstream.give_up();
             self.queries.watches.refuse(removal::refusal, now);
         }
         self.tick_queries(now);
         self.tick_limits(now);
-        self.handout.expire(now, &why, own_cause.is_some());
+        self.proposals.expire(now, &why, own_cause.is_some());
         if self.upstream.expire(now, &why, &mut self.network) {
             self.service.requested(now);
         }
@@ -526,7 +527,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         autopilot.tick(members, node, network, recorder);
         self.snapshots.tick(&mut self.log, may_tell, &mut self.node, &mut self.network);
         let retry = self.network.election_timeout() * RETRY_ELECTIONS;
-        self.handout.hand_out_again(retry, &backlogged, &mut self.node);
+        self.proposals.resubmit(retry, &backlogged, &mut self.node);
     }
 
     /// Carries out effects until there are none.
@@ -556,11 +557,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 self.log.sync();
             }
             self.measures.applied(self.now());
-            self.handout.respond(&self.node.applied);
+            self.proposals.respond(&self.node.applied);
             for (Token(token), why) in rejected {
-                self.handout.rejected(token, why, self.node.now());
+                self.proposals.rejected(token, why, self.node.now());
             }
-            reads.into_iter().for_each(|read| self.handout.requests.confirmed(read));
+            reads.into_iter().for_each(|read| self.proposals.requests.confirmed(read));
         }
     }
 

@@ -43,7 +43,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         {
             job.query.present = budget.present(self.node.time());
         }
-        self.queries.route(job, &self.node, &mut self.handout.requests, &mut self.upstream);
+        self.queries.route(job, &self.node, &mut self.proposals.requests, &mut self.upstream);
     }
 
     /// Continues the queued reads.
@@ -68,7 +68,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                     self.gate.judged(ticket, verdict);
                     self.leave_gate(self.now());
                 }
-                Next::Cleared { has_response } => self.handout.requests.end_clearing(has_response),
+                Next::Cleared { has_response } => {
+                    self.proposals.requests.end_clearing(has_response)
+                }
             }
         }
         has_mail
@@ -87,7 +89,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub(super) fn follow_history(&mut self) {
         let is_unbounded = self.store().is_some_and(|store| store.history_limit().is_none());
         let is_over = is_unbounded && self.history_budget().is_some_and(|it| it.is_far_exceeded());
-        self.handout.requests.wait_for_history(is_over);
+        self.proposals.requests.wait_for_history(is_over);
     }
 
     pub(super) fn tick_upkeep(&mut self) {
@@ -100,12 +102,12 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     pub(super) fn tick_queries(&mut self, now: Duration) {
         self.node.applied.free_history();
-        if self.handout.requests.begin_clearing() {
+        if self.proposals.requests.begin_clearing() {
             self.queries.clear_window(now);
         }
         let Driver { node, queries, .. } = self;
         if queries.renewals.expire(now, || node.timeout_reason()) {
-            self.handout.requests.latencies.write_timeout.get_or_insert_default();
+            self.proposals.requests.latencies.write_timeout.get_or_insert_default();
         }
         queries.reads.expire(now);
         if let Some((store, replica)) = node.applied.store().zip(node.replica()) {

@@ -23,19 +23,19 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     pub(super) fn on_sites(&mut self, from: NodeId, message: SiteMessage) {
-        let Driver { node, network, handout, survey, .. } = self;
+        let Driver { node, network, proposals, survey, .. } = self;
         match message {
             _ if !node.is_member(from) => {}
             SiteMessage::Placed(placed) => self.reasons.learn(from, placed, node),
-            _ => survey.on_message((from, message), &mut handout.requests.arrived, node, network),
+            _ => survey.on_message((from, message), &mut proposals.requests.arrived, node, network),
         }
     }
 
     pub(super) fn tick_sites(&mut self) {
-        let Driver { node, network, handout, survey, .. } = self;
+        let Driver { node, network, proposals, survey, .. } = self;
         survey.is_wanted = !self.placement.settings.zone.is_empty();
         survey.has_slow_links = self.link_test.has_slow_links;
-        survey.tick(&mut handout.requests.arrived, node, network);
+        survey.tick(&mut proposals.requests.arrived, node, network);
         let are_long = survey.is_high_latency(node.now());
         if let Some((replica, _)) = node.protocol() {
             replica.expect_long_lines(are_long);

@@ -95,13 +95,13 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             self.service.renewed(batch, self.node.now());
         }
         let Some(command) = contents.as_ref().and_then(|it| it.command.as_ref()) else { return };
-        let Some(outcome) = outcome else { return self.handout.void(command) };
+        let Some(outcome) = outcome else { return self.proposals.void(command) };
         if self.admission.follows(command)
             && let Some(store) = self.node.applied.store()
         {
             self.admission.applied(command, outcome, store);
         }
         self.downstreams.applied(command, outcome, self.node.applied.cluster_version());
-        self.handout.applied(command, outcome, &mut self.node);
+        self.proposals.applied(command, outcome, &mut self.node);
     }
 }

@@ -76,12 +76,12 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         // further ahead. A session's ID is the slot that opened it, so the ID can be compared with
         // the applied slot.
         let is_later = matches!(
-            self.handout.outcomes_request(),
+            self.proposals.outcomes_request(),
             StoreCall::AskOutcomes { session, .. } if session.0 > self.applied().0
         );
         if !is_later {
-            self.handout.installed(&mut self.node);
+            self.proposals.installed(&mut self.node);
         }
-        self.handout.respond(&self.node.applied);
+        self.proposals.respond(&self.node.applied);
     }
 }

@@ -32,7 +32,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub(super) fn follow_rest(&mut self) {
         let (is_paused, now) = (self.node.applied.is_paused(), self.now());
         let rests = self.rest.follow(is_paused, now, || self.node.random());
-        self.handout.requests.rest(rests);
+        self.proposals.requests.rest(rests);
     }
 
     pub(super) fn set_tenant_limits(&mut self, limits: &TenantLimits) {
@@ -107,16 +107,16 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                     .to_owned(),
             )));
         } else {
-            let (waiting, outlook) = (&self.handout.requests, &self.network.outlook);
+            let (waiting, outlook) = (&self.proposals.requests, &self.network.outlook);
             match self.admission.check(&write, waiting, &self.node, outlook) {
                 Ok(growth) => {
                     let demand = Demand::of(&write.operation, growth, &self.node);
                     let (quotas, before) = (&mut self.admission.quotas, waiting.writes.len());
                     let promised =
                         write.operation.request().filter(|_| quotas.has_promises()).cloned();
-                    self.handout.write(write, demand, now, &mut self.node);
+                    self.proposals.write(write, demand, now, &mut self.node);
                     if let Some(refused) = promised
-                        && self.handout.requests.writes.len() == before
+                        && self.proposals.requests.writes.len() == before
                     {
                         quotas.settle(&refused);
                     }

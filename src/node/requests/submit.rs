@@ -57,7 +57,7 @@ fn operation_in_log(write: &Write, node: &Node<impl World>) -> Operation {
 }
 
 /// The pending requests of this node's clients, and the session under which writes are submitted.
-pub(crate) struct Handout {
+pub(crate) struct ProposalQueue {
     pub(crate) requests: Requests,
     session: NodeSession,
     late: LateWrites,
@@ -68,11 +68,11 @@ pub(crate) struct Handout {
     completed: Vec<(Reply<Outcome>, Outcome)>,
 }
 
-impl Handout {
+impl ProposalQueue {
     /// Creates an empty queue with no session. `base` is a random starting point for request
     /// tokens.
-    pub(crate) fn new(principal: String, base: u64) -> Handout {
-        Handout {
+    pub(crate) fn new(principal: String, base: u64) -> ProposalQueue {
+        ProposalQueue {
             requests: Requests::new(base),
             session: NodeSession::new(principal),
             late: LateWrites::default(),
@@ -123,7 +123,7 @@ impl Handout {
     fn change_session(&mut self, is_certain: bool, node: &mut Node<impl World>) {
         self.session.lost();
         if !is_certain {
-            for waiting in self.requests.take_handed_out() {
+            for waiting in self.requests.take_submitted() {
                 let why = "this node's session with the cluster expired while the write was in \
                            flight";
                 (waiting.write.reply)(Err(RequestError::unknown_outcome(why)));
@@ -191,7 +191,7 @@ impl Handout {
             // store would not recognize it as a duplicate.
             return Some(session);
         }
-        if !self.requests.is_any_handed_out() {
+        if !self.requests.has_submitted() {
             self.requests.unnumber();
             self.open_session(node);
         }
@@ -210,15 +210,15 @@ impl Handout {
             return (write.reply)(Err(overloaded(&write.caller)));
         }
         if let Some(token) = self.requests.push_write(write, demand, now) {
-            self.hand_out_write(token, node);
+            self.submit_write(token, node);
         }
     }
 
     /// Submits the queued writes that now fit into the write window.
-    pub(crate) fn hand_out_held(&mut self, node: &mut Node<impl World>) {
+    pub(crate) fn submit_held(&mut self, node: &mut Node<impl World>) {
         let now = node.now();
         while let Some(token) = self.requests.next_held(now) {
-            self.hand_out_write(token, node);
+            self.submit_write(token, node);
         }
     }
 
@@ -231,7 +231,7 @@ impl Handout {
     pub(crate) fn rejected(&mut self, token: u64, why: Rejection, now: Duration) {
         self.requests.returned(token);
         let waiting = self.requests.writes.get(&token).filter(|_| why == Rejection::QueueFull);
-        if waiting.is_some_and(|waiting| waiting.handed_out == 0 && waiting.is_late(now))
+        if waiting.is_some_and(|waiting| waiting.attempts == 0 && waiting.is_late(now))
             && let Some(late) = self.requests.take_write(token)
         {
             if let Some(sequence) = late.sequence {
@@ -250,18 +250,18 @@ impl Handout {
         }
     }
 
-    fn hand_out_write(&mut self, token: u64, node: &mut Node<impl World>) {
+    fn submit_write(&mut self, token: u64, node: &mut Node<impl World>) {
         let now = node.now();
         let waiting = self.requests.writes.get(&token).filter(|waiting| waiting.may_leave(now));
         let Some(waiting) = waiting else { return };
-        let has_left = waiting.handed_out > 0;
+        let has_left = waiting.attempts > 0;
         let Some(session) = self.session_for_write(has_left, node) else { return };
         let leaderless = node.replica().is_some_and(|replica| replica.passes_on_to().is_none());
         let Some(waiting) = self.requests.writes.get_mut(&token) else { return };
         waiting.awaits_election = leaderless;
         waiting.tried = Some(now);
         waiting.first_tried.get_or_insert(now);
-        waiting.handed_out += 1;
+        waiting.attempts += 1;
         let request_id = waiting.write.scoped_id();
         // Send the remaining time only from cluster version 4 on. Older nodes would misread it as
         // part of the command.
@@ -280,13 +280,13 @@ impl Handout {
     }
 
     /// Requests one read index for all reads that arrived since the last call.
-    pub(crate) fn hand_out_new_reads(&mut self, node: &mut Node<impl World>) {
+    pub(crate) fn submit_new_reads(&mut self, node: &mut Node<impl World>) {
         if let Some(token) = self.requests.group_reads() {
-            self.hand_out_reads(token, node);
+            self.submit_reads(token, node);
         }
     }
 
-    fn hand_out_reads(&mut self, token: u64, node: &mut Node<impl World>) {
+    fn submit_reads(&mut self, token: u64, node: &mut Node<impl World>) {
         if self.requests.try_reads(token, node.now()) {
             node.read(token);
         }
@@ -299,7 +299,7 @@ impl Handout {
     ///
     /// - This node is the leader, so the local proposer still has the write.
     /// - Messages to the leader are still queued, and the write may be among them.
-    pub(crate) fn hand_out_again(
+    pub(crate) fn resubmit(
         &mut self,
         retry: Duration,
         backlogged: &BTreeSet<NodeId>,
@@ -312,7 +312,7 @@ impl Handout {
         let patience = Some(retry).filter(|_| !is_held || planted!(ForwardedTwiceAtOnce));
         let copies = replica.configurations().participants().len();
         let writes = self.requests.lost_writes(patience, copies as u32, now);
-        self.hand_out_these(writes, now.saturating_sub(node.resend_after(retry)), node);
+        self.submit(writes, now.saturating_sub(node.resend_after(retry)), node);
     }
 
     /// Handles a reconnect. If requests are sent through `peer`, resubmits them, because they may
@@ -321,20 +321,20 @@ impl Handout {
         let Some((replica, _)) = node.protocol() else { return };
         replica.linked(peer);
         if replica.passes_on_to() == Some(peer) {
-            self.hand_out_all(node.now(), node);
+            self.submit_all(node.now(), node);
         }
     }
 
     /// Submits all reads, and all writes except those submitted after the time `stale`.
-    fn hand_out_all(&mut self, stale: Duration, node: &mut Node<impl World>) {
+    fn submit_all(&mut self, stale: Duration, node: &mut Node<impl World>) {
         let now = node.now();
         let writes = self.requests.due_writes(stale, now);
-        self.hand_out_these(writes, now, node);
+        self.submit(writes, now, node);
     }
 
     /// Submits the given writes, and the reads not submitted since the time `stale`. Does nothing
     /// if there is no route to a leader.
-    fn hand_out_these(&mut self, writes: Vec<u64>, stale: Duration, node: &mut Node<impl World>) {
+    fn submit(&mut self, writes: Vec<u64>, stale: Duration, node: &mut Node<impl World>) {
         if node.replica().is_none_or(|replica| replica.passes_on_to().is_none()) {
             return;
         }
@@ -343,10 +343,10 @@ impl Handout {
                 self.open_session(node);
             }
         } else {
-            writes.into_iter().for_each(|token| self.hand_out_write(token, node));
+            writes.into_iter().for_each(|token| self.submit_write(token, node));
         }
         let reads = self.requests.due_reads(stale);
-        reads.into_iter().for_each(|token| self.hand_out_reads(token, node));
+        reads.into_iter().for_each(|token| self.submit_reads(token, node));
     }
 
     /// Resubmits the pending requests if the leader or its ballot has changed, because the new
@@ -377,7 +377,7 @@ impl Handout {
             // flush. If this node is itself the new leader, nothing is forwarded, so resubmit all
             // writes.
             let sent = if status.leading.is_some() { node.now() } else { node.flushed() };
-            self.hand_out_all(sent, node);
+            self.submit_all(sent, node);
             self.requests.elected(node.now());
         }
     }
@@ -419,7 +419,7 @@ impl Handout {
     ) -> bool {
         let opened = self.session.opened(id, nonce);
         if opened {
-            self.hand_out_all(node.now(), node);
+            self.submit_all(node.now(), node);
         }
         opened
     }
@@ -484,7 +484,7 @@ impl Handout {
             if let Some(sequence) = waiting.sequence {
                 self.session.settle(sequence);
             }
-            let has_left = waiting.handed_out > 0;
+            let has_left = waiting.attempts > 0;
             let error = if has_left { removal::unknown_outcome() } else { removal::refusal() };
             (waiting.write.reply)(Err(error));
         }
@@ -508,7 +508,7 @@ impl Handout {
             };
             let error = if waiting.is_held() && !self.is_leaderless() {
                 overloaded(&waiting.write.caller)
-            } else if waiting.handed_out == 0 {
+            } else if waiting.attempts == 0 {
                 RequestError::NoQuorum(format!(
                     "the write found no leader {limit} ({why}); it was not applied: try again \
                      once `paxos status` shows a leader"

@@ -11,7 +11,7 @@
 use super::job::Job;
 use super::pools::RENEWALS_MAX;
 use super::removal;
-use super::submit::Handout;
+use super::submit::ProposalQueue;
 use super::table::{Table, Waits};
 use super::waiting::{PROBE_KEY, READS_WAITING_MAX};
 use crate::node::state::caller::Caller;
@@ -316,7 +316,7 @@ impl Upstream {
     pub(crate) fn call(
         &mut self,
         node: &Node<impl World>,
-        handout: &Handout,
+        proposals: &ProposalQueue,
         network: &mut Network<impl Peers>,
     ) {
         // If this node has since obtained a store, its earlier lookups still use the upstream.
@@ -326,10 +326,10 @@ impl Upstream {
         {
             return;
         }
-        let awaits_outcomes = !has_store && !handout.requests.writes.is_empty();
+        let awaits_outcomes = !has_store && !proposals.requests.writes.is_empty();
         let now = node.now();
         self.keep_views(now, network);
-        if handout.is_leaderless() {
+        if proposals.is_leaderless() {
             self.leaderless = now;
         }
         if awaits_outcomes {
@@ -356,7 +356,7 @@ impl Upstream {
         if self.polled.is_none_or(|sent| now.saturating_sub(sent) >= POLL_INTERVAL) {
             self.polled = Some(now);
             self.silence.goes_on(now);
-            network.send(&[upstream], PeerMessage::Call(handout.outcomes_request()));
+            network.send(&[upstream], PeerMessage::Call(proposals.outcomes_request()));
             if let Some(probe) = self.probe(now) {
                 network.send(&[upstream], PeerMessage::Call(probe));
             }
@@ -454,10 +454,10 @@ impl Upstream {
         }
     }
 
-    fn on_found(&mut self, token: u64, found: Found, handout: &mut Handout) {
+    fn on_found(&mut self, token: u64, found: Found, proposals: &mut ProposalQueue) {
         match self.lookups.remove(&token).map(|waiting| waiting.wanted) {
             Some(Wanted::Page { reply, linearizable, .. }) => {
-                handout.requests.latencies.has_served_read |= linearizable;
+                proposals.requests.latencies.has_served_read |= linearizable;
                 reply(Ok(found));
             }
             // The upstream's version does not support `StoreCall::Ask`.
@@ -490,7 +490,7 @@ impl Upstream {
         from: NodeId,
         response: StoreAnswer,
         node: &mut Node<impl World>,
-        handout: &mut Handout,
+        proposals: &mut ProposalQueue,
         network: &mut Network<impl Peers>,
     ) {
         let newest = node.newest();
@@ -509,14 +509,14 @@ impl Upstream {
                     // this node would resubmit writes that are chosen but not yet applied here.
                     return;
                 }
-                let is_opened = handout.session_opened(session, nonce, node);
+                let is_opened = proposals.session_opened(session, nonce, node);
                 if is_upstream && (is_opened || !outcomes.is_empty()) {
                     self.got_on();
                 }
                 for (sequence, outcome) in outcomes {
-                    handout.settle_by_code(session, sequence, outcome, node);
+                    proposals.settle_by_code(session, sequence, outcome, node);
                 }
-                handout.respond(&node.applied);
+                proposals.respond(&node.applied);
             }
             StoreAnswer::Found { token, page, found } => {
                 let token = token.wrapping_sub(self.base);
@@ -533,7 +533,7 @@ impl Upstream {
                         self.leave_view(token, network);
                     }
                 }
-                self.on_found(token, found, handout);
+                self.on_found(token, found, proposals);
             }
             StoreAnswer::Answered { token, answer: response } => {
                 self.on_query_result(token.wrapping_sub(self.base), response, is_upstream, now);

@@ -63,7 +63,7 @@ pub(crate) struct WaitingWrite {
     /// The write's sequence number, once a session is open.
     pub(crate) sequence: Option<u64>,
     /// How many times the write was submitted, not counting attempts that were rejected.
-    pub(super) handed_out: u32,
+    pub(super) attempts: u32,
     /// When the write was last submitted.
     pub(crate) tried: Option<Duration>,
     /// For a large write: when it was last submitted, and how long it then took to reach the
@@ -89,7 +89,7 @@ impl WaitingWrite {
     /// See [`Requests::lost_writes`]. Called only while no messages to the leader are queued.
     fn seems_lost(&mut self, patience: Duration, copies: u32, now: Duration) -> bool {
         let Some(tried) = self.tried.filter(|_| !self.awaits_election) else { return false };
-        let doublings = self.handed_out.saturating_sub(1).min(RETRY_DOUBLINGS_MAX);
+        let doublings = self.attempts.saturating_sub(1).min(RETRY_DOUBLINGS_MAX);
         let doublings = if planted!(ForwardedTwiceAtOnce) { 0 } else { doublings };
         let waited = now.saturating_sub(tried);
         self.delivery = self.delivery.filter(|(of, _)| *of == tried);
@@ -133,7 +133,7 @@ impl Waits for WaitingWrite {
     /// Returns whether the write should fail now: its deadline has passed, or it can never be
     /// proposed.
     fn is_over(&self, now: Duration) -> bool {
-        self.write.deadline <= now || (self.handed_out == 0 && self.is_too_old(now))
+        self.write.deadline <= now || (self.attempts == 0 && self.is_too_old(now))
     }
 }
 
@@ -288,7 +288,7 @@ impl Requests {
             demand,
             entered: may_leave.then_some(now),
             sequence: None,
-            handed_out: 0,
+            attempts: 0,
             tried: None,
             delivery: None,
             first_tried: None,
@@ -324,7 +324,7 @@ impl Requests {
     /// lead.
     pub(super) fn end_write(&mut self, token: u64, now: Duration) -> Option<WaitingWrite> {
         let waiting = self.writes.get(&token)?;
-        if let Some(entered) = waiting.entered.filter(|_| waiting.handed_out > 0) {
+        if let Some(entered) = waiting.entered.filter(|_| waiting.attempts > 0) {
             let took = now.saturating_sub(entered);
             if waiting.demand.work > LARGE_WORK {
                 self.arrived.expensive_write_times.add(took);
@@ -373,7 +373,7 @@ impl Requests {
 
     /// Returns how long the oldest pending write has been in the write window.
     pub(crate) fn oldest_write_waited(&self, now: Duration) -> Duration {
-        let oldest = self.writes.values().next().filter(|waiting| waiting.handed_out > 0);
+        let oldest = self.writes.values().next().filter(|waiting| waiting.attempts > 0);
         now.saturating_sub(oldest.and_then(|waiting| waiting.entered).unwrap_or(now))
     }
 
@@ -409,15 +409,15 @@ impl Requests {
     }
 
     /// Returns whether any pending write has been submitted.
-    pub(super) fn is_any_handed_out(&self) -> bool {
-        self.writes.values().any(|waiting| waiting.handed_out > 0)
+    pub(super) fn has_submitted(&self) -> bool {
+        self.writes.values().any(|waiting| waiting.attempts > 0)
     }
 
     /// Removes all writes that were submitted under the current session. The caller must reply to
     /// them. A write that was submitted only under an earlier session stays pending, because it is
     /// known not to have been executed (see [`Requests::unnumber`]).
-    pub(super) fn take_handed_out(&mut self) -> Vec<WaitingWrite> {
-        let is_out = |waiting: &WaitingWrite| waiting.handed_out > 0 && waiting.sequence.is_some();
+    pub(super) fn take_submitted(&mut self) -> Vec<WaitingWrite> {
+        let is_out = |waiting: &WaitingWrite| waiting.attempts > 0 && waiting.sequence.is_some();
         let tokens = self.writes.tokens(is_out);
         tokens.into_iter().filter_map(|token| self.take_write(token)).collect()
     }
@@ -468,10 +468,10 @@ impl Requests {
     /// Undoes a submission that was rejected because there was no leader or its queue was full.
     pub(super) fn returned(&mut self, token: u64) {
         if let Some(waiting) = self.writes.get_mut(&token) {
-            waiting.handed_out = waiting.handed_out.saturating_sub(1);
+            waiting.attempts = waiting.attempts.saturating_sub(1);
             waiting.tried = None;
             waiting.awaits_election = false;
-            if waiting.handed_out == 0 {
+            if waiting.attempts == 0 {
                 waiting.first_tried = None;
             }
         } else if let Some(group) = self.read_groups.get_mut(&token) {
@@ -502,7 +502,7 @@ impl Requests {
         let tokens = self.writes.tokens(|waiting| waiting.is_over(now));
         let overdue: Vec<WaitingWrite> =
             tokens.into_iter().filter_map(|token| self.end_write(token, now)).collect();
-        for waiting in overdue.iter().filter(|waiting| waiting.handed_out > 0) {
+        for waiting in overdue.iter().filter(|waiting| waiting.attempts > 0) {
             self.window.abandon(waiting.demand);
             let in_window = now.saturating_sub(waiting.entered.unwrap_or(now));
             let waited = Some(waiting.timeout().min(in_window * 2));

@@ -203,7 +203,7 @@ impl NodeManager<'_> {
 
     /// Asks `node` to transfer leadership if it is the leader. Errors are ignored, because the
     /// caller stops the node either way.
-    pub(super) fn hand_over(&self, node: &NodeSpec) {
+    pub(super) fn transfer_leadership(&self, node: &NodeSpec) {
         if leader(&self.query_all()).as_ref() == Some(&node.name) {
             let _leads_on = self.send(node, "paxos leader resign");
         }

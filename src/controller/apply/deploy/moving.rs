@@ -130,7 +130,7 @@ impl Deployer<'_> {
         if found.restarts_to_move() && !self.moved.contains(&node.name) {
             let manager = self.manager()?;
             before = manager.must_spare(&node.name, Disruption::Restart)?;
-            manager.hand_over(node);
+            manager.transfer_leadership(node);
             // Request the address change before the restart, because peers that run an older binary
             // connect only to the address in the log. A newer binary rejects the request at this
             // point if the cluster has no quorum without this node. The request is therefore sent

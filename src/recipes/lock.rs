@@ -444,8 +444,8 @@ impl HeldLock {
         cluster: &impl KvClient,
         at_least: Duration,
     ) -> Result<(), Failure> {
-        while let Some(rest) = Some(self.since.plus(at_least).left()).filter(|it| !it.is_zero()) {
-            match txn(cluster, self.entry.contender.stay(whole_seconds(rest))).await {
+        while let Some(left) = Some(self.since.plus(at_least).left()).filter(|it| !it.is_zero()) {
+            match txn(cluster, self.entry.contender.stay(whole_seconds(left))).await {
                 Ok(_) => break,
                 Err(failure) => retry_after(cluster, failure, Some(self.tenure.ends())).await?,
             }

@@ -49,20 +49,20 @@ impl Views {
 /// priority, and gets about 1% of the CPU on a busy machine.
 const BACKGROUND_LIMIT: Duration = Duration::from_secs(60);
 
-/// After each job, the rendering thread sleeps `REST_TIMES` times as long as the job took, but at
-/// most for `REST_MAX`. With that cap, the thread can still render one frame per second for each of
-/// `VIEWS_MAX` views.
-const REST_TIMES: u32 = 8;
-const REST_MAX: Duration = Duration::from_millis(500 / VIEWS_MAX as u64);
+/// After each job, the rendering thread sleeps `COOLDOWN_FACTOR` times as long as the job took, but
+/// at most for `COOLDOWN_MAX`. With that cap, the thread can still render one frame per second for
+/// each of `VIEWS_MAX` views.
+const COOLDOWN_FACTOR: u32 = 8;
+const COOLDOWN_MAX: Duration = Duration::from_millis(500 / VIEWS_MAX as u64);
 
 /// Runs `work` and then sleeps, in order to spread the rendering over time. All views receive new
 /// data at the same moment. Without the sleep, their frames would be rendered in one burst, which
 /// would delay client requests.
 #[expect(clippy::disallowed_methods, reason = "the thread does nothing else")]
-fn work_and_rest(work: impl FnOnce()) {
+fn run_with_cooldown(work: impl FnOnce()) {
     let started = Instant::now();
     work();
-    std::thread::sleep(REST_MAX.min(started.elapsed() * REST_TIMES));
+    std::thread::sleep(COOLDOWN_MAX.min(started.elapsed() * COOLDOWN_FACTOR));
 }
 
 /// Runs `work` on the shared rendering thread, so that views never use more than one CPU. Returns
@@ -79,7 +79,7 @@ pub(super) async fn in_background<T: Send + 'static>(
                     let _only_a_hint = rustix::process::setpriority_process(None, 19);
                 }
                 while let Some(work) = waiting.blocking_recv() {
-                    work_and_rest(work);
+                    run_with_cooldown(work);
                 }
             });
         queue

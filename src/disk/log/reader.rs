@@ -92,7 +92,7 @@ impl Requests {
     }
 
     /// Sleeps for `pause`, or until the reader is asked to stop.
-    fn rest(&self, pause: Duration) {
+    fn sleep(&self, pause: Duration) {
         drop(self.wake.wait_timeout_while(self.state(), pause, |state| !state.stopping));
     }
 }
@@ -177,7 +177,7 @@ impl Reader {
                 on_event(LogEvent::ReadBack(read));
                 if is_slow {
                     let next = begun + SMALL_CHUNK_INTERVAL.mul_f64(chunks);
-                    self.requests.rest(next.saturating_sub(clock.elapsed()));
+                    self.requests.sleep(next.saturating_sub(clock.elapsed()));
                 }
             }
             beat.busy(Work::Reading);

@@ -199,7 +199,7 @@ impl Requests {
 
     /// Pauses between two writes of a snapshot, but wakes early if a transfer to or from a peer has
     /// work. Returns `false` if the thread must stop.
-    pub(crate) fn rest(&self, pause: Duration) -> bool {
+    pub(crate) fn sleep(&self, pause: Duration) -> bool {
         let quiet = |state: &mut SnapshotQueueState| !state.has_peers() && !state.is_ending;
         let waited = self.wake.wait_timeout_while(self.state(), pause, quiet);
         !waited.expect("see state()").0.is_ending

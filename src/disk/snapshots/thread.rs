@@ -214,7 +214,7 @@ fn run(
         let took = clock.elapsed() - begun;
         beat.idle();
         goes_on = match worker.pause(took) {
-            Some(pause) => requests.rest(pause),
+            Some(pause) => requests.sleep(pause),
             None => requests.wait(),
         };
     }

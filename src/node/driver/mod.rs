@@ -33,11 +33,11 @@ use crate::node::observe::measures::Measures;
 use crate::node::observe::recorder::Recorder;
 use crate::node::observe::trace::Traces;
 use crate::node::requests::compaction::{HISTORY_BYTES_DEFAULT, HISTORY_KEEP_DEFAULT};
+use crate::node::requests::cooldown::Cooldown;
 use crate::node::requests::downstream::Downstreams;
 use crate::node::requests::leadership_transfer::Transfers;
 use crate::node::requests::queries::Queries;
 use crate::node::requests::removal::{self, Removal, RemovedIds};
-use crate::node::requests::rest::Rest;
 use crate::node::requests::submit::ProposalQueue;
 use crate::node::requests::upkeep::UpkeepTimer;
 use crate::node::requests::upstream::Upstream;
@@ -87,7 +87,7 @@ pub struct Driver<L, P, W> {
     log: AcceptorLog<L>,
     network: Network<P>,
     proposals: ProposalQueue,
-    rest: Rest,
+    cooldown: Cooldown,
     transfers: Transfers,
     upstream: Upstream,
     downstreams: Downstreams,
@@ -146,7 +146,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             log: AcceptorLog::new(log, end, memory),
             network,
             proposals,
-            rest: Rest::default(),
+            cooldown: Cooldown::default(),
             transfers: Transfers::default(),
             upstream,
             downstreams: Downstreams::new(cluster),
@@ -404,7 +404,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     fn submit_and_serve(&mut self) {
         self.follow_history();
-        self.follow_rest();
+        self.update_cooldown();
         self.proposals.submit_held(&mut self.node);
         self.proposals.submit_new_reads(&mut self.node);
         let retry = self.network.election_timeout() * RETRY_ELECTIONS;

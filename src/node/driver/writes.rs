@@ -29,10 +29,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    pub(super) fn follow_rest(&mut self) {
+    pub(super) fn update_cooldown(&mut self) {
         let (is_paused, now) = (self.node.applied.is_paused(), self.now());
-        let rests = self.rest.follow(is_paused, now, || self.node.random());
-        self.proposals.requests.rest(rests);
+        let in_cooldown = self.cooldown.follow(is_paused, now, || self.node.random());
+        self.proposals.requests.set_cooldown(in_cooldown);
     }
 
     pub(super) fn set_tenant_limits(&mut self, limits: &TenantLimits) {

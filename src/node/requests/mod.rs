@@ -4,7 +4,7 @@
 //! * `removal` refuses all requests once the node has been removed from the cluster.
 //! * `waiting` holds the pending reads and writes, using the container in `table`.
 //! * `submit` proposes writes, and `session` numbers them so that duplicates can be detected.
-//! * `write_window` and `rest` apply backpressure to writes.
+//! * `write_window` and `cooldown` apply backpressure to writes.
 //! * `queries` routes the requests that are served from a *store* (a node's copy of the data).
 //!   These requests are handled by `reads`, `watches` and `renewals` (of leases).
 //! * `compaction` bounds the history of past revisions.
@@ -12,6 +12,7 @@
 //!   `downstream` serves the forwarded requests on the receiving node.
 
 pub(crate) mod compaction;
+pub(crate) mod cooldown;
 pub(crate) mod downstream;
 pub(crate) mod job;
 mod late_writes;
@@ -23,7 +24,6 @@ pub(crate) mod reads;
 pub(crate) mod removal;
 mod renewals;
 mod response_budget;
-pub(crate) mod rest;
 mod session;
 pub(crate) mod submit;
 pub(crate) mod table;

@@ -338,7 +338,7 @@ impl Upstream {
             self.unsettled = None;
         }
         if !awaits_outcomes && self.lookups.is_empty() {
-            self.silence.rests(now);
+            self.silence.pause(now);
             return;
         }
         if awaits_outcomes || !self.protects_listing(now) {

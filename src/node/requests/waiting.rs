@@ -238,8 +238,8 @@ impl Requests {
     }
 
     /// Sets whether expensive writes are delayed because the store has just applied such a write.
-    pub(crate) fn rest(&mut self, rests: bool) {
-        self.window.rests = rests;
+    pub(crate) fn set_cooldown(&mut self, in_cooldown: bool) {
+        self.window.in_cooldown = in_cooldown;
     }
 
     /// Returns whether to start a linearizable read in order to free capacity in the write window.

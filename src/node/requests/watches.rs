@@ -56,7 +56,7 @@ const RESPONSE_COST: Duration = Duration::from_micros(500);
 const BURST: Duration = Duration::from_millis(8);
 
 /// The longest cooldown between two responses to one watch.
-const REST_MAX: Duration = Duration::from_millis(20);
+const COOLDOWN_MAX: Duration = Duration::from_millis(20);
 
 /// Throttles responses when many watches are busy, so that watches do not starve writes. After a
 /// response, a throttled watch must wait for a *cooldown*, so it gets fewer and larger pages.
@@ -71,7 +71,8 @@ struct Pace {
 impl Pace {
     /// Accounts for one response to a watch, and returns when that watch's cooldown ends.
     fn count_response(&mut self, now: Duration) -> Duration {
-        self.spent_until = (self.spent_until.max(now) + RESPONSE_COST).min(now + BURST + REST_MAX);
+        self.spent_until =
+            (self.spent_until.max(now) + RESPONSE_COST).min(now + BURST + COOLDOWN_MAX);
         self.spent_until.saturating_sub(BURST)
     }
 }
@@ -122,7 +123,7 @@ struct Cursor {
     /// poll is pending, the time at which the cursor is dropped.
     until: Duration,
     /// The end of the cooldown. No events are sent before then, unless the poll times out.
-    rests_until: Duration,
+    cooldown_end: Duration,
     /// Whether the cursor is in one of the queues.
     is_queued: bool,
 }
@@ -145,7 +146,7 @@ impl Cursor {
             reply: None,
             refusal: None,
             until: now,
-            rests_until: now,
+            cooldown_end: now,
             is_queued: false,
         }
     }
@@ -213,7 +214,7 @@ impl Cursor {
         }
         let has_more = page.next < end;
         if !page.events.is_empty() && !has_more {
-            self.rests_until = pace.count_response(now);
+            self.cooldown_end = pace.count_response(now);
         }
         if !page.events.is_empty() || has_more || self.until <= now {
             self.given = page.next;
@@ -450,8 +451,8 @@ impl Watches {
             }
         } else if cursor.refusal.is_some() {
             cursor.release(now);
-        } else if now < cursor.rests_until.min(cursor.until) {
-            self.pace.resting.extend(cursor.behind().map(|_| (cursor.rests_until, id)));
+        } else if now < cursor.cooldown_end.min(cursor.until) {
+            self.pace.resting.extend(cursor.behind().map(|_| (cursor.cooldown_end, id)));
         } else {
             let work = cursor.serve(history, &mut self.matcher, &mut self.pace, now);
             if cursor.reply.is_some() && cursor.behind().is_some() {
@@ -605,7 +606,7 @@ mod tests {
         let mut rig = Rig::new(100);
         let responses: usize = (0..200).map(|_| rig.step(true)).sum();
         assert!(responses < 100 * 200 / 10, "{responses}");
-        (0..REST_MAX.as_millis()).for_each(|_| _ = rig.step(false));
+        (0..COOLDOWN_MAX.as_millis()).for_each(|_| _ = rig.step(false));
         assert!(rig.seen.iter().all(|seen| seen.iter().copied().eq(1..=200)));
     }
 
@@ -672,7 +673,7 @@ mod tests {
 
         /// Runs one turn, and returns the number of events sent.
         fn turn(&mut self) -> usize {
-            self.rig.now += REST_MAX;
+            self.rig.now += COOLDOWN_MAX;
             self.rig.watches.serve(Some(&self.rig.store), self.rig.now);
             let responses = std::mem::take(&mut *self.rig.responses.lock().unwrap());
             for (watcher, page) in &responses {

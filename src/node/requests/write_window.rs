@@ -98,7 +98,7 @@ pub(crate) struct WriteWindow {
     pub(super) waits_for_history: bool,
     /// Whether expensive writes must wait, because this node is in the cooldown period that follows
     /// an expensive write. See [`rest`](super::rest).
-    pub(super) rests: bool,
+    pub(super) in_cooldown: bool,
     /// The latency of the last write, from entering the window to its outcome.
     latency: Duration,
 }
@@ -112,7 +112,7 @@ impl Default for WriteWindow {
             abandoned: 0,
             clearing: None,
             waits_for_history: false,
-            rests: false,
+            in_cooldown: false,
             latency: Duration::ZERO,
         }
     }
@@ -131,8 +131,8 @@ impl WriteWindow {
     /// expensive writes.
     pub(super) fn fits(&self, demand: Demand) -> bool {
         let takes_work = self.work + self.abandoned < WINDOW_WORK && !self.waits_for_history;
-        let must_rest = self.rests && demand.work > LARGE_WORK;
-        self.has_capacity() && (demand.work == 0 || takes_work) && !must_rest
+        let must_wait = self.in_cooldown && demand.work > LARGE_WORK;
+        self.has_capacity() && (demand.work == 0 || takes_work) && !must_wait
     }
 
     pub(super) fn enter(&mut self, demand: Demand) {

@@ -46,7 +46,7 @@ struct Known {
 pub(crate) struct Reasons {
     known: Option<Known>,
     /// No automatic transfer starts before this time, even if the leader changes in between.
-    rests_until: Duration,
+    cooldown_end: Duration,
     /// The nodes that made requests slower when they were the leader. Each value is the time until
     /// which the node's site is avoided.
     avoided: BTreeMap<NodeId, Duration>,
@@ -83,10 +83,10 @@ impl Reasons {
     pub(crate) fn begin_move(&mut self, reason: Reason, now: Duration) -> bool {
         let is_exempt =
             left_node(reason).is_some_and(|left| self.avoided(now).all(|it| it != left));
-        let may_move = (now >= self.rests_until || is_exempt) && !self.is_pinned();
+        let may_move = (now >= self.cooldown_end || is_exempt) && !self.is_pinned();
         if may_move {
             self.avoided.extend(left_node(reason).map(|left| (left, now + AVOID_FOR)));
-            self.rests_until = now + MOVE_EVERY;
+            self.cooldown_end = now + MOVE_EVERY;
         }
         may_move
     }
@@ -103,7 +103,7 @@ impl Reasons {
         );
         self.avoided.retain(|id, until| now < *until && node.is_member(*id));
         if placed.reason != Reason::Operator {
-            self.rests_until = self.rests_until.max(now + MOVE_EVERY.saturating_sub(age));
+            self.cooldown_end = self.cooldown_end.max(now + MOVE_EVERY.saturating_sub(age));
             if self.is_pinned() {
                 return;
             }

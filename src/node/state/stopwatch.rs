@@ -18,7 +18,7 @@ impl Stopwatch {
         self.since.get_or_insert(now);
     }
 
-    pub(crate) fn rests(&mut self, now: Duration) {
+    pub(crate) fn pause(&mut self, now: Duration) {
         if let Some(since) = self.since.take() {
             self.before += now.saturating_sub(since);
         }

@@ -53,7 +53,7 @@ impl Prefixes {
 struct Total {
     bytes: u64,
     /// The key at which the initial scan resumes, or `None` once the scan is complete.
-    rest: Option<Vec<u8>>,
+    resume_at: Option<Vec<u8>>,
 }
 
 /// A total for each prefix.
@@ -72,7 +72,7 @@ impl PrefixTotals {
 
     /// Returns the total for `prefix`, or `None` if it is not tracked or is still being scanned.
     pub(crate) fn bytes(&self, prefix: &[u8]) -> Option<u64> {
-        self.find(prefix).filter(|total| total.rest.is_none()).map(|total| total.bytes)
+        self.find(prefix).filter(|total| total.resume_at.is_none()).map(|total| total.bytes)
     }
 
     fn find(&self, prefix: &[u8]) -> Option<&Total> {
@@ -82,7 +82,9 @@ impl PrefixTotals {
     pub(super) fn follow(&mut self, prefixes: &Arc<Prefixes>, rows: &impl ReadEngine) {
         if !Arc::ptr_eq(prefixes, &self.prefixes) {
             let totals = prefixes.0.iter().map(|(prefix, _)| {
-                self.find(prefix).cloned().unwrap_or(Total { bytes: 0, rest: Some(prefix.clone()) })
+                self.find(prefix)
+                    .cloned()
+                    .unwrap_or(Total { bytes: 0, resume_at: Some(prefix.clone()) })
             });
             let (prefixes, totals) = (Arc::clone(prefixes), totals.collect());
             *self = PrefixTotals { prefixes, totals, complete: 0 };
@@ -90,18 +92,18 @@ impl PrefixTotals {
         let mut counted = 0;
         while let Some(total) = self.totals.get_mut(self.complete).filter(|_| counted <= STEP_ROWS)
         {
-            let Some(from) = total.rest.take() else {
+            let Some(from) = total.resume_at.take() else {
                 self.complete += 1;
                 continue;
             };
             rows.scan(Space::Keys, Bound::Included(&from), |key, row| {
                 counted += 1;
                 match key.starts_with(prefixes.get(self.complete)) {
-                    true if counted > STEP_ROWS => total.rest = Some(key.to_vec()),
+                    true if counted > STEP_ROWS => total.resume_at = Some(key.to_vec()),
                     true => total.bytes += size(key, row),
                     false => return false,
                 }
-                total.rest.is_none()
+                total.resume_at.is_none()
             });
         }
     }
@@ -112,7 +114,7 @@ impl PrefixTotals {
             let size = |row: &Option<Row>| row.as_ref().map_or(0, |row| size(key, row));
             for at in self.prefixes.covering(key) {
                 let total = &mut self.totals[at];
-                if total.rest.as_ref().is_none_or(|rest| **key < **rest) {
+                if total.resume_at.as_ref().is_none_or(|rest| **key < **rest) {
                     total.bytes = (total.bytes + size(after)).saturating_sub(size(before));
                 }
             }

@@ -277,7 +277,7 @@ impl Source {
         let (mut input, mut output) = (stream.input, stream.output);
         // If the connection is already closed, the read below reports it.
         let _gone = input.end().await;
-        let (mut rest, mut complaint) = (Vec::new(), Vec::new());
+        let (mut buffer, mut complaint) = (Vec::new(), Vec::new());
         self.skip = match self.seen.last {
             Some(_) => Skip::Until(self.seen.clone()),
             None => Skip::Nothing,
@@ -285,8 +285,8 @@ impl Source {
         loop {
             match output.next().await {
                 ChannelEvent::Stdout(bytes) => {
-                    rest.extend_from_slice(&bytes);
-                    self.pass_on(&mut rest).await?;
+                    buffer.extend_from_slice(&bytes);
+                    self.pass_on(&mut buffer).await?;
                 }
                 ChannelEvent::Stderr(bytes) if complaint.len() < LINE_BYTES_MAX => {
                     complaint.extend_from_slice(&bytes);
@@ -294,7 +294,7 @@ impl Source {
                 ChannelEvent::Stderr(_) => {}
                 ChannelEvent::Exit(0) => return Ok(()),
                 ChannelEvent::Exit(_) => {
-                    let told = if rest.is_empty() { &complaint } else { &rest };
+                    let told = if buffer.is_empty() { &complaint } else { &buffer };
                     return Err(String::from_utf8_lossy(told).trim().to_owned());
                 }
                 ChannelEvent::Closed(reason) => return Err(reason),
@@ -302,16 +302,16 @@ impl Source {
         }
     }
 
-    /// Moves the complete lines in `rest` to the queue, skipping duplicates.
-    async fn pass_on(&mut self, rest: &mut Vec<u8>) -> Result<(), String> {
-        let Some(end) = rest.iter().rposition(|&byte| byte == b'\n') else {
-            return if rest.len() > LINE_BYTES_MAX {
+    /// Moves the complete lines in `buffer` to the queue, skipping duplicates.
+    async fn pass_on(&mut self, buffer: &mut Vec<u8>) -> Result<(), String> {
+        let Some(end) = buffer.iter().rposition(|&byte| byte == b'\n') else {
+            return if buffer.len() > LINE_BYTES_MAX {
                 Err(format!("it sent a line of more than {LINE_BYTES_MAX} bytes"))
             } else {
                 Ok(())
             };
         };
-        let lines: Vec<u8> = rest.drain(..=end).collect();
+        let lines: Vec<u8> = buffer.drain(..=end).collect();
         for line in lines.split(|&byte| byte == b'\n').filter(|line| !line.is_empty()) {
             let (own, body) = understood(line)?;
             self.is_away = false;

@@ -28,13 +28,13 @@ const PAUSE_COUNTED_MAX: Duration = Duration::from_millis(500);
 const SPREAD: u32 = 2;
 
 #[derive(Debug, Default)]
-pub(crate) struct Rest {
+pub(crate) struct Cooldown {
     /// When the current pause began.
     paused_since: Option<Duration>,
     until: Duration,
 }
 
-impl Rest {
+impl Cooldown {
     /// Returns whether expensive writes must wait. `is_paused` is true while an expensive slot is
     /// being applied.
     pub(crate) fn follow(
@@ -61,17 +61,17 @@ mod tests {
     use super::*;
 
     /// Returns the length of the cooldown after a pause, both in milliseconds.
-    fn rest_after(pause: u64, random: u64) -> usize {
-        let mut rest = Rest::default();
+    fn cooldown_after(pause: u64, random: u64) -> usize {
+        let mut cooldown = Cooldown::default();
         let mut waits =
-            |is_paused, at| rest.follow(is_paused, Duration::from_millis(at), || random);
+            |is_paused, at| cooldown.follow(is_paused, Duration::from_millis(at), || random);
         assert!(!waits(true, 0));
         (pause..).take_while(|at| waits(false, *at)).count()
     }
 
     #[test]
-    fn a_rest_grows_with_the_pause_up_to_a_limit() {
-        assert_eq!([10, 200, 60_000].map(|pause| rest_after(pause, 0)), [0, 200, 500]);
-        assert_eq!([10, 200, 60_000].map(|pause| rest_after(pause, 750)), [0, 500, 1250]);
+    fn a_cooldown_grows_with_the_pause_up_to_a_limit() {
+        assert_eq!([10, 200, 60_000].map(|pause| cooldown_after(pause, 0)), [0, 200, 500]);
+        assert_eq!([10, 200, 60_000].map(|pause| cooldown_after(pause, 750)), [0, 500, 1250]);
     }
 }

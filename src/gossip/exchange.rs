@@ -172,10 +172,10 @@ impl Gossip {
 
     /// Returns the known state of all non-voting nodes, including this node if it does not vote.
     pub fn seen(&self) -> impl Iterator<Item = Seen> {
-        let patience = self.patience();
+        let timeouts = self.timeouts();
         self.table.all().map(move |known| {
             let age = self.now - known.alive;
-            Seen { record: Arc::clone(&known.record), state: patience.judge(age), age }
+            Seen { record: Arc::clone(&known.record), state: timeouts.judge(age), age }
         })
     }
 
@@ -184,7 +184,7 @@ impl Gossip {
         self.members.get(&id) == Some(&false)
     }
 
-    fn patience(&self) -> Patience {
+    fn timeouts(&self) -> Patience {
         Patience::with(self.members.values().filter(|votes| !**votes).count())
     }
 
@@ -239,7 +239,7 @@ impl Gossip {
     }
 
     fn ages(&self, buckets: Buckets) -> Ages {
-        let unit = self.patience().unit();
+        let unit = self.timeouts().unit();
         let units = |known: &Known| {
             let units = (self.now - known.alive).div_ceil(unit);
             u8::try_from(units).unwrap_or(u8::MAX)

@@ -127,7 +127,7 @@ impl<V: Value> Replica<V> {
             if self.learner.chosen() >= self.catch_up.requested {
                 self.catch_up.requested = Slot(0);
             }
-            self.catch_up.left = self.patience();
+            self.catch_up.left = self.fetch_timeout();
             self.catch_up.overtaken = (self.learner.chosen().next(), 0);
             self.catch_up.was_level = true;
             self.catch_up.slow_sources.clear();
@@ -137,11 +137,11 @@ impl<V: Value> Replica<V> {
             self.catch_up.overtaken = (self.catch_up.overtaken.0.max(self.learner.chosen()), 0);
         }
         if goes_on || self.is_on_its_way() {
-            self.catch_up.left = self.patience();
+            self.catch_up.left = self.fetch_timeout();
             return;
         }
         // The timeouts may have become shorter since the request was sent.
-        self.catch_up.left = self.catch_up.left.min(self.patience());
+        self.catch_up.left = self.catch_up.left.min(self.fetch_timeout());
         let is_gone = |from: NodeId| self.unreachable.contains(&from);
         if self.catch_up.requested.0 != 0 && self.catch_up.from.is_some_and(is_gone) {
             // The peer is unreachable: retry now, and stop counting it among the peers tried.
@@ -161,7 +161,7 @@ impl<V: Value> Replica<V> {
             // slot is chosen. If the report was true, a peer will repeat it.
             self.learner.forget_rumour();
             self.catch_up.requested = Slot(0);
-            self.catch_up.left = self.patience();
+            self.catch_up.left = self.fetch_timeout();
             return;
         }
         self.fetch(self.source_for_client(source), first, effects);
@@ -253,7 +253,7 @@ impl<V: Value> Replica<V> {
             quiet: if self.catch_up.ended { 0 } else { self.catch_up.quiet },
             ..self.catch_up
         };
-        self.catch_up.left = self.patience();
+        self.catch_up.left = self.fetch_timeout();
         effects.say(source, Statement::Fetch { first });
     }
 
@@ -262,7 +262,7 @@ impl<V: Value> Replica<V> {
     /// The wait is longer before a retry than before the first request. On a slow link, a large
     /// chunk can take longer than the normal request timeout. An early retry would produce a second
     /// response, which would take half of the bandwidth from the first.
-    fn patience(&self) -> u32 {
+    fn fetch_timeout(&self) -> u32 {
         let CatchUp { requested, sources, pace, .. } = self.catch_up;
         let request = self.election.timing().request;
         if requested.0 == 0 {
@@ -375,7 +375,7 @@ impl<V: Value> Replica<V> {
             // request, and restart the timeout.
             self.catch_up.requested = missing;
             self.catch_up.sources = 1;
-            self.catch_up.left = self.patience();
+            self.catch_up.left = self.fetch_timeout();
         }
         Ok(())
     }
@@ -423,7 +423,7 @@ impl<V: Value> Replica<V> {
         self.record_chunk(self.catch_up.quiet);
         self.catch_up.requested = self.catch_up.requested.max(missing);
         self.catch_up.sources = 1;
-        self.catch_up.left = self.patience();
+        self.catch_up.left = self.fetch_timeout();
     }
 
     /// Updates the timers and the speed estimate after a chunk that took `ticks` to arrive.

@@ -246,7 +246,7 @@ impl Election {
     }
 
     /// Returns how long phase 1 may wait for disks, in ticks.
-    pub(super) fn disk_patience(&self) -> u32 {
+    pub(super) fn disk_timeout(&self) -> u32 {
         let doublings = self.backoff.failures().min(SLOW_PROMISE_DOUBLINGS_MAX);
         self.timing.request.saturating_mul(SLOW_PROMISE_REQUESTS << doublings)
     }

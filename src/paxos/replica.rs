@@ -330,9 +330,9 @@ impl<V: Value> Replica<V> {
             }
             return;
         };
-        let patience = self.election.disk_patience();
+        let timeout = self.election.disk_timeout();
         let is_arriving = |peer| self.lanes.is_arriving(peer) && !planted!(AsksWhileBytesArrive);
-        let given_up = proposer.tick_preparing(timing, patience, &self.configurations, is_arriving);
+        let given_up = proposer.tick_preparing(timing, timeout, &self.configurations, is_arriving);
         if let Some(given_up) = given_up {
             let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects };
             proposer.stop(None, &mut out);

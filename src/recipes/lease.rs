@@ -143,8 +143,8 @@ impl Tenure {
             let sent = Moment::now();
             cluster.wait_for_holder().await;
             // A slow renewal is still useful, so let it run until the holder would have to stop.
-            let patience = cluster.timeout().min(every.max(self.stops().left()));
-            match cluster.send(Request::RenewLease(self.id), patience).await {
+            let timeout = cluster.timeout().min(every.max(self.stops().left()));
+            match cluster.send(Request::RenewLease(self.id), timeout).await {
                 Ok(_) => _ = self.sent.send_replace(sent),
                 Err(failure) if is_passing(&failure) || may_be_deploying(&failure) => pause().await,
                 Err(failure) => return failure,

@@ -71,7 +71,7 @@ pub(super) struct Budget {
 pub(super) struct Terms {
     pub(super) timeout: Duration,
     /// How long the request may wait for memory.
-    patience: Duration,
+    memory_wait: Duration,
     /// The factor by which the response can grow when rendered: [`AS_TEXT`] or [`AS_BYTES`].
     growth: usize,
 }
@@ -80,11 +80,11 @@ impl Terms {
     /// Returns the limits for a single request. It may spend three quarters of `timeout` waiting
     /// for memory, which leaves at least a quarter for the cluster.
     pub(super) fn of_call(timeout: Duration, growth: usize) -> Terms {
-        Terms { timeout, patience: timeout - timeout / 4, growth }
+        Terms { timeout, memory_wait: timeout - timeout / 4, growth }
     }
 
     pub(super) fn of_stream(timeout: Duration) -> Terms {
-        Terms { timeout, patience: LONG_WAIT_MAX, growth: AS_TEXT }
+        Terms { timeout, memory_wait: LONG_WAIT_MAX, growth: AS_TEXT }
     }
 }
 
@@ -114,7 +114,7 @@ impl Budget {
         &self,
         cluster: &Cluster,
         request: &mut ClientRequest,
-        Terms { timeout, patience, growth }: Terms,
+        Terms { timeout, memory_wait, growth }: Terms,
     ) -> Result<(Response, Option<Charge>), Failure> {
         let started = Instant::now();
         let after_wait = || timeout.saturating_sub(started.elapsed()).max(timeout / 4);
@@ -124,7 +124,7 @@ impl Budget {
             _ => 0,
         };
         let (_results, left) = if most > SMALL_BYTES {
-            (Some(self.results.reserve(most, patience).await?), after_wait())
+            (Some(self.results.reserve(most, memory_wait).await?), after_wait())
         } else {
             (None, timeout)
         };
@@ -146,8 +146,8 @@ impl Budget {
             return Ok((response, charge));
         }
         drop(response);
-        let patience = patience.saturating_sub(started.elapsed());
-        let _reserved = self.responses.reserve(bytes * growth, patience).await?;
+        let memory_wait = memory_wait.saturating_sub(started.elapsed());
+        let _reserved = self.responses.reserve(bytes * growth, memory_wait).await?;
         let response = Box::pin(keys::send(cluster, request, after_wait())).await?;
         let charge = self.responses.charge(response.bytes() * growth);
         Ok((response, Some(charge)))

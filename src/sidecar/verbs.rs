@@ -267,7 +267,7 @@ impl Verbs {
     /// user who checks the cluster's state should learn of the outage without delay.
     async fn start_at_node(&self, mut request: ParsedCommand) -> Result<Command, AskError> {
         let deadline = Instant::now() + request.timeout;
-        let is_patient = request.verb.wants_keys();
+        let should_retry = request.verb.wants_keys();
         // The time spent connecting is subtracted from the command's timeout below. Batches are an
         // exception, because their timeout applies to each line separately. So are commands that
         // stream indefinitely.
@@ -281,7 +281,9 @@ impl Verbs {
             let result = self.cluster.command(&request.to_line(), left).await;
             let wait = backoff.next_wait();
             match result {
-                Err(AskError::Unreachable(_)) if is_patient && Instant::now() + wait < deadline => {
+                Err(AskError::Unreachable(_))
+                    if should_retry && Instant::now() + wait < deadline =>
+                {
                     tokio::time::sleep(wait).await;
                 }
                 result => return result,

@@ -146,18 +146,18 @@ impl Account {
     }
 
     /// Waits for free capacity, in arrival order, and then charges `bytes`. Fails with `busy` if
-    /// `patience` elapses first.
+    /// `wait_max` elapses first.
     pub(crate) async fn reserve(
         self: &Arc<Account>,
         bytes: usize,
-        patience: Duration,
+        wait_max: Duration,
     ) -> Result<Charge, Failure> {
         let waiting = async {
             let _turn = self.turn.lock().await;
             self.wait_for_capacity().await;
             self.charge(bytes)
         };
-        timeout(patience, waiting).await.map_err(|_| {
+        timeout(wait_max, waiting).await.map_err(|_| {
             let message = "other large requests and answers use all of the sidecar's memory";
             let hint = "nothing was changed; send it again in a second, or send fewer at a time";
             Failure::new(Code::Busy, message, hint)

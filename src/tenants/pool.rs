@@ -127,13 +127,13 @@ impl Pool {
         permit.await.expect("only the waiter itself leaves the queue without a place")
     }
 
-    /// Like `wait`, but gives up after `patience` and records a rejected request.
+    /// Like `wait`, but gives up after `timeout` and records a rejected request.
     pub(crate) async fn wait_for(
         self: &Arc<Pool>,
         tenant: &Tenant,
-        patience: Duration,
+        timeout: Duration,
     ) -> Option<Permit> {
-        tokio::time::timeout(patience, self.wait(tenant)).await.ok().or_else(|| self.refuse(tenant))
+        tokio::time::timeout(timeout, self.wait(tenant)).await.ok().or_else(|| self.refuse(tenant))
     }
 
     fn serve_waiters(self: &Arc<Pool>) {

@@ -25,7 +25,7 @@ use tokio::sync::{Mutex, mpsc};
 
 /// A client for commands that retry through outages. It prints a message when an outage starts and
 /// when it ends.
-struct Patient {
+struct RetryingClient {
     client: Client,
     is_waiting: AtomicBool,
     /// True if, at the last retry, the client trusted the host key of no node. Unlike an outage,
@@ -34,7 +34,7 @@ struct Patient {
     is_untrusted: AtomicBool,
 }
 
-impl KvClient for Patient {
+impl KvClient for RetryingClient {
     async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
         let response = self.client.send(&mut request.into(), timeout).await;
         if response.is_ok() && self.is_waiting.swap(false, Ordering::Relaxed) {
@@ -136,7 +136,7 @@ pub(super) fn run(
 ) -> Result<u8, Failure> {
     let runtime = super::relay::runtime()?;
     let client = client.with_timeout(timeout);
-    let client = Patient { client, is_waiting: false.into(), is_untrusted: false.into() };
+    let client = RetryingClient { client, is_waiting: false.into(), is_untrusted: false.into() };
     let ended = runtime.block_on(async {
         match recipe {
             Recipe::Hold(plan) if !plan.command.is_empty() => {

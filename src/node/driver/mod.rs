@@ -358,8 +358,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     fn on_store_call(&mut self, from: NodeId, call: StoreCall, now: Duration) {
         let Driver { node, network, proposals, downstreams, .. } = self;
         network.outlook.alive(from, now);
-        if let StoreCall::Ask { token, patience, question: query } = call {
-            if let Some(job) = downstreams.start_query(from, token, patience, query, node) {
+        if let StoreCall::Ask { token, patience: timeout, question: query } = call {
+            if let Some(job) = downstreams.start_query(from, token, timeout, query, node) {
                 self.on_peer_query(job);
             }
         } else if let Some(response) =

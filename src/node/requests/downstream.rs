@@ -194,7 +194,7 @@ impl Downstreams {
         &mut self,
         from: NodeId,
         token: u64,
-        patience: Duration,
+        timeout: Duration,
         query: Question,
         node: &Node<impl World>,
     ) -> Option<Job> {
@@ -215,7 +215,7 @@ impl Downstreams {
             };
             responses.lock().unwrap_or_else(PoisonError::into_inner).push((from, token, response));
         });
-        Some(Job { query, caller, deadline: node.now() + patience.min(TIMEOUT_MAX), reply })
+        Some(Job { query, caller, deadline: node.now() + timeout.min(TIMEOUT_MAX), reply })
     }
 
     /// Handles a request from a downstream node. Returns the response if it is available
@@ -236,7 +236,7 @@ impl Downstreams {
                 let store = node.applied.store()?;
                 Some(self.outcomes(from, nonce, session, &sequences, store, now))
             }
-            StoreCall::Read { token, page, linearizable, patience, query } => {
+            StoreCall::Read { token, page, linearizable, patience: timeout, query } => {
                 let position = PagePosition { token, page };
                 if node.applied.store().is_none() {
                     // This node has no store any more. The sender will fail over to another
@@ -261,7 +261,7 @@ impl Downstreams {
                         let push =
                             if is_probe { Requests::push_probe } else { Requests::push_read };
                         let ready = Arc::clone(&self.ready);
-                        let deadline = now + patience.min(TIMEOUT_MAX);
+                        let deadline = now + timeout.min(TIMEOUT_MAX);
                         let reply = Box::new(move |allowed| {
                             let awaited = Awaited { from, position, query, allowed };
                             ready.lock().unwrap_or_else(PoisonError::into_inner).push(awaited);

@@ -309,9 +309,9 @@ impl ProposalQueue {
         let Some(replica) = node.replica() else { return };
         let is_held = replica.is_leading()
             || replica.passes_on_to().is_some_and(|leader| backlogged.contains(&leader));
-        let patience = Some(retry).filter(|_| !is_held || planted!(ForwardedTwiceAtOnce));
+        let timeout = Some(retry).filter(|_| !is_held || planted!(ForwardedTwiceAtOnce));
         let copies = replica.configurations().participants().len();
-        let writes = self.requests.lost_writes(patience, copies as u32, now);
+        let writes = self.requests.lost_writes(timeout, copies as u32, now);
         self.submit(writes, now.saturating_sub(node.resend_after(retry)), node);
     }
 

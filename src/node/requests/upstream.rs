@@ -43,11 +43,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The lower bound of the *silence timeout*: if the upstream responds to no poll for that long,
 /// this node fails over. The bound allows for three polls. The timer does not restart with each
 /// request, so a failover happens even if all requests have shorter timeouts.
-const UPSTREAM_PATIENCE: Duration = Duration::from_millis(175);
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(175);
 
 /// The upper bound of the silence timeout. The timeout doubles with each consecutive failover,
 /// because the network itself may be slow.
-const UPSTREAM_PATIENCE_MAX: Duration = Duration::from_secs(4);
+const SILENCE_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 
 /// The silence timeout is this many times the upstream's last response time.
 const SILENCE_FACTOR: u32 = 4;
@@ -120,13 +120,17 @@ struct Waiting {
 
 impl Waiting {
     fn call(&self, token: u64, now: Duration) -> StoreCall {
-        let (page, patience) = (self.page, self.deadline.saturating_sub(now));
+        let (page, timeout) = (self.page, self.deadline.saturating_sub(now));
         match &self.wanted {
-            &Wanted::Page { ref query, linearizable, .. } => {
-                StoreCall::Read { token, page, linearizable, patience, query: query.clone() }
-            }
+            &Wanted::Page { ref query, linearizable, .. } => StoreCall::Read {
+                token,
+                page,
+                linearizable,
+                patience: timeout,
+                query: query.clone(),
+            },
             Wanted::Query { query, .. } => {
-                StoreCall::Ask { token, patience, question: query.clone() }
+                StoreCall::Ask { token, patience: timeout, question: query.clone() }
             }
         }
     }
@@ -179,7 +183,7 @@ pub(crate) struct Upstream {
     polled: Option<Duration>,
     /// How long the upstream has left polls unanswered.
     silence: Stopwatch,
-    patience: Duration,
+    timeout: Duration,
     lookups: Table<Waiting>,
     polls: Polls,
     /// The listings for which the upstream holds a view.
@@ -382,16 +386,16 @@ impl Upstream {
             return false;
         }
         let elections = election_timeout * STUCK_ELECTIONS;
-        let patience = self.patience.max(UPSTREAM_PATIENCE) * STUCK_PATIENCES;
-        self.is_stuck(STUCK_AFTER.max(elections).max(patience), now)
+        let timeout = self.timeout.max(SILENCE_TIMEOUT) * STUCK_PATIENCES;
+        self.is_stuck(STUCK_AFTER.max(elections).max(timeout), now)
     }
 
     /// Selects the upstream. Keeps the current upstream unless it is silent, stuck or disconnected.
     /// Otherwise takes the next learner, preferring a connected learner.
     fn choose(&mut self, node: &Node<impl World>, network: &Network<impl Peers>) {
         let now = node.now();
-        let patience = self.patience.max(UPSTREAM_PATIENCE);
-        let silent = self.silence.lasted(now) > patience;
+        let timeout = self.timeout.max(SILENCE_TIMEOUT);
+        let silent = self.silence.lasted(now) > timeout;
         let link = |id: NodeId| network.outlook.link(id);
         let Some(newest) = node.newest() else { return };
         let keeps_store = |id: &NodeId| {
@@ -429,7 +433,7 @@ impl Upstream {
         let stands = in_turn.iter().find(|id| link(**id) == Some(true) && is_apt(**id));
         let next = stands.or(in_turn.first()).copied();
         if silent {
-            self.patience = (patience * 2).min(UPSTREAM_PATIENCE_MAX);
+            self.timeout = (timeout * 2).min(SILENCE_TIMEOUT_MAX);
         } else if is_stuck {
             self.stuck += 1;
         }
@@ -502,7 +506,7 @@ impl Upstream {
         match response {
             StoreAnswer::Outcomes { nonce, session, outcomes } => {
                 if is_upstream && let Some(took) = self.silence.ends(now) {
-                    self.patience = (took * SILENCE_FACTOR).min(UPSTREAM_PATIENCE_MAX);
+                    self.timeout = (took * SILENCE_FACTOR).min(SILENCE_TIMEOUT_MAX);
                 }
                 if node.applied.store().is_some() {
                     // Ignore the peer, which may be ahead. If it reported the session as expired,

@@ -87,7 +87,7 @@ impl WaitingWrite {
     }
 
     /// See [`Requests::lost_writes`]. Called only while no messages to the leader are queued.
-    fn seems_lost(&mut self, patience: Duration, copies: u32, now: Duration) -> bool {
+    fn seems_lost(&mut self, timeout: Duration, copies: u32, now: Duration) -> bool {
         let Some(tried) = self.tried.filter(|_| !self.awaits_election) else { return false };
         let doublings = self.attempts.saturating_sub(1).min(RETRY_DOUBLINGS_MAX);
         let doublings = if planted!(ForwardedTwiceAtOnce) { 0 } else { doublings };
@@ -100,7 +100,7 @@ impl WaitingWrite {
             self.delivery.get_or_insert((tried, waited.min(most)));
         }
         let passing_on = self.delivery.map_or(Duration::ZERO, |(_, took)| took * (1 + copies));
-        waited >= passing_on.max(patience * (1 << doublings))
+        waited >= passing_on.max(timeout * (1 << doublings))
     }
 
     /// Returns whether more than half of the write's timeout has passed.
@@ -549,19 +549,19 @@ impl Requests {
     }
 
     /// Returns the writes that are not in flight or appear to be lost. A write appears lost if it
-    /// has had no result for the time `patience`, which doubles with each attempt. If `patience` is
+    /// has had no result for the time `timeout`, which doubles with each attempt. If `timeout` is
     /// `None`, no write appears lost.
     ///
     /// A large write that took the time `t` to reach the leader may wait for `t * (1 + copies)`.
     /// The leader must forward it to `copies` nodes, and each of those transfers may also take `t`.
     pub(super) fn lost_writes(
         &mut self,
-        patience: Option<Duration>,
+        timeout: Option<Duration>,
         copies: u32,
         now: Duration,
     ) -> Vec<u64> {
         let due = self.writes.rows_mut().filter_map(|(token, waiting)| {
-            let is_lost = patience.is_some_and(|it| waiting.seems_lost(it, copies, now));
+            let is_lost = timeout.is_some_and(|it| waiting.seems_lost(it, copies, now));
             ((waiting.tried.is_none() || is_lost) && waiting.may_leave(now)).then_some(*token)
         });
         due.collect()

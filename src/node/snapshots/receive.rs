@@ -37,14 +37,14 @@ const CHUNKS_IN_FLIGHT: u64 = 4;
 const STANDS_STILL: Duration = Duration::from_secs(1);
 
 /// The minimum time that a source may be silent before the download switches to another peer.
-const PATIENCE_MIN: Duration = Duration::from_secs(2);
+const CHUNK_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// The maximum time to wait for a chunk. On a 1 Mbit/s link, a chunk takes eight seconds.
-const PATIENCE_MAX: Duration = Duration::from_secs(64);
+const CHUNK_TIMEOUT_MAX: Duration = Duration::from_secs(64);
 
 /// Sources are ranked by their time per chunk. If a source times out without sending any chunk,
 /// this penalty is added to its time, so that it ranks behind every peer that did send a chunk.
-const MUTE: Duration = PATIENCE_MAX;
+const MUTE: Duration = CHUNK_TIMEOUT_MAX;
 
 /// The timeout for a chunk is the time that the previous chunk took, multiplied by this factor.
 const TIMEOUT_FACTOR: u32 = 4;
@@ -115,7 +115,7 @@ struct Incoming {
     requested: u64,
     /// When `kept` last grew, or when the first request was sent to the current source.
     since: Duration,
-    patience: Duration,
+    timeout: Duration,
     /// The start of the current speed measurement, and the value of `kept` at that time.
     measured: (Duration, u64),
     /// The peer that sent the most recent chunk.
@@ -131,15 +131,15 @@ impl Incoming {
     }
 
     /// Returns how long the source has been silent. Any received bytes end the silence, even if
-    /// they do not complete a chunk. However, once a chunk has taken longer than `PATIENCE_MAX`,
-    /// the whole wait for it counts as silence.
+    /// they do not complete a chunk. However, once a chunk has taken longer than
+    /// `CHUNK_TIMEOUT_MAX`, the whole wait for it counts as silence.
     fn silence(&mut self, now: Duration, network: &Network<impl Peers>) -> Duration {
         let bytes = network.bulk_lane(self.from).map(|lane| lane.snapshot_bytes);
         if bytes != self.bytes_seen.0 {
             self.bytes_seen = (bytes, now);
         }
         let waited = now.saturating_sub(self.since);
-        if waited > PATIENCE_MAX {
+        if waited > CHUNK_TIMEOUT_MAX {
             waited
         } else {
             waited.min(now.saturating_sub(self.bytes_seen.1))
@@ -275,20 +275,20 @@ impl SnapshotTransfer {
             if waited > LOADED_WITHIN {
                 self.fail(now);
             }
-        } else if waited > incoming.patience || network.outlook.link(incoming.from) == Some(false) {
+        } else if waited > incoming.timeout || network.outlook.link(incoming.from) == Some(false) {
             let is_guess = needs_rows(node)
                 && incoming.slot.is_none()
                 && !has_store(incoming.from, node, network);
-            let is_mute = waited > incoming.patience && incoming.sender != Some(incoming.from);
+            let is_mute = waited > incoming.timeout && incoming.sender != Some(incoming.from);
             let pace = match (is_guess, is_mute) {
                 (true, _) => Duration::MAX,
-                (false, true) => MUTE + incoming.patience,
-                (false, false) => incoming.patience,
+                (false, true) => MUTE + incoming.timeout,
+                (false, false) => incoming.timeout,
             };
             // Double the timeout only if it expired. A disconnect does not show that it is too
             // short.
-            if waited > incoming.patience {
-                incoming.patience = (incoming.patience * 2).min(PATIENCE_MAX);
+            if waited > incoming.timeout {
+                incoming.timeout = (incoming.timeout * 2).min(CHUNK_TIMEOUT_MAX);
             }
             self.change_source(pace, node, network);
         }
@@ -322,7 +322,7 @@ impl SnapshotTransfer {
             early: BTreeMap::new(),
             requested: 0,
             since: now,
-            patience: PATIENCE_MIN,
+            timeout: CHUNK_TIMEOUT_MIN,
             measured: (now, 0),
             sender: None,
             bytes_seen: (None, now),
@@ -361,7 +361,7 @@ impl SnapshotTransfer {
             (Some(incoming), Some(next)) => {
                 if !self.paces.contains_key(&next) {
                     // Use the short timeout, because an untried peer may never respond.
-                    incoming.patience = PATIENCE_MIN;
+                    incoming.timeout = CHUNK_TIMEOUT_MIN;
                 }
                 incoming.request_from(next, node.now(), network);
             }
@@ -429,8 +429,8 @@ impl SnapshotTransfer {
             incoming.request_from(incoming.from, now, network);
             return;
         }
-        let patience = now.saturating_sub(incoming.since) * TIMEOUT_FACTOR;
-        incoming.patience = patience.clamp(PATIENCE_MIN, PATIENCE_MAX);
+        let timeout = now.saturating_sub(incoming.since) * TIMEOUT_FACTOR;
+        incoming.timeout = timeout.clamp(CHUNK_TIMEOUT_MIN, CHUNK_TIMEOUT_MAX);
         (incoming.kept, incoming.since) = (next, now);
         // `next` may be beyond the chunks requested so far, if the disk thread still has part of
         // this file from an earlier download. Skip that part.

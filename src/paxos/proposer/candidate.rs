@@ -225,12 +225,12 @@ impl<V: Value> Proposer<V> {
     }
 
     /// Advances phase 1 by one tick. Returns a reason to give up if too few acceptors respond
-    /// within a request timeout, or if their disks take more than `patience` ticks. `is_arriving`
+    /// within a request timeout, or if their disks take more than `disk_wait` ticks. `is_arriving`
     /// returns whether a large message is arriving from a peer.
     pub(crate) fn tick_preparing(
         &mut self,
         timing: Timing,
-        patience: u32,
+        disk_wait: u32,
         configurations: &Configurations,
         is_arriving: impl Fn(NodeId) -> bool,
     ) -> Option<GivenUp> {
@@ -255,7 +255,7 @@ impl<V: Value> Proposer<V> {
         if !preparing.under_way.is_empty() {
             preparing.age = 0;
         }
-        if preparing.age > patience {
+        if preparing.age > disk_wait {
             return Some(GivenUp::Unwritten);
         }
         preparing.ticks = 0;

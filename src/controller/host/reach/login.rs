@@ -43,7 +43,7 @@ const ALWAYS: [&str; 10] = [
 
 /// The default connection timeout. It is placed after the inventory's options, so that the
 /// inventory can raise it for a slow link or a busy bastion.
-const PATIENCE: &str = "ConnectTimeout=5";
+const CONNECT_TIMEOUT: &str = "ConnectTimeout=5";
 
 /// The timeout for testing whether a host's sshd allows port forwarding, including the login. The
 /// test connects to the node's port. If the node's process is suspended, it never closes that
@@ -89,7 +89,7 @@ impl Login {
         let mut words: Vec<OsString> = always.map(OsString::from).collect();
         words.extend(ours.iter().map(OsString::from));
         words.extend(self.arguments.iter().map(OsString::from));
-        words.extend(["-o".into(), PATIENCE.into()]);
+        words.extend(["-o".into(), CONNECT_TIMEOUT.into()]);
         if let Some(port) = self.port {
             words.extend(["-p".into(), port.to_string().into()]);
         }

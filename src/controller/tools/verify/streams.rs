@@ -97,7 +97,7 @@ impl SshNodes {
     }
 
     /// Returns `limit`, shortened if the node did not respond last time.
-    fn patience(&self, node: &str, limit: Duration) -> Duration {
+    fn timeout_for(&self, node: &str, limit: Duration) -> Duration {
         if self.silent.borrow().contains(node) { limit.min(SILENT_LIMIT) } else { limit }
     }
 
@@ -113,7 +113,7 @@ impl SshNodes {
 
     async fn one(&self, request: &Ask, limit: Duration) -> NodeCommand {
         let begun = Instant::now();
-        let limit = self.patience(&request.node, limit);
+        let limit = self.timeout_for(&request.node, limit);
         let said = match self.endpoint(&request.node) {
             Some(endpoint) => say(&endpoint, &request.command, limit).await,
             None => Err("no such node is known".to_owned()),
@@ -156,7 +156,7 @@ impl Nodes for SshNodes {
         let flow = |stream: &Stream| {
             let endpoint = self.endpoint(&stream.node);
             let (node, key) = (stream.node.clone(), stream.key.clone());
-            let begin = self.patience(&node, BEGIN_LIMIT);
+            let begin = self.timeout_for(&node, BEGIN_LIMIT);
             let flow = Flow {
                 begun,
                 begin,

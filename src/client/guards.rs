@@ -4,7 +4,7 @@
 use super::error::Error;
 use super::kv::{Client, copy, mismatch};
 use crate::recipes::deployment::DeploymentWait;
-use crate::recipes::lease::{Tenure, lost, note_of_this_program};
+use crate::recipes::lease::{HeldLease, lost, note_of_this_program};
 use crate::recipes::lock::HeldLock;
 use crate::recipes::paced::Paced;
 use crate::recipes::register::Registrar;
@@ -23,7 +23,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// A lease that is renewed until it is dropped; then it is revoked in the background.
 #[derive(Debug)]
 pub struct Lease {
-    tenure: Arc<Tenure>,
+    held_lease: Arc<HeldLease>,
     lost: watch::Receiver<Option<Failure>>,
     stop: DropGuard,
     task: JoinHandle<Result<(), Failure>>,
@@ -32,7 +32,7 @@ pub struct Lease {
 impl Lease {
     /// Returns the lease's id, for use with [`Attach::Lease`](super::Attach::Lease).
     pub fn id(&self) -> LeaseId {
-        self.tenure.id
+        self.held_lease.id
     }
 
     /// Returns whether the holder must stop relying on the lease.
@@ -41,7 +41,7 @@ impl Lease {
     /// safety margin is a fifth of the TTL, up to 5 seconds. The check uses the local clock, so it
     /// works even if no node is reachable.
     pub fn is_lost(&self) -> bool {
-        self.lost.borrow().is_some() || self.tenure.stops().left().is_zero()
+        self.lost.borrow().is_some() || self.held_lease.stops().left().is_zero()
     }
 
     /// Waits until the lease is lost, and returns [`Error::Lost`]. This method is cancel safe.
@@ -165,16 +165,16 @@ impl Client {
     /// # Errors
     /// [`Error::Denied`] if the client has no write permission at all.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        let tenure =
-            Arc::new(Tenure::grant(self, whole_seconds(ttl), &note_of_this_program()).await?);
+        let held_lease =
+            Arc::new(HeldLease::grant(self, whole_seconds(ttl), &note_of_this_program()).await?);
         let (stop, (tell, lost)) = (CancellationToken::new(), watch::channel(None));
-        let (client, kept, stopped) = (self.clone(), Arc::clone(&tenure), stop.clone());
+        let (client, kept, stopped) = (self.clone(), Arc::clone(&held_lease), stop.clone());
         let task = tokio::spawn(async move {
             tell.send_replace(stopped.run_until_cancelled(kept.keep(&client)).await);
             stopped.cancelled().await;
             kept.revoke(&client).await
         });
-        Ok(Lease { tenure, lost, stop: stop.drop_guard(), task })
+        Ok(Lease { held_lease, lost, stop: stop.drop_guard(), task })
     }
 
     /// Writes a key with its own lease, and recreates the key whenever it disappears, including
@@ -279,7 +279,7 @@ impl Client {
                 HeldLock::acquire(&client, &plan, ttl_seconds, &note, stopped.cancelled());
             let Some(mut holder) = acquired.await? else { return Ok(()) };
             let key = holder.entry.key().clone();
-            let _may_be_dropped = give.send((Arc::clone(&holder.tenure), key, holder.entry.token));
+            let _may_be_dropped = give.send((Arc::clone(&holder.lease), key, holder.entry.token));
             tell.send_replace(stopped.run_until_cancelled(holder.keep(&client)).await);
             // Do not release the lock until the guard is dropped, even if the lock was reported as
             // lost. The cluster may still consider the lock held. Releasing it would let the next
@@ -288,8 +288,8 @@ impl Client {
             holder.release(&client, Duration::ZERO).await
         });
         match held.await {
-            Ok((tenure, key, token)) => {
-                Ok(Lock { lease: Lease { tenure, lost, stop, task }, key, token })
+            Ok((held_lease, key, token)) => {
+                Ok(Lock { lease: Lease { held_lease, lost, stop, task }, key, token })
             }
             Err(_ended) => {
                 Err(task.await.ok().and_then(Result::err).map_or_else(mismatch, Error::from))

@@ -5,7 +5,7 @@
 //! key. In older clusters, the caller adds the key afterwards.
 
 use super::KvClient;
-use super::lease::{Tenure, random_id};
+use super::lease::{HeldLease, random_id};
 use crate::wire::client_request::{LeaseId, Request, TxnResult};
 use crate::wire::error::{Code, Failure};
 use crate::wire::words::recipe::LockPlan;
@@ -37,38 +37,39 @@ impl<'a> Arrival<'a> {
     pub(super) async fn attempt(
         &mut self,
         cluster: &impl KvClient,
-    ) -> Result<(Tenure, Option<TxnResult>), Failure> {
+    ) -> Result<(HeldLease, Option<TxnResult>), Failure> {
         let earlier = self.doubtful;
         let id = *self.doubtful.get_or_insert_with(random_id);
         let contender = self.plan.contender(id);
-        let arrived = match Tenure::contend(cluster, contender, self.ttl_seconds, self.note).await {
-            Ok((tenure, joined)) => (tenure, Some(joined)),
-            Err(failure) if failure.code == Code::UnknownOutcome => return Err(failure),
-            Err(failure) => {
-                self.doubtful = earlier;
-                // `NoSpace` does not prove that the lease is missing. An earlier attempt may have
-                // created it, and a full store can still reject this retry.
-                let may_exist = earlier.is_some() && failure.code == Code::NoSpace;
-                if failure.code != Code::ConditionFailed && !may_exist {
-                    return Err(failure);
+        let arrived =
+            match HeldLease::contend(cluster, contender, self.ttl_seconds, self.note).await {
+                Ok((lease, joined)) => (lease, Some(joined)),
+                Err(failure) if failure.code == Code::UnknownOutcome => return Err(failure),
+                Err(failure) => {
+                    self.doubtful = earlier;
+                    // `NoSpace` does not prove that the lease is missing. An earlier attempt may have
+                    // created it, and a full store can still reject this retry.
+                    let may_exist = earlier.is_some() && failure.code == Code::NoSpace;
+                    if failure.code != Code::ConditionFailed && !may_exist {
+                        return Err(failure);
+                    }
+                    // Either the lease already exists, or the cluster version does not support the
+                    // combined command.
+                    (self.lease_alone(cluster).await?, None)
                 }
-                // Either the lease already exists, or the cluster version does not support the
-                // combined command.
-                (self.lease_alone(cluster).await?, None)
-            }
-        };
+            };
         self.doubtful = None;
         Ok(arrived)
     }
 
-    async fn lease_alone(&self, cluster: &impl KvClient) -> Result<Tenure, Failure> {
+    async fn lease_alone(&self, cluster: &impl KvClient) -> Result<HeldLease, Failure> {
         if let Some(id) = self.doubtful {
-            match Tenure::adopt(cluster, id).await {
+            match HeldLease::adopt(cluster, id).await {
                 Err(failure) if failure.code == Code::NoLease => {}
                 adopted => return adopted,
             }
         }
-        Tenure::grant(cluster, self.ttl_seconds, self.note).await
+        HeldLease::grant(cluster, self.ttl_seconds, self.note).await
     }
 
     /// Revokes the lease of an attempt whose outcome is unknown, which also removes its key from

@@ -1,7 +1,7 @@
 //! Runs a recipe (an operation that takes several requests, such as a watch, lock or import) as a
 //! command with standard input and output.
 
-use super::lease::Tenure;
+use super::lease::HeldLease;
 use super::lock::{HeldLock, Observer, QueueEntry};
 use super::prune::prune;
 use super::queue::{Queue, explained, intrusion};
@@ -216,7 +216,7 @@ async fn hold(
 }
 
 async fn keep(cluster: &impl KvClient, id: LeaseId) -> Result<(), Failure> {
-    Err(Tenure::adopt(cluster, id).await?.renew(cluster).await)
+    Err(HeldLease::adopt(cluster, id).await?.renew(cluster).await)
 }
 
 async fn watch(

@@ -44,21 +44,21 @@ pub(super) fn random_id() -> LeaseId {
 
 /// A held lease and the time of its last renewal.
 #[derive(Debug)]
-pub(crate) struct Tenure {
+pub(crate) struct HeldLease {
     pub(crate) id: LeaseId,
     pub(crate) ttl_seconds: u64,
     /// When the grant or the last successful renewal was sent.
     sent: watch::Sender<Moment>,
 }
 
-impl Tenure {
+impl HeldLease {
     pub(crate) async fn grant(
         cluster: &impl KvClient,
         ttl_seconds: u64,
         note: &str,
-    ) -> Result<Tenure, Failure> {
+    ) -> Result<HeldLease, Failure> {
         let (id, note) = (Some(random_id()), note.to_owned());
-        Tenure::begin(cluster, Request::GrantLease { id, ttl_seconds, note }).await
+        HeldLease::begin(cluster, Request::GrantLease { id, ttl_seconds, note }).await
     }
 
     /// Creates a lease and joins a lock's queue in a single request.
@@ -67,28 +67,28 @@ impl Tenure {
         contender: Contender,
         ttl_seconds: u64,
         note: &str,
-    ) -> Result<(Tenure, TxnResult), Failure> {
+    ) -> Result<(HeldLease, TxnResult), Failure> {
         let LeaseInfo { id, ttl_seconds, .. } = LeaseInfo::fresh(contender.lease(), ttl_seconds);
         let sent = watch::Sender::new(Moment::now());
         match cluster
             .send(Request::contend(contender, ttl_seconds, note), cluster.timeout())
             .await?
         {
-            Response::Txn(joined) => Ok((Tenure { id, ttl_seconds, sent }, joined)),
+            Response::Txn(joined) => Ok((HeldLease { id, ttl_seconds, sent }, joined)),
             _ => Err(mismatch()),
         }
     }
 
     /// Starts holding an existing lease by renewing it.
-    pub(crate) async fn adopt(cluster: &impl KvClient, id: LeaseId) -> Result<Tenure, Failure> {
-        Tenure::begin(cluster, Request::RenewLease(id)).await
+    pub(crate) async fn adopt(cluster: &impl KvClient, id: LeaseId) -> Result<HeldLease, Failure> {
+        HeldLease::begin(cluster, Request::RenewLease(id)).await
     }
 
-    async fn begin(cluster: &impl KvClient, request: Request) -> Result<Tenure, Failure> {
+    async fn begin(cluster: &impl KvClient, request: Request) -> Result<HeldLease, Failure> {
         let sent = watch::Sender::new(Moment::now());
         match cluster.send(request, cluster.timeout()).await? {
             Response::Lease(lease) => {
-                Ok(Tenure { id: lease.id, ttl_seconds: lease.ttl_seconds, sent })
+                Ok(HeldLease { id: lease.id, ttl_seconds: lease.ttl_seconds, sent })
             }
             _ => Err(mismatch()),
         }
@@ -98,7 +98,7 @@ impl Tenure {
         Duration::from_secs(self.ttl_seconds)
     }
 
-    /// The time between [`Tenure::stops`] and [`Tenure::ends`].
+    /// The time between [`HeldLease::stops`] and [`HeldLease::ends`].
     pub(crate) fn stop_time(&self) -> Duration {
         STOP_TIME_MAX.min(self.ttl() / 5)
     }
@@ -222,7 +222,7 @@ mod tests {
     fn renewals_fall_together_and_none_is_late() {
         let next = |millis| {
             let sent = watch::Sender::new(Moment([Duration::from_millis(millis); 2]));
-            let next = Tenure { id: LeaseId(1), ttl_seconds: 6, sent }.next_renewal();
+            let next = HeldLease { id: LeaseId(1), ttl_seconds: 6, sent }.next_renewal();
             next.0[1].as_millis()
         };
         assert_eq!([1000, 1001, 1249, 1250].map(next), [3000, 3000, 3000, 3250]);
@@ -231,11 +231,11 @@ mod tests {
     #[tokio::test]
     async fn a_renewal_may_take_all_the_time_that_its_holder_has() {
         let sent = watch::Sender::new(Moment::now());
-        let (tenure, cluster) =
-            (Tenure { id: LeaseId(1), ttl_seconds: 2, sent }, Deadline(Mutex::default()));
-        tenure.renew(&cluster).await;
+        let (lease, cluster) =
+            (HeldLease { id: LeaseId(1), ttl_seconds: 2, sent }, Deadline(Mutex::default()));
+        lease.renew(&cluster).await;
         // A `Moment` holds the readings of two system clocks. Allow for a small drift between them.
         let deadline = cluster.0.into_inner().unwrap().unwrap().plus(Duration::from_millis(50));
-        assert!(tenure.stops().left() <= deadline.left());
+        assert!(lease.stops().left() <= deadline.left());
     }
 }

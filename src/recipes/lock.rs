@@ -7,7 +7,7 @@
 use super::arrival::{Arrival, PARTING_MAX};
 use super::clock::Moment;
 use super::deployment::{DeploymentWait, Origin, REPLACED};
-use super::lease::{Tenure, lost};
+use super::lease::{HeldLease, lost};
 use super::queue::{explained, intrusion};
 use super::watch::Follower;
 use super::{KvClient, first_txn, insist, is_passing, pause, txn};
@@ -308,7 +308,7 @@ impl QueueEntry {
 /// A held lock with a dedicated lease.
 #[derive(Debug)]
 pub(crate) struct HeldLock {
-    pub(crate) tenure: std::sync::Arc<Tenure>,
+    pub(crate) lease: std::sync::Arc<HeldLease>,
     pub(crate) entry: QueueEntry,
     since: Moment,
 }
@@ -378,14 +378,14 @@ impl HeldLock {
                 () = &mut stop => {
                     // Wait for the pending request that creates the lease, and only then revoke the
                     // lease. An earlier revocation could arrive before the lease exists.
-                    if let Ok(Ok((tenure, _))) = tokio::time::timeout(PARTING_MAX, attempt).await {
-                        let _ends_by_its_ttl = tenure.revoke(cluster).await;
+                    if let Ok(Ok((lease, _))) = tokio::time::timeout(PARTING_MAX, attempt).await {
+                        let _ends_by_its_ttl = lease.revoke(cluster).await;
                     }
                     return Ok(None);
                 }
                 arrived = &mut attempt => arrived,
             };
-            let (tenure, joined) = match arrived {
+            let (lease, joined) = match arrived {
                 Ok(arrived) => arrived,
                 Err(failure) if !is_passing(&failure) && !is_late() => {
                     deployment.retry_after(cluster, failure).await?;
@@ -397,10 +397,10 @@ impl HeldLock {
                 }
             };
             deployment = DeploymentWait::default();
-            let mut entry = QueueEntry { joined, ..QueueEntry::new(plan, tenure.id) };
+            let mut entry = QueueEntry { joined, ..QueueEntry::new(plan, lease.id) };
             let waiting = async {
                 let holds = entry.wait(cluster, plan, until).await?;
-                tenure.fresh().await;
+                lease.fresh().await;
                 Ok(holds)
             };
             // Renew the lease while waiting. Unlike a holder, a waiting contender need not give up
@@ -409,13 +409,13 @@ impl HeldLock {
             let waited = tokio::select! {
                 biased;
                 () = &mut stop => None,
-                failure = tenure.renew(cluster) => Some(Err(failure)),
+                failure = lease.renew(cluster) => Some(Err(failure)),
                 holds = waiting => Some(holds),
             };
             if waited == Some(Ok(true)) {
-                return Ok(Some(HeldLock { tenure: tenure.into(), entry, since: Moment::now() }));
+                return Ok(Some(HeldLock { lease: lease.into(), entry, since: Moment::now() }));
             }
-            let _ends_by_its_ttl = tenure.revoke(cluster).await;
+            let _ends_by_its_ttl = lease.revoke(cluster).await;
             match waited {
                 None => return Ok(None),
                 Some(Err(failure)) if failure.code != Code::NoLease => {
@@ -432,7 +432,7 @@ impl HeldLock {
     pub(crate) async fn keep(&mut self, cluster: &impl KvClient) -> Failure {
         tokio::select! {
             biased;
-            failure = self.tenure.keep(cluster) => failure,
+            failure = self.lease.keep(cluster) => failure,
             failure = self.entry.until_removed(cluster) => failure,
         }
     }
@@ -447,10 +447,10 @@ impl HeldLock {
         while let Some(left) = Some(self.since.plus(at_least).left()).filter(|it| !it.is_zero()) {
             match txn(cluster, self.entry.contender.stay(whole_seconds(left))).await {
                 Ok(_) => break,
-                Err(failure) => retry_after(cluster, failure, Some(self.tenure.ends())).await?,
+                Err(failure) => retry_after(cluster, failure, Some(self.lease.ends())).await?,
             }
         }
-        self.tenure.revoke(cluster).await
+        self.lease.revoke(cluster).await
     }
 }
 

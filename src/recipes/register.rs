@@ -7,7 +7,7 @@
 //! and never sends a delete.
 
 use super::deployment::{Origin, may_be_deploying};
-use super::lease::Tenure;
+use super::lease::HeldLease;
 use super::lock::changed;
 use super::watch::{Follower, Pages};
 use super::{KvClient, is_passing, pause, txn};
@@ -27,7 +27,7 @@ pub(crate) struct Registrar {
     value: Bytes,
     ttl_seconds: u64,
     note: String,
-    tenure: Option<Arc<Tenure>>,
+    lease: Option<Arc<HeldLease>>,
     has_put: bool,
     /// The revision that the key had before the first put. Cleared once a put succeeds.
     ///
@@ -47,7 +47,7 @@ impl Registrar {
             value,
             ttl_seconds,
             note,
-            tenure: None,
+            lease: None,
             has_put: false,
             replaces: None,
             reported: None,
@@ -65,12 +65,12 @@ impl Registrar {
         }
     }
 
-    async fn lease(&mut self, cluster: &impl KvClient) -> Result<Arc<Tenure>, Failure> {
-        if let Some(tenure) = &self.tenure {
-            return Ok(Arc::clone(tenure));
+    async fn lease(&mut self, cluster: &impl KvClient) -> Result<Arc<HeldLease>, Failure> {
+        if let Some(lease) = &self.lease {
+            return Ok(Arc::clone(lease));
         }
-        let granted = Tenure::grant(cluster, self.ttl_seconds, &self.note).await?;
-        Ok(Arc::clone(self.tenure.insert(granted.into())))
+        let granted = HeldLease::grant(cluster, self.ttl_seconds, &self.note).await?;
+        Ok(Arc::clone(self.lease.insert(granted.into())))
     }
 
     /// Ensures that the key exists, and returns the store's revision at that point.
@@ -115,13 +115,13 @@ impl Registrar {
         loop {
             let failure = match self.lease(cluster).await {
                 Err(failure) => failure,
-                Ok(tenure) => tokio::select! {
-                    failure = tenure.renew(cluster) => failure,
+                Ok(lease) => tokio::select! {
+                    failure = lease.renew(cluster) => failure,
                     Err(failure) = self.put_after_each_change(cluster) => failure,
                 },
             };
             if failure.code == Code::NoLease {
-                self.tenure = None;
+                self.lease = None;
             } else if is_passing(&failure) || may_be_deploying(&failure) {
                 cluster.tries_again(&failure);
             } else {
@@ -138,10 +138,10 @@ impl Registrar {
     /// Revokes the lease, which deletes the key if it is still attached to that lease. If the
     /// request fails, the lease expires after its TTL.
     pub(crate) async fn withdraw(&mut self, cluster: &impl KvClient) -> Result<(), Failure> {
-        if let Some(tenure) = &self.tenure {
-            tenure.revoke(cluster).await?;
+        if let Some(lease) = &self.lease {
+            lease.revoke(cluster).await?;
         }
-        self.tenure = None;
+        self.lease = None;
         Ok(())
     }
 }

@@ -14,7 +14,7 @@ use crate::cli::paxos::child::{Child, Reaper};
 use crate::cli::paxos::signals::{ENDING, STOPPING, Sender, Signals};
 use crate::cli::process_group::is_gone;
 use crate::recipes::clock::Moment;
-use crate::recipes::lease::{Tenure, lost};
+use crate::recipes::lease::{HeldLease, lost};
 use crate::recipes::lock::HeldLock;
 use crate::wire::error::{Code, Failure};
 use crate::wire::words::recipe::HoldPlan;
@@ -43,7 +43,7 @@ pub(super) struct Job {
     reaper: Reaper,
     group: Pid,
     guard: Guard,
-    tenure: Arc<Tenure>,
+    lease: Arc<HeldLease>,
     renewals: watch::Receiver<Moment>,
     signals: Signals,
     /// Whether to forward every signal to the whole group instead of only to the command.
@@ -85,7 +85,7 @@ impl Job {
         gate.args(plan.command.iter().map(|word| OsStr::from_bytes(word)));
         gate.env("PAXOS_LOCK_TOKEN", holder.entry.token.to_string());
         gate.env("PAXOS_LOCK_KEY", OsStr::from_bytes(holder.entry.key()));
-        gate.env("PAXOS_LOCK_LEASE", holder.tenure.id.to_string());
+        gate.env("PAXOS_LOCK_LEASE", holder.lease.id.to_string());
         gate.env(nesting::VARIABLE, &guard.name);
         gate.env(crate::ctrl_c::LOCK_PID, std::process::id().to_string());
         let command = reaper.spawn(&mut gate)?;
@@ -98,8 +98,8 @@ impl Job {
             reaper,
             group,
             guard,
-            tenure: Arc::clone(&holder.tenure),
-            renewals: holder.tenure.renewals(),
+            lease: Arc::clone(&holder.lease),
+            renewals: holder.lease.renewals(),
             signals,
             signals_group: plan.signals_group,
             stop_forwarded: false,
@@ -117,7 +117,7 @@ impl Job {
             self.ear = Some(Ear::start(self.group).await?);
         }
         self.guard.tell(self.orders())?;
-        if !self.tenure.stops().left().is_zero() {
+        if !self.lease.stops().left().is_zero() {
             self.offer_terminal();
             self.signal(Signal::CONT);
         }
@@ -125,8 +125,8 @@ impl Job {
     }
 
     fn orders(&self) -> Orders {
-        let deadline = Moment(self.tenure.ends().0.map(|time| time.saturating_sub(KILL_TIME)));
-        Orders { group: self.group, deadline, grace: self.tenure.stop_time() }
+        let deadline = Moment(self.lease.ends().0.map(|time| time.saturating_sub(KILL_TIME)));
+        Orders { group: self.group, deadline, grace: self.lease.stop_time() }
     }
 
     fn signal(&self, signal: Signal) {

@@ -155,7 +155,7 @@ pub(crate) struct Reported {
     /// The peers whose large messages do not reach this node.
     pub(crate) cut_off: BTreeSet<NodeId>,
     /// The peers that have problems which would make them poor leaders.
-    pub(crate) ailing: BTreeSet<NodeId>,
+    pub(crate) unhealthy: BTreeSet<NodeId>,
     /// The peers that lag, or that have no working connection to the leader themselves.
     pub(crate) poor_relays: BTreeSet<NodeId>,
     /// The peers that use this node as their relay, and keep up with the entries that it sends.

@@ -267,7 +267,7 @@ impl<V: Value> Replica<V> {
             .filter(|(id, _)| self.may_lead_next(**id))
             .max_by_key(|(id, _)| {
                 let is_reached = self.stalled_for(**id).is_none();
-                let is_sound = !self.lanes.reported.ailing.contains(*id);
+                let is_sound = !self.lanes.reported.unhealthy.contains(*id);
                 let fitness = (self.is_outpaced_by(**id), is_reached, is_sound);
                 let placement = self.lanes.reported.costs.get(id).map(std::cmp::Reverse);
                 (fitness, placement, leading.positions.get(id), std::cmp::Reverse(**id))

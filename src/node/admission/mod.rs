@@ -468,21 +468,21 @@ impl Admission {
 
     /// Returns the current and imminent shortages, each as a description and a hint for the
     /// operator.
-    pub(crate) fn ailments(
+    pub(crate) fn problems(
         &self,
         node: &Node<impl World>,
         outlook: &PeerTable,
     ) -> Vec<(String, String)> {
-        let mut ailments = Vec::new();
+        let mut problems = Vec::new();
         let shortage = self.shortage(node, outlook);
         if let Some(shortage) = &shortage {
             let why = format!("no data can be added: {}", shortage.what(node));
-            ailments.push((why, shortage.next().to_owned()));
+            problems.push((why, shortage.next().to_owned()));
         } else if let Some(tightest) = self.tightest(node, outlook)
             && is_nearly_full(tightest.bytes, tightest.bytes_max)
         {
             let low = Shortage::Memory(tightest);
-            ailments.push((low.what(node), format!("{}, before it is full", low.next())));
+            problems.push((low.what(node), format!("{}, before it is full", low.next())));
         }
         // Do not warn about the disk twice. The status reports a completely full disk separately,
         // and `Shortage::Disks` was added above.
@@ -491,9 +491,9 @@ impl Admission {
             disk == Some(DiskHealth::Full) || matches!(shortage, Some(Shortage::Disks(_)));
         if !self.has_disk && !is_told {
             let why = "the disk of this node has no room for the next file of its log";
-            ailments.push((why.to_owned(), "free space in its data directory".to_owned()));
+            problems.push((why.to_owned(), "free space in its data directory".to_owned()));
         }
-        ailments
+        problems
     }
 
     fn shortage(&self, node: &Node<impl World>, outlook: &PeerTable) -> Option<Shortage> {

@@ -22,7 +22,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let mut status =
             report::status(identity, &self.evidence(), &self.snapshots, &self.admission);
         if self.log.lacks_inodes() {
-            status.ails("its file system has no free inodes", "delete files on it: see `df -i`");
+            status.add_problem(
+                "its file system has no free inodes",
+                "delete files on it: see `df -i`",
+            );
         }
         self.evidence().report_slow_service(&mut status);
         let (durable, autopilot) = (self.log.durable_slot(), self.autopilot.status(self.now()));

@@ -66,16 +66,16 @@ pub(crate) fn reported<'a>(
     let (mut reported, mut unreached) = (Reported::default(), Vec::new());
     for (id, it) in conditions {
         let is_slow = it.held_up_percent.is_some() || it.lag_seconds.is_some();
-        let is_ailing = is_slow || it.has_given_way;
+        let is_unhealthy = is_slow || it.has_given_way;
         reported.cut_off.extend(it.stalled_lanes.contains(&me).then_some(id));
-        reported.ailing.extend((is_ailing || !it.stalled_lanes.is_empty()).then_some(id));
+        reported.unhealthy.extend((is_unhealthy || !it.stalled_lanes.is_empty()).then_some(id));
         let broken = || it.stalled_lanes.iter().chain(&it.unreachable_peers);
         let is_cut_off = it.relay.is_some() || broken().any(|peer| Some(*peer) == leader);
         reported.poor_relays.extend((is_cut_off || it.is_log_behind).then_some(id));
         reported.poor_relays.extend(broken().filter(|_| Some(id) == leader));
         reported.relayed.extend((it.relay == Some(me) && !it.is_log_behind).then_some(id));
         unreached.extend_from_slice(&it.stalled_lanes);
-        let rate = it.link_rate.filter(|_| !is_ailing);
+        let rate = it.link_rate.filter(|_| !is_unhealthy);
         reported.rates.extend(rate.map(|rate| (id, rate / ticks_in_a_second())));
     }
     // Discard a node's reported bandwidth if a peer has reported that sending to that node stalls.

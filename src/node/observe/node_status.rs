@@ -219,7 +219,7 @@ impl NodeStatus {
                 let age = self.age.as_secs_f64();
                 why.push_str(&format!("; the data about the cluster is {age:.1} s old"));
             }
-            self.ails(&why, stall.next);
+            self.add_problem(&why, stall.next);
         }
         self.stalled = stalled;
         self
@@ -229,7 +229,7 @@ impl NodeStatus {
     pub fn with_keys(mut self, keys: Standing) -> NodeStatus {
         if let Some(problem) = &keys.problem {
             let why = format!("the credentials on disk are not in use: {problem}");
-            self.ails(&why, "have the cluster's own delivered: `paxos-ctl keys resume`");
+            self.add_problem(&why, "have the cluster's own delivered: `paxos-ctl keys resume`");
         }
         let left = keys.host.remaining_seconds.min(keys.peer.remaining_seconds);
         if left < CERTIFICATE_LEFT_MIN_SECONDS {
@@ -239,7 +239,7 @@ impl NodeStatus {
             } else {
                 format!("a certificate of this node ran out {hours} hours ago")
             };
-            self.ails(&why, &format!("renew it: `paxos-ctl keys renew {}`", self.node));
+            self.add_problem(&why, &format!("renew it: `paxos-ctl keys renew {}`", self.node));
         }
         self.keys = Some(keys);
         self
@@ -249,7 +249,7 @@ impl NodeStatus {
     pub(crate) fn with_settings_problems(mut self, settings: &live::Standing) -> NodeStatus {
         if let Some(mistake) = &settings.refused {
             let why = format!("the settings were refused, those before are in force: {mistake}");
-            self.ails(&why, "mend the file; \"paxos config diff\" names every mistake");
+            self.add_problem(&why, "mend the file; \"paxos config diff\" names every mistake");
         }
         let QuorumSizes { phase1, phase2 } = settings.loaded.settings.quorum;
         let is_other = (phase1, phase2) != (self.phase1, self.phase2);
@@ -259,14 +259,14 @@ impl NodeStatus {
                  are in force",
                 self.phase1, self.phase2
             );
-            self.ails(&why, "correct quorum in the settings file, or remove it");
+            self.add_problem(&why, "correct quorum in the settings file, or remove it");
         }
         self
     }
 
     /// Adds a problem of this node: `why` describes it, and `next` tells the operator what to do.
     /// `Healthy` changes to `Degraded`, and any other health value is unchanged.
-    pub(crate) fn ails(&mut self, why: &str, next: &str) {
+    pub(crate) fn add_problem(&mut self, why: &str, next: &str) {
         self.is_ailing = true;
         if self.health == Health::Healthy {
             self.health = Health::Degraded;

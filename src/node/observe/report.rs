@@ -70,27 +70,27 @@ pub(crate) fn status(
     let electors = electors(newest, &members, &voteless);
     let assessment = evidence.assess(newest, &status, &members, &voteless);
     let (leader, relay) = leader_and_relay(evidence).unzip();
-    let mut ailments = ailments(&status);
-    ailments.extend(membership_ailment(node, newest));
+    let mut problems = problems(&status);
+    problems.extend(membership_problem(node, newest));
     let others = voteless.iter().filter(|id| **id != node.id());
-    ailments.extend(others.clone().map(|id| voteless_ailment(&node.name(*id))));
+    problems.extend(others.clone().map(|id| voteless_problem(&node.name(*id))));
     // While a learner rebuilds its store, report the rebuild's progress as its applied slot.
     let built = snapshots.rebuilt_slot().unwrap_or_default();
     let problem = snapshots.problem();
-    ailments.extend(snapshots.ailments(node));
+    problems.extend(snapshots.problems(node));
     let snapshots = snapshot_status(node, snapshots);
-    ailments.extend(snapshot_ailments(&snapshots, problem));
-    let space = admission.ailments(node, &network.outlook);
+    problems.extend(snapshot_problems(&snapshots, problem));
+    let space = admission.problems(node, &network.outlook);
     // Count the problems of other nodes, which `is_ailing` must ignore. `space` covers the whole
     // cluster, so it counts among them unless this node itself is low on space.
     let of_peers = faults.iter().filter(|fault| fault.member != node.id()).count();
     let of_others = others.count() + of_peers + if admission.is_low() { 0 } else { space.len() };
-    ailments.extend(faults.into_iter().map(|fault| (fault.why, fault.next)).chain(space));
-    ailments.extend_from_slice(&assessment.problems);
+    problems.extend(faults.into_iter().map(|fault| (fault.why, fault.next)).chain(space));
+    problems.extend_from_slice(&assessment.problems);
     let store = node.applied.store();
     let advice = || evidence.advice_for_missing(&members);
     let (health, why, next) =
-        diagnose(newest.quorums(), &ailments, &members, electors.len(), &leader, &advice);
+        diagnose(newest.quorums(), &problems, &members, electors.len(), &leader, &advice);
     // The leader ignores non-members, so a non-member cannot serve any request.
     let health = if newest.member(node.id()).is_some() { health } else { Health::NoQuorum };
     NodeStatus {
@@ -115,7 +115,7 @@ pub(crate) fn status(
         store: admission.store(node).map(|(bytes, bytes_max)| StoreStatus { bytes, bytes_max }),
         no_space: admission.problem(node, &network.outlook),
         health,
-        is_ailing: ailments.len() > of_others + assessment.problems.len(),
+        is_ailing: problems.len() > of_others + assessment.problems.len(),
         why,
         next,
         cluster_version: store.map(Store::cluster_version),
@@ -249,11 +249,11 @@ fn state(status: &replica::Status, has_leader: bool, roles: &[RoleName]) -> Node
 }
 
 /// Returns the overall health, an explanation, and a hint. The explanation and the hint list
-/// cluster-wide problems first, followed by those in `ailments`. `advice` supplies the hint to use
+/// cluster-wide problems first, followed by those in `problems`. `advice` supplies the hint to use
 /// if members are unreachable.
 fn diagnose(
     quorums: QuorumSystem,
-    ailments: &[Ailment],
+    problems: &[NodeProblem],
     members: &[MemberStatus],
     reachable: usize,
     leader: &Option<(NodeId, String)>,
@@ -261,7 +261,7 @@ fn diagnose(
 ) -> (Health, String, String) {
     let (mut health, mut why, mut next) =
         diagnose_cluster(quorums, members, reachable, leader, advice);
-    for (own_why, own_next) in ailments {
+    for (own_why, own_next) in problems {
         if health == Health::Healthy {
             health = Health::Degraded;
         }
@@ -272,9 +272,9 @@ fn diagnose(
 }
 
 /// The description of a specific problem, and a hint on how to fix it.
-type Ailment = (String, String);
+type NodeProblem = (String, String);
 
-fn ailments(status: &replica::Status) -> Vec<Ailment> {
+fn problems(status: &replica::Status) -> Vec<NodeProblem> {
     let fence = status.fenced.then(|| {
         let why = "fenced: this node's log is older than the promises that other nodes saw from \
                    it, so it does not vote";
@@ -283,11 +283,11 @@ fn ailments(status: &replica::Status) -> Vec<Ailment> {
                     it vote as a new voter: `paxos members replace NODE`";
         (why.to_owned(), next.to_owned())
     });
-    fence.into_iter().chain(disk_ailment(status.disk)).collect()
+    fence.into_iter().chain(disk_problem(status.disk)).collect()
 }
 
 /// Reports a mismatch between this node's roles in the newest configuration and its actual state.
-fn membership_ailment(node: &Node<impl World>, newest: &Configuration) -> Option<Ailment> {
+fn membership_problem(node: &Node<impl World>, newest: &Configuration) -> Option<NodeProblem> {
     if newest.member(node.id()).is_none() {
         let why = format!("this node is no member of configuration {}", newest.number.0);
         let next = "stop it if it was removed, or register it: `paxos members add`";
@@ -311,7 +311,7 @@ fn membership_ailment(node: &Node<impl World>, newest: &Configuration) -> Option
 }
 
 /// Describes another acceptor that cannot vote.
-fn voteless_ailment(name: &str) -> Ailment {
+fn voteless_problem(name: &str) -> NodeProblem {
     let fault = MemberFault::new(name, Cause::NoVote);
     (fault.to_string(), fault.remedy())
 }
@@ -345,20 +345,20 @@ fn differing(node: &Node<impl World>, snapshots: &NodeSnapshots) -> Vec<String> 
     differing.filter(|id| stores.contains(*id)).map(|id| node.name(*id)).collect()
 }
 
-fn snapshot_ailments(snapshots: &SnapshotStatus, problem: Option<&str>) -> Vec<Ailment> {
-    let mut ailments = Vec::new();
+fn snapshot_problems(snapshots: &SnapshotStatus, problem: Option<&str>) -> Vec<NodeProblem> {
+    let mut problems = Vec::new();
     if let Some(TransferStatus { from, received_bytes, bytes, .. }) = &snapshots.transfer {
         let percent = received_bytes.saturating_mul(100) / (*bytes).max(1);
         let why = format!(
             "this node needs more than the logs still hold, and gets a snapshot from {from} \
              ({percent} %)"
         );
-        ailments.push((why, "wait until it has caught up".to_owned()));
+        problems.push((why, "wait until it has caught up".to_owned()));
     }
     if let Some(problem) = problem {
         let next = "check the space and the health of this node's disk; the node tries again by \
                     itself, and its log grows until then";
-        ailments.push((problem.to_owned(), next.to_owned()));
+        problems.push((problem.to_owned(), next.to_owned()));
     }
     if !snapshots.differing.is_empty() {
         let why = format!(
@@ -367,12 +367,12 @@ fn snapshot_ailments(snapshots: &SnapshotStatus, problem: Option<&str>) -> Vec<A
         );
         let next = "a node that differs from a majority of the stores rebuilds its own; if this \
                     stays, there is no such majority: see PaxosStoresDiffer in docs/runbooks.md";
-        ailments.push((why, next.to_owned()));
+        problems.push((why, next.to_owned()));
     }
-    ailments
+    problems
 }
 
-fn disk_ailment(disk: DiskHealth) -> Option<Ailment> {
+fn disk_problem(disk: DiskHealth) -> Option<NodeProblem> {
     let (why, next) = match disk {
         DiskHealth::Healthy => return None,
         DiskHealth::Full => (
@@ -454,15 +454,15 @@ mod tests {
     #[test]
     fn a_disk_problem_does_not_hide_a_missing_quorum() {
         let quorums = QuorumSystem::majority(3).expect("a quorum system");
-        let ails = |disk| Vec::from_iter(disk_ailment(disk));
-        let full = ails(DiskHealth::Full);
+        let problems_of = |disk| Vec::from_iter(disk_problem(disk));
+        let full = problems_of(DiskHealth::Full);
         let (health, why, next) = diagnose(quorums, &full, &[], 1, &None, &advice);
         assert_eq!(health, Health::NoQuorum);
         assert!(why.contains("1 of 3 acceptors") && why.contains("disk"), "{why}");
         assert!(next.contains("start the missing nodes") && next.contains("free space"), "{next}");
         let leader = Some((NodeId(1), "node1".to_owned()));
         let (health, why, _) =
-            diagnose(quorums, &ails(DiskHealth::Stalled), &[], 3, &leader, &advice);
+            diagnose(quorums, &problems_of(DiskHealth::Stalled), &[], 3, &leader, &advice);
         assert_eq!(health, Health::Degraded);
         assert!(why.starts_with("the disk of this node"), "{why}");
     }
@@ -528,10 +528,10 @@ mod tests {
     #[test]
     fn differing_stores_and_failed_snapshots_are_reported() {
         let mut snapshots = SnapshotStatus::default();
-        assert_eq!(snapshot_ailments(&snapshots, None), []);
+        assert_eq!(snapshot_problems(&snapshots, None), []);
         snapshots.differing = vec!["node2".to_owned(), "node3".to_owned()];
-        let ailments = snapshot_ailments(&snapshots, Some("the snapshot was not written: full"));
-        assert!(ailments[0].0.ends_with("written: full") && ailments[0].1.contains("disk"));
-        assert!(ailments[1].0.contains("differs from that of node2 and node3"), "{ailments:?}");
+        let problems = snapshot_problems(&snapshots, Some("the snapshot was not written: full"));
+        assert!(problems[0].0.ends_with("written: full") && problems[0].1.contains("disk"));
+        assert!(problems[1].0.contains("differs from that of node2 and node3"), "{problems:?}");
     }
 }

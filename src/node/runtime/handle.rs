@@ -342,7 +342,8 @@ impl NodeHandle {
         status.http = self.http.load().as_deref().cloned();
         status.gossip = self.gossip.load_full();
         if let Some(why) = self.pools.problem() {
-            status.ails(&why, "find it with `paxos users`, and have it send fewer at a time");
+            status
+                .add_problem(&why, "find it with `paxos users`, and have it send fewer at a time");
         }
         let status = match &self.keyring {
             Some(keyring) => status.with_keys(keyring.standing(SystemTime::now())),

@@ -46,7 +46,7 @@ pub(super) struct Release {
 
 impl Release {
     /// Returns a warning and a hint while too few stores hold the truncated data.
-    pub(super) fn ailment(&self) -> Option<(String, String)> {
+    pub(super) fn problem(&self) -> Option<(String, String)> {
         self.too_few_copies.map(|_| (TOO_FEW_COPIES.into(), MORE_COPIES.into()))
     }
 

@@ -137,9 +137,9 @@ impl NodeSnapshots {
 
     /// Returns the current problems with stores and files, as pairs of a description and a hint for
     /// the operator. The list does not include [`NodeSnapshots::problem`].
-    pub(crate) fn ailments(&self, node: &Node<impl World>) -> Vec<(String, String)> {
-        let dispute = self.comparison.dispute().ailment(node);
-        [dispute, self.repair.ailment(), self.release.ailment()].into_iter().flatten().collect()
+    pub(crate) fn problems(&self, node: &Node<impl World>) -> Vec<(String, String)> {
+        let dispute = self.comparison.dispute().problem(node);
+        [dispute, self.repair.problem(), self.release.problem()].into_iter().flatten().collect()
     }
 
     /// Returns whether a file that the log still needs is damaged or missing.

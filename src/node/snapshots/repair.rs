@@ -95,7 +95,7 @@ impl LogRepair {
     }
 
     /// Returns a description and a hint for the operator while a segment is damaged.
-    pub(super) fn ailment(&self) -> Option<(String, String)> {
+    pub(super) fn problem(&self) -> Option<(String, String)> {
         let why = "a file of this node's log is damaged or was deleted, and waits for a snapshot \
                    to replace it";
         let next = "do not restart this node until then, because it would not start; have its disk \

@@ -92,9 +92,9 @@ impl Invocation {
         let Invocation { ctl_path, inventory_flag, keys_flag, connection_flags } = self;
         let ctl = ctl_path.as_deref().unwrap_or("paxos-ctl");
         match command {
-            Command::Paxos(words) => format!("paxos{connection_flags} {words}"),
-            Command::Ctl(words) => format!("{ctl} {words}{inventory_flag}{keys_flag}"),
-            Command::CtlWithInventory(words) => format!("{ctl} {words}{keys_flag}"),
+            Command::Paxos(args) => format!("paxos{connection_flags} {args}"),
+            Command::Ctl(args) => format!("{ctl} {args}{inventory_flag}{keys_flag}"),
+            Command::CtlWithInventory(args) => format!("{ctl} {args}{keys_flag}"),
         }
     }
 
@@ -105,8 +105,8 @@ impl Invocation {
             text.push_str(before);
             let quoted = rest.split_once(&before[at..]).map_or("", |(quoted, _)| quoted);
             let command = match quoted.split_once(' ') {
-                Some(("paxos", words)) => Some(Command::Paxos(words)),
-                Some(("paxos-ctl", words)) => Some(Command::Ctl(words)),
+                Some(("paxos", args)) => Some(Command::Paxos(args)),
+                Some(("paxos-ctl", args)) => Some(Command::Ctl(args)),
                 _ => None,
             };
             text.extend(command.map(|command| self.render(command)));

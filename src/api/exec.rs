@@ -19,7 +19,7 @@ use crate::wire::client_request::{ClientRequest, Request};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::Dialect;
 use crate::wire::show::answer::CommandResult;
-use crate::wire::words::data_words::DataWords;
+use crate::wire::words::data_command::DataCommand;
 use crate::wire::words::help;
 use crate::wire::words::line::{self, ParsedCommand};
 use crate::wire::words::recipe::Ending;
@@ -188,8 +188,8 @@ async fn serve_one<B: Backend>(
 ) -> Result<u8, Gone> {
     let ParsedCommand { verb, timeout, .. } = request;
     let verb = match verb {
-        Verb::Data(words) if words.reads_stdin() => {
-            let running = run_with_input(executor, access, words, timeout, stdin, output.holder());
+        Verb::Data(args) if args.reads_stdin() => {
+            let running = run_with_input(executor, access, args, timeout, stdin, output.holder());
             return respond(executor, access, Box::pin(running).await, format, output).await;
         }
         other => other,
@@ -198,20 +198,20 @@ async fn serve_one<B: Backend>(
     let started = Instant::now();
     let deadline = started + timeout;
     let node = ForClient { executor, access, timeout, output: None };
-    if let Verb::Data(DataWords { client_request: call, .. }) = &verb
+    if let Verb::Data(DataCommand { client_request: call, .. }) = &verb
         && matches!((&call.request, format), (Request::Get { .. }, Format::Json))
     {
         let result = Box::pin(get_with_lease(&node, call)).await;
         return respond(executor, access, result, format, output).await;
     }
-    if let Verb::Data(words) = &verb
-        && let Some(scan) = words.listing()
+    if let Verb::Data(args) = &verb
+        && let Some(scan) = args.listing()
     {
-        let opened = match executor.admit(access, &words.client_request) {
+        let opened = match executor.admit(access, &args.client_request) {
             Ok(()) => list::open(executor, access, scan.clone(), deadline).await,
             Err(failure) => Err(failure),
         };
-        executor.count(data::name(&words.client_request), started, opened.as_ref().err());
+        executor.count(data::name(&args.client_request), started, opened.as_ref().err());
         return match opened {
             Ok(listing) => match listing.stream(&node, format, output).await? {
                 Ok(()) => Ok(0),
@@ -283,12 +283,12 @@ async fn respond<B: Backend>(
 async fn run_with_input<B: Backend>(
     executor: &Arc<Executor<B>>,
     access: &Access,
-    mut words: DataWords,
+    mut args: DataCommand,
     timeout: Duration,
     mut stdin: Stdin,
     holder: &ConnectionBudget,
 ) -> Result<CommandResult, Failure> {
-    let (mut input, mut held, most) = (Vec::new(), Reservation::default(), words.stdin_bytes_max());
+    let (mut input, mut held, most) = (Vec::new(), Reservation::default(), args.stdin_bytes_max());
     while input.len() <= most {
         let next = tokio::time::timeout(STDIN_STALL_MAX, stdin.next()).await;
         let Some(chunk) = next.map_err(|_| stalled(STDIN_STALL_MAX))? else { break };
@@ -303,19 +303,19 @@ async fn run_with_input<B: Backend>(
     let bytes = input.len();
     held.set(bytes);
     if bytes <= INLINE_REQUEST_BYTES_MAX {
-        words.set_value(input)?;
-        held.set(bytes + size::of_parts(&words.client_request.request));
-        return executor.run(access, Verb::Data(words), Instant::now() + timeout).await;
+        args.set_value(input)?;
+        held.set(bytes + size::of_parts(&args.client_request.request));
+        return executor.run(access, Verb::Data(args), Instant::now() + timeout).await;
     }
     let (node, client) = (Arc::clone(executor), access.clone());
     let parse = move || {
-        words.set_value(input)?;
-        node.admit_counted(&client, &words.client_request)?;
-        Ok::<_, Failure>((size::of_parts(&words.client_request.request), words))
+        args.set_value(input)?;
+        node.admit_counted(&client, &args.client_request)?;
+        Ok::<_, Failure>((size::of_parts(&args.client_request.request), args))
     };
-    let (parts, words) = executor.workers.run(access.tenant(), parse).await?;
+    let (parts, args) = executor.workers.run(access.tenant(), parse).await?;
     held.set(bytes + parts);
-    executor.run_admitted(access, words, Instant::now() + timeout).await
+    executor.run_admitted(access, args, Instant::now() + timeout).await
 }
 
 fn stalled(time: Duration) -> Failure {
@@ -334,11 +334,11 @@ pub(crate) async fn read_value(
     mut stdin: Stdin,
     memory: Option<&Arc<Account>>,
 ) -> Result<Option<Charge>, Failure> {
-    let Verb::Data(words) = verb else { return Ok(None) };
-    if !words.reads_stdin() {
+    let Verb::Data(args) = verb else { return Ok(None) };
+    if !args.reads_stdin() {
         return Ok(None);
     }
-    let mut value = Intake::new(memory, words.stdin_bytes_max());
+    let mut value = Intake::new(memory, args.stdin_bytes_max());
     while !value.is_too_large() {
         let since = Instant::now();
         match tokio::time::timeout(STDIN_STALL_MAX, value.unless_stalled(stdin.next())).await {
@@ -348,5 +348,5 @@ pub(crate) async fn read_value(
         }
     }
     let (bytes, charge) = value.finish();
-    words.set_value(bytes).map(|()| charge)
+    args.set_value(bytes).map(|()| charge)
 }

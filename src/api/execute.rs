@@ -27,7 +27,7 @@ use crate::wire::client_request::ClientRequest;
 use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use crate::wire::show::answer::CommandResult;
 use crate::wire::show::escape::printable;
-use crate::wire::words::data_words::DataWords;
+use crate::wire::words::data_command::DataCommand;
 use crate::wire::words::help;
 use crate::wire::words::logs::LogQuery;
 use crate::wire::words::recipe::Recipe;
@@ -47,7 +47,7 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<CommandResult, Failure> {
         match verb {
-            Verb::Data(DataWords { client_request: call, raw, .. }) => {
+            Verb::Data(DataCommand { client_request: call, raw, .. }) => {
                 let request = call.request.clone();
                 Ok(CommandResult::of(request, self.run_data(access, call, deadline).await?, raw))
             }
@@ -94,7 +94,7 @@ impl<B: Backend> Executor<B> {
     pub(super) async fn run_admitted(
         &self,
         access: &Access,
-        DataWords { client_request: call, raw, .. }: DataWords,
+        DataCommand { client_request: call, raw, .. }: DataCommand,
         deadline: Instant,
     ) -> Result<CommandResult, Failure> {
         let (request, writes) = (call.request.clone(), call.writes());

@@ -37,8 +37,8 @@ pub(super) fn run(args: &[OsString]) -> Option<u8> {
 
 /// Replaces this process with the given command, and returns only on failure. See
 /// [`background::become_daemon`].
-fn become_daemon(words: &[OsString]) -> u8 {
-    let error = match words {
+fn become_daemon(args: &[OsString]) -> u8 {
+    let error = match args {
         [pid_file, dashes, command @ ..] if dashes == "--" => {
             background::become_daemon(Path::new(pid_file), command)
         }
@@ -50,8 +50,8 @@ fn become_daemon(words: &[OsString]) -> u8 {
 
 /// Starts the node as a service. Like [`become_daemon`], returns only on failure. See
 /// [`background::become_service`].
-fn become_service(words: &[OsString]) -> u8 {
-    let error = match words {
+fn become_service(args: &[OsString]) -> u8 {
+    let error = match args {
         [directory, settings] => {
             background::become_service(Path::new(directory), Path::new(settings))
         }
@@ -63,12 +63,12 @@ fn become_service(words: &[OsString]) -> u8 {
 
 /// Runs a sidecar under the built-in supervisor. The first argument is the path of the settings
 /// file.
-fn become_supervised_sidecar(words: &[OsString]) -> u8 {
+fn become_supervised_sidecar(args: &[OsString]) -> u8 {
     if let Err(error) = supervise::end_with_supervisor() {
         output::stderr(format!("paxos: cannot start the sidecar: {error}\n").as_bytes());
         return Code::Internal.exit();
     }
-    sidecar::run(["--config".into()].into_iter().chain(words.first().cloned()).collect())
+    sidecar::run(["--config".into()].into_iter().chain(args.first().cloned()).collect())
 }
 
 fn become_agent() -> u8 {
@@ -81,8 +81,8 @@ fn become_agent() -> u8 {
     }
 }
 
-fn become_tunnel(words: &[OsString]) -> u8 {
-    let port = words.first().and_then(|port| port.to_str()?.parse().ok());
+fn become_tunnel(args: &[OsString]) -> u8 {
+    let port = args.first().and_then(|port| port.to_str()?.parse().ok());
     let through = match port {
         Some(port) => tunnel::run(port, std::io::stdin(), std::io::stdout()),
         None => Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, "PORT is needed")),

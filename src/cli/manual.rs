@@ -72,8 +72,8 @@ fn write_all(folder: &Path, controller: Command) -> std::io::Result<()> {
     Ok(())
 }
 
-pub(super) fn run(words: &[OsString], controller: Command) -> u8 {
-    let written = match words {
+pub(super) fn run(args: &[OsString], controller: Command) -> u8 {
+    let written = match args {
         [folder] => write_all(Path::new(folder), controller),
         _ => Err(std::io::Error::other("name one folder")),
     };

@@ -40,8 +40,8 @@ pub fn grammar() -> Command {
 }
 
 /// Runs a sidecar until a signal stops it, and returns the exit status.
-pub(super) fn run(words: Vec<OsString>) -> u8 {
-    let ended = settings(words).and_then(|settings| match settings {
+pub(super) fn run(args: Vec<OsString>) -> u8 {
+    let ended = settings(args).and_then(|settings| match settings {
         Some(settings) => serve(settings),
         None => Ok(()),
     });
@@ -55,9 +55,9 @@ pub(super) fn run(words: Vec<OsString>) -> u8 {
 
 /// Reads the settings from the file, the environment and the flags. For `--help`, prints the help
 /// and returns `None`.
-fn settings(words: Vec<OsString>) -> Result<Option<SidecarSettings>, Failure> {
-    let words = std::iter::once(OsString::from("paxos sidecar")).chain(words);
-    let given = match grammar().try_get_matches_from(words) {
+fn settings(args: Vec<OsString>) -> Result<Option<SidecarSettings>, Failure> {
+    let args = std::iter::once(OsString::from("paxos sidecar")).chain(args);
+    let given = match grammar().try_get_matches_from(args) {
         Ok(given) => given,
         Err(error) if !error.use_stderr() => {
             output::stdout(error.to_string().as_bytes());

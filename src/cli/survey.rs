@@ -26,14 +26,11 @@ use std::time::{Duration, SystemTime};
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
-/// Calls `read` on a node's data directory and prints the result. The only argument in `words` is
+/// Calls `read` on a node's data directory and prints the result. The only argument in `args` is
 /// the path of the node's settings file.
-pub(super) fn run<T: Serialize>(
-    words: &[OsString],
-    read: fn(&Path, &LogOwner) -> Outcome<T>,
-) -> u8 {
+pub(super) fn run<T: Serialize>(args: &[OsString], read: fn(&Path, &LogOwner) -> Outcome<T>) -> u8 {
     let report = || -> Outcome<()> {
-        let [settings] = words else { return Err("SETTINGS is needed".into()) };
+        let [settings] = args else { return Err("SETTINGS is needed".into()) };
         let settings = Settings::load(Path::new(settings))?;
         let owner = LogOwner { cluster_name: settings.cluster.clone(), node: settings.node_id() };
         Ok(write_frame(&mut std::io::stdout().lock(), &read(&settings.data_dir, &owner)?)?)

@@ -8,7 +8,7 @@
 
 use super::endpoint::AskError;
 use super::ssh_config::Node;
-use crate::transport::client::{Connection, DialError, DialKeys, Dialler, LastWords, dial_with};
+use crate::transport::client::{Connection, DialError, DialKeys, Dialler, StderrTail, dial_with};
 use crate::transport::settings::Settings;
 use crate::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ const REFUSAL_KEPT: Duration = Duration::from_secs(10);
 const REFUSAL_KEPT_MAX: Duration = Duration::from_secs(30);
 
 /// Error messages from `ssh` that indicate that a retry would fail too.
-const FINAL_WORDS: [&str; 4] = [
+const PERMANENT_ERRORS: [&str; 4] = [
     "Permission denied (",
     "Too many authentication failures",
     "Host key verification failed",
@@ -69,7 +69,7 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
     node.revoked.reload();
     let keys =
         DialKeys { identity: &node.identity, others: &node.others, revoked: Some(&node.revoked) };
-    let mut said = LastWords::default();
+    let mut said = StderrTail::default();
     let dialled = dial_with(Dialler::Person, &node.endpoint, keys, settings, &mut said);
     let error = match dialled.await {
         Ok(connection) => {
@@ -86,7 +86,7 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
     };
     let said = said.text().await;
     Err(match way {
-        Some(way) if FINAL_WORDS.iter().any(|words| said.contains(words)) => {
+        Some(way) if PERMANENT_ERRORS.iter().any(|text| said.contains(text)) => {
             let reason = format!("{NO_LOGIN}: {said}");
             record_refusal(way, &reason);
             AskError::Denied(reason)

@@ -79,14 +79,14 @@ pub(super) fn command(
     let filled = |text: &str| escape_tokens(&expand_tokens(text, &token));
     let (last, before) = hops.split_last()?;
     let before = before.iter().map(Hop::text).reduce(|all, hop| format!("{all},{hop}"));
-    let mut words = vec!["ssh".into(), "-F".into(), escape_tokens(&config.to_string_lossy())];
+    let mut args = vec!["ssh".into(), "-F".into(), escape_tokens(&config.to_string_lossy())];
     for (flag, value) in [("-J", &before), ("-l", &last.user), ("-p", &last.port)] {
         if let Some(value) = value {
-            words.extend([flag.to_owned(), filled(value)]);
+            args.extend([flag.to_owned(), filled(value)]);
         }
     }
-    words.extend(["-W".to_owned(), "[%h]:%p".to_owned(), filled(&last.host)]);
-    Some(words)
+    args.extend(["-W".to_owned(), "[%h]:%p".to_owned(), filled(&last.host)]);
+    Some(args)
 }
 
 #[cfg(test)]
@@ -96,9 +96,9 @@ mod tests {
     #[test]
     fn the_last_hop_forwards_and_the_others_lead_to_it() {
         let hops = hops("ssh://me@outer:2222,[::1]:22,%r@inner").unwrap();
-        let words = command(Path::new("100%/config"), &hops, |_| Some("bob".to_owned())).unwrap();
+        let args = command(Path::new("100%/config"), &hops, |_| Some("bob".to_owned())).unwrap();
         let expected = "ssh -F 100%%/config -J me@outer:2222,[::1]:22 -l bob -W [%h]:%p inner";
-        assert_eq!(words.join(" "), expected);
+        assert_eq!(args.join(" "), expected);
         for wrong in ["", "a,,b", "-oProxyCommand=x", "me@-x", "me@", "a b", "::1", "[::1"] {
             assert!(super::hops(wrong).is_err(), "{wrong}");
         }

@@ -31,7 +31,7 @@ pub(crate) fn has_id(list: &str) -> bool {
 }
 
 /// Formats the list entry for an address at which this machine reached etcd.
-pub(crate) fn word(address: SocketAddr) -> String {
+pub(crate) fn format_entry(address: SocketAddr) -> String {
     let ip = address.ip().to_canonical();
     if ip.is_loopback() || ip.is_unspecified() {
         format!("{address}@{}", rustix::system::uname().nodename().to_string_lossy())
@@ -50,7 +50,7 @@ pub(crate) fn is_replaced_by(text: &str, listener: SocketAddr) -> bool {
     let [theirs, ours] = [address, listener].map(|it| it.ip().to_canonical());
     let is_of_this_machine = || UdpSocket::bind((theirs, 0)).is_ok();
     address.port() == listener.port()
-        && word(address) == text
+        && format_entry(address) == text
         && (theirs == ours
             || theirs.is_unspecified()
             || (ours.is_unspecified() && is_of_this_machine()))
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn only_the_same_port_of_the_same_machine_is_replaced() {
-        let here = word("127.0.0.1:2379".parse().unwrap());
+        let here = format_entry("127.0.0.1:2379".parse().unwrap());
         for (text, listener, expected) in [
             (&*here, "127.0.0.1:2379", true),
             (&here, "0.0.0.0:2379", true),

@@ -10,7 +10,7 @@ use crate::wire::client_request::ClientRequest;
 use crate::wire::error::Failure;
 use crate::wire::log::{command, marks};
 use crate::wire::rpc::{self, Dialect, Framed};
-use crate::wire::words::line::{ParsedCommand, of_batch, of_command, of_words};
+use crate::wire::words::line::{ParsedCommand, of_batch, of_command, parse_args};
 use crate::wire::words::request::TIMEOUT_DEFAULT;
 use crate::wire::words::verb::{Format, Verb};
 use crate::wire::{DecodeError, rpc_size};
@@ -74,7 +74,7 @@ impl CommandLine {
     /// Parses the arguments after `paxos`.
     #[inline]
     pub fn parse_arguments(arguments: &[Vec<u8>]) -> Result<CommandLine, Failure> {
-        of_words(arguments).map(CommandLine)
+        parse_args(arguments).map(CommandLine)
     }
 
     /// Parses a line of a batch. Returns `None` for an empty line or a comment.

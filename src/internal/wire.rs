@@ -7,7 +7,7 @@ use crate::store::txn::Attach;
 use crate::wire::error::Failure;
 use crate::wire::log::command;
 use crate::wire::show::answer::CommandResult;
-use crate::wire::words::line::of_words;
+use crate::wire::words::line::parse_args;
 use crate::wire::words::verb::Format;
 use crate::wire::{DecodeError, rpc};
 use bytes::Bytes;
@@ -62,8 +62,8 @@ pub fn decode_response(body: &Bytes) -> Result<(u64, Result<Response, Failure>),
 }
 
 /// Checks that `paxos` accepts these arguments.
-pub fn check_words(words: &[Vec<u8>]) -> Result<(), Failure> {
-    of_words(words).map(drop)
+pub fn check_words(args: &[Vec<u8>]) -> Result<(), Failure> {
+    parse_args(args).map(drop)
 }
 
 /// Returns the output that the `paxos` command prints for this response.

@@ -55,14 +55,14 @@ impl Moment {
     }
 
     /// Serializes both clock values as microseconds, for sending to another local process.
-    pub(crate) fn to_words(self) -> String {
+    pub(crate) fn encode(self) -> String {
         let [raw, boot] = self.0.map(|time| time.as_micros());
         format!("{raw} {boot}")
     }
 
-    /// Parses the output of [`Moment::to_words`].
-    pub(crate) fn parse(words: &str) -> Option<Moment> {
-        let (raw, boot) = words.split_once(' ')?;
+    /// Parses the output of [`Moment::encode`].
+    pub(crate) fn parse(text: &str) -> Option<Moment> {
+        let (raw, boot) = text.split_once(' ')?;
         Some(Moment([raw.parse().ok()?, boot.parse().ok()?].map(Duration::from_micros)))
     }
 

@@ -9,12 +9,12 @@ pub use super::wire_verb::{
 use crate::released::wire_failure::{Code, Failure};
 use crate::store::command::{Condition, VALUE_BYTES_MAX};
 use crate::wire::client_request::ClientRequest;
-use crate::wire::words::line::{ParsedCommand, of_batch, of_command, of_words};
+use crate::wire::words::line::{ParsedCommand, of_batch, of_command, parse_args};
 pub use crate::wire::words::request::{
     BATCH_WINDOW_MAX, ID_BYTES_MAX, LINE_BYTES_MAX, LIST_ANSWER_BYTES_MAX, LIST_LIMIT_MAX,
     TIMEOUT_DEFAULT, TIMEOUT_MAX,
 };
-use crate::wire::words::spelling::{self, Words};
+use crate::wire::words::spelling::{self, ArgsBuilder};
 use crate::wire::words::{request, verb};
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ impl Request {
     /// The value of a `put` becomes one of the arguments. To send the value on standard input
     /// instead, set the verb's `value` field to [`ValueSource::Stdin`] before calling this method.
     pub fn to_words(&self) -> Vec<Vec<u8>> {
-        [spelling::common_flags(self.timeout, self.format), words_of(&self.verb)].concat()
+        [spelling::common_flags(self.timeout, self.format), args_of(&self.verb)].concat()
     }
 
     /// Returns the whole command line to send over SSH.
@@ -54,28 +54,28 @@ impl Request {
     }
 }
 
-fn words_of(verb: &Verb) -> Vec<Vec<u8>> {
-    let mut words = Words(vec![verb.name().into()]);
+fn args_of(verb: &Verb) -> Vec<Vec<u8>> {
+    let mut words = ArgsBuilder(vec![verb.name().into()]);
     match verb {
         Verb::Put { key, value, condition, request_id } => {
             write(&mut words, condition, request_id.as_deref());
-            words.word(b"--");
-            words.word(key);
+            words.arg(b"--");
+            words.arg(key);
             match value {
-                ValueSource::Given(value) => words.word(value),
-                ValueSource::Stdin => words.word(b"-"),
+                ValueSource::Given(value) => words.arg(value),
+                ValueSource::Stdin => words.arg(b"-"),
             }
         }
         Verb::Delete { key, condition, request_id } => {
             write(&mut words, condition, request_id.as_deref());
-            words.word(b"--");
-            words.word(key);
+            words.arg(b"--");
+            words.arg(key);
         }
         Verb::Get { key, raw, consistency } => {
             words.switch("--raw", *raw);
             words.consistency(*consistency);
-            words.word(b"--");
-            words.word(key);
+            words.arg(b"--");
+            words.arg(key);
         }
         Verb::List { prefix, after, limit, keys_only, consistency } => {
             if let Some(after) = after {
@@ -86,8 +86,8 @@ fn words_of(verb: &Verb) -> Vec<Vec<u8>> {
             }
             words.switch("--keys-only", *keys_only);
             words.consistency(*consistency);
-            words.word(b"--");
-            words.word(prefix);
+            words.arg(b"--");
+            words.arg(prefix);
         }
         other => {
             return other.clone().into_node_verb().iter().flat_map(spelling::of_verb).collect();
@@ -96,7 +96,7 @@ fn words_of(verb: &Verb) -> Vec<Vec<u8>> {
     words.0
 }
 
-fn write(words: &mut Words, condition: &Condition, request_id: Option<&str>) {
+fn write(words: &mut ArgsBuilder, condition: &Condition, request_id: Option<&str>) {
     match condition {
         Condition::Always => {}
         // Revision 0 means "the key does not exist", for both `put` and `delete`.
@@ -178,7 +178,7 @@ fn released(ParsedCommand { verb, timeout, format }: ParsedCommand) -> Result<Re
 /// # Errors
 /// Returns a `usage` or `too_large` error.
 pub fn parse(words: &[Vec<u8>]) -> Result<Request, Failure> {
-    released(of_words(words)?)
+    released(parse_args(words)?)
 }
 
 /// Parses a whole command line received over SSH, such as `paxos put k v`.

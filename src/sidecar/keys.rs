@@ -25,8 +25,8 @@ use std::time::{Duration, Instant};
 ///   request ID, but may forget that ID after `TIMEOUT_MAX`. A later retry could therefore apply a
 ///   write twice.
 pub(super) fn is_call(line: &ParsedCommand) -> bool {
-    let Verb::Data(words) = &line.verb else { return false };
-    words.listing().is_none() && line.timeout <= TIMEOUT_MAX
+    let Verb::Data(args) = &line.verb else { return false };
+    args.listing().is_none() && line.timeout <= TIMEOUT_MAX
 }
 
 /// Runs a request, with the timeout capped at [`TIMEOUT_MAX`]. The response never reflects an older

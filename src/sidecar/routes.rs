@@ -45,7 +45,7 @@ pub(super) enum Routed {
 /// Where an operand comes from.
 #[derive(Clone, Copy)]
 enum Source {
-    Word(&'static str),
+    Literal(&'static str),
     Path,
     Body,
     /// A required query parameter.
@@ -62,7 +62,7 @@ const LEASES: &str = "/v1/lease";
 /// Returns the routes for a command. The match is exhaustive, so a new command does not compile
 /// until its routes are defined.
 fn routes_of(kind: Kind) -> Vec<Route> {
-    use Source::{Body, Parameter, Path, Prefix, Word};
+    use Source::{Body, Literal, Parameter, Path, Prefix};
     let at = |method, path, read| Route { method, path, has_key: false, read };
     let under = |method, path, read| Route { method, path, has_key: true, read };
     match kind {
@@ -71,23 +71,25 @@ fn routes_of(kind: Kind) -> Vec<Route> {
         Kind::Delete => vec![
             under("DELETE", KEYS, |parts| read_delete(parts).map(Routed::Call)),
             at("DELETE", KEYS, |parts| {
-                words(Kind::Delete, &[Parameter("prefix")], &["--prefix"], &["all"], parts)
+                parse_as(Kind::Delete, &[Parameter("prefix")], &["--prefix"], &["all"], parts)
             }),
         ],
         Kind::List => vec![at("GET", KEYS, |parts| read_list(parts).map(Routed::Call))],
         Kind::Txn => {
-            vec![at("POST", "/v1/txn", |parts| words(Kind::Txn, &[Body], &[], &[], parts))]
+            vec![at("POST", "/v1/txn", |parts| parse_as(Kind::Txn, &[Body], &[], &[], parts))]
         }
         Kind::Watch => vec![
-            under("GET", "/v1/watch", |parts| words(Kind::Watch, &[Path], &[], WATCH, parts)),
+            under("GET", "/v1/watch", |parts| parse_as(Kind::Watch, &[Path], &[], WATCH, parts)),
             at("GET", "/v1/watch", |parts| {
-                words(Kind::Watch, &[Prefix], &["--prefix"], WATCH, parts)
+                parse_as(Kind::Watch, &[Prefix], &["--prefix"], WATCH, parts)
             }),
         ],
         Kind::History => vec![
-            under("GET", "/v1/history", |parts| words(Kind::History, &[Path], &[], HISTORY, parts)),
+            under("GET", "/v1/history", |parts| {
+                parse_as(Kind::History, &[Path], &[], HISTORY, parts)
+            }),
             at("GET", "/v1/history", |parts| {
-                words(Kind::History, &[Prefix], &["--prefix"], HISTORY, parts)
+                parse_as(Kind::History, &[Prefix], &["--prefix"], HISTORY, parts)
             }),
         ],
         // `undo` has no route. It is meant for interactive use, and collecting the changes to
@@ -95,37 +97,39 @@ fn routes_of(kind: Kind) -> Vec<Route> {
         Kind::Undo => Vec::new(),
         Kind::Lease => vec![
             at("POST", LEASES, |parts| {
-                words(Kind::Lease, &[Word("grant"), Parameter("ttl")], &[], GRANT, parts)
+                parse_as(Kind::Lease, &[Literal("grant"), Parameter("ttl")], &[], GRANT, parts)
             }),
-            at("GET", LEASES, |parts| lease(&[Word("list")], parts)),
-            under("GET", LEASES, |parts| lease(&[Word("show"), Path], parts)),
-            under("PUT", LEASES, |parts| lease(&[Word("renew"), Path], parts)),
-            under("DELETE", LEASES, |parts| lease(&[Word("revoke"), Path], parts)),
+            at("GET", LEASES, |parts| lease(&[Literal("list")], parts)),
+            under("GET", LEASES, |parts| lease(&[Literal("show"), Path], parts)),
+            under("PUT", LEASES, |parts| lease(&[Literal("renew"), Path], parts)),
+            under("DELETE", LEASES, |parts| lease(&[Literal("revoke"), Path], parts)),
         ],
         Kind::Compact => vec![at("POST", "/v1/compact", |parts| {
-            words(Kind::Compact, &[Parameter("revision")], &[], &[], parts)
+            parse_as(Kind::Compact, &[Parameter("revision")], &[], &[], parts)
         })],
         Kind::Lock => vec![
             under("POST", "/v1/lock", |parts| {
-                words(Kind::Lock, &[Path], &[], &["lease", "wait", "holders"], parts)
+                parse_as(Kind::Lock, &[Path], &[], &["lease", "wait", "holders"], parts)
             }),
-            under("GET", "/v1/lock", |parts| words(Kind::Lock, &[Path], &["--show"], &[], parts)),
+            under("GET", "/v1/lock", |parts| {
+                parse_as(Kind::Lock, &[Path], &["--show"], &[], parts)
+            }),
         ],
         Kind::Elect => vec![
             under("POST", "/v1/election", |parts| {
-                words(Kind::Elect, &[Path, Body], &[], &["lease", "wait"], parts)
+                parse_as(Kind::Elect, &[Path, Body], &[], &["lease", "wait"], parts)
             }),
             under("GET", "/v1/election", |parts| {
-                words(Kind::Elect, &[Path], &["--observe"], &["limit", "vacancies"], parts)
+                parse_as(Kind::Elect, &[Path], &["--observe"], &["limit", "vacancies"], parts)
             }),
         ],
         // `register` has no route, because it runs a child process.
         Kind::Register => Vec::new(),
         Kind::Export => vec![at("GET", "/v1/export", |parts| {
-            words(Kind::Export, &[Prefix], &[], &["revision"], parts)
+            parse_as(Kind::Export, &[Prefix], &[], &["revision"], parts)
         })],
         Kind::Import => vec![at("POST", "/v1/import", |parts| {
-            words(Kind::Import, &[], &[], &["with_leased"], parts)
+            parse_as(Kind::Import, &[], &[], &["with_leased"], parts)
         })],
     }
 }
@@ -166,13 +170,13 @@ pub fn refusals(path: &str, query: &str, body: &[u8]) -> Vec<Failure> {
 }
 
 fn lease(operands: &[Source], parts: Parts<'_>) -> Result<Routed, Failure> {
-    words(Kind::Lease, operands, &[], &[], parts)
+    parse_as(Kind::Lease, operands, &[], &[], parts)
 }
 
 /// Parses an HTTP request as the command `kind`. `operands` gives the source of each operand,
 /// `switches` lists the flags that are always set, and `parameters` lists the query parameters that
 /// become flags.
-fn words(
+fn parse_as(
     kind: Kind,
     operands: &[Source],
     switches: &[&str],
@@ -183,13 +187,13 @@ fn words(
     let of_operands = operands.iter().filter_map(|from| match from {
         Source::Parameter(name) => Some(*name),
         Source::Prefix => Some("prefix"),
-        Source::Word(_) | Source::Path | Source::Body => None,
+        Source::Literal(_) | Source::Path | Source::Body => None,
     });
     let known: Vec<&str> =
         of_operands.chain(parameters.iter().copied()).chain(["timeout"]).collect();
     let query = Query::read(parts.query, &known)?;
     let operand = |from: &Source| match *from {
-        Source::Word(word) => Ok(word.into()),
+        Source::Literal(word) => Ok(word.into()),
         Source::Path => Ok(parts.key.to_vec()),
         Source::Body => Ok(parts.body.to_vec()),
         Source::Parameter(name) => query.get(name).map(<[u8]>::to_vec).ok_or_else(|| missing(name)),

@@ -35,7 +35,7 @@ use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, 
 use crate::wire::client_request::Request;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::CommandResult;
-use crate::wire::words::data_words::DataWords;
+use crate::wire::words::data_command::DataCommand;
 use crate::wire::words::line::{self, ParsedCommand};
 use crate::wire::words::request::{Format, Verb};
 use bytes::Bytes;
@@ -96,8 +96,8 @@ impl Verbs {
     /// Acquires a request permit. A long-running command also gets one of the permits for
     /// long-lived connections.
     fn enter(&self, verb: &Verb) -> Result<(RequestPermit<'_>, Option<Loan>), Failure> {
-        if let Verb::Data(words) = verb {
-            return Ok((self.limiter.enter_for(&words.client_request.request)?, None));
+        if let Verb::Data(args) = verb {
+            return Ok((self.limiter.enter_for(&args.client_request.request)?, None));
         }
         let lasts = verb.is_batch() || verb.is_endless() || matches!(verb, Verb::Top(..));
         Ok((
@@ -190,7 +190,7 @@ impl Verbs {
         let responding = async {
             let budget = &self.limiter.budget;
             let _value = read_value(&mut verb, stdin, Some(&budget.requests)).await?;
-            let Verb::Data(DataWords { client_request: mut call, raw, .. }) = verb else {
+            let Verb::Data(DataCommand { client_request: mut call, raw, .. }) = verb else {
                 unreachable!("only requests about keys are calls")
             };
             let terms = Terms::of_call(timeout, AS_TEXT);
@@ -220,8 +220,8 @@ impl Verbs {
         line: &ParsedCommand,
         unread: &'a Arc<Account>,
     ) -> Option<Listing<'a>> {
-        let Verb::Data(words) = &line.verb else { return None };
-        let (scan, format) = (words.listing()?.clone(), line.format.unwrap_or_default());
+        let Verb::Data(args) = &line.verb else { return None };
+        let (scan, format) = (args.listing()?.clone(), line.format.unwrap_or_default());
         let has_history = self.cluster.floor().is_understood.load(Ordering::Relaxed);
         let (cluster, budget) = (&*self.cluster, &self.limiter.budget);
         let listing = Listing { cluster, budget, unread, scan, format };

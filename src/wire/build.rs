@@ -99,7 +99,7 @@ impl Capability {
     ];
 
     /// Returns the name used in the capability marker. A released name must never change.
-    fn word(self) -> &'static str {
+    fn name(self) -> &'static str {
         match self {
             Self::LiveSettings => "live-settings",
             Self::StoreLimit => "store-limit",
@@ -147,9 +147,9 @@ impl Capabilities {
     /// Reads the capabilities of an executable from its capability marker. If it has no such
     /// marker, searches for the `OLD_*` strings instead.
     pub(crate) fn of(executable: &[u8]) -> Capabilities {
-        let listed = Self::words(executable);
+        let listed = Self::names(executable);
         let is_supported = |capability: &Capability| match listed {
-            Some(words) => words.split(' ').any(|word| word == capability.word()),
+            Some(names) => names.split(' ').any(|word| word == capability.name()),
             None => {
                 let text = capability.old_text();
                 text.is_some_and(|text| memmem::find(executable, text.as_bytes()).is_some())
@@ -163,7 +163,7 @@ impl Capabilities {
     }
 
     /// Returns the space-separated names in the capability marker, if there is a valid marker.
-    fn words(executable: &[u8]) -> Option<&str> {
+    fn names(executable: &[u8]) -> Option<&str> {
         // Take the search prefix from `CAPABILITIES` instead of defining a separate constant. This
         // use keeps the compiler from removing the marker from the binary. It also avoids a second
         // copy of the prefix in the binary, which a search could mistake for the marker.
@@ -256,8 +256,8 @@ mod tests {
         assert_eq!(Build::own().cluster_versions, CLUSTER_VERSIONS);
         let executable = std::fs::read(std::env::current_exe().unwrap()).unwrap();
         assert_eq!(Build::of(&executable).as_ref(), Some(Build::own()));
-        let words = Capability::ALL.map(Capability::word).join(" ");
-        assert_eq!(Capabilities::words(&executable), Some(words.as_str()));
+        let names = Capability::ALL.map(Capability::name).join(" ");
+        assert_eq!(Capabilities::names(&executable), Some(names.as_str()));
         assert_eq!(Capabilities::of(&executable), Capabilities::own());
     }
 

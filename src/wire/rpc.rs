@@ -226,7 +226,7 @@ fn put_frame(kind: FrameKind, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)
 /// releases, which support at most cluster version 3.
 pub(crate) fn is_unknown_to_node(said: &str) -> bool {
     const SAID: [&str; 2] = ["rpc request failed: there is no kind", "\"paxos-rpc\" is no command"];
-    SAID.iter().any(|words| said.contains(words))
+    SAID.iter().any(|message| said.contains(message))
 }
 
 /// Returns the failure for a response whose type does not match the request.

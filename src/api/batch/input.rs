@@ -150,8 +150,8 @@ async fn parse_large<B: Backend>(batch: &Batch<B>, line: InputLine) -> Option<Jo
     let _held = batch.output.holder().hold(line.bytes.len());
     let parse = move || {
         let mut job = Job::new(line, options)?;
-        if let Ok(ParsedCommand { verb: Verb::Data(words), .. }) = &job.request {
-            match executor.admit_counted(&access, &words.client_request) {
+        if let Ok(ParsedCommand { verb: Verb::Data(args), .. }) = &job.request {
+            match executor.admit_counted(&access, &args.client_request) {
                 Ok(()) => job.is_admitted = true,
                 Err(failure) => job.request = Err(failure),
             }

@@ -65,8 +65,8 @@ impl Job {
 
     fn of(id: LineId, request: Result<ParsedCommand, Failure>, line: Vec<u8>) -> Job {
         let (parts, is_read) = match request.as_ref().map(|request| &request.verb) {
-            Ok(Verb::Data(words)) => {
-                (size::of_parts(&words.client_request.request), !words.client_request.writes())
+            Ok(Verb::Data(args)) => {
+                (size::of_parts(&args.client_request.request), !args.client_request.writes())
             }
             Ok(Verb::Status | Verb::Metrics(_) | Verb::Logs(_)) => (0, true),
             _ => (0, false),

@@ -9,7 +9,7 @@ use crate::api::{data, send};
 use crate::transport::server::session::Gone;
 use crate::wire::error::Failure;
 use crate::wire::show::answer::{CommandResult, write_line};
-use crate::wire::words::data_words::DataWords;
+use crate::wire::words::data_command::DataCommand;
 use crate::wire::words::line::{self, ParsedCommand};
 use crate::wire::words::request::Verb;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -81,28 +81,28 @@ impl<B: Backend> Batch<B> {
     ) -> Result<CommandResult, Failure> {
         let ParsedCommand { verb, timeout, .. } = request?;
         match verb {
-            Verb::Data(words) if words.listing().is_some() => {
-                Box::pin(self.list(words, timeout)).await
+            Verb::Data(args) if args.listing().is_some() => {
+                Box::pin(self.list(args, timeout)).await
             }
-            Verb::Data(words) if is_admitted => {
-                Box::pin(self.executor.run_admitted(&self.access, words, Instant::now() + timeout))
+            Verb::Data(args) if is_admitted => {
+                Box::pin(self.executor.run_admitted(&self.access, args, Instant::now() + timeout))
                     .await
             }
             other => self.executor.run(&self.access, other, Instant::now() + timeout).await,
         }
     }
 
-    async fn list(&self, words: DataWords, timeout: Duration) -> Result<CommandResult, Failure> {
-        let (executor, request) = (&self.executor, &words.client_request);
+    async fn list(&self, args: DataCommand, timeout: Duration) -> Result<CommandResult, Failure> {
+        let (executor, request) = (&self.executor, &args.client_request);
         executor.admit_counted(&self.access, request)?;
         let _turn = self.lists.acquire().await;
         let (started, deadline) = (Instant::now(), Instant::now() + timeout);
         if request.request.facts().scan().is_none() {
-            return executor.run_admitted(&self.access, words, deadline).await;
+            return executor.run_admitted(&self.access, args, deadline).await;
         }
         let listed = executor.run_list(&self.access, request, deadline, self.output.holder()).await;
         executor.count(data::name(request), started, listed.as_ref().err());
-        Ok(CommandResult::of(words.client_request.request, listed?, words.raw))
+        Ok(CommandResult::of(args.client_request.request, listed?, args.raw))
     }
 
     /// Appends a large response to `out`.

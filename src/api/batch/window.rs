@@ -19,7 +19,7 @@ use crate::transport::server::session::Output;
 use crate::transport::shortcut::SHORTCUT_BYTES_MAX;
 use crate::wire::error::Failure;
 use crate::wire::show::answer::{CommandResult, LineId, write_line};
-use crate::wire::words::data_words::DataWords;
+use crate::wire::words::data_command::DataCommand;
 use crate::wire::words::line::ParsedCommand;
 use crate::wire::words::request::Verb;
 use std::collections::VecDeque;
@@ -178,16 +178,16 @@ impl<B: Backend> Batch<B> {
             self.enter(Entry { id, is_done, result, read, bytes, size, held, call }, has_more)
         };
         match request {
-            Ok(ParsedCommand { verb: Verb::Data(words), timeout, .. })
-                if words.listing().is_none()
-                    && !data::needs_task(&self.access, &words.client_request) =>
+            Ok(ParsedCommand { verb: Verb::Data(args), timeout, .. })
+                if args.listing().is_none()
+                    && !data::needs_task(&self.access, &args.client_request) =>
             {
                 let (name, writes) =
-                    (data::name(&words.client_request), words.client_request.writes());
+                    (data::name(&args.client_request), args.client_request.writes());
                 let started = Instant::now();
                 let overdue = started + timeout + GRACE;
                 let ticket = enter(Some(Call { name, writes, started, overdue }));
-                self.call(ticket, words, is_admitted, started + timeout);
+                self.call(ticket, args, is_admitted, started + timeout);
             }
             Ok(line) => {
                 let ticket = enter(None);
@@ -209,8 +209,14 @@ impl<B: Backend> Batch<B> {
         window.ticket + window.entries.len() as u64 - 1
     }
 
-    fn call(self: &Arc<Self>, ticket: u64, words: DataWords, is_admitted: bool, deadline: Instant) {
-        let DataWords { client_request: submitted, raw, .. } = words;
+    fn call(
+        self: &Arc<Self>,
+        ticket: u64,
+        args: DataCommand,
+        is_admitted: bool,
+        deadline: Instant,
+    ) {
+        let DataCommand { client_request: submitted, raw, .. } = args;
         if !is_admitted && let Err(failure) = self.executor.admit(&self.access, &submitted) {
             return self.end(ticket, Err(failure));
         }

@@ -42,7 +42,7 @@ impl Schedule<'_> {
         let times = others.iter().find(|unit| unit.name == first.name);
         let times =
             times.and_then(|unit| value(unit, "OnCalendar=")).filter(|it| *it != self.times);
-        let (word, mut notes) = (as_word(self.times), String::new());
+        let (word, mut notes) = (slug(self.times), String::new());
         let suffix = match times {
             None => String::new(),
             Some(times) if self.replaces => {
@@ -67,8 +67,8 @@ impl Schedule<'_> {
 
     fn named(&self, cluster: &Cluster, suffix: &str) -> [Unit; 2] {
         let keep = self.keep.map(|keep| format!("--keep={keep}"));
-        let words: Vec<String> = keep.into_iter().chain([self.folder.clone()]).collect();
-        backup_units(cluster, self.times, suffix, &words)
+        let args: Vec<String> = keep.into_iter().chain([self.folder.clone()]).collect();
+        backup_units(cluster, self.times, suffix, &args)
     }
 }
 
@@ -100,7 +100,7 @@ fn folder_of(service: &Unit) -> Option<PathBuf> {
 
 /// Converts a calendar expression into text that is safe in a unit or folder name. If the
 /// conversion loses information, a checksum is appended to keep the name unique.
-fn as_word(times: &str) -> String {
+fn slug(times: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric();
     let parts: Vec<&str> = times.split(|c| !is_plain(c)).filter(|part| !part.is_empty()).collect();
     if parts.join(":") == times {

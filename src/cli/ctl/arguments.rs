@@ -6,10 +6,10 @@ use super::foreign;
 use super::k8s::K8sVerb;
 use super::logs::LogArgs;
 use super::member_args::MemberArgs;
+use super::positional::{NodeArgs, Runs, Whole};
 use super::recover::RecoverArgs;
 use super::reply::Reply;
 use super::scale::VotersOf;
-use super::words::{Runs, Whole, Words};
 use crate::cli::command_groups::with_grouped_commands;
 use crate::cli::exit;
 use crate::cli::keys::KeysVerb;
@@ -179,20 +179,20 @@ pub(super) enum ClusterVerb {
     },
     Bench(BenchArgs),
     /// Starts stopped nodes, all or those named, or sidecar@HOST; changes nothing else
-    Start(Words),
+    Start(NodeArgs),
     /// Stops all nodes, or those named, or sidecar@HOST, cleanly
-    Stop(Words),
+    Stop(NodeArgs),
     /// Restarts nodes, all or those named, one at a time, the leader last; or sidecar@HOST
     Restart {
         #[command(flatten)]
-        words: Words,
+        words: NodeArgs,
         #[command(flatten)]
         force: Force,
     },
     /// Kills a node (SIGKILL) to simulate a crash; ignores locks
     Kill {
         #[command(flatten)]
-        words: Words,
+        words: NodeArgs,
         /// The current leader
         #[arg(long)]
         leader: bool,
@@ -203,7 +203,7 @@ pub(super) enum ClusterVerb {
     /// In the view, ? shows the keys and q quits.
     Top {
         #[command(flatten)]
-        words: Words,
+        words: NodeArgs,
         /// overview, protocol, keys, locks or users (default: overview)
         #[arg(long, value_name = "TAB")]
         tab: Option<String>,
@@ -220,7 +220,7 @@ pub(super) enum ClusterVerb {
     /// Shows the last lines of the nodes' logs, or protocol events
     Logs {
         #[command(flatten)]
-        words: Words,
+        words: NodeArgs,
         #[command(flatten)]
         args: LogArgs,
     },
@@ -358,7 +358,7 @@ pub(super) fn usage_failure(error: &clap::Error) -> Failure {
 }
 
 /// Returns the positional arguments: the inventory, node names or run IDs.
-pub(super) fn words_of(verb: &ClusterVerb) -> &[String] {
+pub(super) fn positional_args(verb: &ClusterVerb) -> &[String] {
     match verb {
         ClusterVerb::Check(Whole { words })
         | ClusterVerb::Plan(Whole { words })
@@ -371,20 +371,20 @@ pub(super) fn words_of(verb: &ClusterVerb) -> &[String] {
         | ClusterVerb::Verify { words: Whole { words }, .. }
         | ClusterVerb::Recover(RecoverArgs { words: Whole { words }, .. })
         | ClusterVerb::Destroy { words: Whole { words }, .. }
-        | ClusterVerb::Start(Words { words })
-        | ClusterVerb::Stop(Words { words })
+        | ClusterVerb::Start(NodeArgs { words })
+        | ClusterVerb::Stop(NodeArgs { words })
         | ClusterVerb::Audit(Runs { words })
         | ClusterVerb::Resume { words: Runs { words }, .. }
         | ClusterVerb::Scale { words: VotersOf { words }, .. }
-        | ClusterVerb::Restart { words: Words { words }, .. }
-        | ClusterVerb::Kill { words: Words { words }, .. }
-        | ClusterVerb::Top { words: Words { words }, .. }
-        | ClusterVerb::Logs { words: Words { words }, .. } => words,
+        | ClusterVerb::Restart { words: NodeArgs { words }, .. }
+        | ClusterVerb::Kill { words: NodeArgs { words }, .. }
+        | ClusterVerb::Top { words: NodeArgs { words }, .. }
+        | ClusterVerb::Logs { words: NodeArgs { words }, .. } => words,
         ClusterVerb::Bench(args) => &args.words.words,
         ClusterVerb::Backup(BackupArgs { words, .. })
         | ClusterVerb::Restore(RestoreArgs { words, .. }) => words.inventory(),
-        ClusterVerb::Keys(verb) => verb.words(),
-        ClusterVerb::K8s(verb) => verb.words(),
+        ClusterVerb::Keys(verb) => verb.positional(),
+        ClusterVerb::K8s(verb) => verb.positional(),
     }
 }
 

@@ -21,7 +21,7 @@ use serde_json::json;
 pub(crate) fn journaled<T>(
     cluster: &Cluster,
     verb: &str,
-    words: &[String],
+    args: &[String],
     speaker: &mut Speaker,
     work: impl FnOnce(Say<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
@@ -30,7 +30,7 @@ pub(crate) fn journaled<T>(
             format!("cannot write the journal in {}: {error}", cluster.keys_dir.display());
         Failure::new(Code::Internal, message, "mend its permissions, or make room on its disk")
     };
-    let mut journal = Journal::begin(&cluster.keys_dir, verb, words).map_err(unable)?;
+    let mut journal = Journal::begin(&cluster.keys_dir, verb, args).map_err(unable)?;
     // Failing to write the journal must not abort half-finished work. Remember the error, and
     // report it at the end.
     let mut lost = None;
@@ -56,14 +56,14 @@ pub(crate) fn journaled<T>(
 pub(crate) fn noted<T>(
     cluster: &Cluster,
     verb: &str,
-    words: &[String],
+    args: &[String],
     work: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     if !cluster.keys_dir.join(STATE).is_file() {
         return work();
     }
-    let mut journal = Journal::begin(&cluster.keys_dir, verb, words);
-    let named = if words.is_empty() { cluster.node_names().join(", ") } else { words.join(", ") };
+    let mut journal = Journal::begin(&cluster.keys_dir, verb, args);
+    let named = if args.is_empty() { cluster.node_names().join(", ") } else { args.join(", ") };
     if let Ok(journal) = &mut journal {
         // If this write fails, `journal.end` fails too, and that error is reported below.
         let _told_below = journal.step(&format!("{verb} {named}"));

@@ -4,9 +4,9 @@
 use super::audit::with_progress;
 use super::deploy::{Invocation, confirm};
 use super::interrupt;
+use super::positional::NodeArgs;
 use super::progress::speaker;
 use super::reply::Reply;
-use super::words::Words;
 use crate::cli::{exit, output};
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::tools::bench::{self, BenchOptions, PREFIX, clean_up};
@@ -45,7 +45,7 @@ const LENGTH_MIN: Duration = Duration::from_secs(1);
 #[derive(Args)]
 pub(crate) struct BenchArgs {
     #[command(flatten)]
-    pub(crate) words: Words,
+    pub(crate) words: NodeArgs,
     /// Clients, each with a connection of its own
     #[arg(long, value_name = "N", default_value_t = 16,
           value_parser = RangedU64ValueParser::<usize>::new().range(1..=CLIENTS_MAX))]

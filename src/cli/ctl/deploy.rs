@@ -148,7 +148,7 @@ pub(super) fn raise(
     // Write the explicit target version to the journal from which an interrupted command is
     // resumed. If the journal said "the next version", resuming could raise the version twice.
     let operation = Operation::Raise(Some(version));
-    journaled(cluster, operation.verb(), &operation.words(), &mut say, |say: Say<'_>| {
+    journaled(cluster, operation.verb(), &operation.args(), &mut say, |say: Say<'_>| {
         say(&format!("raise the cluster version to {version}"))?;
         raise_version(cluster, version)
     })?;
@@ -193,7 +193,7 @@ pub(super) fn carry_out(
     let ssh_config = if plan.is_empty() && !plan.unfinished.has_deployment {
         with_progress(cluster, &mut say, None, "deploy again".to_owned(), |_step| {}, apply)?
     } else {
-        journaled(cluster, verb, &operation.words(), &mut say, apply)?
+        journaled(cluster, verb, &operation.args(), &mut say, apply)?
     };
 
     let name = &cluster.topology.cluster;

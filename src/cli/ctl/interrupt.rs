@@ -37,7 +37,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The timeout for printing the final message. The write blocks if the user has paused the
 /// terminal's output.
-const LAST_WORDS_LIMIT: Duration = Duration::from_millis(500);
+const FINAL_MESSAGE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The state of the run in progress. It holds the hint that tells the user how to resume the run,
 /// and the name of the first signal, if one has arrived.
@@ -199,7 +199,7 @@ fn end_at_once(failure: Failure, format: Format) -> ! {
         fail(&failure, format);
         let _nobody_waits = sender.send(());
     });
-    let _too_late = said.recv_timeout(LAST_WORDS_LIMIT);
+    let _too_late = said.recv_timeout(FINAL_MESSAGE_TIMEOUT);
     crate::ctrl_c::die_if_pressed();
     std::process::exit(Code::Interrupted.exit().into())
 }

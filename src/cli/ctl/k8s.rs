@@ -1,8 +1,8 @@
 //! `paxos-ctl k8s`: manifests for a cluster whose hosts are pods, and for applications that use it.
 
 use super::deploy::{Invocation, deploy};
+use super::positional::Whole;
 use super::reply::Reply;
-use super::words::Whole;
 use crate::cli::keys::renew::renew_into;
 use crate::cli::{exit, output};
 use crate::controller::apply::deploy::reconcile::{Application, options, wait_for_pods};
@@ -83,7 +83,7 @@ fn quantity(text: &str) -> Result<String, String> {
 
 impl K8sVerb {
     /// Returns the positional arguments, which may contain the inventory path.
-    pub(crate) fn words(&self) -> &[String] {
+    pub(crate) fn positional(&self) -> &[String] {
         match self {
             K8sVerb::Render { words, .. }
             | K8sVerb::Secret { words, .. }

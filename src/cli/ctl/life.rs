@@ -130,8 +130,8 @@ pub(crate) fn restart(
 ) -> Result<Reply, Failure> {
     let restart = |say: Say<'_>| nodes::restart_in_turn(cluster, names, say);
     let operation = Operation::Restart(names.to_vec());
-    let (verb, words) = (operation.verb(), operation.words());
-    let done = journaled(cluster, verb, &words, &mut speaker(format), restart)?;
+    let (verb, args) = (operation.verb(), operation.args());
+    let done = journaled(cluster, verb, &args, &mut speaker(format), restart)?;
     let text = format!("restarted {}\n", done.join(", "));
     Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": done}) })
 }
@@ -147,14 +147,14 @@ pub(super) fn stop_with_sidecars(
     if !names.is_empty() {
         must_be_ours(cluster, &names, Task::Stop)?;
     }
-    let words = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));
-    let pids = noted(cluster, "stop", &words, || sidecar_control::stop(cluster, &sidecars))?;
+    let args = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));
+    let pids = noted(cluster, "stop", &args, || sidecar_control::stop(cluster, &sidecars))?;
     let mut reply = if names.is_empty() {
         Reply { exit: exit::DONE, text: String::new(), json: json!({"ok": true, "nodes": []}) }
     } else {
         halt(cluster, &names, Halt::Gently, format)?
     };
-    let stopped = words.iter().zip(pids);
+    let stopped = args.iter().zip(pids);
     reply.text.extend(stopped.clone().map(|(name, pid)| halted_line(name, "stopped", pid)));
     reply.json["sidecars"] = stopped.map(|(name, pid)| json!({"name": name, "pid": pid})).collect();
     Ok(reply)
@@ -179,9 +179,9 @@ pub(super) fn start_with_sidecars(
         let mut reply = command(cluster, &names, format)?;
         done = serde_json::from_value(reply.json[field].take()).unwrap_or_default();
     }
-    let words = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));
+    let args = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));
     let work = |say: Say<'_>| sidecar_control::start(cluster, &sidecars, restarts, say);
-    done.extend(journaled(cluster, verb, &words, &mut speaker(format), work)?);
+    done.extend(journaled(cluster, verb, &args, &mut speaker(format), work)?);
     Ok(started_reply(field, &done))
 }
 

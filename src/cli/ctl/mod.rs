@@ -5,9 +5,9 @@
 //! output always gets exactly one result. Commands that change the cluster print progress events,
 //! one per line, before that result.
 //!
-//! * `arguments`, `words` and `member_args` define the commands and their arguments. `open` loads
-//!   the inventory, and this file dispatches the command. `foreign` and `other_forms` give hints to
-//!   users who try the commands or inventory formats of other tools.
+//! * `arguments`, `positional` and `member_args` define the commands and their arguments. `open`
+//!   loads the inventory, and this file dispatches the command. `foreign` and `other_forms` give
+//!   hints to users who try the commands or inventory formats of other tools.
 //! * Each command or group of commands has its own file: `backup`, `bench`, `check`, `deploy`,
 //!   `exec`, `k8s`, `life`, `local_inventory` (`init`), `logs`, `plan`, `recover`, `resume`,
 //!   `scale`, `start`.
@@ -31,13 +31,13 @@ mod member_args;
 mod open;
 mod other_forms;
 pub(crate) mod plan;
+pub(crate) mod positional;
 pub(crate) mod progress;
 mod recover;
 pub(crate) mod reply;
 mod resume;
 mod scale;
 mod start;
-pub(crate) mod words;
 
 use super::{exit, output};
 use crate::advice::with_invocation;
@@ -52,8 +52,8 @@ use crate::wire::error::Failure;
 use crate::wire::words::request::Format;
 use crate::wire::words::top::TopQuery;
 use arguments::{
-    Arguments, ClusterVerb, Verb, command, completions, takes_names, usage_failure, wanted_format,
-    words_of,
+    Arguments, ClusterVerb, Verb, command, completions, positional_args, takes_names,
+    usage_failure, wanted_format,
 };
 use audit::audit;
 use backup::{RestoreArgs, backup, restore};
@@ -109,7 +109,7 @@ fn dispatch(parsed: &Arguments, format: Format) -> Result<Reply, Failure> {
 }
 
 fn act(parsed: &Arguments, verb: &ClusterVerb, format: Format) -> Result<Reply, Failure> {
-    let words = words_of(verb);
+    let words = positional_args(verb);
     let (file, names) = split(parsed, words)?;
     let (mut cluster, ref desired) = open(parsed, &file)?;
     if let (false, Some(extra)) = (takes_names(verb), names.first()) {

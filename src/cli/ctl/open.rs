@@ -24,12 +24,12 @@ use std::sync::Arc;
 /// 3. The first argument that is the name of an existing file.
 pub(super) fn split(
     parsed: &Arguments,
-    words: &[String],
+    args: &[String],
 ) -> Result<(PathBuf, Vec<String>), Failure> {
     let is_path =
         |word: &String| word.contains('/') || word.ends_with(".yaml") || word.ends_with(".yml");
     let is_file = |word: &String| parsed.inventory.is_none() && Path::new(word).is_file();
-    let mut names = words.to_vec();
+    let mut names = args.to_vec();
     let index = names.iter().position(is_path).or_else(|| names.iter().position(is_file));
     let named = index.map(|index| PathBuf::from(names.remove(index)));
     match named.or_else(|| parsed.inventory.clone()) {

@@ -3,9 +3,9 @@
 
 use super::audit::journaled;
 use super::plan::CHANGES_PENDING;
+use super::positional::Whole;
 use super::progress::speaker;
 use super::reply::Reply;
-use super::words::Whole;
 use crate::advice::Command;
 use crate::cli::exit;
 use crate::controller::apply::deploy::operation::Operation;
@@ -81,9 +81,9 @@ pub(super) fn carry_out(
     format: Format,
 ) -> Result<Reply, Failure> {
     let operation = Operation::Recover { from: from.to_owned(), lost: lost.to_vec(), revision };
-    let (verb, words) = (operation.verb(), operation.words());
+    let (verb, args) = (operation.verb(), operation.args());
     let work = |say: Say<'_>| recover::recover(cluster, from, lost, revision, say);
-    let recovered = journaled(cluster, verb, &words, &mut speaker(format), work)?;
+    let recovered = journaled(cluster, verb, &args, &mut speaker(format), work)?;
     Ok(report(cluster, lost, &recovered))
 }
 
@@ -116,8 +116,8 @@ fn shown(cluster: &Cluster, file: &Path, revision: Option<u64>, look: &SurvivorR
     };
     let revision = revision.map(|number| format!(" --revision {number}")).unwrap_or_default();
     let file = shell_words::quote(&file.to_string_lossy()).into_owned();
-    let words = format!("recover {file} --from {best}{lost_flag} --confirm {name}{revision}");
-    let command = Command::CtlWithInventory(&words);
+    let args = format!("recover {file} --from {best}{lost_flag} --confirm {name}{revision}");
+    let command = Command::CtlWithInventory(&args);
     text.push_str(&format!("nothing was changed\n{purpose}:\n  {command}\n"));
     let json = json!({
         "ok": true,

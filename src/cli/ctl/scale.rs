@@ -24,9 +24,9 @@ pub(crate) struct VotersOf {
 pub(super) fn scale(
     cluster: &Cluster,
     given: Invocation<'_>,
-    words: &[String],
+    args: &[String],
 ) -> Result<Reply, Failure> {
-    scale_to(cluster, given, number(words)?)
+    scale_to(cluster, given, number(args)?)
 }
 
 pub(super) fn scale_to(
@@ -55,9 +55,9 @@ pub(super) fn scale_to(
     Ok(reply)
 }
 
-fn number(words: &[String]) -> Result<usize, Failure> {
+fn number(args: &[String]) -> Result<usize, Failure> {
     let hint = ctl_hint!("write how many nodes vote, as in: {}", "scale 5");
-    match words {
+    match args {
         [] => Err(Failure::usage("the number of voters is missing", hint)),
         [word] => word
             .parse()

@@ -34,13 +34,13 @@ const FOLLOW_EVERY: Duration = Duration::from_secs(60);
 
 /// Runs and restarts the command until a stop signal arrives or the command fails permanently.
 /// Returns the exit status.
-pub fn run(words: &[OsString]) -> u8 {
-    let Some((program, words)) = words.split_first() else {
+pub fn run(args: &[OsString]) -> u8 {
+    let Some((program, args)) = args.split_first() else {
         output::stderr(b"paxos: become-supervisor needs a command\n");
         return Code::Usage.exit();
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let outcome = runtime.and_then(|runtime| runtime.block_on(watch(program, words)));
+    let outcome = runtime.and_then(|runtime| runtime.block_on(watch(program, args)));
     outcome.unwrap_or_else(|error| {
         say(&format!("cannot watch over the node: {error}"));
         Code::Internal.exit()
@@ -52,7 +52,7 @@ fn say(text: &str) {
     output::stderr(format!("{now} supervisor: {text}\n").as_bytes());
 }
 
-async fn watch(program: &OsString, words: &[OsString]) -> std::io::Result<u8> {
+async fn watch(program: &OsString, args: &[OsString]) -> std::io::Result<u8> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;
@@ -66,7 +66,7 @@ async fn watch(program: &OsString, words: &[OsString]) -> std::io::Result<u8> {
     loop {
         follow_log();
         let started = Instant::now();
-        let ended = match Command::new(program).args(words).arg(SUPERVISED).spawn() {
+        let ended = match Command::new(program).args(args).arg(SUPERVISED).spawn() {
             // Retry, because a shortage of memory or processes may be temporary.
             Err(error) => format!("cannot be started: {error}"),
             Ok(mut child) => {
@@ -80,7 +80,7 @@ async fn watch(program: &OsString, words: &[OsString]) -> std::io::Result<u8> {
                     }
                 };
                 follow_log();
-                if let Some(exit) = last_word(status) {
+                if let Some(exit) = final_exit_status(status) {
                     say(&format!("the node ended with {status}; it is not started again"));
                     return Ok(exit);
                 }
@@ -105,7 +105,7 @@ async fn watch(program: &OsString, words: &[OsString]) -> std::io::Result<u8> {
 
 /// Returns the exit status if the node must not be restarted, because it exited cleanly or failed
 /// permanently.
-fn last_word(status: ExitStatus) -> Option<u8> {
+fn final_exit_status(status: ExitStatus) -> Option<u8> {
     let exit = status.code().and_then(|code| u8::try_from(code).ok())?;
     let last = [0, Code::Corrupt.exit(), Code::BadSettings.exit()];
     last.contains(&exit).then_some(exit)

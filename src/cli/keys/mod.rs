@@ -13,9 +13,9 @@ pub(crate) mod rotate;
 
 use super::exit;
 use crate::cli::ctl::audit::journaled;
+use crate::cli::ctl::positional::{NodeArgs, Whole};
 use crate::cli::ctl::progress::speaker;
 use crate::cli::ctl::reply::Reply;
-use crate::cli::ctl::words::{Whole, Words};
 use crate::cli::output::warn;
 use crate::controller::apply::rotation::commands::KeyManager;
 use crate::controller::apply::rotation::delivery::Delivered;
@@ -82,7 +82,7 @@ pub(super) enum KeysVerb {
     /// skipped, and reported at the end.
     Renew {
         #[command(flatten)]
-        words: Words,
+        words: NodeArgs,
         #[command(flatten)]
         people: PeopleArgs,
         /// Deliver over the hosts' own sshd; always on, kept for compatibility
@@ -175,7 +175,7 @@ pub(super) struct Issue {
 const NOT_STAGED: [&str; 4] = ["node", "hosts", "peers", "operators"];
 
 impl KeysVerb {
-    pub(super) fn words(&self) -> &[String] {
+    pub(super) fn positional(&self) -> &[String] {
         match self {
             KeysVerb::Renew { words, .. } => &words.words,
             KeysVerb::Init { words }
@@ -254,8 +254,8 @@ impl KeysCommand<'_> {
         operation: &KeyOperation,
         work: impl FnOnce(KeyManager<'_>, Say<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let words = operation.words(self.cluster)?;
-        journaled(self.cluster, operation.verb(), &words, &mut speaker(self.format), |say| {
+        let args = operation.args(self.cluster)?;
+        journaled(self.cluster, operation.verb(), &args, &mut speaker(self.format), |say| {
             let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
             let done = work(manager, say)?;
             manager.deliver_to_sidecars(say).map(|()| done)

@@ -36,7 +36,7 @@ const SECRET: &str = "--secret=";
 
 impl PeopleArgs {
     /// Converts these options back into command-line arguments, for a journal or a systemd unit.
-    fn words(&self) -> Vec<String> {
+    fn args(&self) -> Vec<String> {
         let people = self.people.iter().map(|name| format!("{PERSON}{name}"));
         people.chain(self.secrets.iter().map(|secret| format!("{SECRET}{secret}"))).collect()
     }
@@ -47,9 +47,9 @@ impl PeopleArgs {
     }
 
     /// Parses the arguments recorded in a journal into node names and flags.
-    fn split(words: &[String]) -> (Vec<String>, PeopleArgs) {
+    fn split(args: &[String]) -> (Vec<String>, PeopleArgs) {
         let (mut nodes, mut given) = (Vec::new(), PeopleArgs::default());
-        for word in words {
+        for word in args {
             match (word.strip_prefix(PERSON), word.strip_prefix(SECRET)) {
                 (Some(name), _) => given.people.push(name.to_owned()),
                 (_, Some(secret)) => given.secrets.extend(secret.parse().ok()),
@@ -64,10 +64,10 @@ impl KeysCommand<'_> {
     /// Renews the certificates of `nodes`. If `nodes` is empty, renews all certificates that expire
     /// soon.
     pub(super) fn renew(self, nodes: &[String], people: &PeopleArgs) -> Result<Reply, Failure> {
-        let (wanted, words) = (people.request(nodes), [nodes, &people.words()].concat());
+        let (wanted, args) = (people.request(nodes), [nodes, &people.args()].concat());
         let mut renewal = None;
         // If any certificate could not be renewed, the journal records the run as failed.
-        let ran = self.run(&KeyOperation::Renew(words), |keys, say| {
+        let ran = self.run(&KeyOperation::Renew(args), |keys, say| {
             let renewal = renewal.insert(keys.renew(&wanted, say)?);
             renewal.failure().map_or(Ok(()), Err)
         });
@@ -79,8 +79,8 @@ impl KeysCommand<'_> {
     }
 
     /// Like [`KeysCommand::renew`], but takes the arguments from the journal of an interrupted run.
-    pub(super) fn renew_again(self, words: &[String]) -> Result<Reply, Failure> {
-        let (nodes, people) = PeopleArgs::split(words);
+    pub(super) fn renew_again(self, args: &[String]) -> Result<Reply, Failure> {
+        let (nodes, people) = PeopleArgs::split(args);
         self.renew(&nodes, &people)
     }
 
@@ -145,7 +145,7 @@ pub(crate) fn schedule(
             return Err(KeysError::NotIssued(name.to_owned()).into());
         }
     }
-    print_or_install(units_of(cluster, &people.words()), directory)
+    print_or_install(units_of(cluster, &people.args()), directory)
 }
 
 /// Prints a service and its timer, or writes them into a directory.
@@ -198,9 +198,9 @@ mod tests {
         let secret = "app=shop/paxos-client";
         let given =
             PeopleArgs { people: vec!["alice".to_owned()], secrets: vec![secret.parse().unwrap()] };
-        let words = [vec!["node1".to_owned()], given.words()].concat();
-        assert_eq!(words, ["node1", "--person=alice", "--secret=app=shop/paxos-client"]);
-        let (nodes, again) = PeopleArgs::split(&words);
-        assert_eq!((nodes, again.words()), (vec!["node1".to_owned()], given.words()));
+        let args = [vec!["node1".to_owned()], given.args()].concat();
+        assert_eq!(args, ["node1", "--person=alice", "--secret=app=shop/paxos-client"]);
+        let (nodes, again) = PeopleArgs::split(&args);
+        assert_eq!((nodes, again.args()), (vec!["node1".to_owned()], given.args()));
     }
 }

@@ -200,7 +200,7 @@ pub(crate) fn resume(
         KeyOperation::Revoke { target, reason, request } => {
             command.revoke(&target, &reason, request, false, listed)
         }
-        KeyOperation::Renew(words) => command.renew_again(&words),
+        KeyOperation::Renew(args) => command.renew_again(&args),
     }
 }
 

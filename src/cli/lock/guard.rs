@@ -51,14 +51,14 @@ pub(super) struct Orders {
 impl Orders {
     fn to_line(self) -> String {
         let (group, grace) = (self.group.as_raw_pid(), self.grace.as_micros());
-        format!("{group} {grace} {}", self.deadline.to_words())
+        format!("{group} {grace} {}", self.deadline.encode())
     }
 
     fn parse(line: &str) -> Option<Orders> {
-        let mut words = line.splitn(3, ' ');
-        let group = Pid::from_raw(words.next()?.parse().ok().filter(|group| *group > 1)?)?;
-        let grace = Duration::from_micros(words.next()?.parse().ok()?);
-        Some(Orders { group, grace, deadline: Moment::parse(words.next()?)? })
+        let mut fields = line.splitn(3, ' ');
+        let group = Pid::from_raw(fields.next()?.parse().ok().filter(|group| *group > 1)?)?;
+        let grace = Duration::from_micros(fields.next()?.parse().ok()?);
+        Some(Orders { group, grace, deadline: Moment::parse(fields.next()?)? })
     }
 
     /// Returns the orders that apply once the command is being terminated. The new deadline is the
@@ -122,9 +122,9 @@ impl Guard {
 }
 
 /// Runs the guard process. The only argument is the name of the socket for inner guards.
-pub(crate) fn run(words: &[OsString]) -> u8 {
+pub(crate) fn run(args: &[OsString]) -> u8 {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let (Ok(runtime), [name]) = (runtime, words) else { return 1 };
+    let (Ok(runtime), [name]) = (runtime, args) else { return 1 };
     u8::from(runtime.block_on(serve(name)).is_err())
 }
 

@@ -156,7 +156,7 @@ async fn serve(mut link: UnixStream, mut deadline: watch::Receiver<Moment>) -> b
     let (mut from, mut to) = link.split();
     let telling = async {
         loop {
-            let line = format!("{}\n", deadline.borrow_and_update().to_words());
+            let line = format!("{}\n", deadline.borrow_and_update().encode());
             if to.write_all(line.as_bytes()).await.is_err() || deadline.changed().await.is_err() {
                 return std::future::pending().await;
             }

@@ -23,12 +23,12 @@ pub(super) const HELPER_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const YES: &[u8] = b"y";
 
 /// Builds the command that starts a helper in a new process group.
-pub(super) fn command(word: &str) -> io::Result<Command> {
+pub(super) fn command(subcommand: &str) -> io::Result<Command> {
     // `/proc/self/exe` still refers to the running binary after an upgrade has replaced the file.
     let link = std::path::Path::new("/proc/self/exe");
     let mut command =
         Command::new(if link.exists() { link.into() } else { std::env::current_exe()? });
-    command.arg0("paxos").arg(word).process_group(0);
+    command.arg0("paxos").arg(subcommand).process_group(0);
     Ok(command)
 }
 

@@ -97,10 +97,10 @@ impl Child {
     }
 }
 
-/// Builds a command from a program name and its arguments. `words` must not be empty.
-pub(super) fn command(words: &[Vec<u8>]) -> Command {
-    let mut command = Command::new(OsStr::from_bytes(&words[0]));
-    command.args(words[1..].iter().map(|word| OsStr::from_bytes(word)));
+/// Builds a command from a program name and its arguments. `args` must not be empty.
+pub(super) fn command(args: &[Vec<u8>]) -> Command {
+    let mut command = Command::new(OsStr::from_bytes(&args[0]));
+    command.args(args[1..].iter().map(|word| OsStr::from_bytes(word)));
     command
 }
 

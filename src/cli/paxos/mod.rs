@@ -74,10 +74,10 @@ struct Route {
 pub fn run(args: Vec<OsString>) -> u8 {
     let words: Vec<Vec<u8>> = args.into_iter().skip(1).map(OsStringExt::into_vec).collect();
     let format = if asks_for_json(&words) { Format::Json } else { Format::Table };
-    if words.first().is_some_and(|word| word == b"node") {
+    if words.first().is_some_and(|arg| arg == b"node") {
         return run_node(&words[1..]);
     }
-    if words.first().is_some_and(|word| word == b"sidecar") {
+    if words.first().is_some_and(|arg| arg == b"sidecar") {
         return super::sidecar::run(words.into_iter().skip(1).map(OsString::from_vec).collect());
     }
     sockets::claim_own_login();
@@ -121,13 +121,13 @@ struct Nodes {
     are_chosen: bool,
 }
 
-fn prepare(words: Vec<Vec<u8>>) -> Result<Plan, Failure> {
-    if words.first().is_some_and(|word| word == b"--version" || word == b"-V") {
+fn prepare(args: Vec<Vec<u8>>) -> Result<Plan, Failure> {
+    if args.first().is_some_and(|arg| arg == b"--version" || arg == b"-V") {
         return Ok(Plan::Say(version()));
     }
-    let (route, typed, words) = split_way(words)?;
+    let (route, typed, args) = split_way(args)?;
     with_invocation(|invocation| invocation.connection_flags = typed);
-    let mut request = line::of_words(&words)?;
+    let mut request = line::parse_args(&args)?;
     if let Some(response) = run_locally(&request.verb)? {
         return Ok(Plan::Say(response));
     }
@@ -178,30 +178,30 @@ fn version() -> CommandResult {
 
 /// Extracts the connection flags that precede the subcommand, using environment variables as
 /// defaults. Returns the route, the flags quoted for use in hints, and the remaining arguments.
-fn split_way(words: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Failure> {
+fn split_way(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Failure> {
     let mut route = Route::default();
     let (mut rest, mut typed) = (Vec::new(), String::new());
-    let mut words = words.into_iter();
-    while let Some(word) = words.next() {
-        if word == b"--" || !word.starts_with(b"-") {
-            rest.push(word);
+    let mut args = args.into_iter();
+    while let Some(arg) = args.next() {
+        if arg == b"--" || !arg.starts_with(b"-") {
+            rest.push(arg);
             break;
         }
-        let (name, glued) = match word.iter().position(|&byte| byte == b'=') {
-            Some(at) => (word[..at].to_vec(), Some(word[at + 1..].to_vec())),
-            None => (word.clone(), None),
+        let (name, glued) = match arg.iter().position(|&byte| byte == b'=') {
+            Some(at) => (arg[..at].to_vec(), Some(arg[at + 1..].to_vec())),
+            None => (arg.clone(), None),
         };
         let is_ours = matches!(&name[..], b"-F" | b"--to" | b"--socket" | b"--cluster");
         let takes_value = is_ours || matches!(&name[..], b"-o" | b"--output" | b"--timeout");
         let value = match glued {
             Some(value) => Some(value),
-            None if takes_value => words.next(),
+            None if takes_value => args.next(),
             None => None,
         };
         if !is_ours {
-            rest.push(word.clone());
-            // In the form `--flag=value`, the value is already part of `word`.
-            rest.extend(value.filter(|_| !word.contains(&b'=')));
+            rest.push(arg.clone());
+            // In the form `--flag=value`, the value is already part of `arg`.
+            rest.extend(value.filter(|_| !arg.contains(&b'=')));
             continue;
         }
         let flag = String::from_utf8_lossy(&name).into_owned();
@@ -220,7 +220,7 @@ fn split_way(words: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Failu
             _ => route.socket = Some(value.into()),
         }
     }
-    rest.extend(words);
+    rest.extend(args);
     Ok((route.or_environment(), typed, rest))
 }
 
@@ -309,29 +309,29 @@ fn nodes(path: &Path, to: Option<&str>) -> Result<Vec<NodeEndpoint>, Failure> {
 /// Reads the value of `put KEY -` from standard input before connecting. The request can then be
 /// retried on another node, and an oversized value is rejected locally.
 fn read_value(verb: &mut Verb) -> Result<(), Failure> {
-    let Verb::Data(words) = verb else { return Ok(()) };
-    if !words.reads_stdin() {
+    let Verb::Data(args) = verb else { return Ok(()) };
+    if !args.reads_stdin() {
         return Ok(());
     }
     let mut bytes = Vec::new();
-    let limit = words.stdin_bytes_max() as u64 + 1;
+    let limit = args.stdin_bytes_max() as u64 + 1;
     std::io::stdin().lock().take(limit).read_to_end(&mut bytes).map_err(|error| {
         let message = format!("cannot read standard input: {error}");
         Failure::new(Code::Internal, message, "check what is redirected to it")
     })?;
-    words.set_value(bytes)
+    args.set_value(bytes)
 }
 
 /// Runs `paxos node --config FILE`.
-fn run_node(words: &[Vec<u8>]) -> u8 {
-    let supervised = words.last().is_some_and(|word| word == SUPERVISED.as_bytes());
-    let mut words = words[..words.len() - usize::from(supervised)].to_vec();
-    let all = words.len();
-    words.retain(|word| word != b"--wait-for-keys");
-    let waits_for_keys = words.len() < all;
-    let config = match &words[..] {
+fn run_node(args: &[Vec<u8>]) -> u8 {
+    let supervised = args.last().is_some_and(|arg| arg == SUPERVISED.as_bytes());
+    let mut args = args[..args.len() - usize::from(supervised)].to_vec();
+    let all = args.len();
+    args.retain(|arg| arg != b"--wait-for-keys");
+    let waits_for_keys = args.len() < all;
+    let config = match &args[..] {
         [flag, path] if flag == b"--config" => Some(path.clone()),
-        [word] => word.strip_prefix(b"--config=").map(<[u8]>::to_vec),
+        [arg] => arg.strip_prefix(b"--config=").map(<[u8]>::to_vec),
         _ => None,
     };
     let Some(config) = config.filter(|path| !path.is_empty()) else {
@@ -356,7 +356,7 @@ mod tests {
     fn split(line: &str) -> (Route, Vec<String>) {
         let words = crate::wire::words::split(line.as_bytes()).unwrap();
         let (route, _, rest) = split_way(words).unwrap();
-        (route, rest.into_iter().map(|word| String::from_utf8(word).unwrap()).collect())
+        (route, rest.into_iter().map(|arg| String::from_utf8(arg).unwrap()).collect())
     }
 
     #[test]
@@ -372,9 +372,9 @@ mod tests {
 
     #[test]
     fn a_flag_of_ours_without_its_value_is_a_usage_error() {
-        for word in ["-F", "--to", "--socket", "--to="] {
-            let failure = split_way(vec![word.as_bytes().to_vec()]).unwrap_err();
-            assert_eq!(failure.code, Code::Usage, "{word}");
+        for arg in ["-F", "--to", "--socket", "--to="] {
+            let failure = split_way(vec![arg.as_bytes().to_vec()]).unwrap_err();
+            assert_eq!(failure.code, Code::Usage, "{arg}");
         }
     }
 }

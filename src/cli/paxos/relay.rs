@@ -46,7 +46,7 @@ const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
 
 /// The largest value that is sent as an argument. Larger values are sent on standard input, because
 /// both the protocol and the kernel limit the length of a command line.
-const VALUE_IN_WORDS_BYTES_MAX: usize = 8 << 10;
+const INLINE_VALUE_BYTES_MAX: usize = 8 << 10;
 
 /// The chunk size for reading standard input.
 const STDIN_BYTES: usize = 32 << 10;
@@ -279,9 +279,9 @@ fn others<'a>(endpoints: Vec<&'a NodeEndpoint>, tried: &[usize]) -> Vec<&'a Node
 /// Removes a large or non-UTF-8 value from the request's arguments, so that it can be sent on
 /// standard input.
 fn take_value(verb: &mut Verb) -> Option<Bytes> {
-    let Verb::Data(words) = verb else { return None };
-    words.take_value(|value| {
-        value.len() <= VALUE_IN_WORDS_BYTES_MAX && std::str::from_utf8(value).is_ok()
+    let Verb::Data(args) = verb else { return None };
+    args.take_value(|value| {
+        value.len() <= INLINE_VALUE_BYTES_MAX && std::str::from_utf8(value).is_ok()
     })
 }
 

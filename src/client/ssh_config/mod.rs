@@ -399,7 +399,7 @@ impl SshConfig {
             check,
             by_way_of: host
                 .command()
-                .map(|command| host.proxy_words(command))
+                .map(|command| host.proxy_args(command))
                 .or_else(|| proxy_jump::command(&self.path, host.hops(), |it| host.token(it))),
         };
         Ok(Node { name: name.to_owned(), endpoint, identity, others, revoked, files: Some(files) })
@@ -501,8 +501,8 @@ impl HostBlock {
     /// Returns the names that may be this host's bastions. Any word of a `ProxyCommand` is a
     /// candidate.
     fn bastions(&self) -> Vec<String> {
-        let words = self.command().unwrap_or_default().split([' ', '\t', ',', '=', '"', '\'']);
-        let hops = words.filter_map(Hop::parse).chain(self.hops().iter().cloned());
+        let args = self.command().unwrap_or_default().split([' ', '\t', ',', '=', '"', '\'']);
+        let hops = args.filter_map(Hop::parse).chain(self.hops().iter().cloned());
         let names = hops.map(|hop| expand_tokens(&hop.host, |it| self.token(it)));
         names.filter(|name| *name != self.name).collect()
     }
@@ -547,7 +547,7 @@ impl HostBlock {
 
     /// Converts a `ProxyCommand` into an argument list. A command with shell syntax is run by the
     /// user's shell, as in `ssh`. `%h` and `%p` are expanded later, when the command starts.
-    fn proxy_words(&self, command: &str) -> Vec<String> {
+    fn proxy_args(&self, command: &str) -> Vec<String> {
         let token = |letter| match letter {
             'h' | 'p' => None,
             letter => self.token(letter).map(|value| escape_tokens(&value)),
@@ -555,7 +555,7 @@ impl HostBlock {
         let command = expand_tokens(&command.replace("%%", "%%%%"), token);
         let is_plain = !command.contains(|c| "|&;<>()$`\\*?[]#~{}!".contains(c));
         match shell_words::split(&command) {
-            Ok(words) if is_plain => words,
+            Ok(args) if is_plain => args,
             _ => {
                 let shell = env::var("SHELL").ok().filter(|shell| !shell.is_empty());
                 let shell = shell.unwrap_or_else(|| "/bin/sh".to_owned());
@@ -632,12 +632,12 @@ Host node2
 
     #[test]
     fn a_proxy_command_is_what_a_shell_makes_of_it() {
-        let words = |command: &str| {
+        let args = |command: &str| {
             let host = block(&format!("User bob\nProxyCommand {command}"));
-            host.proxy_words(host.proxy_command.as_ref().unwrap())
+            host.proxy_args(host.proxy_command.as_ref().unwrap())
         };
-        assert_eq!(words("ssh -W %h:%p %r@'b c' 1%%"), ["ssh", "-W", "%h:%p", "bob@b c", "1%%"]);
-        let shell = words("nc %h %p 2>/dev/null # %%%n");
+        assert_eq!(args("ssh -W %h:%p %r@'b c' 1%%"), ["ssh", "-W", "%h:%p", "bob@b c", "1%%"]);
+        let shell = args("nc %h %p 2>/dev/null # %%%n");
         assert_eq!(shell[1..], ["-c", "exec nc %h %p 2>/dev/null # %%a"]);
         assert!(parse("Host a\nProxyCommand ssh 'b\n").is_err());
     }

@@ -17,16 +17,16 @@ pub(super) fn sections(text: &str) -> Result<Vec<Section<'_>>, Fault> {
     let mut current = Section { patterns: vec!["*".to_owned()], options: Vec::new() };
     for (number, line) in (1..).zip(text.lines()) {
         let Some((keyword, rest)) = split_line(line) else { continue };
-        let words = Value::of(rest).all;
+        let args = Value::of(rest).all;
         let patterns = match keyword.as_str() {
-            "host" if words.is_empty() || words.iter().any(|word| word.contains(' ')) => {
+            "host" if args.is_empty() || args.iter().any(|word| word.contains(' ')) => {
                 return Err((number, format!("Host {rest:?} is no list of names")));
             }
-            "host" => words,
+            "host" => args,
             // This `Match` defines the host alias `any`, with which `ssh` connects to whichever
             // node is available. The options under it must not apply to an individual node, so use
             // an empty list of patterns, which matches no host.
-            "match" if is_any_node(&words) => Vec::new(),
+            "match" if is_any_node(&args) => Vec::new(),
             "include" | "match" => {
                 return Err((number, format!("{keyword} is not understood here")));
             }

@@ -169,21 +169,21 @@ impl Checker {
     }
 
     fn arguments(&mut self, host: &Host, is_paramiko: bool) -> Vec<String> {
-        let mut words = Vec::new();
+        let mut args = Vec::new();
         if is_paramiko && let Some((command, _)) = self.text_option(host, &PARAMIKO_PROXY) {
-            words.extend(["-o".to_owned(), format!("ProxyCommand={command}")]);
+            args.extend(["-o".to_owned(), format!("ProxyCommand={command}")]);
         }
         for name in ARGUMENTS {
             let Some((text, at)) = self.text_option(host, &[name]) else { continue };
             match shell_words::split(&text) {
-                Ok(split) => words.extend(split),
+                Ok(split) => args.extend(split),
                 Err(_unbalanced) => {
                     let wanted = "words as in a shell, with balanced quotes";
                     self.misfit(at, name, text, wanted);
                 }
             }
         }
-        words
+        args
     }
 
     fn becomes_root(&mut self, host: &Host) -> bool {

@@ -146,7 +146,7 @@ impl Checker {
     fn listed(&mut self, host: &Host, variable: &str) -> Option<(String, At)> {
         let setting = host.variables.get(variable)?;
         let at = (setting.file.clone(), setting.line);
-        Some((self.words_of(&at, variable, &setting.value), at))
+        Some((self.joined_text(&at, variable, &setting.value), at))
     }
 
     fn listeners(&mut self, host: &Host, number: Option<u16>, port: &mut EtcdPort) {
@@ -209,12 +209,13 @@ impl Checker {
     }
 
     fn sidecar_user(&mut self, at: &At, entry: &Entry) -> (Rights, Option<PathBuf>) {
-        let (what, mut words, mut file) = (format!("{USERS}: {}", entry.key), String::new(), None);
+        let (what, mut rights_text, mut file) =
+            (format!("{USERS}: {}", entry.key), String::new(), None);
         for field in self.entries(at.clone(), &what, &entry.node.value) {
             match field.key.as_str() {
-                "rights" => words = self.words_of(at, &what, &field.node.value),
+                "rights" => rights_text = self.joined_text(at, &what, &field.node.value),
                 "password_file" => {
-                    file = absolute(&self.words_of(at, &what, &field.node.value));
+                    file = absolute(&self.joined_text(at, &what, &field.node.value));
                     if file.is_none() {
                         // Do not show the value, in case the operator entered the password instead
                         // of a path.
@@ -224,7 +225,7 @@ impl Checker {
                 other => self.misfit(at.clone(), &what, other.into(), "rights or password_file"),
             }
         }
-        let rights = self.rights(at.clone(), &what, words);
+        let rights = self.rights(at.clone(), &what, rights_text);
         if Delegation::new(&entry.key, rights.clone()).is_err() {
             let wanted = "a name of at most 64 bytes, with at most 4,096 bytes of rights";
             self.misfit(at.clone(), USERS, entry.key.clone(), wanted);

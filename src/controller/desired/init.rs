@@ -26,23 +26,23 @@ struct TypedHost {
     port: Option<u16>,
 }
 
-/// Returns the text of an inventory for the hosts in `words`, each given as `[USER@]HOST[:PORT]`.
+/// Returns the text of an inventory for the hosts in `args`, each given as `[USER@]HOST[:PORT]`.
 /// Node IDs are assigned in order.
 ///
 /// # Errors
 /// Fails if a host is malformed or listed twice, or if the resulting inventory is invalid.
-pub(crate) fn new_inventory(cluster: &str, words: &[String]) -> Result<String, Failure> {
+pub(crate) fn new_inventory(cluster: &str, args: &[String]) -> Result<String, Failure> {
     let mut targets = Vec::new();
     let mut seen = BTreeSet::new();
-    for word in words {
-        let target = parse(word).ok_or_else(|| {
+    for arg in args {
+        let target = parse(arg).ok_or_else(|| {
             let hint = "write [USER@]HOST[:PORT], with brackets around an IPv6 address";
-            Failure::usage(format!("{word:?} is no host"), hint)
+            Failure::usage(format!("{arg:?} is no host"), hint)
         })?;
         let port = target.port.unwrap_or(SSH_PORT);
         if !seen.insert((target.host.to_ascii_lowercase(), port)) {
             let hint = "one host runs one node of a cluster; name each once";
-            return Err(Failure::usage(format!("{word:?} is there twice"), hint));
+            return Err(Failure::usage(format!("{arg:?} is there twice"), hint));
         }
         targets.push(target);
     }
@@ -102,9 +102,9 @@ fn is_at(target: &TypedHost, host: &str) -> bool {
     target.host.eq_ignore_ascii_case(host)
 }
 
-fn is_plain_text(word: &str) -> bool {
-    let scalar = Scalar { text: word.to_owned(), form: Form::Plain };
-    scalar.to_text().as_deref() == Some(word)
+fn is_plain_text(arg: &str) -> bool {
+    let scalar = Scalar { text: arg.to_owned(), form: Form::Plain };
+    scalar.to_text().as_deref() == Some(arg)
 }
 
 /// Chooses the node names. A node is normally named after its host. If several nodes share an
@@ -131,10 +131,10 @@ fn names(targets: &[TypedHost]) -> Vec<String> {
     names
 }
 
-fn parse(word: &str) -> Option<TypedHost> {
-    let (user, rest) = match word.rsplit_once('@') {
+fn parse(arg: &str) -> Option<TypedHost> {
+    let (user, rest) = match arg.rsplit_once('@') {
         Some((user, rest)) => (Some(user.to_owned()), rest),
-        None => (None, word),
+        None => (None, arg),
     };
     let is_word = |text: &str| {
         let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
@@ -173,9 +173,9 @@ mod tests {
     use super::*;
     use crate::controller::desired::Topology;
 
-    fn made(words: &[&str]) -> Result<Topology, String> {
-        let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
-        let text = new_inventory("main", &words).map_err(|failure| failure.message)?;
+    fn made(args: &[&str]) -> Result<Topology, String> {
+        let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
+        let text = new_inventory("main", &args).map_err(|failure| failure.message)?;
         Topology::of(&text)
     }
 
@@ -227,15 +227,15 @@ mod tests {
 
     #[test]
     fn an_invalid_host_is_refused() {
-        for word in
+        for arg in
             ["", "-oProxyCommand=x", "a b", "a:ssh", "a:0", "@a", "a@", "[::1", "x'y", "a\nb"]
         {
-            let error = made(&[word]).unwrap_err();
-            assert!(error.ends_with("is no host"), "{word:?}: {error}");
+            let error = made(&[arg]).unwrap_err();
+            assert!(error.ends_with("is no host"), "{arg:?}: {error}");
         }
         let error = made(&["db1", "ops@DB1"]).unwrap_err();
         assert_eq!(error, "\"ops@DB1\" is there twice");
-        let words = ["db1".to_owned()];
-        assert!(new_inventory("No Name", &words).is_err());
+        let args = ["db1".to_owned()];
+        assert!(new_inventory("No Name", &args).is_err());
     }
 }

@@ -38,17 +38,17 @@ pub(crate) enum Who {
 }
 
 impl Who {
-    /// Parses the format produced by [`Who::words`].
-    pub(crate) fn parse(words: &str) -> Option<Who> {
-        match words.split_once(' ') {
+    /// Parses the format produced by [`Who::to_text`].
+    pub(crate) fn parse(text: &str) -> Option<Who> {
+        match text.split_once(' ') {
             Some(("user", name)) => Some(Who::User(name.to_owned())),
             Some(("group", name)) => Some(Who::Group(name.to_owned())),
-            _ => (words == "all").then_some(Who::All),
+            _ => (text == "all").then_some(Who::All),
         }
     }
 
     /// Formats the value for a node's accounts file, as `user NAME`, `group NAME` or `all`.
-    pub(crate) fn words(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         match self {
             Who::User(name) => format!("user {name}"),
             Who::Group(name) => format!("group {name}"),
@@ -125,23 +125,23 @@ impl Checker {
     }
 
     /// Reads a string or a list of strings. The items of a list are joined with commas.
-    pub(super) fn words_of(&mut self, at: &At, what: &str, value: &Value) -> String {
+    pub(super) fn joined_text(&mut self, at: &At, what: &str, value: &Value) -> String {
         match value {
             Value::Scalar(scalar) => {
                 unusable(what, scalar).into_iter().for_each(|it| self.problem(at.clone(), it));
                 scalar.text.trim().to_owned()
             }
             Value::List(items) => {
-                let words = items.iter().map(|item| self.words_of(at, what, &item.value));
-                words.collect::<Vec<_>>().join(",")
+                let text = items.iter().map(|item| self.joined_text(at, what, &item.value));
+                text.collect::<Vec<_>>().join(",")
             }
             Value::Null | Value::Map(_) => value.kind().to_owned(),
         }
     }
 
-    pub(super) fn rights(&mut self, at: At, what: &str, words: String) -> Rights {
-        let rights = words.parse().unwrap_or_else(|_| {
-            self.misfit(at.clone(), what, words, RIGHTS);
+    pub(super) fn rights(&mut self, at: At, what: &str, text: String) -> Rights {
+        let rights = text.parse().unwrap_or_else(|_| {
+            self.misfit(at.clone(), what, text, RIGHTS);
             Rights::default()
         });
         rights.warnings().iter().for_each(|warning| self.note(at.clone(), warning));
@@ -164,9 +164,9 @@ impl Checker {
                 _ if name == key => Who::User(name.to_owned()),
                 _ => Who::Group(name.to_owned()),
             };
-            let words = self.words_of(&at, &what, &node.value);
-            let is_none = who == Who::All && words == NONE;
-            accounts.push((who, (!is_none).then(|| self.rights(at, &what, words))));
+            let text = self.joined_text(&at, &what, &node.value);
+            let is_none = who == Who::All && text == NONE;
+            accounts.push((who, (!is_none).then(|| self.rights(at, &what, text))));
         }
         accounts
     }
@@ -221,9 +221,9 @@ impl Checker {
                 self.misfit(at.clone(), &what, principal.clone(), wanted);
             }
             let what = format!("{what}: {principal}");
-            let words = self.words_of(&at, &what, &node.value);
+            let text = self.joined_text(&at, &what, &node.value);
             let (ca, principal, rights) =
-                (ca.clone(), principal.clone(), self.rights(at, &what, words));
+                (ca.clone(), principal.clone(), self.rights(at, &what, text));
             listed.push(CaPrincipal { ca, principal, rights, key: key.clone() });
         }
         if listed.is_empty() {
@@ -235,7 +235,7 @@ impl Checker {
     /// Parses a CA's public key, which may have the `cert-authority` prefix used in
     /// `authorized_keys`. Errors do not show the value, because it might be a private key.
     fn ca_key(&mut self, at: At, what: &str, value: &Value) -> Option<PublicKey> {
-        let text = self.words_of(&at, what, value);
+        let text = self.joined_text(&at, what, value);
         let line = text.strip_prefix("cert-authority ").unwrap_or(&text);
         let bare = line.split_whitespace().take(2).collect::<Vec<_>>().join(" ");
         match (PublicKey::from_openssh(&bare), bare.split(' ').next().unwrap_or_default()) {

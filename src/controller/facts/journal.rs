@@ -82,7 +82,7 @@ pub struct Journal {
 impl Journal {
     /// Starts a new journal in `keys_dir`, creating the directory if necessary. If the journal
     /// cannot be written, the run fails before it has changed anything.
-    pub fn begin(keys_dir: &Path, verb: &str, words: &[String]) -> io::Result<Journal> {
+    pub fn begin(keys_dir: &Path, verb: &str, args: &[String]) -> io::Result<Journal> {
         let directory = keys_dir.join(RUNS);
         DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
         // Make Git ignore the keys directory now, even if it has no keys yet. Otherwise, a run that
@@ -99,7 +99,7 @@ impl Journal {
             verb: verb.to_owned(),
             by: whoever_it_is(),
             version: Build::own().version.clone(),
-            words: words.iter().map(|word| without_private_keys(word).into_owned()).collect(),
+            words: args.iter().map(|word| without_private_keys(word).into_owned()).collect(),
         })?;
         Ok(journal)
     }

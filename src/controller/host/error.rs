@@ -39,7 +39,7 @@ impl HostError {
 /// send the flag `is_disk_full`, so the controller has to recognize the operating system's error
 /// message.
 pub(crate) fn older_agent_means_full_disk(reason: &str) -> bool {
-    ["No space left", "quota exceeded"].iter().any(|words| reason.contains(words))
+    ["No space left", "quota exceeded"].iter().any(|phrase| reason.contains(phrase))
 }
 
 impl From<HostError> for Answer {

@@ -64,20 +64,20 @@ impl Pod {
 
     /// Returns the arguments for a `kubectl` subcommand that targets the container, such as `exec`.
     fn on_container(&self, verb: &str, options: &[&str]) -> Vec<String> {
-        let mut words = vec![verb.to_owned()];
-        words.extend(self.scope().map(|(name, value)| format!("--{name}={value}")));
-        words.extend(options.iter().map(|option| (*option).to_owned()));
-        words.push(format!("--container={}", self.container));
-        words.push(format!("pod/{}", self.name));
-        words
+        let mut args = vec![verb.to_owned()];
+        args.extend(self.scope().map(|(name, value)| format!("--{name}={value}")));
+        args.extend(options.iter().map(|option| (*option).to_owned()));
+        args.push(format!("--container={}", self.container));
+        args.push(format!("pod/{}", self.name));
+        args
     }
 
     /// Returns the `kubectl` arguments that run `command` in the container.
     pub fn exec<S: AsRef<str>>(&self, command: &[S]) -> Vec<String> {
-        let mut words = self.on_container("exec", &["--stdin"]);
-        words.push("--".to_owned());
-        words.extend(command.iter().map(|word| word.as_ref().to_owned()));
-        words
+        let mut args = self.on_container("exec", &["--stdin"]);
+        args.push("--".to_owned());
+        args.extend(command.iter().map(|arg| arg.as_ref().to_owned()));
+        args
     }
 
     /// Returns the `kubectl` arguments that start the agent in the container.
@@ -93,10 +93,10 @@ impl Pod {
     /// Returns an SSH `ProxyCommand` that connects to a port of the pod. The port is written as
     /// `%p`, which `ssh` replaces with the port number. See [`tunnel`](super::reach::tunnel).
     pub fn proxy_command(&self) -> Vec<String> {
-        let words = self.exec(&[PROGRAM, TUNNEL]);
-        let words = words.iter().map(|word| escape_tokens(word));
+        let args = self.exec(&[PROGRAM, TUNNEL]);
+        let args = args.iter().map(|arg| escape_tokens(arg));
         let port = ["%p".to_owned()];
-        [KUBECTL.to_owned()].into_iter().chain(words).chain(port).collect()
+        [KUBECTL.to_owned()].into_iter().chain(args).chain(port).collect()
     }
 
     /// Formats `kubectl … REST` for display, with the options for the pod's cluster and namespace.
@@ -192,9 +192,9 @@ pub(crate) mod tests {
     #[test]
     fn the_tunnel_works_as_an_openssh_proxy_command() {
         let pod = Pod { context: Some("100%h".to_owned()), ..pod() };
-        let words = pod.proxy_command();
-        assert_eq!((words[0].as_str(), words.last().map(String::as_str)), ("kubectl", Some("%p")));
-        assert!(words.contains(&"--context=100%%h".to_owned()), "{words:?}");
+        let args = pod.proxy_command();
+        assert_eq!((args[0].as_str(), args.last().map(String::as_str)), ("kubectl", Some("%p")));
+        assert!(args.contains(&"--context=100%%h".to_owned()), "{args:?}");
     }
 
     #[test]

@@ -103,19 +103,19 @@ impl Identity {
     pub fn is_process(&self, pid: u32) -> bool {
         if ps::IS_NEEDED {
             return ps::one(pid)
-                .is_some_and(|it| self.is_program(it.program()) && self.is_given(&it.words));
+                .is_some_and(|it| self.is_program(it.program()) && self.is_given(&it.args));
         }
         wait_for_exec(pid);
         match fs::read_link(format!("/proc/{pid}/exe")) {
             Ok(link) => {
                 let bytes = link.into_os_string().into_vec();
                 let path = bytes.strip_suffix(DELETED).unwrap_or(&bytes);
-                self.is_program(path) && words_of(pid).is_some_and(|words| self.is_given(&words))
+                self.is_program(path) && args_of(pid).is_some_and(|args| self.is_given(&args))
             }
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                let words = command_line(pid).unwrap_or_default();
-                let program = words.split(|byte| *byte == 0).next().unwrap_or_default();
-                self.is_program(program) && self.is_given(&words)
+                let args = command_line(pid).unwrap_or_default();
+                let program = args.split(|byte| *byte == 0).next().unwrap_or_default();
+                self.is_program(program) && self.is_given(&args)
             }
             Err(_gone) => false,
         }
@@ -128,20 +128,20 @@ impl Identity {
         version || names.contains(&path)
     }
 
-    /// Returns whether one of the NUL-separated arguments in `words` is a path to the node's
+    /// Returns whether one of the NUL-separated arguments in `args` is a path to the node's
     /// settings file.
-    fn is_given(&self, words: &[u8]) -> bool {
+    fn is_given(&self, args: &[u8]) -> bool {
         let wanted = self.settings.as_os_str().as_bytes();
-        let mut words = words.split(|byte| *byte == 0).filter(|word| !word.is_empty());
-        if words.clone().any(|word| word == wanted) {
+        let mut args = args.split(|byte| *byte == 0).filter(|arg| !arg.is_empty());
+        if args.clone().any(|arg| arg == wanted) {
             return true;
         }
         let Ok(settings) = fs::canonicalize(&self.settings) else { return false };
-        let is_same = |word: &[u8]| {
-            let path = Path::new(OsStr::from_bytes(word));
+        let is_same = |arg: &[u8]| {
+            let path = Path::new(OsStr::from_bytes(arg));
             path.is_absolute() && fs::canonicalize(path).is_ok_and(|path| path == settings)
         };
-        words.any(is_same)
+        args.any(is_same)
     }
 
     /// Sends `signal` to process `pid` if that process is the node. Returns whether the signal was
@@ -188,9 +188,9 @@ fn signaller(pid: Pid) -> impl FnOnce(Signal) -> Result<(), Errno> {
 
 /// Returns whether the node process `pid` runs under the built-in supervisor.
 fn is_supervised(pid: u32) -> bool {
-    let words = words_of(pid).unwrap_or_default();
-    let mut words = words.strip_suffix(&[0]).unwrap_or(&words).rsplit(|byte| *byte == 0);
-    words.next() == Some(SUPERVISED.as_bytes())
+    let args = args_of(pid).unwrap_or_default();
+    let mut args = args.strip_suffix(&[0]).unwrap_or(&args).rsplit(|byte| *byte == 0);
+    args.next() == Some(SUPERVISED.as_bytes())
 }
 
 /// Returns the start time of a process in clock ticks since boot, or `None` if the process does not
@@ -234,24 +234,24 @@ fn wait_for_exec(pid: u32) {
 /// Reads a process's command line with a single `read`. If the process called `exec` between two
 /// reads, the result would be truncated or would mix two command lines.
 fn command_line(pid: u32) -> io::Result<Vec<u8>> {
-    let mut words = vec![0; COMMAND_LINE_BYTES_MAX];
-    let length = fs::File::open(format!("/proc/{pid}/cmdline"))?.read(&mut words)?;
-    words.truncate(length);
-    Ok(words)
+    let mut args = vec![0; COMMAND_LINE_BYTES_MAX];
+    let length = fs::File::open(format!("/proc/{pid}/cmdline"))?.read(&mut args)?;
+    args.truncate(length);
+    Ok(args)
 }
 
 /// Returns the NUL-separated arguments of a process, waiting briefly if it is in the middle of
 /// `exec`. Returns `None` if the process has exited.
-fn words_of(pid: u32) -> Option<Vec<u8>> {
+fn args_of(pid: u32) -> Option<Vec<u8>> {
     if ps::IS_NEEDED {
-        return Some(ps::one(pid)?.words);
+        return Some(ps::one(pid)?.args);
     }
     let look = || -> io::Result<Option<Vec<u8>>> {
-        let words = command_line(pid)?;
+        let args = command_line(pid)?;
         // The command line is empty during `exec`, but also after the process has exited. In the
         // second case, reading the `exe` link fails, which stops the polling.
         fs::read_link(format!("/proc/{pid}/exe"))?;
-        Ok((!words.is_empty()).then_some(words))
+        Ok((!args.is_empty()).then_some(args))
     };
     poll_until(EXEC_LIMIT, EXEC_LOOK_EVERY, look).ok().flatten()
 }
@@ -293,9 +293,9 @@ pub(crate) fn name_of(pid: u32) -> String {
 /// Returns the path of the settings file if process `pid` is a node. This also works for other
 /// users' processes.
 pub(crate) fn settings_of(pid: u32) -> Option<PathBuf> {
-    let words = command_line(pid).ok()?;
-    let words: Vec<&[u8]> = words.split(|byte| *byte == 0).collect();
-    let mut ends = words.windows(3).filter(|part| part[..2] == [&b"node"[..], b"--config"]);
+    let args = command_line(pid).ok()?;
+    let args: Vec<&[u8]> = args.split(|byte| *byte == 0).collect();
+    let mut ends = args.windows(3).filter(|part| part[..2] == [&b"node"[..], b"--config"]);
     ends.next().map(|part| PathBuf::from(OsStr::from_bytes(part[2])))
 }
 
@@ -339,9 +339,9 @@ mod tests {
         }
     }
 
-    fn start(program: &Path, word: &str) -> Running {
+    fn start(program: &Path, arg: &str) -> Running {
         let mut command = Command::new(program);
-        Running(command.arg(word).stdin(Stdio::null()).spawn().unwrap())
+        Running(command.arg(arg).stdin(Stdio::null()).spawn().unwrap())
     }
 
     #[test]

@@ -18,12 +18,12 @@ pub(super) struct Listed {
     /// The time since the process started, in whole seconds.
     pub(super) age: Duration,
     /// The process's arguments, each terminated by NUL as in `/proc/PID/cmdline`.
-    pub(super) words: Vec<u8>,
+    pub(super) args: Vec<u8>,
 }
 
 impl Listed {
     pub(super) fn program(&self) -> &[u8] {
-        self.words.split(|byte| *byte == 0).next().unwrap_or_default()
+        self.args.split(|byte| *byte == 0).next().unwrap_or_default()
     }
 }
 
@@ -58,7 +58,7 @@ fn parse(mut line: &str) -> Option<Listed> {
     };
     let (pid, user) = (field()?.parse().ok()?, field()?.parse().ok()?);
     let (is_zombie, age) = (field()?.starts_with('Z'), age(field()?)?);
-    (!is_zombie).then(|| Listed { pid, user, age, words: words(line.trim_start()) })
+    (!is_zombie).then(|| Listed { pid, user, age, args: args(line.trim_start()) })
 }
 
 /// Parses `[[DAYS-]HOURS:]MINUTES:SECONDS`.
@@ -79,18 +79,18 @@ fn age(text: &str) -> Option<Duration> {
 ///    other word is a separate argument.
 ///
 /// For example, `/opt/A B/paxos node` becomes `/opt/A B/paxos` and `node`.
-fn words(line: &str) -> Vec<u8> {
+fn args(line: &str) -> Vec<u8> {
     let parts: Vec<&str> = line.split(' ').collect();
-    let mut words = Vec::new();
+    let mut args = Vec::new();
     for group in parts.chunk_by(|_, next| !next.starts_with('/') && !next.starts_with("--")) {
         let (path, verbs) = match group.iter().rposition(|part| part.contains('/')) {
             Some(last) if group[0].starts_with('/') => group.split_at(last + 1),
             _ => group.split_at(1),
         };
-        words.push(path.join(" "));
-        words.extend(verbs.iter().map(|verb| verb.to_string()));
+        args.push(path.join(" "));
+        args.extend(verbs.iter().map(|verb| verb.to_string()));
     }
-    words.iter().flat_map(|word| word.bytes().chain([0])).collect()
+    args.iter().flat_map(|word| word.bytes().chain([0])).collect()
 }
 
 #[cfg(test)]
@@ -101,10 +101,10 @@ mod tests {
     #[test]
     fn paths_with_blanks_stay_whole_and_zombies_are_left_out() {
         let line = "  7  501 Ss   01:02 /opt/A B c/paxos node --config /A B/n.yaml --supervised";
-        let words = b"/opt/A B c/paxos\0node\0--config\0/A B/n.yaml\0--supervised\0".to_vec();
+        let args = b"/opt/A B c/paxos\0node\0--config\0/A B/n.yaml\0--supervised\0".to_vec();
         assert_eq!(
             parse(line),
-            Some(Listed { pid: 7, user: 501, age: Duration::from_secs(62), words })
+            Some(Listed { pid: 7, user: 501, age: Duration::from_secs(62), args })
         );
         assert_eq!(parse("  8  501 Z    00:00 (paxos)"), None);
     }

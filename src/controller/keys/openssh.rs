@@ -194,8 +194,8 @@ impl SshTarget {
         let mut options = format!(
             "  HostName {host}\n  Port {port}\n  HostKeyAlias {alias}\n  ConnectTimeout {limit}\n"
         );
-        if let Some(words) = proxy_command {
-            options.push_str(&format!("  ProxyCommand {}\n", ARGUMENT.command(words)?));
+        if let Some(args) = proxy_command {
+            options.push_str(&format!("  ProxyCommand {}\n", ARGUMENT.command(args)?));
         }
         Ok(options)
     }

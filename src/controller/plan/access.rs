@@ -102,7 +102,7 @@ pub(super) fn of_node(
 ) -> Option<Access> {
     for (who, rights) in desired.logins.accounts.get(node).into_iter().flatten() {
         let rights = rights.as_ref().map_or(NONE.to_owned(), ToString::to_string);
-        lists.accounts += &format!("{} {rights}\n", who.words());
+        lists.accounts += &format!("{} {rights}\n", who.to_text());
     }
     let numbers = found.accounts.iter().flatten().next();
     faults.extend(found.accounts.clone().and_then(Result::err));
@@ -139,11 +139,11 @@ pub(crate) fn numbered(
     let mut nameless = Vec::from_iter(installed.accounts().filter(|it| !named.contains(&it.0)));
     for (who, rights) in lists.accounts() {
         if let Some(number) = numbers.get(&who) {
-            text += &format!("{} {rights}\n", number.words());
+            text += &format!("{} {rights}\n", number.to_text());
         } else if let Who::User(name) | Who::Group(name) = &who {
             let kept =
                 nameless.extract_if(.., |it| it.0.called(name.clone()) == who && it.1 == rights);
-            text.extend(kept.map(|(number, _)| format!("{} {rights}\n", number.words())));
+            text.extend(kept.map(|(number, _)| format!("{} {rights}\n", number.to_text())));
             let kind = if matches!(who, Who::User(_)) { "account" } else { "group" };
             let message = format!("{node}: its host has no {kind} {name:?}");
             let hint = "correct paxos_accounts, where a group is written \"%GROUP\", or make it on \

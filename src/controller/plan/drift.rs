@@ -114,7 +114,7 @@ mod tests {
     use super::super::planner::tests::{state, three_nodes};
     use super::*;
 
-    fn words(change: impl FnOnce(&mut Membership)) -> Vec<String> {
+    fn messages(change: impl FnOnce(&mut Membership)) -> Vec<String> {
         let topology = three_nodes();
         let state = state(&topology, &[]);
         let mut told = Membership::from(&state);
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn members_and_inventory_are_compared_both_ways() {
-        assert_eq!(words(|_| ()), [""; 0]);
+        assert_eq!(messages(|_| ()), [""; 0]);
         type Change = fn(&mut Membership);
         let table: [(Change, &str); 4] = [
             (|told| drop(told.members.remove(1)), "n2: it is in the inventory, but not a member"),
@@ -133,7 +133,7 @@ mod tests {
             (|told| told.members[2].roles.truncate(1), "n3: in the inventory it is proposer and"),
         ];
         for (change, part) in table {
-            let found = words(change);
+            let found = messages(change);
             assert!(found.iter().any(|line| line.starts_with(part)), "{part}: {found:?}");
         }
     }

@@ -50,10 +50,10 @@ fn cluster(folder: &Path, name: &str) -> Cluster {
     }
 }
 
-/// A fake host that reports a fixed pid (`running`) and log tail (`last_words`) for every node.
+/// A fake host that reports a fixed pid (`running`) and log tail (`log_text`) for every node.
 struct Stage {
     running: Option<u32>,
-    last_words: &'static str,
+    log_text: &'static str,
 }
 
 impl Host for Stage {
@@ -67,9 +67,7 @@ impl Host for Stage {
             Call::Start(_) => Answer::Pid(7),
             Call::Halt(..) => Answer::Halted(Halted::WasNotRunning),
             Call::Reload(_) => Answer::Told(self.running),
-            Call::LogTail(..) => {
-                Answer::Lines(self.last_words.lines().map(str::to_owned).collect())
-            }
+            Call::LogTail(..) => Answer::Lines(self.log_text.lines().map(str::to_owned).collect()),
             Call::Acquire(..) => Answer::Held(None),
             Call::Renew(_) | Call::Release(_) => Answer::Done,
             Call::Remove(_) => Answer::Left(Vec::new()),
@@ -199,9 +197,9 @@ fn a_node_that_ends_at_once_passes_its_own_failure_on() {
             "correct the cause and deploy again; its log is ",
         ),
     ];
-    for (last_words, code, message, hint) in table {
+    for (log_text, code, message, hint) in table {
         let folder = tempfile::tempdir().unwrap();
-        let cluster = staged(folder.path(), Stage { running: None, last_words });
+        let cluster = staged(folder.path(), Stage { running: None, log_text });
         let node = cluster.topology.node("n1").unwrap();
         let failure = NodeManager::of(&cluster).unwrap().wait_responsive(&[node]).unwrap_err();
         assert_eq!((failure.code, &*failure.message), (code, message));
@@ -213,7 +211,7 @@ fn a_node_that_ends_at_once_passes_its_own_failure_on() {
 fn nodes_that_cannot_be_asked_are_not_said_to_lack_a_quorum() {
     for running in [Some(77), None] {
         let folder = tempfile::tempdir().unwrap();
-        let cluster = staged(folder.path(), Stage { running, last_words: "" });
+        let cluster = staged(folder.path(), Stage { running, log_text: "" });
         let overview = status(&cluster).unwrap();
         assert_eq!(overview.exit(), 69, "it was asked, or it is known not to run");
         let key = cluster.keys_dir.join("people/operator");
@@ -232,7 +230,7 @@ fn nodes_that_cannot_be_asked_are_not_said_to_lack_a_quorum() {
 #[test]
 fn a_restart_is_refused_while_no_node_reports_the_members() {
     let folder = tempfile::tempdir().unwrap();
-    let cluster = staged(folder.path(), Stage { running: Some(7), last_words: "" });
+    let cluster = staged(folder.path(), Stage { running: Some(7), log_text: "" });
     let failure = restart_in_turn(&cluster, &[], &mut |_| Ok(())).unwrap_err();
     assert_eq!(failure.code, Code::NoQuorum);
     assert!(failure.message.contains("was not restarted"), "{}", failure.message);
@@ -254,7 +252,7 @@ fn a_restart_is_refused_while_no_node_reports_the_members() {
 fn a_signing_key_that_others_can_read_is_refused_by_a_plan() {
     for name in ["root", "host-authority", "peer-authority", "operator-authority"] {
         let folder = tempfile::tempdir().unwrap();
-        let cluster = staged(folder.path(), Stage { running: None, last_words: "" });
+        let cluster = staged(folder.path(), Stage { running: None, log_text: "" });
         facts(&cluster).unwrap();
         let path = cluster.keys_dir.join(name);
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();

@@ -108,8 +108,8 @@ impl Installation {
     /// Returns the value of one of etcd's command-line flags. If the flag is repeated, the last
     /// value wins.
     pub(super) fn flag(&self, name: &str) -> Option<&str> {
-        self.command_line.iter().enumerate().rev().find_map(|(at, word)| {
-            match word.strip_prefix('-')?.trim_start_matches('-').strip_prefix(name)? {
+        self.command_line.iter().enumerate().rev().find_map(|(at, arg)| {
+            match arg.strip_prefix('-')?.trim_start_matches('-').strip_prefix(name)? {
                 "" => Some(self.command_line.get(at + 1).map_or("", String::as_str)),
                 rest => rest.strip_prefix('='),
             }

@@ -169,10 +169,10 @@ fn incomplete_copy(command: &str, failure: Failure, advice: String) -> Failure {
 /// Records in the store that the import is complete. Sidecars (the proxies that serve etcd's API)
 /// wait for this record if they run with `--etcd-await-import`.
 async fn record(cluster: &impl KvClient, source: &Source<'_>, version: u16) -> Result<(), Failure> {
-    let (prefix, (words, is_in_use)) = (source.plan.prefix.clone(), reach::serving(source).await);
+    let (prefix, (addrs, is_in_use)) = (source.plan.prefix.clone(), reach::serving(source).await);
     let (step, sidecars) = match version {
         IMPORT_SOURCES_VERSION.. => {
-            (ImportStep::CompleteFrom { prefix, source: words.into() }, "take this for a rehearsal")
+            (ImportStep::CompleteFrom { prefix, source: addrs.into() }, "take this for a rehearsal")
         }
         _ => (ImportStep::Complete(prefix), "would serve this copy"),
     };

@@ -8,7 +8,7 @@ use crate::etcd::client::{Client, TlsFiles};
 use crate::etcd::members::{MEMBERS_MAX, member_url};
 use crate::etcd::messages::{Empty, MemberListResponse};
 use crate::etcd::methods::Method;
-use crate::etcd::serving::{new_id, word};
+use crate::etcd::serving::{format_entry, new_id};
 use futures::future::join_all;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const PROBE_MAX: Duration = Duration::from_secs(1);
 
 /// The maximum size of the stored address list. It equals the maximum key size, and is enough for
 /// dozens of members.
-const WORDS_BYTES_MAX: usize = 4096;
+const LIST_BYTES_MAX: usize = 4096;
 
 /// Returns etcd's member list, or an empty list if the request fails.
 pub(super) async fn members(source: &Source<'_>) -> MemberListResponse {
@@ -57,20 +57,20 @@ pub(super) async fn serving(source: &Source<'_>) -> (String, bool) {
     // or can reach etcd only through a tunnel. So also count `own`, the address from which the data
     // was imported, as live if its port appears in a member's advertised URL.
     live.extend(own.filter(|own| urls.iter().any(|url| has_port(url, own))));
-    let mut words = vec![new_id()];
-    words.extend(own.iter().chain(&live).copied().map(word));
+    let mut entries = vec![new_id()];
+    entries.extend(own.iter().chain(&live).copied().map(format_entry));
     // If one member responds on a port, assume that all members that advertise this port are still
     // serving, even those that we could not reach.
     for url in urls {
         if live.iter().any(|it| has_port(&url, it)) {
-            words.extend(url.rsplit('/').next().and_then(|it| it.parse().ok()).map(word));
-            words.push(url);
+            entries.extend(url.rsplit('/').next().and_then(|it| it.parse().ok()).map(format_entry));
+            entries.push(url);
         }
     }
     let mut bytes = 0;
-    words.retain(|word| {
+    entries.retain(|word| {
         bytes += word.len() + 1;
-        bytes <= WORDS_BYTES_MAX
+        bytes <= LIST_BYTES_MAX
     });
-    (words.join(" "), !live.is_empty())
+    (entries.join(" "), !live.is_empty())
 }

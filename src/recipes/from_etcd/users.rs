@@ -46,10 +46,10 @@ fn right(Permission { kind, key, range_end }: &Permission) -> Result<String, Str
         return Err(left_out("a right covers a prefix, and this is none"));
     }
     let kind = if key.ends_with(b"/") { "" } else { "-prefix" };
-    let word = str::from_utf8(key).map(|prefix| format!("{verb}{kind}:{prefix}")).ok();
-    let word = word
-        .filter(|word| !word.contains(|c: char| c == ',' || c.is_whitespace() || c.is_control()));
-    word.ok_or_else(|| left_out("a prefix in a right is text without blanks and commas"))
+    let grant = str::from_utf8(key).map(|prefix| format!("{verb}{kind}:{prefix}")).ok();
+    let grant = grant
+        .filter(|grant| !grant.contains(|c: char| c == ',' || c.is_whitespace() || c.is_control()));
+    grant.ok_or_else(|| left_out("a prefix in a right is text without blanks and commas"))
 }
 
 fn includes(outer: &Permission, inner: &Permission) -> bool {
@@ -91,13 +91,13 @@ async fn list(source: &Source<'_>) -> Result<Users, Status> {
         lines.push(format!("# A sidecar takes {USERS_MAX} users: leave out the others."));
     }
     for name in users.names {
-        let (user, mut words) = (Named { name }, BTreeSet::new());
+        let (user, mut grants) = (Named { name }, BTreeSet::new());
         let shown = json!(user.name);
         let roles: NameList = source.request("/etcdserverpb.Auth/UserGet", &user).await?;
         let mut all = Vec::new();
         for name in roles.names {
             if name == "root" {
-                words.extend(["write", "compact"].map(String::from));
+                grants.extend(["write", "compact"].map(String::from));
                 continue;
             }
             let role: Role = source.request("/etcdserverpb.Auth/RoleGet", &Named { name }).await?;
@@ -105,11 +105,11 @@ async fn list(source: &Source<'_>) -> Result<Users, Status> {
         }
         for permission in &all {
             match right(&added_up(permission, &all)) {
-                Ok(word) => _ = words.insert(word),
+                Ok(grant) => _ = grants.insert(grant),
                 Err(why) => lines.push(format!("# {shown}: {why}")),
             }
         }
-        lines.push(match Vec::from_iter(words).join(",") {
+        lines.push(match Vec::from_iter(grants).join(",") {
             rights if rights.is_empty() => format!("# {shown} has no rights"),
             rights if user.name.len() > name_max || rights.len() > rights_max => {
                 format!("# {shown} is left out: its name or its rights are too long")

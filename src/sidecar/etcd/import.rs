@@ -171,9 +171,9 @@ impl Etcd {
     }
 
     fn replaces(&self, source: &str, ports: &[TcpPort]) -> bool {
-        source.split(' ').any(|word| {
-            self.advertised_id == Some(member::id_of(word))
-                || ports.iter().any(|port| serving::is_replaced_by(word, port.address))
+        source.split(' ').any(|entry| {
+            self.advertised_id == Some(member::id_of(entry))
+                || ports.iter().any(|port| serving::is_replaced_by(entry, port.address))
         })
     }
 

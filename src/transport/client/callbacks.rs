@@ -21,7 +21,7 @@ use std::time::{Duration, SystemTime};
 use tokio_util::sync::CancellationToken;
 
 /// How long to wait for russh's task to finish after its connection has closed.
-const LAST_WORDS: Duration = Duration::from_millis(200);
+const DISCONNECT_WAIT: Duration = Duration::from_millis(200);
 
 /// The state shared between the callbacks and the `Connection`.
 #[derive(Default)]
@@ -33,7 +33,7 @@ pub(crate) struct Shared {
     /// Why the host was refused.
     distrust: Mutex<Option<String>>,
     /// The text of the host's SSH disconnect message.
-    last_words: OnceLock<String>,
+    disconnect_message: OnceLock<String>,
     /// The transport's counters, which the handler uses to count SSH key re-exchanges.
     pub(crate) counters: OnceLock<Arc<Counters>>,
     /// Why the connection closed. It is set before `over` is cancelled.
@@ -64,9 +64,9 @@ impl Shared {
 
     /// Returns the host's disconnect message, if it sent one. Waits briefly, because russh reports
     /// the closed connection before it delivers the message.
-    pub(super) async fn last_words(&self) -> Option<String> {
-        let _silent = tokio::time::timeout(LAST_WORDS, self.over.cancelled()).await;
-        self.last_words.get().cloned()
+    pub(super) async fn disconnect_message(&self) -> Option<String> {
+        let _silent = tokio::time::timeout(DISCONNECT_WAIT, self.over.cancelled()).await;
+        self.disconnect_message.get().cloned()
     }
 
     fn forget(&self, id: ChannelId) -> Option<Arc<Inbox>> {
@@ -241,7 +241,7 @@ impl Handler for Callbacks {
     ) -> Result<(), russh::Error> {
         let text = match reason {
             DisconnectReason::ReceivedDisconnect(info) => {
-                let _first = self.shared.last_words.set(info.message.clone());
+                let _first = self.shared.disconnect_message.set(info.message.clone());
                 info.message
             }
             DisconnectReason::Error(error) => error.to_string(),

@@ -76,8 +76,8 @@ impl Subject {
     ///
     /// # Errors
     /// Fails if an argument contains a control character.
-    pub fn command(self, words: &[String]) -> Result<String, Unwritable> {
-        let quoted = words.iter().map(|word| {
+    pub fn command(self, args: &[String]) -> Result<String, Unwritable> {
+        let quoted = args.iter().map(|word| {
             self.check(word)?;
             Ok(shell_quoted(word))
         });

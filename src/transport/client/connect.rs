@@ -46,7 +46,7 @@ pub(super) async fn reach(
     target: &str,
     limit: Duration,
 ) -> Result<Stream, DialError> {
-    let Some(words) = &endpoint.by_way_of else {
+    let Some(args) = &endpoint.by_way_of else {
         let mut connecting = std::pin::pin!(connect(&endpoint.host, endpoint.port, target, limit));
         if let Ok(stream) = tokio::time::timeout(SILENT_AFTER, &mut connecting).await {
             return stream.map(Stream::Dialled);
@@ -55,9 +55,9 @@ pub(super) async fn reach(
         return connecting.await.map(Stream::Dialled);
     };
     unused_login::wait_for_capacity(&endpoint.host, endpoint.port).await;
-    let through = Through::start(words, &endpoint.host, endpoint.port);
+    let through = Through::start(args, &endpoint.host, endpoint.port);
     let through = through.map_err(|source| {
-        let (target, program) = (target.to_string(), words.join(" "));
+        let (target, program) = (target.to_string(), args.join(" "));
         DialError::Program { target, program, source }
     })?;
     Ok(Stream::Through(Box::new(through)))

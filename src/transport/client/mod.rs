@@ -47,7 +47,7 @@ pub use channel::{
 };
 pub(crate) use connect::{SILENCE, SILENT_AFTER};
 pub use error::{ChannelError, DialError};
-pub(crate) use proxy::{LastWords, NODE_REACHED};
+pub(crate) use proxy::{NODE_REACHED, StderrTail};
 
 /// The limit on outgoing bytes that a client buffers while the kernel's send buffer is full. The
 /// memory is allocated on demand.
@@ -198,7 +198,7 @@ pub(super) async fn dial_as(
     identity: &ClientIdentity,
     settings: &Settings,
 ) -> Result<Connection, DialError> {
-    dial_with(dialler, endpoint, identity.into(), settings, &mut LastWords::default()).await
+    dial_with(dialler, endpoint, identity.into(), settings, &mut StderrTail::default()).await
 }
 
 /// The keys that a dial offers, and the host keys that it refuses.
@@ -222,7 +222,7 @@ pub(crate) async fn dial_with(
     endpoint: &Endpoint,
     keys: DialKeys<'_>,
     settings: &Settings,
-    said: &mut LastWords,
+    said: &mut StderrTail,
 ) -> Result<Connection, DialError> {
     let target = endpoint.to_string();
     let limit = settings.dial_timeout;
@@ -277,7 +277,7 @@ async fn secure(
     let mut handle = match connected {
         Ok(handle) => handle,
         Err(source) => {
-            return Err(match (shared.distrust(), shared.last_words().await) {
+            return Err(match (shared.distrust(), shared.disconnect_message().await) {
                 (Some(reason), _) => DialError::Host { target, reason },
                 (None, Some(reason)) => DialError::TurnedAway { target, reason },
                 (None, None) => broken("the ssh handshake")(source),

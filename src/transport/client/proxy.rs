@@ -38,42 +38,42 @@ pub(crate) struct Through {
     /// Set while the command may still be logging in to a bastion. It becomes `None` once the
     /// command has produced output or exited.
     login: Option<LoginAttempt>,
-    pub(super) said: LastWords,
+    pub(super) said: StderrTail,
 }
 
 /// How many bytes of the command's standard error are kept. The last bytes are kept, because the
 /// error message comes after any banner.
-const LAST_WORDS_BYTES_MAX: usize = 1024;
+const STDERR_BYTES_MAX: usize = 1024;
 
 /// How long to wait for EOF on standard error. A child process of the command may keep the pipe
 /// open.
-const LAST_WORDS_WAIT: Duration = Duration::from_millis(200);
+const STDERR_WAIT: Duration = Duration::from_millis(200);
 
 /// The tail of a proxy command's standard error. It is empty if no command was started.
 #[derive(Default)]
-pub(crate) struct LastWords(Option<watch::Receiver<Vec<u8>>>);
+pub(crate) struct StderrTail(Option<watch::Receiver<Vec<u8>>>);
 
-impl LastWords {
-    fn of(mut stderr: ChildStderr) -> LastWords {
-        let (kept, words) = watch::channel(Vec::new());
+impl StderrTail {
+    fn of(mut stderr: ChildStderr) -> StderrTail {
+        let (kept, tail) = watch::channel(Vec::new());
         tokio::spawn(async move {
-            let mut chunk = [0; LAST_WORDS_BYTES_MAX];
+            let mut chunk = [0; STDERR_BYTES_MAX];
             while let Ok(length @ 1..) = stderr.read(&mut chunk).await {
                 kept.send_modify(|kept: &mut Vec<u8>| {
                     kept.extend_from_slice(&chunk[..length]);
-                    kept.drain(..kept.len().saturating_sub(LAST_WORDS_BYTES_MAX));
+                    kept.drain(..kept.len().saturating_sub(STDERR_BYTES_MAX));
                 });
             }
         });
-        LastWords(Some(words))
+        StderrTail(Some(tail))
     }
 
     /// Returns the captured text as a single escaped line.
     pub(crate) async fn text(self) -> String {
-        let Some(mut words) = self.0 else { return String::new() };
-        let end = async { while words.changed().await.is_ok() {} };
-        let _still_open = tokio::time::timeout(LAST_WORDS_WAIT, end).await;
-        let text = String::from_utf8_lossy(&words.borrow()).into_owned();
+        let Some(mut tail) = self.0 else { return String::new() };
+        let end = async { while tail.changed().await.is_ok() {} };
+        let _still_open = tokio::time::timeout(STDERR_WAIT, end).await;
+        let text = String::from_utf8_lossy(&tail.borrow()).into_owned();
         one_line(&text.split_whitespace().collect::<Vec<_>>().join(" "))
     }
 }
@@ -82,14 +82,14 @@ impl Through {
     /// Starts the proxy command, replacing `%h` with `host` and `%p` with `port`. Its standard
     /// error is captured. Otherwise every failed connection attempt would print another error on
     /// the terminal.
-    pub(crate) fn start(words: &[String], host: &str, port: u16) -> io::Result<Through> {
-        let filled = |word: &String| fill(word, host, port);
-        let mut words = words.iter().map(filled);
+    pub(crate) fn start(args: &[String], host: &str, port: u16) -> io::Result<Through> {
+        let filled = |arg: &String| fill(arg, host, port);
+        let mut args = args.iter().map(filled);
         let nothing = || io::Error::new(io::ErrorKind::InvalidInput, "no program is named");
-        let mut command = Command::new(words.next().ok_or_else(nothing)?);
-        command.args(words).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut command = Command::new(args.next().ok_or_else(nothing)?);
+        command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.kill_on_drop(true).spawn()?;
-        let said = child.stderr.take().map(LastWords::of).unwrap_or_default();
+        let said = child.stderr.take().map(StderrTail::of).unwrap_or_default();
         match (child.stdin.take(), child.stdout.take()) {
             (Some(input), Some(output)) => {
                 let login = Some(LoginAttempt::begin(host, port));
@@ -121,9 +121,9 @@ impl Drop for Through {
 }
 
 /// Expands `%h`, `%p` and `%%` as OpenSSH does.
-fn fill(word: &str, host: &str, port: u16) -> String {
+fn fill(arg: &str, host: &str, port: u16) -> String {
     let mut filled = String::new();
-    let mut chars = word.chars();
+    let mut chars = arg.chars();
     while let Some(char) = chars.next() {
         match char {
             '%' => match chars.next() {
@@ -201,8 +201,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_program_is_a_connection() {
-        let words = ["sh", "-c", "echo $0 $1; exec cat", "%h", "%p"].map(str::to_owned);
-        let mut way = Stream::Through(Box::new(Through::start(&words, "db1", 7022).unwrap()));
+        let args = ["sh", "-c", "echo $0 $1; exec cat", "%h", "%p"].map(str::to_owned);
+        let mut way = Stream::Through(Box::new(Through::start(&args, "db1", 7022).unwrap()));
         let mut said = [0; 9];
         way.read_exact(&mut said).await.unwrap();
         assert_eq!(said, *b"db1 7022\n");

@@ -114,9 +114,9 @@ fn text(known: &Known) -> String {
 /// Parses the cache file, skipping malformed lines.
 fn parse(text: &str) -> Known {
     let entry = |line: &str| {
-        let mut words = line.split_whitespace();
-        let (id, host) = (NodeId(words.next()?.parse().ok()?), words.next()?.to_owned());
-        Some((id, host, words.map(|word| word.parse().ok()).collect::<Option<_>>()?))
+        let mut fields = line.split_whitespace();
+        let (id, host) = (NodeId(fields.next()?.parse().ok()?), fields.next()?.to_owned());
+        Some((id, host, fields.map(|field| field.parse().ok()).collect::<Option<_>>()?))
     };
     let mut known = Known::new();
     for (id, host, addresses) in text.lines().filter_map(entry) {

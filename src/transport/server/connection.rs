@@ -144,11 +144,11 @@ impl Guest {
             return session.channel_failure(id);
         };
         // Subsystems carry binary frames, so they bypass the terminal even if there is one.
-        let words = !matches!(request, ExecRequest::Subsystem(_));
-        let terminal = channel.terminal.as_ref().filter(|_| words);
+        let is_text = !matches!(request, ExecRequest::Subsystem(_));
+        let terminal = channel.terminal.as_ref().filter(|_| is_text);
         let pty = terminal.map(|terminal| terminal.pty.clone());
         let write = Arc::new(write);
-        let has_reserve = words && is_needed_for(session.remote_sshid());
+        let has_reserve = is_text && is_needed_for(session.remote_sshid());
         let shortcut = terminal.is_none().then(|| shortcut_to(&write, has_reserve));
         let (mut opened, far) =
             ExecSession::open(principal, self.source, request, pty, self.control.holder());

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// The time allowed for sending the error message, and for the client to display it, before the
 /// connection is aborted.
-const LAST_WORDS_TIME: Duration = Duration::from_millis(300);
+const MESSAGE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Resets the colours and returns to the normal screen.
 const RESET_SCREEN: &[u8] = b"\x1b[0m\x1b[?1049l";
@@ -73,16 +73,16 @@ impl Sessions {
         let message = format!("this node no longer trusts your key: {why}");
         let failure = Failure::new(Code::Denied, message, "ask the operator for a new one");
         let reason = super::terminal::to_screen(render_failure(&failure, Format::Table));
-        let words = [RESET_SCREEN, &reason].concat();
+        let output = [RESET_SCREEN, &reason].concat();
         let saying = async {
             for id in views {
-                let _gone = handle.data(id, words.clone()).await;
+                let _gone = handle.data(id, output.clone()).await;
                 let _gone = handle.exit_status_request(id, Code::Denied.exit().into()).await;
                 let _gone = handle.eof(id).await;
                 let _gone = handle.close(id).await;
             }
             std::future::pending::<()>().await;
         };
-        let _time_is_up = tokio::time::timeout(LAST_WORDS_TIME, saying).await;
+        let _time_is_up = tokio::time::timeout(MESSAGE_TIMEOUT, saying).await;
     }
 }

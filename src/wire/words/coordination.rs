@@ -274,9 +274,9 @@ pub(super) fn command_after(
     given: &Arguments<'_>,
     operands: usize,
 ) -> Result<Vec<Vec<u8>>, Failure> {
-    let words = given.operands.get(operands..).unwrap_or_default();
-    let command = words.strip_prefix(&[b"--".to_vec()]).unwrap_or(words);
-    if !words.is_empty() && command.first().is_none_or(Vec::is_empty) {
+    let rest = given.operands.get(operands..).unwrap_or_default();
+    let command = rest.strip_prefix(&[b"--".to_vec()]).unwrap_or(rest);
+    if !rest.is_empty() && command.first().is_none_or(Vec::is_empty) {
         return Err(Failure::usage("the command after -- is empty", "name one"));
     }
     Ok(command.to_vec())

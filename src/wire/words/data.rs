@@ -33,20 +33,20 @@ pub(crate) const fn verb(kind: Kind) -> DataVerb {
     match kind {
         Kind::Put => DataVerb {
             input: Some(Input { operand: 1, stand_in: b"" }),
-            ..of(keys::PUT, |words| keys::parse_put(words).map(Meaning::from))
+            ..of(keys::PUT, |args| keys::parse_put(args).map(Meaning::from))
         },
-        Kind::Get => of(keys::GET, |words| keys::parse_get(words).map(Meaning::from)),
+        Kind::Get => of(keys::GET, |args| keys::parse_get(args).map(Meaning::from)),
         Kind::Delete => of(keys::DELETE, keys::parse_delete),
-        Kind::List => of(keys::LIST, |words| keys::parse_list(words).map(Meaning::from)),
+        Kind::List => of(keys::LIST, |args| keys::parse_list(args).map(Meaning::from)),
         Kind::Txn => DataVerb {
             input: Some(Input { operand: 0, stand_in: b"{}" }),
-            ..of(txn::TXN, |words| txn::parse(words).map(Meaning::from))
+            ..of(txn::TXN, |args| txn::parse(args).map(Meaning::from))
         },
         Kind::Watch => of(coordination::WATCH, coordination::parse_watch),
         Kind::History => of(history::HISTORY, history::parse_history),
         Kind::Undo => of(history::UNDO, history::parse_undo),
         Kind::Lease => of(coordination::LEASE, coordination::parse_lease_verb),
-        Kind::Compact => of(keys::COMPACT, |words| keys::parse_compact(words).map(Meaning::from)),
+        Kind::Compact => of(keys::COMPACT, |args| keys::parse_compact(args).map(Meaning::from)),
         Kind::Lock => of(coordination::LOCK, coordination::parse_lock),
         Kind::Elect => of(coordination::ELECT, coordination::parse_elect),
         Kind::Register => of(register::REGISTER, register::parse),

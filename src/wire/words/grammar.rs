@@ -359,18 +359,18 @@ impl Sorted {
 /// # Errors
 /// Returns a `usage` error for an unknown verb or flag, a repeated flag, a missing or unexpected
 /// flag value, or a wrong number of operands.
-pub fn sort(words: &[Vec<u8>]) -> Result<Sorted, Failure> {
+pub fn sort(args: &[Vec<u8>]) -> Result<Sorted, Failure> {
     let mut sorted = Sorted { verb: None, flags: Vec::new(), operands: Vec::new() };
-    let mut words = words.iter();
+    let mut args = args.iter();
     let mut flags_ended = false;
-    while let Some(word) = words.next() {
+    while let Some(word) = args.next() {
         let is_verb = sorted.verb.is_none() && is_version_flag(word);
         let is_flag = !flags_ended && !is_verb && word.len() > 1 && word[0] == b'-';
         if is_flag && word == b"--" {
             flags_ended = true;
         } else if is_flag {
             let (spec, glued) = find_flag(sorted.verb, word)?;
-            let value = flag_value(spec, glued, &mut words)?;
+            let value = flag_value(spec, glued, &mut args)?;
             if sorted.has(spec.long) {
                 return Err(Failure::usage(
                     format!("{} is given twice", spec.long),
@@ -400,8 +400,8 @@ pub fn sort(words: &[Vec<u8>]) -> Result<Sorted, Failure> {
 
 /// Returns whether the arguments request JSON output. This works even if the arguments are invalid,
 /// so that the parse error can be reported as JSON.
-pub fn asks_for_json(words: &[Vec<u8>]) -> bool {
-    let flags = || words.iter().map(Vec::as_slice).take_while(|word| *word != b"--");
+pub fn asks_for_json(args: &[Vec<u8>]) -> bool {
+    let flags = || args.iter().map(Vec::as_slice).take_while(|word| *word != b"--");
     let pairs = flags().zip(flags().skip(1));
     flags().any(|word| matches!(word, b"--json" | b"-ojson" | b"-o=json" | b"--output=json"))
         || pairs
@@ -458,7 +458,7 @@ fn misplaced_flag(verb: Option<&'static VerbSpec>, name: &str) -> Option<String>
 fn flag_value<'w>(
     spec: &'static FlagSpec,
     glued: Option<&[u8]>,
-    words: &mut impl Iterator<Item = &'w Vec<u8>>,
+    args: &mut impl Iterator<Item = &'w Vec<u8>>,
 ) -> Result<Vec<u8>, Failure> {
     match (spec.value, glued) {
         (None, None) => Ok(Vec::new()),
@@ -467,7 +467,7 @@ fn flag_value<'w>(
             "leave out = and the value",
         )),
         (Some(_), Some(value)) => Ok(value.to_vec()),
-        (Some(name), None) => words.next().cloned().ok_or_else(|| {
+        (Some(name), None) => args.next().cloned().ok_or_else(|| {
             let long = spec.long;
             Failure::usage(format!("{long} misses its value"), format!("write {long} {name}"))
         }),

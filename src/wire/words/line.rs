@@ -6,7 +6,7 @@
 //! clock.
 
 use super::coordination::empty_command;
-use super::data_words::{DataWords, STDIN};
+use super::data_command::{DataCommand, STDIN};
 use super::grammar::{self, Sorted, VerbSpec};
 use super::operands::Arguments;
 use super::operands::MARK;
@@ -31,8 +31,8 @@ pub(crate) struct ParsedCommand {
 impl ParsedCommand {
     /// Formats the command as a command line to send over SSH.
     pub(crate) fn to_line(&self) -> Vec<u8> {
-        let words = spelling::of_verb(&self.verb);
-        spelling::line(&[spelling::common_flags(self.timeout, self.format), words].concat())
+        let args = spelling::of_verb(&self.verb);
+        spelling::line(&[spelling::common_flags(self.timeout, self.format), args].concat())
     }
 }
 
@@ -44,21 +44,23 @@ pub(crate) fn of_kind(kind: Kind, mut sorted: Sorted) -> Result<Verb, Failure> {
     }
     let stdin = verb.input.filter(|input| sorted.operands[input.operand] == STDIN);
     stdin.iter().for_each(|input| sorted.operands[input.operand] = input.stand_in.to_vec());
-    let meaning = (verb.parse)(&Arguments::of_words(&sorted))?;
+    let meaning = (verb.parse)(&Arguments::from_cli(&sorted))?;
     stdin.iter().for_each(|input| sorted.operands[input.operand] = STDIN.to_vec());
     Ok(match meaning {
-        Meaning::Request(request) => Verb::Data(DataWords::new(request, sorted, stdin.is_some())?),
+        Meaning::Request(request) => {
+            Verb::Data(DataCommand::new(request, sorted, stdin.is_some())?)
+        }
         Meaning::Recipe(recipe) => Verb::Recipe(recipe, sorted),
     })
 }
 
 /// Parses the arguments after `paxos`.
-pub(crate) fn of_words(words: &[Vec<u8>]) -> Result<ParsedCommand, Failure> {
-    parse_within(words, TIMEOUT_DEFAULT)
+pub(crate) fn parse_args(args: &[Vec<u8>]) -> Result<ParsedCommand, Failure> {
+    parse_within(args, TIMEOUT_DEFAULT)
 }
 
-fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<ParsedCommand, Failure> {
-    let sorted = grammar::sort(words)?;
+fn parse_within(args: &[Vec<u8>], timeout_default: Duration) -> Result<ParsedCommand, Failure> {
+    let sorted = grammar::sort(args)?;
     let timeout = match sorted.value("--timeout") {
         Some(text) => parse_timeout(text)?,
         None => timeout_default,
@@ -68,11 +70,11 @@ fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<ParsedCo
         Verb::Help(sorted.verb)
     } else if let Some(spec) = sorted.verb {
         match Kind::ALL.iter().find(|kind| data::verb(**kind).spec.name == spec.name) {
-            Some(Kind::Lock | Kind::Elect) if ends_with_dashes(words) => {
+            Some(Kind::Lock | Kind::Elect) if ends_with_dashes(args) => {
                 return Err(empty_command());
             }
             Some(kind @ (Kind::Watch | Kind::Register)) => {
-                check_command(spec, words, &sorted.operands)?;
+                check_command(spec, args, &sorted.operands)?;
                 of_kind(*kind, sorted)?
             }
             Some(kind) => of_kind(*kind, sorted)?,
@@ -91,9 +93,9 @@ fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<ParsedCo
 /// `watch` and `register` can run another program. Checks that this program is separated from the
 /// other arguments by `--`. Otherwise, a user who typed `watch my key` instead of `watch "my key"`
 /// would watch the key `my` and run the program `key`.
-fn check_command(spec: &VerbSpec, words: &[Vec<u8>], operands: &[Vec<u8>]) -> Result<(), Failure> {
+fn check_command(spec: &VerbSpec, args: &[Vec<u8>], operands: &[Vec<u8>]) -> Result<(), Failure> {
     let (own, _) = spec.operands;
-    let behind = words.iter().skip_while(|word| *word != b"--").skip(1).count();
+    let behind = args.iter().skip_while(|word| *word != b"--").skip(1).count();
     if operands.len() == own + behind || operands.get(own).is_some_and(|word| word == b"--") {
         return Ok(());
     }
@@ -101,22 +103,22 @@ fn check_command(spec: &VerbSpec, words: &[Vec<u8>], operands: &[Vec<u8>]) -> Re
 }
 
 /// Returns whether the first `--` is also the last argument.
-fn ends_with_dashes(words: &[Vec<u8>]) -> bool {
-    words.iter().position(|word| word == b"--").is_some_and(|at| at + 1 == words.len())
+fn ends_with_dashes(args: &[Vec<u8>]) -> bool {
+    args.iter().position(|word| word == b"--").is_some_and(|at| at + 1 == args.len())
 }
 
 /// Parses a whole command line as it arrives over SSH, such as `paxos put k v`.
 ///
 /// On failure, returns a `usage` or `too_large` error, and the format in which to report it.
 pub(crate) fn of_command(line: &[u8]) -> Result<ParsedCommand, (Failure, Format)> {
-    let words = super::cut(line, true, WORDS_MAX).map_err(|error| {
+    let args = super::cut(line, true, WORDS_MAX).map_err(|error| {
         let hint = "close it, or put a backslash before it";
         (Failure::usage(format!("cannot cut the command into words: {error}"), hint), Format::Table)
     })?;
-    let format = if grammar::asks_for_json(&words) { Format::Json } else { Format::Table };
-    match words.split_first() {
-        Some((program, words)) if names_program(program) => {
-            check_count(words).and_then(|()| of_words(words)).map_err(|failure| (failure, format))
+    let format = if grammar::asks_for_json(&args) { Format::Json } else { Format::Table };
+    match args.split_first() {
+        Some((program, args)) if names_program(program) => {
+            check_count(args).and_then(|()| parse_args(args)).map_err(|failure| (failure, format))
         }
         Some((program, _)) => {
             let message = format!("\"{}\" is no command here", printable(program));
@@ -130,8 +132,8 @@ pub(crate) fn of_command(line: &[u8]) -> Result<ParsedCommand, (Failure, Format)
     }
 }
 
-fn check_count(words: &[Vec<u8>]) -> Result<(), Failure> {
-    if words.len() < WORDS_MAX {
+fn check_count(args: &[Vec<u8>]) -> Result<(), Failure> {
+    if args.len() < WORDS_MAX {
         return Ok(());
     }
     let message = format!("the command has {WORDS_MAX} words or more");
@@ -181,9 +183,9 @@ fn not_cut(error: WordsError) -> Failure {
 }
 
 fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<ParsedCommand, Failure> {
-    let words = super::cut(line.trim_ascii_end(), false, WORDS_MAX).map_err(not_cut)?;
-    check_count(&words)?;
-    let request = parse_within(&words, timeout)?;
+    let args = super::cut(line.trim_ascii_end(), false, WORDS_MAX).map_err(not_cut)?;
+    check_count(&args)?;
+    let request = parse_within(&args, timeout)?;
     if request.format == Some(Format::Table) {
         return Err(Failure::usage("a batch answers in JSON only", "leave out -o table"));
     }
@@ -217,12 +219,12 @@ mod tests {
     #[test]
     fn a_request_about_keys_that_is_passed_on_means_the_same() {
         let meaning = |line: &[u8]| {
-            let ParsedCommand { verb: Verb::Data(words), timeout, format } =
+            let ParsedCommand { verb: Verb::Data(args), timeout, format } =
                 of_command(line).unwrap()
             else {
                 panic!("not about keys")
             };
-            (words.reads_stdin(), words.client_request, words.raw, timeout, format)
+            (args.reads_stdin(), args.client_request, args.raw, timeout, format)
         };
         for typed in [
             &b"paxos put -o json --if-value='' --request-id r -- -k 'a b'"[..],
@@ -238,14 +240,14 @@ mod tests {
 
     #[test]
     fn a_dash_from_standard_input_is_a_value_and_is_passed_on_there() {
-        let Verb::Data(mut words) = of_command(b"paxos put k -").unwrap().verb else { panic!() };
-        assert!(words.reads_stdin());
-        words.set_value(b"-".to_vec()).unwrap();
-        assert!(!words.reads_stdin());
-        assert_eq!(words.take_value(|_| true).unwrap(), "-");
-        words.set_value(b"v".to_vec()).unwrap();
-        let request = &words.client_request.request;
+        let Verb::Data(mut args) = of_command(b"paxos put k -").unwrap().verb else { panic!() };
+        assert!(args.reads_stdin());
+        args.set_value(b"-".to_vec()).unwrap();
+        assert!(!args.reads_stdin());
+        assert_eq!(args.take_value(|_| true).unwrap(), "-");
+        args.set_value(b"v".to_vec()).unwrap();
+        let request = &args.client_request.request;
         assert!(matches!(request, client_request::Request::Put { value, .. } if value == "v"));
-        assert_eq!(words.take_value(|_| true), None);
+        assert_eq!(args.take_value(|_| true), None);
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of the `paxos` command parser: valid commands, the error messages for invalid commands,
 //! and the absence of panics on arbitrary input.
 
-use super::line::{ParsedCommand, of_batch, of_command, of_words};
+use super::line::{ParsedCommand, of_batch, of_command, parse_args};
 use super::request::TIMEOUT_DEFAULT;
 use super::verb::{Consistency, Format, MetricsFormat, SnapshotCommand, Verb};
 use crate::paxos::ballot::NodeId;
@@ -17,7 +17,7 @@ use proptest::prelude::*;
 use std::time::Duration;
 
 fn parse(line: &str) -> Result<ParsedCommand, Failure> {
-    of_words(&words::split(line.as_bytes()).unwrap())
+    parse_args(&words::split(line.as_bytes()).unwrap())
 }
 
 fn verb(line: &str) -> Verb {
@@ -549,7 +549,7 @@ proptest! {
         ),
     ) {
         let words: Vec<Vec<u8>> = words.iter().map(|word| word.as_bytes().to_vec()).collect();
-        if let Err(failure) = of_words(&words) {
+        if let Err(failure) = parse_args(&words) {
             prop_assert!(!failure.message.is_empty() && !failure.hint.is_empty());
             prop_assert!(!failure.message.contains('\n'));
         }

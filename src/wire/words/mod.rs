@@ -11,7 +11,7 @@
 
 pub(crate) mod coordination;
 pub(crate) mod data;
-pub(crate) mod data_words;
+pub(crate) mod data_command;
 pub mod grammar;
 pub mod help;
 mod history;

@@ -29,7 +29,7 @@ pub(crate) struct Arguments<'a> {
 }
 
 impl<'a> Arguments<'a> {
-    pub(super) fn of_words(sorted: &'a Sorted) -> Arguments<'a> {
+    pub(super) fn from_cli(sorted: &'a Sorted) -> Arguments<'a> {
         Arguments { sorted, spelling: str::to_owned }
     }
 

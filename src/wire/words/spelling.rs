@@ -1,7 +1,7 @@
 //! Converts a parsed command back to arguments, as the inverse of `wire/words/line.rs`. The local
 //! `paxos` command needs this because it parses the user's input before forwarding it to a node.
 
-use super::data_words::DataWords;
+use super::data_command::DataCommand;
 use super::grammar::{COMMON_FLAGS, Sorted};
 use super::logs::LogQuery;
 use super::member_words;
@@ -9,49 +9,49 @@ use super::verb::{ConfigVerb, Consistency, Format, MetricsFormat, SnapshotComman
 use std::time::Duration;
 
 pub(crate) fn common_flags(timeout: Duration, format: Option<Format>) -> Vec<Vec<u8>> {
-    let mut words = Words(Vec::new());
-    words.option("--timeout", format!("{}ns", timeout.as_nanos()).as_bytes());
+    let mut args = ArgsBuilder(Vec::new());
+    args.option("--timeout", format!("{}ns", timeout.as_nanos()).as_bytes());
     match format {
-        Some(Format::Json) => words.option("-o", b"json"),
-        Some(Format::Table) => words.option("-o", b"table"),
+        Some(Format::Json) => args.option("-o", b"json"),
+        Some(Format::Table) => args.option("-o", b"table"),
         None => {}
     }
-    words.0
+    args.0
 }
 
 pub(crate) fn of_verb(verb: &Verb) -> Vec<Vec<u8>> {
-    let mut words = Words(Vec::new());
-    words.verb(verb);
-    words.0
+    let mut args = ArgsBuilder(Vec::new());
+    args.verb(verb);
+    args.0
 }
 
-pub(crate) fn line(words: &[Vec<u8>]) -> Vec<u8> {
-    super::join(std::iter::once(&b"paxos"[..]).chain(words.iter().map(Vec::as_slice)))
+pub(crate) fn line(args: &[Vec<u8>]) -> Vec<u8> {
+    super::join(std::iter::once(&b"paxos"[..]).chain(args.iter().map(Vec::as_slice)))
 }
 
 /// A builder for an argument list.
-pub(crate) struct Words(pub(crate) Vec<Vec<u8>>);
+pub(crate) struct ArgsBuilder(pub(crate) Vec<Vec<u8>>);
 
-impl Words {
-    pub(crate) fn word(&mut self, word: &[u8]) {
-        self.0.push(word.to_vec());
+impl ArgsBuilder {
+    pub(crate) fn arg(&mut self, arg: &[u8]) {
+        self.0.push(arg.to_vec());
     }
 
     pub(crate) fn option(&mut self, name: &str, value: &[u8]) {
-        self.word(name.as_bytes());
-        self.word(value);
+        self.arg(name.as_bytes());
+        self.arg(value);
     }
 
     pub(crate) fn switch(&mut self, name: &str, is_on: bool) {
         if is_on {
-            self.word(name.as_bytes());
+            self.arg(name.as_bytes());
         }
     }
 
     fn verb(&mut self, verb: &Verb) {
-        self.word(verb.name().as_bytes());
+        self.arg(verb.name().as_bytes());
         match verb {
-            Verb::Data(DataWords { sorted, .. })
+            Verb::Data(DataCommand { sorted, .. })
             | Verb::Recipe(_, sorted)
             | Verb::Top(_, sorted) => self.sorted(sorted),
             Verb::Batch { window, raw } => {
@@ -62,23 +62,23 @@ impl Words {
             Verb::Probe(probe) => self.switch(probe.flag(), true),
             Verb::Metrics(MetricsFormat::Prometheus) => self.option("--format", b"prometheus"),
             Verb::Logs(query) => self.logs(query),
-            Verb::Trace { slot } => self.word(slot.to_string().as_bytes()),
+            Verb::Trace { slot } => self.arg(slot.to_string().as_bytes()),
             Verb::TraceKey(key) => self.option("--key", key),
             Verb::Transfer { to } => {
-                self.word(b"transfer");
+                self.arg(b"transfer");
                 if let Some(to) = to {
-                    self.word(b"--");
-                    self.word(to.as_bytes());
+                    self.arg(b"--");
+                    self.arg(to.as_bytes());
                 }
             }
             Verb::RaiseVersion { to } => self.option("raise", to.to_string().as_bytes()),
-            Verb::PublishTrust => self.word(b"publish"),
+            Verb::PublishTrust => self.arg(b"publish"),
             Verb::ChangeMembers(change) => {
-                member_words::spell(change).iter().for_each(|word| self.word(word.as_bytes()));
+                member_words::spell(change).iter().for_each(|arg| self.arg(arg.as_bytes()));
             }
             Verb::Config(config) => self.config(config),
             Verb::Snapshot(snapshot) => self.snapshot(snapshot),
-            Verb::Help(Some(about)) => self.word(about.name.as_bytes()),
+            Verb::Help(Some(about)) => self.arg(about.name.as_bytes()),
             Verb::Help(None)
             | Verb::Status
             | Verb::Users
@@ -95,48 +95,48 @@ impl Words {
     /// subcommands share, such as `--timeout`, are left out, because `common_flags` produces them.
     fn sorted(&mut self, sorted: &Sorted) {
         for (flag, value) in sorted.flags.iter().filter(|(flag, _)| !COMMON_FLAGS.contains(flag)) {
-            self.word(flag.long.as_bytes());
+            self.arg(flag.long.as_bytes());
             self.0.extend(flag.value.map(|_| value.clone()));
         }
-        self.word(b"--");
+        self.arg(b"--");
         self.0.extend(sorted.operands.iter().cloned());
     }
 
     fn config(&mut self, config: &ConfigVerb) {
-        let (word, operand) = match config {
+        let (arg, operand) = match config {
             ConfigVerb::Show => ("show", None),
             ConfigVerb::Explain { key } => ("explain", Some(key.as_bytes())),
             ConfigVerb::Check { file } => ("check", Some(&file[..])),
             ConfigVerb::Diff => ("diff", None),
             ConfigVerb::Reload => ("reload", None),
         };
-        self.word(word.as_bytes());
+        self.arg(arg.as_bytes());
         if let Some(operand) = operand {
-            self.word(b"--");
-            self.word(operand);
+            self.arg(b"--");
+            self.arg(operand);
         }
     }
 
     fn snapshot(&mut self, snapshot: &SnapshotCommand) {
         match snapshot {
-            SnapshotCommand::Newest => self.word(b"info"),
+            SnapshotCommand::Newest => self.arg(b"info"),
             SnapshotCommand::Check { file } => {
-                self.word(b"info");
-                self.word(b"--");
-                self.word(file);
+                self.arg(b"info");
+                self.arg(b"--");
+                self.arg(file);
             }
-            SnapshotCommand::Confirm => self.word(b"confirm"),
+            SnapshotCommand::Confirm => self.arg(b"confirm"),
             SnapshotCommand::SaveTo(to) => {
-                self.word(b"save");
+                self.arg(b"save");
                 self.consistency(to.consistency);
                 if let Some(keep) = to.keep {
                     self.option("--keep", keep.to_string().as_bytes());
                 }
-                self.word(b"--");
-                self.word(to.path.as_os_str().as_encoded_bytes());
+                self.arg(b"--");
+                self.arg(to.path.as_os_str().as_encoded_bytes());
             }
             SnapshotCommand::Save { consistency } => {
-                self.word(b"save");
+                self.arg(b"save");
                 self.consistency(*consistency);
             }
         }

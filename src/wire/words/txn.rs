@@ -157,7 +157,7 @@ fn parse_operation(words: &[Vec<u8>]) -> Result<Op, Failure> {
         return Err(Failure::usage(format!("{} has no meaning in a line", flag.long), hint));
     }
     let revision = |at| if let At::Revision(revision) = at { Some(revision) } else { None };
-    let given = Arguments::of_words(&sorted);
+    let given = Arguments::from_cli(&sorted);
     let request = match sorted.verb.map(|verb| verb.name) {
         Some("put") => Some(keys::parse_put(&given)?),
         Some("get") => Some(keys::parse_get(&given)?),

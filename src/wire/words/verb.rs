@@ -4,7 +4,7 @@
 //! The properties of a subcommand, such as whether it writes or can be retried, are defined only
 //! here. Other code must call these methods instead of checking the subcommand's name.
 
-use super::data_words::DataWords;
+use super::data_command::DataCommand;
 use super::grammar::{Sorted, VerbSpec};
 use super::logs::LogQuery;
 use super::recipe::Recipe;
@@ -94,7 +94,7 @@ pub(crate) struct SaveTo {
 #[derive(Debug)]
 pub(crate) enum Verb {
     /// Sends a single request about keys or leases.
-    Data(DataWords),
+    Data(DataCommand),
     /// Runs a command that needs several requests. The second field holds its original arguments.
     Recipe(Recipe, Sorted),
     /// Shows the live view of the cluster.
@@ -160,7 +160,7 @@ pub(crate) enum Verb {
 impl Verb {
     /// Returns whether the command reads its request or value from standard input.
     pub(crate) fn reads_stdin(&self) -> bool {
-        self.is_batch() || matches!(self, Verb::Data(words) if words.reads_stdin())
+        self.is_batch() || matches!(self, Verb::Data(data) if data.reads_stdin())
     }
 
     pub(crate) fn is_batch(&self) -> bool {
@@ -180,7 +180,7 @@ impl Verb {
     /// Returns the subcommand's name.
     pub(crate) fn name(&self) -> &'static str {
         match self {
-            Verb::Data(DataWords { sorted, .. }) | Verb::Recipe(_, sorted) => {
+            Verb::Data(DataCommand { sorted, .. }) | Verb::Recipe(_, sorted) => {
                 sorted.verb.map_or("", |spec| spec.name)
             }
             Verb::Top(..) => "top",
@@ -206,7 +206,7 @@ impl Verb {
     /// twice.
     pub(crate) fn is_repeatable(&self) -> bool {
         match self {
-            Verb::Data(words) => words.client_request.is_repeatable(),
+            Verb::Data(data) => data.client_request.is_repeatable(),
             Verb::Recipe(..)
             | Verb::Batch { .. }
             | Verb::Transfer { .. }
@@ -226,7 +226,7 @@ impl Verb {
     /// also prints how to undo the deletion. Other commands are unchanged.
     pub(crate) fn at_terminal(self) -> Verb {
         match self {
-            Verb::Data(DataWords {
+            Verb::Data(DataCommand {
                 client_request:
                     ClientRequest { request: Request::DeleteRange(keys), request_id: None },
                 sorted,
@@ -239,7 +239,7 @@ impl Verb {
     /// Returns whether the command may change any state.
     pub(crate) fn is_write(&self) -> bool {
         match self {
-            Verb::Data(words) => words.client_request.writes(),
+            Verb::Data(data) => data.client_request.writes(),
             Verb::Recipe(..)
             | Verb::Batch { .. }
             | Verb::Transfer { .. }
@@ -255,9 +255,8 @@ impl Verb {
     /// refuses such a command for lack of a quorum, the client tries another node.
     pub(crate) fn needs_quorum(&self) -> bool {
         match self {
-            Verb::Data(words) => {
-                words.client_request.writes()
-                    || words.sorted.value("--consistency") != Some(b"local")
+            Verb::Data(data) => {
+                data.client_request.writes() || data.sorted.value("--consistency") != Some(b"local")
             }
             Verb::Snapshot(SnapshotCommand::Save { consistency }) => {
                 *consistency != Consistency::Local

@@ -6,7 +6,7 @@
 //! of `paxos-ctl keys` are in
 //! [`rotation::operation`](crate::controller::apply::rotation::operation).
 
-use super::revisions::{from_words, to_word};
+use super::revisions::{from_args, to_arg};
 use crate::controller::facts::journal::Run;
 use crate::controller::plan::MemberOptions;
 use crate::wire::error::{Code, Failure};
@@ -76,10 +76,10 @@ impl Operation {
     }
 
     /// Returns the arguments to store in the journal.
-    pub(crate) fn words(&self) -> Vec<String> {
+    pub(crate) fn args(&self) -> Vec<String> {
         let text = |path: &PathBuf| path.to_string_lossy().into_owned();
         match self {
-            Operation::Deploy(options) => options.words(),
+            Operation::Deploy(options) => options.args(),
             Operation::Upgrade { program, binary } => vec![program.clone(), text(binary)],
             Operation::Rollback { program, binary } => {
                 [program.clone()].into_iter().chain(binary.as_ref().map(text)).collect()
@@ -88,10 +88,10 @@ impl Operation {
             Operation::Scale(voters) => vec![voters.to_string()],
             Operation::Restart(nodes) => nodes.clone(),
             Operation::Restore { file, revision } => {
-                [text(file)].into_iter().chain(to_word(*revision)).collect()
+                [text(file)].into_iter().chain(to_arg(*revision)).collect()
             }
             Operation::Recover { from, lost, revision } => {
-                [std::slice::from_ref(from), lost, to_word(*revision).as_slice()].concat()
+                [std::slice::from_ref(from), lost, to_arg(*revision).as_slice()].concat()
             }
         }
     }
@@ -101,7 +101,7 @@ impl Operation {
         let (id, first) = (&run.id, run.words.first());
         let program = first.cloned().unwrap_or_default();
         let binary = run.words.get(1).map(PathBuf::from);
-        let (revision, other_words) = from_words(&run.words);
+        let (revision, other_args) = from_args(&run.words);
         match run.verb.as_str() {
             "deploy" => Ok(Operation::Deploy(DeployOptions::resumed(&run.words))),
             "upgrade" => match binary {
@@ -109,8 +109,8 @@ impl Operation {
                 None => Ok(Operation::Deploy(DeployOptions::resumed(&[]))),
             },
             "rollback" => Ok(Operation::Rollback { program, binary }),
-            "raise" => Ok(Operation::Raise(first.and_then(|word| word.parse().ok()))),
-            "scale" => match first.and_then(|word| word.parse().ok()) {
+            "raise" => Ok(Operation::Raise(first.and_then(|arg| arg.parse().ok()))),
+            "scale" => match first.and_then(|arg| arg.parse().ok()) {
                 Some(voters) => Ok(Operation::Scale(voters)),
                 None => Err(Failure::usage(format!("run {id} names no number of voters"), REPEAT)),
             },
@@ -119,7 +119,7 @@ impl Operation {
                 Some(file) => Ok(Operation::Restore { file: file.into(), revision }),
                 None => Err(Failure::usage(format!("run {id} names no backup"), REPEAT)),
             },
-            "recover" => match other_words.split_first() {
+            "recover" => match other_args.split_first() {
                 Some((from, lost)) => {
                     Ok(Operation::Recover { from: from.clone(), lost: lost.to_vec(), revision })
                 }
@@ -137,29 +137,29 @@ impl Operation {
 }
 
 impl DeployOptions {
-    fn words(&self) -> Vec<String> {
+    fn args(&self) -> Vec<String> {
         let list = |flag: &str, names: &[String]| {
             (!names.is_empty()).then(|| format!("{flag} {}", names.join(",")))
         };
-        let words = [
+        let args = [
             list("--remove", &self.members.remove),
             list("--replace", &self.members.replace),
             self.members.purge.then(|| "--purge".to_owned()),
             self.limit.as_ref().map(|pattern| format!("--limit {pattern}")),
         ];
-        words.into_iter().flatten().collect()
+        args.into_iter().flatten().collect()
     }
 
     /// Parses the options of a resumed deployment from the arguments in its journal.
-    pub(super) fn resumed(words: &[String]) -> DeployOptions {
+    pub(super) fn resumed(args: &[String]) -> DeployOptions {
         let value =
-            |flag: &str| words.iter().find_map(|word| word.strip_prefix(flag)?.strip_prefix(' '));
+            |flag: &str| args.iter().find_map(|arg| arg.strip_prefix(flag)?.strip_prefix(' '));
         let list = |flag: &str| -> Vec<String> {
             value(flag).into_iter().flat_map(|names| names.split(',')).map(str::to_owned).collect()
         };
         let members = MemberOptions {
             remove: list("--remove"),
-            purge: words.iter().any(|word| word == "--purge"),
+            purge: args.iter().any(|arg| arg == "--purge"),
             replace: list("--replace"),
             is_resumed: true,
         };
@@ -171,8 +171,8 @@ impl DeployOptions {
 mod tests {
     use super::*;
 
-    fn owned(words: &[&str]) -> Vec<String> {
-        words.iter().map(|word| (*word).to_owned()).collect()
+    fn owned(args: &[&str]) -> Vec<String> {
+        args.iter().map(|arg| (*arg).to_owned()).collect()
     }
 
     #[test]
@@ -192,9 +192,9 @@ mod tests {
             (Operation::Restore { file: "/b".into(), revision }, &["/b", "--revision=9"]),
             (Operation::Recover { from, lost, revision }, &["n1", "n2", "n3", "--revision=9"]),
         ];
-        for ((operation, words), verb) in cases.into_iter().zip(Operation::VERBS) {
-            assert_eq!((operation.verb(), operation.words()), (verb, owned(words)));
-            assert_eq!(Operation::of(&Run::in_test(verb, words)).unwrap(), operation);
+        for ((operation, args), verb) in cases.into_iter().zip(Operation::VERBS) {
+            assert_eq!((operation.verb(), operation.args()), (verb, owned(args)));
+            assert_eq!(Operation::of(&Run::in_test(verb, args)).unwrap(), operation);
         }
     }
 

@@ -77,7 +77,7 @@ pub(crate) struct Application {
     pub(crate) secret: ApplicationSecret,
     pub(crate) rights: Rights,
     /// The permissions as written on the command line.
-    words: String,
+    spec: String,
 }
 
 /// Parses `NAME=[NAMESPACE/]SECRET=RIGHTS`.
@@ -85,16 +85,16 @@ impl FromStr for Application {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Application, String> {
-        let [name, secret, words] = text.splitn(3, '=').collect::<Vec<_>>()[..] else {
+        let [name, secret, spec] = text.splitn(3, '=').collect::<Vec<_>>()[..] else {
             return Err("write NAME=SECRET=RIGHTS, such as shop=shop-paxos=write:/shop/".to_owned());
         };
         if name == OPERATOR {
             return Err(format!("{OPERATOR} is the name of paxos-ctl's own certificate"));
         }
-        let rights = Rights::from_words(words.split(',').map(str::trim));
+        let rights = Rights::from_words(spec.split(',').map(str::trim));
         let rights = rights.map_err(|error| error.to_string())?;
         let secret = format!("{name}={secret}").parse()?;
-        Ok(Application { secret, rights, words: words.to_owned() })
+        Ok(Application { secret, rights, spec: spec.to_owned() })
     }
 }
 
@@ -106,7 +106,7 @@ impl Application {
     /// Returns the change that [`Application::ensure`] would make to the application's permissions.
     pub(crate) fn change(&self, cluster: &Cluster) -> Option<Change> {
         let (before, after) =
-            (fs::read_to_string(self.note(cluster)).ok(), Some(self.words.clone()));
+            (fs::read_to_string(self.note(cluster)).ok(), Some(self.spec.clone()));
         let who = format!("application {}", self.secret.application);
         (before != after).then_some(Change { who, before, after })
     }
@@ -125,7 +125,7 @@ impl Application {
         let grant = PersonGrant { name, rights, source_addresses: None, force_command: None };
         let issuer = KeyManager::of(cluster).issuer()?;
         issuer.issue(&grant, LIFETIME, None, SystemTime::now())?;
-        Ok(write_text(&self.note(cluster), &self.words)?)
+        Ok(write_text(&self.note(cluster), &self.spec)?)
     }
 }
 
@@ -137,7 +137,7 @@ mod tests {
     fn an_application_has_a_name_a_secret_and_rights() {
         let shop: Application = "shop=front/key=read,write:/a=b/".parse().unwrap();
         assert_eq!(
-            (&*shop.secret.to_string(), &*shop.words),
+            (&*shop.secret.to_string(), &*shop.spec),
             ("shop=front/key", "read,write:/a=b/")
         );
         for text in ["shop", "shop=key", "shop=key=", "shop=Key=read", "operator=key=read"] {

@@ -72,8 +72,8 @@ fn is_resumed(verb: &str) -> bool {
 pub fn how_to_go_on(verb: &str, run: &str, inventory: &Path) -> String {
     let file = inventory.to_string_lossy();
     if is_resumed(verb) {
-        let words = format!("resume {run} -i {}", shell_words::quote(&file));
-        format!("continue with: {}", Command::CtlWithInventory(&words))
+        let args = format!("resume {run} -i {}", shell_words::quote(&file));
+        format!("continue with: {}", Command::CtlWithInventory(&args))
     } else {
         REPEAT.to_owned()
     }

@@ -53,14 +53,14 @@ pub(crate) fn next_revision(
 }
 
 /// Formats the revision as a journal argument.
-pub(crate) fn to_word(given: Option<u64>) -> Option<String> {
+pub(crate) fn to_arg(given: Option<u64>) -> Option<String> {
     given.map(|revision| format!("{FLAG}{revision}"))
 }
 
 /// Splits journal arguments into the revision and the remaining arguments.
-pub(crate) fn from_words(words: &[String]) -> (Option<u64>, Vec<String>) {
-    let given = words.iter().find_map(|word| word.strip_prefix(FLAG)?.parse().ok());
-    (given, words.iter().filter(|word| !word.starts_with(FLAG)).cloned().collect())
+pub(crate) fn from_args(args: &[String]) -> (Option<u64>, Vec<String>) {
+    let given = args.iter().find_map(|arg| arg.strip_prefix(FLAG)?.parse().ok());
+    (given, args.iter().filter(|arg| !arg.starts_with(FLAG)).cloned().collect())
 }
 
 #[cfg(test)]

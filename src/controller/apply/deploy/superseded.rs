@@ -145,8 +145,8 @@ mod tests {
         ("keys revoke", &["bob", ""]),
     ];
 
-    fn run((verb, words): (&str, &[&str]), outcome: &'static str, steps: usize) -> Run {
-        Run { outcome, steps, ..Run::in_test(verb, words) }
+    fn run((verb, args): (&str, &[&str]), outcome: &'static str, steps: usize) -> Run {
+        Run { outcome, steps, ..Run::in_test(verb, args) }
     }
 
     #[test]

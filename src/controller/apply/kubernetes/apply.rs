@@ -113,8 +113,8 @@ fn without_objects(line: &str) -> String {
 fn target_args(pod: Option<&Pod>, namespace: Option<&str>) -> Vec<String> {
     let target_args = pod.into_iter().flat_map(Pod::scope);
     let target_args = target_args.filter(|(name, _)| *name != "namespace" || namespace.is_none());
-    let words = target_args.map(|(name, value)| format!("--{name}={value}"));
-    words.chain(namespace.map(|name| format!("--namespace={name}"))).collect()
+    let args = target_args.map(|(name, value)| format!("--{name}={value}"));
+    args.chain(namespace.map(|name| format!("--namespace={name}"))).collect()
 }
 
 /// Runs a command with `input` on stdin and returns its stdout. Fails unless it exits successfully
@@ -153,11 +153,11 @@ mod tests {
     #[test]
     fn the_secret_goes_where_the_pods_are_unless_another_namespace_is_named() {
         let pod = Pod { context: Some("prod".to_owned()), ..pod() };
-        let words = |pod, namespace| target_args(pod, namespace).join(" ");
-        assert_eq!(words(Some(&pod), None), "--context=prod --namespace=demo");
-        assert_eq!(words(Some(&pod), Some("shop")), "--context=prod --namespace=shop");
+        let args = |pod, namespace| target_args(pod, namespace).join(" ");
+        assert_eq!(args(Some(&pod), None), "--context=prod --namespace=demo");
+        assert_eq!(args(Some(&pod), Some("shop")), "--context=prod --namespace=shop");
         assert_eq!(
-            (words(None, Some("shop")), words(None, None)),
+            (args(None, Some("shop")), args(None, None)),
             ("--namespace=shop".into(), "".into())
         );
     }

@@ -94,7 +94,8 @@ impl<'i> Workload<'i> {
             (limit(node.connections_max), limit(self.first.connections_max));
         let (own_port, common_port) = (node.port.to_string(), self.first.port.to_string());
         let (own_http, common_http) = (http_text(node), self.http.to_string());
-        let (own_tuning, common_tuning) = (in_words(&node.tuning), in_words(&self.first.tuning));
+        let (own_tuning, common_tuning) =
+            (tuning_text(&node.tuning), tuning_text(&self.first.tuning));
         let own = format!("{}.{}", node.name, self.name);
         // The node's address must be `POD.SERVICE`. It may be followed by a DNS suffix, which
         // clients in other namespaces need in order to resolve it.
@@ -145,7 +146,7 @@ fn http_address(node: &NodeSpec) -> Result<SocketAddr, Misfit> {
     })
 }
 
-fn in_words(tuning: &Tuning) -> String {
+fn tuning_text(tuning: &Tuning) -> String {
     let settings: Vec<String> = tuning.iter().map(|(key, text)| format!("{key}: {text}")).collect();
     if settings.is_empty() { "not set".to_owned() } else { settings.join(", ") }
 }

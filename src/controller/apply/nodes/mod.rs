@@ -41,7 +41,7 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// How many log lines to include in the error when a node exits unexpectedly.
-const LAST_WORDS: usize = 10;
+const LOG_TAIL_LINES: usize = 10;
 
 /// Returns the description of the step that restarts `node`. `paxos-ctl` prints this text, and
 /// records it in its journal of operations.
@@ -313,7 +313,7 @@ impl<'a> NodeManager<'a> {
 
     /// Returns the node's latest log line about startup progress.
     fn progress_of_start(&self, node: &NodeSpec) -> Option<String> {
-        let lines = self.cluster.host.log_tail(&NodePaths::of(node), LAST_WORDS).ok()?;
+        let lines = self.cluster.host.log_tail(&NodePaths::of(node), LOG_TAIL_LINES).ok()?;
         lines.into_iter().rfind(|line| is_progress(line))
     }
 
@@ -321,21 +321,21 @@ impl<'a> NodeManager<'a> {
     /// from its last output.
     fn died(&self, node: &NodeSpec) -> Failure {
         let paths = NodePaths::of(node);
-        let words = self.cluster.host.log_tail(&paths, LAST_WORDS).unwrap_or_default();
+        let tail = self.cluster.host.log_tail(&paths, LOG_TAIL_LINES).unwrap_or_default();
         let (name, log) = (&node.name, where_its_log_is(node));
-        if let Some(own) = Failure::from_text(&words.join("\n")).map(Failure::received) {
+        if let Some(own) = Failure::from_text(&tail.join("\n")).map(Failure::received) {
             let message = format!("{name} ended right after its start: {}", own.message);
             return Failure::new(own.code, message, format!("{} (log: {})", own.hint, log));
         }
-        let said = if words.is_empty() {
+        let said = if tail.is_empty() {
             "it printed nothing".to_owned()
         } else {
-            format!("its last words were:\n  {}", words.join("\n  "))
+            format!("its last words were:\n  {}", tail.join("\n  "))
         };
         let message = format!("{name} ended right after its start; {said}");
         let hint = match &paths.layout {
             // Before a node has opened its log file, its messages go to systemd alone.
-            Layout::System { cluster } if words.is_empty() => format!(
+            Layout::System { cluster } if tail.is_empty() => format!(
                 "where systemd runs its host, see there: journalctl -u {}",
                 unit::name(cluster)
             ),

@@ -24,10 +24,10 @@ const RESUME: &str = "keys resume";
 const REVOKE: &str = "keys revoke";
 
 /// In the journal, `keys rotate` has this first argument if it rotates a node's key.
-const NODE_WORD: &str = "--node";
+const NODE_ARG: &str = "--node";
 
 /// In the journal, `keys rotate` has this first argument if it renews all certificates from one CA.
-const ALL_WORD: &str = "--all";
+const ALL_ARG: &str = "--all";
 
 /// A change to the keys of a running cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,39 +63,39 @@ impl KeyOperation {
     }
 
     /// Returns the arguments to store in the journal.
-    pub(crate) fn words(&self, cluster: &Cluster) -> Result<Vec<String>, Failure> {
+    pub(crate) fn args(&self, cluster: &Cluster) -> Result<Vec<String>, Failure> {
         let epoch = || epoch(cluster).map(|epoch| epoch.to_string());
         Ok(match self {
             Self::RotateCa(role, goal) => vec![role.name().into(), epoch()?, goal.name().into()],
-            Self::RotateNode(node) => vec![NODE_WORD.into(), epoch()?, node.clone()],
-            Self::RenewAll(role) => vec![ALL_WORD.into(), String::new(), role.name().into()],
+            Self::RotateNode(node) => vec![NODE_ARG.into(), epoch()?, node.clone()],
+            Self::RenewAll(role) => vec![ALL_ARG.into(), String::new(), role.name().into()],
             Self::RollBack => vec![epoch()?],
             Self::Resume(Goal::Done) => Vec::new(),
             Self::Resume(goal) => vec![goal.name().into()],
             Self::Revoke { target, reason, request } => {
                 [target, reason].into_iter().chain(request).cloned().collect()
             }
-            Self::Renew(words) => words.clone(),
+            Self::Renew(args) => args.clone(),
         })
     }
 
     /// Returns the operation that completes an unfinished run. `epoch` is the current trust
     /// bundle's epoch.
     pub(crate) fn completing(run: &Run, epoch: u64) -> Result<Self, Failure> {
-        let word = |at: usize| run.words.get(at).map(String::as_str).unwrap_or_default();
+        let arg = |at: usize| run.words.get(at).map(String::as_str).unwrap_or_default();
         // The run has begun to make changes if it executed a step and the epoch has increased. If
         // it executed no step, any increase was caused by another command.
         let began =
-            |at: usize| run.steps > 0 && word(at).parse().is_ok_and(|before: u64| epoch > before);
+            |at: usize| run.steps > 0 && arg(at).parse().is_ok_and(|before: u64| epoch > before);
         let resume = Self::Resume(Goal::Done);
-        Ok(match (run.verb.as_str(), word(0)) {
-            (ROTATE, ALL_WORD) => CaRole::from_name(word(2)).map_or(resume, Self::RenewAll),
+        Ok(match (run.verb.as_str(), arg(0)) {
+            (ROTATE, ALL_ARG) => CaRole::from_name(arg(2)).map_or(resume, Self::RenewAll),
             // A rotation that has begun can be resumed without the node's name, because the keys
             // directory records which node is being rotated.
-            (ROTATE, NODE_WORD) if began(1) => resume,
-            (ROTATE, NODE_WORD) => Self::RotateNode(word(2).to_owned()),
+            (ROTATE, NODE_ARG) if began(1) => resume,
+            (ROTATE, NODE_ARG) => Self::RotateNode(arg(2).to_owned()),
             (ROTATE, role) => {
-                let (Some(goal), Some(role)) = (Goal::named(word(2)), CaRole::from_name(role))
+                let (Some(goal), Some(role)) = (Goal::named(arg(2)), CaRole::from_name(role))
                 else {
                     let message = format!("run {} has no record of what it was to rotate", run.id);
                     let hint = ctl_hint!("{} continues an unfinished rotation", "keys resume");
@@ -108,7 +108,7 @@ impl KeyOperation {
             // the command only delivers the bundle to the nodes again.
             (REVOKE, target) => Self::Revoke {
                 target: target.into(),
-                reason: word(1).into(),
+                reason: arg(1).into(),
                 request: run.words.get(2).cloned(),
             },
             (RENEW, _) => Self::Renew(run.words.clone()),
@@ -148,14 +148,14 @@ mod tests {
     fn a_run_that_changed_the_bundle_is_continued_and_any_other_starts_again() {
         let (peer, done) = (CaRole::Peer, Resume(Goal::Done));
         let ca = &["peer", "4", "learned"][..];
-        for (verb, words, unchanged, changed) in [
+        for (verb, args, unchanged, changed) in [
             (ROTATE, ca, RotateCa(peer, Goal::Learned), Resume(Goal::Learned)),
             (ROTATE, &["--node", "4", "n1"], RotateNode("n1".to_owned()), done.clone()),
             (ROTATE, &["--all", "", "peer"], RenewAll(peer), RenewAll(peer)),
             (RESUME, &["learned"], Resume(Goal::Learned), Resume(Goal::Learned)),
             (ROLL_BACK, &["4"], RollBack, done.clone()),
         ] {
-            let refused = Run::in_test(verb, words);
+            let refused = Run::in_test(verb, args);
             assert_eq!(KeyOperation::completing(&refused, 5).unwrap(), unchanged);
             let run = Run { steps: 1, ..refused };
             assert_eq!(KeyOperation::completing(&run, 4).unwrap(), unchanged);

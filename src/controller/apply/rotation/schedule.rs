@@ -53,10 +53,10 @@ const RENEW: Job<'static> = Job {
     delay: DELAY_MAX,
 };
 
-/// Returns a renewal service that runs `program` with the arguments `words` as `user`, and its
+/// Returns a renewal service that runs `program` with the arguments `args` as `user`, and its
 /// timer.
-pub fn units(cluster: &str, user: &str, program: &Path, words: &[String]) -> [Unit; 2] {
-    units_for(&RENEW, cluster, user, program, words)
+pub fn units(cluster: &str, user: &str, program: &Path, args: &[String]) -> [Unit; 2] {
+    units_for(&RENEW, cluster, user, program, args)
 }
 
 fn units_for(
@@ -64,14 +64,14 @@ fn units_for(
     cluster: &str,
     user: &str,
     program: &Path,
-    words: &[String],
+    args: &[String],
 ) -> [Unit; 2] {
     let Job { name, suffix, description, calendar, delay } = job;
     let name = format!("paxos-{name}-{cluster}{suffix}");
-    let program = word(&program.to_string_lossy());
+    let program = quote_arg(&program.to_string_lossy());
     // Escape `$`, because systemd expands variables in arguments (but not in the program path).
-    let words: String =
-        words.iter().map(|text| format!(" {}", word(text).replace('$', "$$"))).collect();
+    let args: String =
+        args.iter().map(|text| format!(" {}", quote_arg(text).replace('$', "$$"))).collect();
     let (limit, delay) = (RUN_LIMIT.as_secs(), delay.as_secs());
     let head = |kind: &str| {
         format!(
@@ -87,7 +87,7 @@ After=network-online.target
 [Service]
 Type=oneshot
 User={user}
-ExecStart={program}{words}
+ExecStart={program}{args}
 TimeoutStartSec={limit}
 ",
         head("service")
@@ -113,7 +113,7 @@ WantedBy=timers.target
 }
 
 /// Quotes a command-line argument for systemd if necessary.
-fn word(text: &str) -> String {
+fn quote_arg(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=,:@+".contains(c);
     if text.chars().all(is_plain) { text.to_owned() } else { quoted(text) }
 }
@@ -139,11 +139,11 @@ pub(crate) fn backup_units(
 fn of_cluster(cluster: &Cluster, job: &Job<'_>, verb: &[&str], more: &[String]) -> [Unit; 2] {
     let user = ownership::user_of_directory(&cluster.keys_dir);
     let user = user.unwrap_or_else(ownership::this_user);
-    let mut words: Vec<String> = verb.iter().map(|word| (*word).to_owned()).collect();
-    words.push(format!("--inventory={}", cluster.file.display()));
-    words.push(format!("--keys-dir={}", cluster.keys_dir.display()));
-    words.extend_from_slice(more);
-    units_for(job, &cluster.topology.cluster, &user, &cluster.tool, &words)
+    let mut args: Vec<String> = verb.iter().map(|arg| (*arg).to_owned()).collect();
+    args.push(format!("--inventory={}", cluster.file.display()));
+    args.push(format!("--keys-dir={}", cluster.keys_dir.display()));
+    args.extend_from_slice(more);
+    units_for(job, &cluster.topology.cluster, &user, &cluster.tool, &args)
 }
 
 /// Writes units into a directory, and returns their paths.
@@ -161,8 +161,8 @@ mod tests {
 
     #[test]
     fn the_service_runs_the_command_as_it_was_given() {
-        let words = ["keys", "renew", "--inventory=/srv/my nodes 100%/$a.yaml"].map(str::to_owned);
-        let [service, timer] = units("c", "ana", Path::new("/opt/paxos-ctl"), &words);
+        let args = ["keys", "renew", "--inventory=/srv/my nodes 100%/$a.yaml"].map(str::to_owned);
+        let [service, timer] = units("c", "ana", Path::new("/opt/paxos-ctl"), &args);
         assert_eq!(
             (&*service.name, &*timer.name),
             ("paxos-renew-c.service", "paxos-renew-c.timer")

@@ -32,13 +32,13 @@ pub(crate) fn progress(lines: &[String]) -> Option<String> {
     if since.iter().any(|line| has_message(line, READY)) {
         return None;
     }
-    let in_words = |line: &String| {
+    let describe = |line: &String| {
         STEPS.iter().zip(SHOWN).find_map(|(step, (before, after))| {
             let share = line.split_once(&format!("{step}, "))?.1.trim();
             Some(format!("starting, {before}{share}{after}"))
         })
     };
-    let last = since.iter().rfind(|line| is_progress(line)).and_then(in_words);
+    let last = since.iter().rfind(|line| is_progress(line)).and_then(describe);
     Some(last.unwrap_or_else(|| "starting".to_owned()))
 }
 

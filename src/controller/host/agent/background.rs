@@ -72,7 +72,7 @@ impl Daemon {
 /// The command runs in a new Unix session, so closing the terminal or interrupting the controller
 /// does not affect it.
 pub fn become_daemon(pid_file: &Path, command: &[OsString]) -> io::Error {
-    let Some((program, words)) = command.split_first() else {
+    let Some((program, args)) = command.split_first() else {
         return io::Error::new(io::ErrorKind::InvalidInput, "no command was given");
     };
     let mut session = rustix::process::setsid();
@@ -89,7 +89,7 @@ pub fn become_daemon(pid_file: &Path, command: &[OsString]) -> io::Error {
     // Use the same umask as the systemd unit, so that the node's files are private to its account.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     match note_pid(pid_file) {
-        Ok(()) => Command::new(program).args(words).exec(),
+        Ok(()) => Command::new(program).args(args).exec(),
         Err(error) => error,
     }
 }

@@ -35,9 +35,12 @@ const END_LIMIT: Duration = Duration::from_secs(5);
 /// The polling interval while waiting for the child process to exit.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Runs the node's binary with the subcommand `word` (`SURVEY` or `SURVEY_VERSION`) and decodes its
-/// output.
-pub(crate) fn survey<T: DeserializeOwned>(paths: &NodePaths, word: &str) -> Result<T, HostError> {
+/// Runs the node's binary with the subcommand `subcommand` (`SURVEY` or `SURVEY_VERSION`) and
+/// decodes its output.
+pub(crate) fn survey<T: DeserializeOwned>(
+    paths: &NodePaths,
+    subcommand: &str,
+) -> Result<T, HostError> {
     let failed = |reason: String| {
         let hint = format!(
             "if it runs, stop it; if its program is older than paxos-ctl, use the paxos-ctl of its \
@@ -47,7 +50,7 @@ pub(crate) fn survey<T: DeserializeOwned>(paths: &NodePaths, word: &str) -> Resu
         HostError::new(paths, "read what its log holds", reason, hint)
     };
     let mut command = Command::new(paths.executable());
-    command.arg(word).arg(paths.path(names::SETTINGS));
+    command.arg(subcommand).arg(paths.path(names::SETTINGS));
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let account = system::account_of(&paths.layout).map_err(|error| failed(error.to_string()))?;
     if let Some(account) = account {

@@ -241,11 +241,11 @@ impl Systemd {
 
     /// Runs `systemctl` and returns its standard output. Kills the command on a timeout. If the
     /// command fails, the error includes its standard error.
-    fn run(&self, words: &[&str]) -> io::Result<String> {
-        let command_line = format!("systemctl {}", words.join(" "));
+    fn run(&self, args: &[&str]) -> io::Result<String> {
+        let command_line = format!("systemctl {}", args.join(" "));
         let mut command = Command::new(&self.systemctl);
         // Force English, because our error messages quote the output of `systemctl`.
-        command.args(words).arg("--no-ask-password").env("LC_ALL", "C");
+        command.args(args).arg("--no-ask-password").env("LC_ALL", "C");
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|error| {
             io::Error::new(error.kind(), format!("cannot run {command_line}: {error}"))

@@ -171,7 +171,7 @@ fn serve(
     listens: &SyncSender<Result<(), String>>,
 ) {
     // Ignore a send error, because the receiver may have timed out.
-    let say = |word: Result<(), String>| _ = listens.send(word);
+    let say = |result: Result<(), String>| _ = listens.send(result);
     let runtime = match event_loop() {
         Ok(runtime) => runtime,
         Err(error) => return say(Err(format!("cannot start an event loop: {error}"))),

@@ -223,8 +223,8 @@ impl Bootstrap {
         Ok(Bootstrap { ssh, machine, found })
     }
 
-    fn request(&mut self, words: &str) -> Result<String, ConnectError> {
-        let sent = self.ssh.send(format!("{words}\n").as_bytes());
+    fn request(&mut self, command: &str) -> Result<String, ConnectError> {
+        let sent = self.ssh.send(format!("{command}\n").as_bytes());
         let response =
             sent.and_then(|()| self.ssh.output.read_line(Instant::now() + RESPONSE_TIMEOUT));
         response.map_err(|error| self.ssh.explain(&error))
@@ -329,16 +329,16 @@ impl Bootstrap {
     }
 
     /// Replaces the script's process with the agent, by running `executable` with the hidden
-    /// subcommand `word`.
+    /// subcommand `subcommand`.
     pub(super) fn become_agent(
         mut self,
         executable: &Path,
-        word: &str,
+        subcommand: &str,
     ) -> Result<RemoteProcess, ConnectError> {
-        let words = format!("run {word} - {}\n", executable.display());
+        let command = format!("run {subcommand} - {}\n", executable.display());
         self.ssh.architecture = Some(self.machine.architecture);
         self.ssh.home = Some(self.machine.home).filter(|home| home.is_absolute());
-        match self.ssh.send(words.as_bytes()) {
+        match self.ssh.send(command.as_bytes()) {
             Ok(()) => Ok(self.ssh),
             Err(error) => Err(self.ssh.explain(&error)),
         }

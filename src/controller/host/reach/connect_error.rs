@@ -56,9 +56,9 @@ impl SshEnd {
         ];
         let hung_up =
             ["Connection closed by", "Connection reset by", "kex_exchange_identification"];
-        match known.into_iter().find(|(words, _)| !responded && said.contains(words)) {
+        match known.into_iter().find(|(needle, _)| !responded && said.contains(needle)) {
             Some((_, end)) => end,
-            None if hung_up.iter().any(|words| last.starts_with(words)) => SshEnd::Crowded,
+            None if hung_up.iter().any(|needle| last.starts_with(needle)) => SshEnd::Crowded,
             None => SshEnd::Other,
         }
     }
@@ -151,7 +151,7 @@ impl ConnectError {
     /// messages can come from `kubectl`, the API server or the container runtime, and vary between
     /// versions.
     pub(crate) fn of_pod(pod: &Pod, said: &str, error: &io::Error) -> ConnectError {
-        let has = |words: &[&str]| words.iter().any(|words| said.contains(words));
+        let has = |needle: &[&str]| needle.iter().any(|needle| said.contains(needle));
         let container = &pod.container;
         if has(&[&format!("{}{KUBECTL}", child::NOT_FOUND)]) {
             return ConnectError::new(format!("cannot run {KUBECTL}"), NO_KUBECTL);

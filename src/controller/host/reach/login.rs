@@ -86,34 +86,34 @@ impl Login {
     /// Like [`Login::words`], but inserts the arguments `ours` after the mandatory options.
     pub fn words_with(&self, ours: &[&str]) -> Vec<OsString> {
         let always = ALWAYS.into_iter().flat_map(|option| ["-o", option]);
-        let mut words: Vec<OsString> = always.map(OsString::from).collect();
-        words.extend(ours.iter().map(OsString::from));
-        words.extend(self.arguments.iter().map(OsString::from));
-        words.extend(["-o".into(), CONNECT_TIMEOUT.into()]);
+        let mut args: Vec<OsString> = always.map(OsString::from).collect();
+        args.extend(ours.iter().map(OsString::from));
+        args.extend(self.arguments.iter().map(OsString::from));
+        args.extend(["-o".into(), CONNECT_TIMEOUT.into()]);
         if let Some(port) = self.port {
-            words.extend(["-p".into(), port.to_string().into()]);
+            args.extend(["-p".into(), port.to_string().into()]);
         }
         if let Some(user) = &self.user {
-            words.extend(["-l".into(), user.into()]);
+            args.extend(["-l".into(), user.into()]);
         }
         if let Some(key) = &self.key {
-            words.extend(["-i".into(), key.into()]);
+            args.extend(["-i".into(), key.into()]);
         }
-        words.extend(["--".into(), self.host.clone().into()]);
-        words
+        args.extend(["--".into(), self.host.clone().into()]);
+        args
     }
 
     /// Returns a command that the operator can run to test the login. The command prompts for an
     /// unknown host key, regardless of the inventory's options.
     pub fn to_command(&self) -> String {
-        let mut words = [SSH, "-o", "StrictHostKeyChecking=ask"].map(str::to_owned).to_vec();
-        words.extend(self.arguments.iter().cloned());
-        words.extend(self.port.iter().flat_map(|port| ["-p".to_owned(), port.to_string()]));
+        let mut args = [SSH, "-o", "StrictHostKeyChecking=ask"].map(str::to_owned).to_vec();
+        args.extend(self.arguments.iter().cloned());
+        args.extend(self.port.iter().flat_map(|port| ["-p".to_owned(), port.to_string()]));
         let user = self.user.as_ref().map_or(String::new(), |user| format!("{user}@"));
         let key = self.key.iter().map(|key| key.display().to_string());
-        words.extend(key.flat_map(|key| ["-i".to_owned(), key]));
-        words.push(format!("{user}{}", self.host));
-        shell_words::join(words)
+        args.extend(key.flat_map(|key| ["-i".to_owned(), key]));
+        args.push(format!("{user}{}", self.host));
+        shell_words::join(args)
     }
 
     /// Returns a `ProxyCommand` with which an outer `ssh` can reach its target through this host.
@@ -139,13 +139,13 @@ impl Login {
     /// listens on `0.0.0.0`. The node's advertised address may belong to a NAT router and be
     /// unreachable from the host itself.
     pub(crate) fn way_to_own_port(&self, listen: &[String]) -> Vec<String> {
-        let mut words = self.shared_proxy_command();
+        let mut args = self.shared_proxy_command();
         if listen.iter().any(|address| address.starts_with("0.0.0.0:"))
-            && let Some(target) = words.iter_mut().find(|word| *word == "%h:%p")
+            && let Some(target) = args.iter_mut().find(|arg| *arg == "%h:%p")
         {
             "127.0.0.1:%p".clone_into(target);
         }
-        words
+        args
     }
 
     /// Returns whether the host's sshd refuses to forward connections to its local `port`. The
@@ -182,11 +182,11 @@ impl Login {
     }
 
     fn forwarding(&self, ours: &[&str]) -> Vec<String> {
-        let words = self.words_with(ours);
-        let words = words.iter().map(|word| escape_tokens(&word.to_string_lossy()));
-        let no_forwardings = |word: &String| word == "ClearAllForwardings=yes";
+        let args = self.words_with(ours);
+        let args = args.iter().map(|arg| escape_tokens(&arg.to_string_lossy()));
+        let no_forwardings = |arg: &String| arg == "ClearAllForwardings=yes";
         let forward = [SSH, "-W", "%h:%p"].map(str::to_owned);
-        let mut all: Vec<String> = forward.into_iter().chain(words).collect();
+        let mut all: Vec<String> = forward.into_iter().chain(args).collect();
         // Remove `ClearAllForwardings`, which would also cancel the forwarding requested by `-W`.
         if let Some(paths) = all.iter().position(no_forwardings) {
             all.drain(paths - 1..=paths);
@@ -288,7 +288,7 @@ pub(crate) mod tests {
     #[test]
     fn a_host_whose_name_looks_like_an_option_is_a_host() {
         let login = Login { host: "-oProxyCommand=touch x".to_owned(), ..login() };
-        assert_eq!(login.words().iter().rev().nth(1).map(|word| word == "--"), Some(true));
+        assert_eq!(login.words().iter().rev().nth(1).map(|arg| arg == "--"), Some(true));
         assert_eq!(login.is_behind_another().ok(), None, "ssh takes no such name");
     }
 
@@ -306,7 +306,7 @@ pub(crate) mod tests {
         let bastion = "ProxyCommand=ssh -W %h:%p gateway";
         let arguments = ["-o", bastion, "-o", "ControlPath=/x/%C"].map(str::to_owned).into();
         let words = Login { arguments, ..login() }.proxy_command();
-        let has = |word: &str| words.iter().any(|w| w == word);
+        let has = |arg: &str| words.iter().any(|w| w == arg);
         assert!(has("ProxyCommand=ssh -W %%h:%%p gateway") && has("ControlPath=/x/%%C"));
         assert_eq!(words[..3], ["ssh", "-W", "%h:%p"]);
     }

@@ -25,7 +25,7 @@ const LINE_BYTES_MAX: usize = 16 << 10;
 const COMPLAINT_BYTES_MAX: usize = 16 << 10;
 
 /// How long to wait for the rest of a process's standard error after it has exited.
-pub(crate) const LAST_WORDS_LIMIT: Duration = Duration::from_secs(1);
+pub(crate) const STDERR_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Calls `take` with each chunk as soon as it is read, until end of file or the first error.
 pub(super) fn each_chunk(
@@ -181,7 +181,7 @@ impl Complaints {
     /// example, `ssh` starts a second `ssh` for a jump host. If the target is unreachable, the
     /// second process can outlive the first, especially under `nohup`, where it ignores SIGHUP.
     pub(crate) fn finish(&self) {
-        let _ended_or_too_late = self.end.recv_timeout(LAST_WORDS_LIMIT);
+        let _ended_or_too_late = self.end.recv_timeout(STDERR_DRAIN_TIMEOUT);
     }
 }
 

@@ -146,8 +146,8 @@ impl PodHost {
 
     /// Returns the last lines of the container's output, using `kubectl logs`.
     fn log_tail(&self, lines: usize) -> Result<Vec<String>, ConnectError> {
-        let words = self.pod.logs(lines.min(LOG_LINES_MAX));
-        let mut kubectl = RemoteProcess::at_pod(&self.pod, &words)?;
+        let args = self.pod.logs(lines.min(LOG_LINES_MAX));
+        let mut kubectl = RemoteProcess::at_pod(&self.pod, &args)?;
         let read = kubectl.output.read_tail(LOG_BYTES_MAX, Instant::now() + LOGS_LIMIT);
         let read = read.and_then(|text| last_lines(text, lines));
         let read = read.map_err(|error| kubectl.explain(&error))?;

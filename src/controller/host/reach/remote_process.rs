@@ -55,10 +55,10 @@ impl RemoteProcess {
         RemoteProcess::spawn(Destination::Host(login.clone()), ssh, SSH, NO_CLIENT)
     }
 
-    /// Runs `kubectl` with the arguments `words`. `pod` is used for error messages.
-    pub(super) fn at_pod(pod: &Pod, words: &[String]) -> Result<RemoteProcess, ConnectError> {
+    /// Runs `kubectl` with the arguments `args`. `pod` is used for error messages.
+    pub(super) fn at_pod(pod: &Pod, args: &[String]) -> Result<RemoteProcess, ConnectError> {
         let mut kubectl = child::deaf(KUBECTL);
-        kubectl.args(words);
+        kubectl.args(args);
         RemoteProcess::spawn(Destination::Pod(pod.clone()), kubectl, KUBECTL, NO_KUBECTL)
     }
 

@@ -7,7 +7,7 @@
 
 use super::connect_error::{ConnectError, NO_KUBECTL, lacks_program};
 use super::login::SSH;
-use super::pipe::{LAST_WORDS_LIMIT, each_chunk};
+use super::pipe::{STDERR_DRAIN_TIMEOUT, each_chunk};
 use crate::controller::host::connection::Connection;
 use crate::controller::host::pod::{KUBECTL, Pod};
 use std::io::{self, Read, Write};
@@ -72,11 +72,11 @@ pub fn run(on: &Connection, sudo: bool, line: &str) -> Result<CommandOutput, Str
 }
 
 fn run_in_pod(pod: &Pod, sudo: bool, line: &str) -> Result<CommandOutput, String> {
-    let words = shell_words::split(line).map_err(|error| format!("cannot run it: {error}"))?;
+    let args = shell_words::split(line).map_err(|error| format!("cannot run it: {error}"))?;
     if sudo {
         return Err("a pod has no sudo; leave --sudo away".to_owned());
     }
-    let ran = watch(Command::new(KUBECTL).args(pod.exec(&words)));
+    let ran = watch(Command::new(KUBECTL).args(pod.exec(&args)));
     let ran = ran.map_err(|error| format!("cannot run {KUBECTL}: {error}; {NO_KUBECTL}"))?;
     let said = String::from_utf8_lossy(&ran.stderr);
     if ran.exit != Some(0) && lacks_program(&said) {
@@ -121,7 +121,7 @@ fn watch(command: &mut Command) -> io::Result<CommandOutput> {
     let exit = child.wait()?.code();
     // Wait only briefly for the end of standard error. With a jump host, `ssh` starts a second
     // `ssh` process, which may keep running and hold the pipe open.
-    let _ended_or_too_late = ended.recv_timeout(LAST_WORDS_LIMIT);
+    let _ended_or_too_late = ended.recv_timeout(STDERR_DRAIN_TIMEOUT);
     let stderr = std::mem::take(&mut *whole(&kept_errors));
     let stdout = std::mem::take(&mut *whole(&kept_output));
     Ok(CommandOutput { exit, stdout, stderr })
@@ -180,7 +180,7 @@ mod tests {
     fn a_background_process_that_keeps_stderr_open_is_not_waited_for() {
         let begun = std::time::Instant::now();
         let ran = here("echo out; echo err >&2; sleep 600 >/dev/null & echo $!");
-        assert!(begun.elapsed() < 60 * LAST_WORDS_LIMIT);
+        assert!(begun.elapsed() < 60 * STDERR_DRAIN_TIMEOUT);
         assert_eq!(ran.stderr, b"err\n");
         let text = String::from_utf8(ran.stdout).unwrap();
         let pid = text.lines().nth(1).unwrap();

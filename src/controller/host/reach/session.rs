@@ -74,16 +74,16 @@ impl Session {
     }
 
     /// Logs in to the host and starts the agent, using the first path in `agents` that exists
-    /// there. `word` is the hidden subcommand that makes the executable run as an agent.
+    /// there. `subcommand` is the hidden subcommand that makes the executable run as an agent.
     pub(crate) fn over_ssh(
         login: &Login,
         private: bool,
         agents: &[PathBuf],
-        word: &str,
+        subcommand: &str,
     ) -> Result<Session, ConnectError> {
         let mut bootstrap = log_in(login, private, agents)?;
         if let Some(executable) = bootstrap.found.take() {
-            match greet(bootstrap.become_agent(&executable, word)?)? {
+            match greet(bootstrap.become_agent(&executable, subcommand)?)? {
                 Ok(agent) => return Ok(Session::Agent(agent)),
                 // Treat a binary that cannot run (because it is truncated or built for another
                 // architecture) as missing. The next deployment replaces it.
@@ -122,15 +122,15 @@ impl Session {
         Ok(executable)
     }
 
-    /// Uploads `source` to the path `executable` and starts it. `word` is the hidden subcommand
-    /// that makes the executable run as an agent.
+    /// Uploads `source` to the path `executable` and starts it. `subcommand` is the hidden
+    /// subcommand that makes the executable run as an agent.
     pub(crate) fn put(
         session: &mut Option<Session>,
         login: &Login,
         private: bool,
         source: &Path,
         executable: &Path,
-        word: &str,
+        subcommand: &str,
         sent: impl Fn(u64, u64),
     ) -> Result<(), ConnectError> {
         let (digest, _version) = checked(source).map_err(|error| unreadable(source, &error))?;
@@ -145,7 +145,7 @@ impl Session {
             }
         };
         bootstrap.put(source, &digest, executable, sent)?;
-        *session = Some(Session::Agent(greet(bootstrap.become_agent(executable, word)?)??));
+        *session = Some(Session::Agent(greet(bootstrap.become_agent(executable, subcommand)?)??));
         Ok(())
     }
 

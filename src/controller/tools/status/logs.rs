@@ -481,8 +481,8 @@ mod tests {
         let mut seen = LastShown::default();
         let alive = [(Some(1), "one"), (Some(2), "two")];
         assert_eq!(shown(&mut seen, &alive), ["one", "two"]);
-        let words = [(None, "panicked at"), (None, "note")];
-        let dead = [alive, words].concat();
+        let output = [(None, "panicked at"), (None, "note")];
+        let dead = [alive, output].concat();
         assert_eq!(shown(&mut seen, &dead), ["panicked at", "note"]);
         let again = [&dead[..], &[(None, "more"), (Some(3), "three")]].concat();
         assert_eq!(shown(&mut seen, &again), ["more", "three"]);

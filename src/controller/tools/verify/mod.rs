@@ -237,9 +237,8 @@ impl Checks<'_> {
         output.into_iter().map(|output| (output.node.clone(), output)).collect()
     }
 
-    fn request(&self, node: &str, words: &str) -> NodeCommand {
-        let request =
-            Ask::of(node, format!("paxos {words} --timeout {}s", REQUEST_LIMIT.as_secs()));
+    fn request(&self, node: &str, args: &str) -> NodeCommand {
+        let request = Ask::of(node, format!("paxos {args} --timeout {}s", REQUEST_LIMIT.as_secs()));
         let mut output = self.nodes.ask(&[request], REQUEST_LIMIT + ROUND_TRIP);
         output.pop().unwrap_or_default()
     }
@@ -312,14 +311,14 @@ impl Checks<'_> {
     }
 
     fn reach(&self) -> Vec<ProposerResponses> {
-        const WORDS: [&str; 4] = [
+        const COMMANDS: [&str; 4] = [
             "paxos status -o json",
             "paxos health",
             "paxos logs --lines 10",
             "paxos logs --protocol -o json --lines 10",
         ];
         let names = self.proposers();
-        let all = |name: &&str| WORDS.map(|words| Ask::of(name, words));
+        let all = |name: &&str| COMMANDS.map(|args| Ask::of(name, args));
         let requests: Vec<Ask> = names.iter().flat_map(all).collect();
         let outputs = self.nodes.ask(&requests, QUERY_TIMEOUT);
         let responses = |[said, health, log, recorder]: &[NodeCommand; 4]| ProposerResponses {

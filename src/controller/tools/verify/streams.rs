@@ -219,9 +219,9 @@ async fn over(
     let mut result = NodeCommand { node, command, ..NodeCommand::default() };
     let line = async {
         let CommandStream { mut input, mut output } = stream?;
-        let words = request.command.strip_prefix("paxos ").unwrap_or(&request.command);
+        let args = request.command.strip_prefix("paxos ").unwrap_or(&request.command);
         // Ignore write errors, because reading the output gives a more useful error.
-        let _gone = input.send(format!("@0 {words}\n").into_bytes().into()).await;
+        let _gone = input.send(format!("@0 {args}\n").into_bytes().into()).await;
         let mut said = Vec::new();
         loop {
             match output.next().await {

@@ -290,8 +290,8 @@ pub fn proposer_acceptor(roster: &Membership, probe: &Probe) -> Verdict {
     for name in roster.having("acceptor") {
         let Some((all, new)) = probe.both(name, &mut findings) else { continue };
         if let Some(JsonId(ballot)) = ballot {
-            let words = (What::Prepare, What::Promise);
-            let missing = phase((leader, whole), (name, all), words, |event| {
+            let kinds = (What::Prepare, What::Promise);
+            let missing = phase((leader, whole), (name, all), kinds, |event| {
                 event.ballot == Some(JsonId(ballot))
             });
             if missing.is_empty() {

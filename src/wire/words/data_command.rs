@@ -18,7 +18,7 @@ pub(super) const STDIN: &[u8] = b"-";
 
 /// A data request, and the arguments that it was parsed from.
 #[derive(Debug)]
-pub(crate) struct DataWords {
+pub(crate) struct DataCommand {
     pub(crate) client_request: ClientRequest,
     /// Whether to print the value without a trailing newline.
     pub(crate) raw: bool,
@@ -27,7 +27,7 @@ pub(crate) struct DataWords {
     reads_stdin: bool,
 }
 
-impl DataWords {
+impl DataCommand {
     pub(super) fn new(
         request: Request,
         sorted: Sorted,
@@ -35,7 +35,7 @@ impl DataWords {
     ) -> Result<Self, Failure> {
         let id = sorted.value("--request-id").map(|word| parse_id(word, "--request-id"));
         let client_request = ClientRequest { request, request_id: id.transpose()? };
-        Ok(DataWords { client_request, raw: sorted.has("--raw"), sorted, reads_stdin })
+        Ok(DataCommand { client_request, raw: sorted.has("--raw"), sorted, reads_stdin })
     }
 
     fn kind(&self) -> Kind {
@@ -73,7 +73,7 @@ impl DataWords {
         if let Some(operand) = self.value_mut() {
             *operand = value;
         }
-        let given = Arguments::of_words(&self.sorted);
+        let given = Arguments::from_cli(&self.sorted);
         if let Meaning::Request(request) = (data::verb(self.kind()).parse)(&given)? {
             self.client_request.request = request;
         }

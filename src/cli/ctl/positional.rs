@@ -3,7 +3,7 @@
 use clap::Args;
 
 #[derive(Args)]
-pub(crate) struct Words {
+pub(crate) struct NodeArgs {
     /// The inventory, and names of nodes
     #[arg(value_name = "INVENTORY|NODE")]
     pub(crate) words: Vec<String>,

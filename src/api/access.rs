@@ -6,7 +6,7 @@
 //! which the cluster is deployed.
 
 use crate::node::state::caller::Caller;
-use crate::store::leases::holders::Insight;
+use crate::store::leases::holders::Visibility;
 use crate::store::leases::scope::{LoginName, Scope};
 use crate::store::range::KeyRange;
 use crate::store::request::{Part, Request};
@@ -87,15 +87,15 @@ impl Access {
             }
         };
         let reader =
-            |readable: Option<Vec<KeyRange>>| Insight::Reader(readable.as_ref().map(Scope::of));
-        let (writable, insight) = match &grant {
+            |readable: Option<Vec<KeyRange>>| Visibility::Reader(readable.as_ref().map(Scope::of));
+        let (writable, visibility) = match &grant {
             Grant::Rights(rights) if !rights.admin() => {
                 (rights.writable(), reader(rights.readable()))
             }
-            Grant::Everything | Grant::Rights(_) => (None, Insight::Admin),
-            Grant::Nothing => (Some(Vec::new()), Insight::Nothing),
+            Grant::Everything | Grant::Rights(_) => (None, Visibility::Admin),
+            Grant::Nothing => (Some(Vec::new()), Visibility::Nothing),
         };
-        let caller = Caller::with_insight(&name, client.login, writable.as_deref(), insight);
+        let caller = Caller::with_visibility(&name, client.login, writable.as_deref(), visibility);
         let (name, account) = (Arc::clone(caller.user()), client.account.map(Arc::new));
         Access { name, grant, presence: Arc::new(Presence(caller)), account }
     }

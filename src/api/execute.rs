@@ -15,7 +15,7 @@ use crate::paxos::members::change::MemberChange;
 use crate::recipes::command::take;
 use crate::recipes::queue::Queue;
 use crate::store::command::VALUE_BYTES_MAX;
-use crate::store::leases::holders::Insight;
+use crate::store::leases::holders::Visibility;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
 use crate::store::request::Response;
@@ -136,7 +136,7 @@ impl<B: Backend> Executor<B> {
                 let status = self.backend().status();
                 let report = Box::new(status::report(&status));
                 let backup = Some(self.last_backup.report());
-                let is_admin = matches!(access.caller().insight(), Insight::Admin);
+                let is_admin = matches!(access.caller().visibility(), Visibility::Admin);
                 Ok(CommandResult::Status(
                     report,
                     status::coordination(&self.coordination, is_admin),

@@ -3,7 +3,7 @@
 use super::access::Access;
 use crate::config::live::{Change, LiveSettings};
 use crate::config::{SettingsError, report};
-use crate::store::leases::holders::Insight;
+use crate::store::leases::holders::Visibility;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::CommandResult;
 use crate::wire::words::verb::ConfigVerb;
@@ -24,7 +24,7 @@ pub(super) async fn run(
         let message = "this node has no settings file";
         Failure::new(Code::NotFound, message, "ask a node that was started with --config")
     })?;
-    let is_admin = *access.caller().insight() == Insight::Admin;
+    let is_admin = *access.caller().visibility() == Visibility::Admin;
     let taken_up = match verb {
         ConfigVerb::Show => {
             return Ok(CommandResult::Settings(Box::new(report::show(&live, is_admin))));

@@ -15,7 +15,7 @@ use super::history::lookback::Present;
 use super::history::{KeyChange, check_revision};
 use super::import::ImportStep;
 use super::import::steps;
-use super::leases::holders::{Insight, LeaseHolder};
+use super::leases::holders::{LeaseHolder, Visibility};
 use super::leases::scope::Requester;
 use super::leases::{self, LeaseInfo, holders};
 use super::leases::{filter::LeaseFilter, tenants};
@@ -48,7 +48,7 @@ pub struct Question {
     pub(crate) request: Request,
     pub(crate) purpose: Purpose,
     pub(crate) requester: Requester,
-    pub(crate) insight: Insight,
+    pub(crate) visibility: Visibility,
     /// Values that are not part of the store, such as the current time and the free memory. The
     /// responding node fills them in for history and import queries.
     pub(crate) present: Present,
@@ -94,9 +94,9 @@ impl Question {
         request: Request,
         purpose: Purpose,
         requester: Requester,
-        insight: Insight,
+        visibility: Visibility,
     ) -> Question {
-        Question { request, purpose, requester, insight, present: Present::default() }
+        Question { request, purpose, requester, visibility, present: Present::default() }
     }
 
     fn applied(&self) -> Option<TxnOutcome> {
@@ -166,7 +166,7 @@ impl<S: ReadEngine> View<S> {
             Request::DeleteRange(_) => Ok(self.deleted(outcome)),
             Request::ShowLease { id, keys } => {
                 let mut info = self.lease(*id).ok_or(Refusal::NoLease)?;
-                info.holder = self.holder(*id, &query.insight);
+                info.holder = self.holder(*id, &query.visibility);
                 let mut budget = RESPONSE_BYTES_MAX;
                 let all = keys.then(|| leases::keys(self.rows(), *id)).into_iter().flatten();
                 for key in all.take_while(|key| meter.allows(work_of_row(key.len()))) {
@@ -179,7 +179,7 @@ impl<S: ReadEngine> View<S> {
                 }
                 Ok(Response::Lease(info))
             }
-            Request::ListLeases => Ok(self.list_leases(&query.insight, meter)),
+            Request::ListLeases => Ok(self.list_leases(&query.visibility, meter)),
             Request::FindEmptyLeases { ttl_seconds, after } => {
                 let filter = LeaseFilter { ttl_seconds: Some(*ttl_seconds), ..Default::default() };
                 Ok(self.find_leases(&filter, *after, meter))
@@ -191,7 +191,7 @@ impl<S: ReadEngine> View<S> {
             }
             Request::CountLeases => Ok(Response::LeaseCounts(tenants::count(self.rows(), meter))),
             Request::Usage(prefix) => {
-                Ok(Response::Usage(Box::new(self.usage(prefix, &query.insight, meter))))
+                Ok(Response::Usage(Box::new(self.usage(prefix, &query.visibility, meter))))
             }
             Request::ImportStep(step) => self.import_step(step, query.present),
             // These requests are handled elsewhere. Only a faulty peer sends one here.
@@ -207,15 +207,15 @@ impl<S: ReadEngine> View<S> {
         }
     }
 
-    fn list_leases(&self, insight: &Insight, meter: &Meter<'_>) -> Response {
+    fn list_leases(&self, visibility: &Visibility, meter: &Meter<'_>) -> Response {
         let all = leases::all(self.rows()).take(LEASES_LISTED_MAX).take_while(|_| meter.allows(1));
         let mut leases: Vec<_> = all.filter_map(|id| self.lease(id)).collect();
         let mut budget = HOLDERS_BYTES_MAX;
         for lease in &mut leases {
-            if budget == 0 || !meter.allows(insight.work()) {
+            if budget == 0 || !meter.allows(visibility.work()) {
                 break;
             }
-            lease.holder = self.holder(lease.id, insight);
+            lease.holder = self.holder(lease.id, visibility);
             budget = budget.saturating_sub(lease.holder.as_ref().map_or(0, LeaseHolder::bytes));
         }
         Response::Leases { leases, count: self.leases().count }
@@ -261,8 +261,8 @@ impl<S: ReadEngine> View<S> {
         leases::info(self.rows(), id, self.time())
     }
 
-    pub(crate) fn holder(&self, id: LeaseId, insight: &Insight) -> Option<LeaseHolder> {
-        holders::shown(self.rows(), id, self.time(), insight)
+    pub(crate) fn holder(&self, id: LeaseId, visibility: &Visibility) -> Option<LeaseHolder> {
+        holders::shown(self.rows(), id, self.time(), visibility)
     }
 
     /// Returns whether this lease was created by `paxos lock --at-least`, which keeps a lock held

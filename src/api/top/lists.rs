@@ -259,7 +259,7 @@ fn lease_row(store: &StoreView, access: &Access, lease: &LeaseInfo, keys: &[Byte
 }
 
 fn holder(store: &StoreView, access: &Access, id: LeaseId) -> HolderReport {
-    store.holder(id, access.caller().insight()).map_or_else(HolderReport::default, |holder| {
+    store.holder(id, access.caller().visibility()).map_or_else(HolderReport::default, |holder| {
         HolderReport {
             age_seconds: Some(holder.age_seconds),
             user: holder.tenant().map(|tenant| visible(tenant.to_string().as_bytes())),

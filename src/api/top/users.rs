@@ -11,7 +11,7 @@ use crate::api::executor::{Executor, in_time};
 use crate::api::node::Backend;
 use crate::node::state::caller::Caller;
 use crate::store::leases::filter::LeaseCount;
-use crate::store::leases::holders::Insight;
+use crate::store::leases::holders::Visibility;
 use crate::store::request::{Request, Response};
 use crate::tenants::activity::figures;
 use crate::top::report::{ROWS_MAX, Sample};
@@ -42,7 +42,7 @@ impl<B: Backend> Executor<B> {
         let late = || Failure::new(Code::Busy, "the users were not counted in time", "try again");
         let census = async { gathering.await.ok().flatten().ok_or_else(late) };
         let census = in_time(deadline, census, late).await?;
-        let is_admin = *access.caller().insight() == Insight::Admin;
+        let is_admin = *access.caller().visibility() == Visibility::Admin;
         let own = (!is_admin).then(|| access.tenant().to_string());
         let rows_max = if is_admin { rows_max } else { ROWS_MAX };
         Ok(self.workers.run(access.tenant(), move || census.report(own.as_deref(), rows_max)).await)

@@ -205,7 +205,7 @@ impl Downstreams {
         // A `Caller` needs a number that identifies the client's connection. For a peer, use the
         // bitwise complement of its node id. The result is very large, so it cannot collide with
         // the number of a local client's connection.
-        let caller = Caller::on(!from.0, query.requester.clone(), query.insight.clone());
+        let caller = Caller::on(!from.0, query.requester.clone(), query.visibility.clone());
         self.askers.insert((from, token), caller.clone());
         let responses = Arc::clone(&self.responses);
         let reply = Box::new(move |response| {

@@ -3,7 +3,7 @@
 use crate::node::state::caller::Caller;
 use crate::node::state::events::{Asked, CallResult, Reply, RequestError};
 use crate::store::answer::{Answer, Purpose, Question};
-use crate::store::leases::holders::Insight;
+use crate::store::leases::holders::Visibility;
 use crate::store::request::Request;
 use std::time::Duration;
 
@@ -23,10 +23,11 @@ impl Job {
         deadline: Duration,
         reply: Reply<Answer>,
     ) -> Job {
-        let needs_insight =
+        let needs_visibility =
             matches!(request, Request::ShowLease { .. } | Request::ListLeases | Request::Usage(_));
-        let insight = if needs_insight { caller.insight().clone() } else { Insight::Nothing };
-        let query = Question::new(request, purpose, caller.requester().clone(), insight);
+        let visibility =
+            if needs_visibility { caller.visibility().clone() } else { Visibility::Nothing };
+        let query = Question::new(request, purpose, caller.requester().clone(), visibility);
         Job { query, caller, deadline, reply }
     }
 

@@ -2,7 +2,7 @@
 //! connected. Load is tracked per *tenant*. A tenant is a client certificate, or one of several
 //! users that share a certificate through a proxy.
 
-use crate::store::leases::holders::Insight;
+use crate::store::leases::holders::Visibility;
 use crate::store::leases::scope::{LoginName, Requester, Scope};
 use crate::store::range::KeyRange;
 use crate::tenants::Tenant;
@@ -27,7 +27,7 @@ struct State {
     requester: Requester,
     tenant: Tenant,
     activity: OnceLock<Arc<Activity>>,
-    insight: Insight,
+    visibility: Visibility,
     connection: u64,
     is_gone: AtomicBool,
     renewals: AtomicUsize,
@@ -37,35 +37,37 @@ impl Caller {
     /// Creates a caller on a new connection. The user may read and write the keys in `writable`, or
     /// is an admin if `writable` is `None`.
     pub fn new(user: &str, writable: Option<&[KeyRange]>) -> Caller {
-        let insight = writable.map_or(Insight::Admin, |it| Insight::Reader(Some(Scope::of(it))));
-        Caller::with_insight(user, None, writable, insight)
+        let visibility =
+            writable.map_or(Visibility::Admin, |it| Visibility::Reader(Some(Scope::of(it))));
+        Caller::with_visibility(user, None, writable, visibility)
     }
 
     /// Creates a caller for an admin on the node's host. `login` is the Unix login name that the
     /// client reports. It is only displayed, and is not verified.
     pub fn claiming(user: &str, login: &str) -> Caller {
-        Caller::with_insight(user, LoginName::new(login.as_bytes()), None, Insight::Admin)
+        Caller::with_visibility(user, LoginName::new(login.as_bytes()), None, Visibility::Admin)
     }
 
-    pub(crate) fn with_insight(
+    pub(crate) fn with_visibility(
         user: &str,
         login: Option<LoginName>,
         writable: Option<&[KeyRange]>,
-        insight: Insight,
+        visibility: Visibility,
     ) -> Caller {
         let requester = Requester { user: user.into(), scope: writable.map(Scope::of), login };
-        Caller::on(CONNECTIONS.fetch_add(1, Ordering::Relaxed), requester, insight)
+        Caller::on(CONNECTIONS.fetch_add(1, Ordering::Relaxed), requester, visibility)
     }
 
     /// Creates a caller that may write all keys. Its connection number is always 0, so all such
     /// callers of one user are scheduled as if they shared one connection.
     pub(crate) fn named(user: &str) -> Caller {
-        Caller::on(0, Requester { user: user.into(), ..Requester::default() }, Insight::Nothing)
+        Caller::on(0, Requester { user: user.into(), ..Requester::default() }, Visibility::Nothing)
     }
 
-    pub(crate) fn on(connection: u64, requester: Requester, insight: Insight) -> Caller {
+    pub(crate) fn on(connection: u64, requester: Requester, visibility: Visibility) -> Caller {
         let (tenant, (activity, is_gone, renewals)) = (requester.tenant(), Default::default());
-        let state = State { requester, tenant, activity, insight, connection, is_gone, renewals };
+        let state =
+            State { requester, tenant, activity, visibility, connection, is_gone, renewals };
         Caller(Arc::new(state))
     }
 
@@ -87,8 +89,8 @@ impl Caller {
         &self.0.requester
     }
 
-    pub(crate) fn insight(&self) -> &Insight {
-        &self.0.insight
+    pub(crate) fn visibility(&self) -> &Visibility {
+        &self.0.visibility
     }
 
     pub(crate) fn user(&self) -> &Arc<str> {

@@ -37,8 +37,8 @@ impl Probes {
     pub(crate) fn next(&mut self, now: Duration) -> (u64, Question) {
         (self.count, self.sent) = (self.count + 1, now);
         let (request, requester) = (Request::txn(Txn::default()), Requester::default());
-        let (purpose, insight) = (Purpose::Respond, Default::default());
-        (FIRST_TOKEN + self.count, Question::new(request, purpose, requester, insight))
+        let (purpose, visibility) = (Purpose::Respond, Default::default());
+        (FIRST_TOKEN + self.count, Question::new(request, purpose, requester, visibility))
     }
 
     /// Records a response from the upstream if `token` belongs to a probe.

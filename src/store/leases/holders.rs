@@ -84,7 +84,7 @@ impl LeaseHolder {
 
 /// How much a client may see about lease holders.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) enum Insight {
+pub(crate) enum Visibility {
     /// The client sees nothing, because it runs an older release that cannot decode this
     /// information.
     #[default]
@@ -95,10 +95,10 @@ pub(crate) enum Insight {
     Admin,
 }
 
-impl Insight {
+impl Visibility {
     /// Returns the work, in rows read, of reporting one holder.
     pub(crate) fn work(&self) -> u64 {
-        let Insight::Reader(Some(scope)) = self else { return 1 };
+        let Visibility::Reader(Some(scope)) = self else { return 1 };
         1 + scope.spans().len() as u64
     }
 }
@@ -227,20 +227,20 @@ pub(super) fn granted_to(rows: &impl ReadEngine, id: LeaseId, user: &str) -> Opt
     look_at(rows, id, |holder| (holder.user == user.as_bytes()).then_some(holder.granted))?
 }
 
-/// Returns the lease's holder, with only the details that `insight` allows the client to see.
+/// Returns the lease's holder, with only the details that `visibility` allows the client to see.
 pub(in crate::store) fn shown(
     rows: &impl ReadEngine,
     id: LeaseId,
     now: ClusterTime,
-    insight: &Insight,
+    visibility: &Visibility,
 ) -> Option<LeaseHolder> {
-    let is_named = match insight {
-        Insight::Nothing => return None,
-        Insight::Reader(scope) => {
+    let is_named = match visibility {
+        Visibility::Nothing => return None,
+        Visibility::Reader(scope) => {
             let keys = key_count(rows, id);
             keys > 0 && scope.as_ref().is_none_or(|scope| has_all(rows, id, keys, scope))
         }
-        Insight::Admin => true,
+        Visibility::Admin => true,
     };
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let (granted, user, login) =

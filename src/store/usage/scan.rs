@@ -5,7 +5,7 @@ use super::{LeaseUsage, Usage, UsagePart};
 use crate::store::cost::{Meter, work_of_row};
 use crate::store::engine::{ReadEngine, Space};
 use crate::store::leases;
-use crate::store::leases::holders::Insight;
+use crate::store::leases::holders::Visibility;
 use crate::store::leases::scope::Scope;
 use crate::store::range::is_before;
 use crate::store::rows::split_key_value;
@@ -20,13 +20,13 @@ impl<S: ReadEngine> View<S> {
     pub(in crate::store) fn usage(
         &self,
         prefix: &Bytes,
-        insight: &Insight,
+        visibility: &Visibility,
         meter: &Meter<'_>,
     ) -> Usage {
-        let readable = match insight {
-            Insight::Nothing => Scope::new(Vec::new()),
-            Insight::Reader(Some(scope)) => scope.clone(),
-            Insight::Reader(None) | Insight::Admin => Scope::new(vec![Default::default()]),
+        let readable = match visibility {
+            Visibility::Nothing => Scope::new(Vec::new()),
+            Visibility::Reader(Some(scope)) => scope.clone(),
+            Visibility::Reader(None) | Visibility::Admin => Scope::new(vec![Default::default()]),
         };
         let total = UsagePart { name: prefix.clone(), keys: 0, bytes: 0 };
         let mut usage = Usage { revision: self.revision(), total, ..Usage::default() };
@@ -40,7 +40,7 @@ impl<S: ReadEngine> View<S> {
             });
         }
         usage.keep_largest();
-        if prefix.is_empty() && *insight == Insight::Admin {
+        if prefix.is_empty() && *visibility == Visibility::Admin {
             let bytes = leases::memory(self.rows(), |bytes| meter.allows(work_of_row(bytes)));
             usage.leases = Some(LeaseUsage { count: self.leases().count, bytes });
         }

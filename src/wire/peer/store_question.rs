@@ -14,7 +14,7 @@
 
 use super::store_call::{Found, Query};
 use crate::store::answer::{Answer, Purpose, Question};
-use crate::store::leases::holders::Insight;
+use crate::store::leases::holders::Visibility;
 use crate::store::leases::scope::{LoginName, Requester, Scope, Span};
 use crate::store::outcome::{Refusal, TxnOutcome};
 use crate::store::request::{Record, Request, Response};
@@ -40,7 +40,7 @@ const REFUSED: u8 = 2;
 /// 2. The purpose of the question.
 /// 3. The name of the user who sent the request.
 /// 4. The key ranges that the user may write.
-/// 5. The user's permission to see who holds a lease (`Insight`).
+/// 5. The user's permission to see who holds a lease (`Visibility`).
 /// 6. The login name that the client reported.
 #[derive(Serialize, Deserialize)]
 pub(super) struct WireQuery(
@@ -48,12 +48,12 @@ pub(super) struct WireQuery(
     WirePurpose,
     String,
     Option<Vec<Span>>,
-    WireInsight,
+    WireVisibility,
     #[serde(default, skip_serializing_if = "Option::is_none")] Option<String>,
 );
 
 #[derive(Serialize, Deserialize)]
-enum WireInsight {
+enum WireVisibility {
     Nothing,
     Reader(Option<Vec<Span>>),
     Admin,
@@ -68,7 +68,7 @@ enum WirePurpose {
 
 impl WireQuery {
     pub(super) fn new(question: &Question, protocol: u16) -> WireQuery {
-        let Question { request, purpose, requester, insight, .. } = question;
+        let Question { request, purpose, requester, visibility: insight, .. } = question;
         let purpose = match purpose.clone() {
             Purpose::Respond => WirePurpose::Respond,
             Purpose::Results(TxnOutcome { revision, succeeded, wrote }) => {
@@ -78,9 +78,9 @@ impl WireQuery {
         };
         let spans = |scope: &Option<Scope>| scope.as_ref().map(|scope| scope.spans().to_vec());
         let insight = match insight {
-            Insight::Nothing => WireInsight::Nothing,
-            Insight::Reader(scope) => WireInsight::Reader(spans(scope)),
-            Insight::Admin => WireInsight::Admin,
+            Visibility::Nothing => WireVisibility::Nothing,
+            Visibility::Reader(scope) => WireVisibility::Reader(spans(scope)),
+            Visibility::Admin => WireVisibility::Admin,
         };
         let (user, scope) = (requester.user.to_string(), spans(&requester.scope));
         let login = requester.login.as_ref().filter(|_| protocol >= TENANTS_PROTOCOL);
@@ -101,9 +101,9 @@ impl From<WireQuery> for Question {
         let login = login.and_then(|login| LoginName::new(login.as_bytes()));
         let requester = Requester { user: user.into(), scope: spans.map(Scope::new), login };
         let insight = match insight {
-            WireInsight::Nothing => Insight::Nothing,
-            WireInsight::Reader(spans) => Insight::Reader(spans.map(Scope::new)),
-            WireInsight::Admin => Insight::Admin,
+            WireVisibility::Nothing => Visibility::Nothing,
+            WireVisibility::Reader(spans) => Visibility::Reader(spans.map(Scope::new)),
+            WireVisibility::Admin => Visibility::Admin,
         };
         Question::new(request, purpose, requester, insight)
     }
@@ -191,7 +191,7 @@ pub(super) fn in_list(query: &Query) -> Option<Question> {
     let Listed(request, applied) = decode(WHAT, fields).ok()?;
     let results = |number| Purpose::Results(TxnOutcome::from_number(number));
     let purpose = applied.map_or(Purpose::Respond, results);
-    Some(Question::new(request, purpose, Requester::default(), Insight::Nothing))
+    Some(Question::new(request, purpose, Requester::default(), Visibility::Nothing))
 }
 
 pub(crate) fn as_record(answer: &Answer) -> Found {

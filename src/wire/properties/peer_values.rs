@@ -8,7 +8,7 @@ use crate::paxos::members::change::{MemberChange, RoleSet};
 use crate::paxos::rollback::HighestPledge;
 use crate::store::answer::{Answer, Purpose, Question};
 use crate::store::history::lookback::Present;
-use crate::store::leases::holders::Insight;
+use crate::store::leases::holders::Visibility;
 use crate::store::outcome::code::OutcomeCode;
 use crate::store::outcome::{Budget, Outcome, Refusal, TxnOutcome};
 use crate::store::versions::NEWEST;
@@ -67,9 +67,9 @@ generators! {
         Leave { token },
     }
     enum Query { Get { key }, List { prefix, after, limit, keys_only } }
-    struct Question { request, purpose, requester, insight, present = set_by_receiver }
+    struct Question { request, purpose, requester, visibility, present = set_by_receiver }
     enum Purpose { Respond, Results(outcome), Check { request_id } }
-    enum Insight { Nothing, Reader(scope), Admin }
+    enum Visibility { Nothing, Reader(scope), Admin }
 
     enum StoreAnswer {
         Outcomes { nonce, session, outcomes },

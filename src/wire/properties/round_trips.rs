@@ -7,7 +7,7 @@ use crate::paxos::proposer::mark::Mark;
 use crate::store::answer::{Answer, Purpose, Question};
 use crate::store::command::{Condition, LARGE_VALUE_BYTES_MAX, SessionId, VALUE_BYTES_MAX};
 use crate::store::leases::Renewal;
-use crate::store::leases::holders::Insight;
+use crate::store::leases::holders::Visibility;
 use crate::store::leases::scope::Requester;
 use crate::store::operation::{Command, Operation};
 use crate::store::outcome::code::OutcomeCode;
@@ -151,7 +151,7 @@ fn check_peer_message(message: &PeerMessage) {
 fn as_received(mut message: PeerMessage, protocol: u16) -> Option<PeerMessage> {
     match &mut message {
         PeerMessage::Call(StoreCall::Ask { question, .. }) if protocol < TENANTS_PROTOCOL => {
-            let Question { request, purpose, requester, insight, .. } = question;
+            let Question { request, purpose, requester, visibility: insight, .. } = question;
             requester.login = None;
             let is_sent_as_list = protocol < QUERIES_PROTOCOL
                 || request.is_about_tenants()
@@ -256,7 +256,7 @@ fn check_everywhere(request: Request) {
     };
     check_command(command.clone(), None, None);
     check_command(command, Some(timeout), None);
-    let question = Question::new(request, Purpose::Respond, requester, Insight::Nothing);
+    let question = Question::new(request, Purpose::Respond, requester, Visibility::Nothing);
     check_peer_message(&PeerMessage::Call(StoreCall::Ask {
         token: 1,
         patience: timeout,

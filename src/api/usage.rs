@@ -59,8 +59,8 @@ impl<B: Backend> Executor<B> {
     /// may read at least some keys under the quota's prefix.
     fn quotas_affecting(&self, access: &Access, prefix: &[u8]) -> Vec<QuotaUsage> {
         let Some(live) = self.backend().settings() else { return Vec::new() };
-        let standing = live.standing();
-        let quotas = standing.loaded.settings.tenants.quotas.iter();
+        let current = live.standing();
+        let quotas = current.loaded.settings.tenants.quotas.iter();
         quotas
             .map(|(name, &bytes_max)| QuotaUsage {
                 prefix: name.clone().into(),

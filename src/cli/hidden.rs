@@ -83,11 +83,11 @@ fn become_agent() -> u8 {
 
 fn become_tunnel(args: &[OsString]) -> u8 {
     let port = args.first().and_then(|port| port.to_str()?.parse().ok());
-    let through = match port {
+    let result = match port {
         Some(port) => tunnel::run(port, std::io::stdin(), std::io::stdout()),
         None => Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, "PORT is needed")),
     };
-    match through {
+    match result {
         Ok(()) => exit::DONE,
         Err(error) => {
             output::stderr(format!("paxos: no way to the node: {error}\n").as_bytes());

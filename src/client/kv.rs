@@ -142,7 +142,7 @@ impl Client {
 
     /// Creates a client for `endpoints`, which can be SSH nodes or local sockets.
     pub(crate) fn over(endpoints: Vec<NodeEndpoint>) -> Client {
-        Client::through(endpoints.into_iter().map(Login::new).collect())
+        Client::from_logins(endpoints.into_iter().map(Login::new).collect())
     }
 
     /// Creates a client whose connections belong to `group`.
@@ -156,10 +156,10 @@ impl Client {
     ) -> Client {
         let login =
             |node: &Node| Login::at(node.clone(), subsystem.cloned(), Some(Arc::clone(group)));
-        Client::through(nodes.iter().map(login).collect())
+        Client::from_logins(nodes.iter().map(login).collect())
     }
 
-    fn through(logins: Vec<Login>) -> Client {
+    fn from_logins(logins: Vec<Login>) -> Client {
         let cluster = Arc::new(Cluster::new(logins));
         let (session, timeout) = (Arc::default(), TIMEOUT_DEFAULT);
         Client { cluster, session, following: None, timeout, request_id: None }

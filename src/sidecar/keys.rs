@@ -97,14 +97,14 @@ pub(super) fn log_refusal(tenant: &Tenant, Failure { code, message, hint, .. }: 
 
 /// A cluster handle for multi-request operations such as watches and locks. It keeps working when
 /// the sidecar's credentials are reloaded.
-pub(super) struct Through {
+pub(super) struct ClusterHandle {
     pub(super) cluster: Arc<Cluster>,
     pub(super) user: Option<Arc<Delegate>>,
     pub(super) tenant: Tenant,
     pub(super) timeout: Duration,
 }
 
-impl KvClient for Through {
+impl KvClient for ClusterHandle {
     async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
         let outcome =
             send_as(&self.cluster, self.user.as_deref(), &mut request.into(), timeout).await;

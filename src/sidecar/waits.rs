@@ -33,19 +33,14 @@ pub(super) struct Waits {
     kept: usize,
     /// Ensures that only one request waits for a permit at a time, because waiting also occupies a
     /// connection.
-    standing_by: Mutex<()>,
+    waiter: Mutex<()>,
 }
 
 impl Waits {
     pub(super) fn within(connections_max: usize) -> Waits {
         let kept = (connections_max / KEPT_ONE_IN).max(KEPT_MIN);
         let count = connections_max.saturating_sub(kept).max(1);
-        Waits {
-            permits: Loans::new(Resource::Waits, count),
-            count,
-            kept,
-            standing_by: Mutex::new(()),
-        }
+        Waits { permits: Loans::new(Resource::Waits, count), count, kept, waiter: Mutex::new(()) }
     }
 
     /// Returns the listener's connection limit. This is the configured limit, raised if necessary
@@ -75,7 +70,7 @@ impl Waits {
 
     /// Takes a permit, waiting briefly if necessary. Fails with `busy` if none becomes free.
     pub(super) async fn enter(&self, tenant: &Tenant) -> Result<Loan, Failure> {
-        if let Ok(_alone) = self.standing_by.try_lock()
+        if let Ok(_alone) = self.waiter.try_lock()
             && let Ok(permit) = tokio::time::timeout(STAND_BY_MAX, self.permits.wait(tenant)).await
         {
             return Ok(permit);

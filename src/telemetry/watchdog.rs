@@ -184,7 +184,7 @@ impl Loop {
 }
 
 /// A loop that was stalled at the last check.
-struct Standing {
+struct StalledLoop {
     looped: Arc<Loop>,
     /// The start time of the stalled iteration.
     since: Duration,
@@ -209,7 +209,7 @@ enum Change {
 #[derive(Default)]
 struct WatchdogState {
     loops: Vec<Arc<Loop>>,
-    standing: Vec<Standing>,
+    stalled: Vec<StalledLoop>,
     looked: Option<Duration>,
     /// When the last process-wide pause ended (see [`PAUSE_MIN`]). For an iteration that started
     /// earlier, the time limit is counted from this moment.
@@ -270,7 +270,7 @@ impl Watchdog {
     /// Returns the loops that were stalled at the last check, longest stall first.
     pub fn stalls(&self) -> Vec<Stall> {
         let now = self.now();
-        self.state().standing.iter().map(|standing| standing.stall(now)).collect()
+        self.state().stalled.iter().map(|stalled| stalled.stall(now)).collect()
     }
 
     /// Starts the thread that checks the loops. It runs until the returned `Watcher` is dropped.
@@ -323,45 +323,46 @@ impl Watchdog {
             state.awake_since = now;
             changes.push(Change::Paused(slept));
         }
-        state.standing.retain_mut(|standing| {
-            let (since, work) = standing.looped.turn();
-            standing.work = work;
-            if work == Work::Panicked || (since == standing.since && work != Work::Idle) {
+        state.stalled.retain_mut(|stalled| {
+            let (since, work) = stalled.looped.turn();
+            stalled.work = work;
+            if work == Work::Panicked || (since == stalled.since && work != Work::Idle) {
                 return true;
             }
-            let name = standing.looped.watched.name.clone();
-            changes.push(Change::Turns { name, stood: now.saturating_sub(standing.since) });
+            let name = stalled.looped.watched.name.clone();
+            changes.push(Change::Turns { name, stood: now.saturating_sub(stalled.since) });
             false
         });
-        let WatchdogState { loops, standing, awake_since, .. } = &mut *state;
+        let WatchdogState { loops, stalled, awake_since, .. } = &mut *state;
         for looped in loops {
             let (since, work) = looped.turn();
-            let known = standing.iter().any(|standing| Arc::ptr_eq(&standing.looped, looped));
+            let known = stalled.iter().any(|stalled| Arc::ptr_eq(&stalled.looped, looped));
             let took = now.saturating_sub(since.max(*awake_since));
             let is_late = took > looped.watched.limit || work == Work::Panicked;
             if known || work == Work::Idle || !is_late {
                 continue;
             }
-            let found = Standing { looped: Arc::clone(looped), since, work, said: Duration::ZERO };
+            let found =
+                StalledLoop { looped: Arc::clone(looped), since, work, said: Duration::ZERO };
             changes.push(Change::Stalled(found.stall(now)));
             self.shared.metrics.stalls(&looped.watched.name).inc();
-            standing.push(found);
+            stalled.push(found);
         }
-        for standing in &mut *standing {
-            let stall = standing.stall(now);
-            if stall.lasts >= standing.said + STUCK_LONG {
-                standing.said = stall.lasts;
+        for stalled in &mut *stalled {
+            let stall = stalled.stall(now);
+            if stall.lasts >= stalled.said + STUCK_LONG {
+                stalled.said = stall.lasts;
                 changes.push(Change::Stuck(stall));
             }
         }
-        standing.sort_by_key(|standing| standing.since);
-        let count = i64::try_from(standing.len()).unwrap_or(i64::MAX);
+        stalled.sort_by_key(|stalled| stalled.since);
+        let count = i64::try_from(stalled.len()).unwrap_or(i64::MAX);
         self.shared.metrics.stalled.set(count);
         changes
     }
 }
 
-impl Standing {
+impl StalledLoop {
     fn stall(&self, now: Duration) -> Stall {
         let Watched { name, next, .. } = &self.looped.watched;
         let lasts = now.saturating_sub(self.since);

@@ -38,37 +38,37 @@ trait Mirrored: Sized {
 }
 
 /// Implements serde's traits for a `Mirrored` type, so that it can be used in a `Vec` or `Option`.
-struct Through<T>(T);
+struct ViaMirror<T>(T);
 
-impl<T: Mirrored> Serialize for Through<&T> {
+impl<T: Mirrored> Serialize for ViaMirror<&T> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         self.0.write(to)
     }
 }
 
-impl<'de, T: Mirrored> Deserialize<'de> for Through<T> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Through<T>, D::Error> {
-        T::read(from).map(Through)
+impl<'de, T: Mirrored> Deserialize<'de> for ViaMirror<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<ViaMirror<T>, D::Error> {
+        T::read(from).map(ViaMirror)
     }
 }
 
 impl<T: Mirrored> Mirrored for Vec<T> {
     fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_seq(self.iter().map(Through))
+        to.collect_seq(self.iter().map(ViaMirror))
     }
 
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<T>, D::Error> {
-        Ok(Vec::<Through<T>>::deserialize(from)?.into_iter().map(|one| one.0).collect())
+        Ok(Vec::<ViaMirror<T>>::deserialize(from)?.into_iter().map(|one| one.0).collect())
     }
 }
 
 impl<T: Mirrored> Mirrored for Option<T> {
     fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        self.as_ref().map(Through).serialize(to)
+        self.as_ref().map(ViaMirror).serialize(to)
     }
 
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Option<T>, D::Error> {
-        Ok(Option::<Through<T>>::deserialize(from)?.map(|one| one.0))
+        Ok(Option::<ViaMirror<T>>::deserialize(from)?.map(|one| one.0))
     }
 }
 

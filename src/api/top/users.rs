@@ -77,9 +77,9 @@ async fn shared_census(samples: &Samples, backend: &impl Backend) -> Option<Arc<
     }
     let (peers, leases) = tokio::join!(samples.of_all_peers(backend), count_leases(backend));
     let own = backend.status().node.clone();
-    let standing = backend.settings().map(|live| live.standing());
+    let current = backend.settings().map(|live| live.standing());
     let summing = spawn_blocking(move || {
-        let rates = standing.map(|it| it.loaded.settings.tenants.rates.clone());
+        let rates = current.map(|it| it.loaded.settings.tenants.rates.clone());
         let peers =
             peers.into_iter().map(|(name, text)| (name, serde_json::from_slice(&text).ok()));
         Census::new(

@@ -29,8 +29,8 @@ impl Live {
     /// Reads the initial settings and configures logging from them.
     pub(crate) fn open(config: &Path, log: LogFilter) -> Result<Live, SettingsError> {
         let file = Arc::new(LiveSettings::open(config, Environment::of_process())?);
-        let standing = file.standing();
-        let settings = &standing.loaded.settings;
+        let current = file.standing();
+        let settings = &current.loaded.settings;
         set_log_level(&log, settings);
         let path = settings.data_dir.join(log_file::OF_NODE);
         log_lines::rotate(&path, settings.log_file_bytes_max as u64);

@@ -169,7 +169,7 @@ const CONNECT_LIMIT_S: u32 = 10;
 
 /// `ConnectTimeout` through a bastion. It leaves time to enter a passphrase or find a hardware
 /// token.
-const CONNECT_LIMIT_THROUGH_S: u32 = 60;
+const PROXY_TIMEOUT_S: u32 = 60;
 
 /// `ServerAliveInterval`. After three unanswered keepalives, ssh exits with status 255.
 const ALIVE_INTERVAL_S: u32 = 5;
@@ -190,7 +190,7 @@ impl SshTarget {
     fn options(&self, cluster: &str) -> Result<String, KeysError> {
         let SshTarget { name, host, port, proxy_command } = self;
         let (alias, host) = (identity::host_principal(name, cluster), ADDRESS.word(host)?);
-        let limit = if proxy_command.is_some() { CONNECT_LIMIT_THROUGH_S } else { CONNECT_LIMIT_S };
+        let limit = if proxy_command.is_some() { PROXY_TIMEOUT_S } else { CONNECT_LIMIT_S };
         let mut options = format!(
             "  HostName {host}\n  Port {port}\n  HostKeyAlias {alias}\n  ConnectTimeout {limit}\n"
         );

@@ -68,7 +68,7 @@ impl<V: Value> Waiting<V> {
 
 /// Whether a command keeps its position, is overtaken (`Passed`), or is dropped (`Late`).
 #[derive(PartialEq, Eq)]
-enum Standing {
+enum Timeliness {
     InTime,
     Passed,
     Late,
@@ -216,18 +216,18 @@ impl<V: Value> CommandQueue<V> {
     /// A command that arrived in this tick always counts as in time. Otherwise one very slow batch
     /// could raise `time_needed` above every client's timeout. All later commands would be dropped
     /// as late, so there would never be another batch to lower `time_needed` again.
-    fn standing(&self, waiting: &Waiting<V>) -> Standing {
+    fn timeliness(&self, waiting: &Waiting<V>) -> Timeliness {
         let ticks = waiting.ticks.filter(|_| !planted!(LateCommandsProposed));
         let Some((came, ends)) = ticks.filter(|(came, _)| *came < self.now) else {
-            return Standing::InTime;
+            return Timeliness::InTime;
         };
         let may_be_passed = self.is_overloaded && waiting.is_ordinary();
         if ends < self.now + self.time_needed() {
-            Standing::Late
+            Timeliness::Late
         } else if may_be_passed && self.now - came > self.passed_after((came, ends)) {
-            Standing::Passed
+            Timeliness::Passed
         } else {
-            Standing::InTime
+            Timeliness::InTime
         }
     }
 
@@ -235,21 +235,21 @@ impl<V: Value> CommandQueue<V> {
     pub(super) fn drop_late(&mut self, out: &mut Outbox<'_, V>) {
         let mut at = 0;
         while let Some(waiting) = self.waiting.get(at) {
-            match self.standing(waiting) {
-                Standing::InTime if waiting.goes_alone => at += 1,
-                Standing::InTime => break,
-                Standing::Passed => {
+            match self.timeliness(waiting) {
+                Timeliness::InTime if waiting.goes_alone => at += 1,
+                Timeliness::InTime => break,
+                Timeliness::Passed => {
                     let passed = self.waiting.remove(at).expect("it is there");
                     let to = self.passed.partition_point(|it| it.deadline() <= passed.deadline());
                     self.passed.insert(to, passed);
                 }
-                Standing::Late => {
+                Timeliness::Late => {
                     let late = self.waiting.remove(at).expect("it is there");
                     self.refuse(late, out);
                 }
             }
         }
-        while self.passed.front().is_some_and(|it| self.standing(it) == Standing::Late)
+        while self.passed.front().is_some_and(|it| self.timeliness(it) == Timeliness::Late)
             && let Some(late) = self.passed.pop_front()
         {
             self.refuse(late, out);

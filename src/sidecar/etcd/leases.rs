@@ -76,7 +76,7 @@ impl Etcd {
     /// Renews a lease. Renewals bypass the limit on concurrent requests, so that other requests
     /// cannot delay them.
     async fn renew(&self, Lease { id }: Lease) -> Result<Renewed, Status> {
-        let (cluster, started) = (self.through(), Instant::now());
+        let (cluster, started) = (self.cluster_handle(), Instant::now());
         match lease_in(cluster.send(Request::RenewLease(LeaseId(id)), cluster.timeout()).await)? {
             Some(lease) => self.renewed(&lease, started),
             None => Ok(Renewed { header: self.header(), id, ttl: 0 }),

@@ -67,7 +67,7 @@ impl Etcd {
             lease = self.grant(GrantRequest { ttl: OWN_LEASE_SECONDS, id: 0 }).await?.id;
         }
         let plan = LockPlan::new(name.clone(), Some(value));
-        let ((mut done, taken), cluster) = (oneshot::channel(), self.through());
+        let ((mut done, taken), cluster) = (oneshot::channel(), self.cluster_handle());
         // Use a separate task, so that the queue entry is removed even if the client disconnects.
         tokio::spawn(async move {
             let _charge = charge;
@@ -147,7 +147,7 @@ impl Etcd {
     }
 
     pub(super) async fn observe(&self, request: LeaderRequest, sink: &Sink) -> Result<(), Status> {
-        let (mut observer, cluster) = (Observer::new(request.name), self.through());
+        let (mut observer, cluster) = (Observer::new(request.name), self.cluster_handle());
         loop {
             sink.account.wait_for_capacity().await;
             if let Some(leader) = observer.next(&cluster).await? {

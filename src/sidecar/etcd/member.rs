@@ -117,7 +117,7 @@ impl Etcd {
         let _turn = self.turn().await?;
         self.begin().await?;
         let mut pages = Pages::new(KeyRange::prefix(""), positive(request.revision));
-        let (cluster, mut hash) = (self.through(), crc32c::crc32c(b"keys"));
+        let (cluster, mut hash) = (self.cluster_handle(), crc32c::crc32c(b"keys"));
         while let Some(items) = pages.next(&cluster).await? {
             for item in items {
                 hash =

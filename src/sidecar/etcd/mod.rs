@@ -48,7 +48,7 @@ pub use requests::translates;
 
 use super::cluster::Cluster;
 use super::delegate::Delegate;
-use super::keys::{self, Through};
+use super::keys::{self, ClusterHandle};
 use super::limiter::RequestLimiter;
 use super::metrics::{Interface, Metrics};
 use crate::etcd::messages::Header;
@@ -289,8 +289,8 @@ impl Etcd {
 
     /// Returns a cluster handle that bypasses the concurrency limit, for long-running operations
     /// such as watches and locks.
-    fn through(&self) -> Through {
-        Through {
+    fn cluster_handle(&self) -> ClusterHandle {
+        ClusterHandle {
             cluster: Arc::clone(&self.cluster),
             user: self.user.clone(),
             tenant: self.tenant.clone(),

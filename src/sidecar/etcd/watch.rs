@@ -200,7 +200,7 @@ impl Stream<'_> {
             return Ok(Err(Status::TOO_MANY_REQUESTS.message.into()));
         };
         let start = positive(plan.start_revision).unwrap_or(revision + 1);
-        let origin = Origin::of(&self.etcd.through());
+        let origin = Origin::of(&self.etcd.cluster_handle());
         self.watchers.insert(id, Watcher::new(keys, start, origin, plan, (permit, charge)));
         self.poll(id, POLL_WAIT);
         if !matches!(self.progress, Progress::Idle) {
@@ -222,7 +222,8 @@ impl Stream<'_> {
             matches!(&self.progress, Progress::At { behind, .. } if behind.contains(&id));
         let wait = if is_behind { wait.min(PROGRESS_PAUSE) } else { wait };
         if let Some(watcher) = self.watchers.get_mut(&id) {
-            let poll = watcher.poll(id, wait, self.etcd.through(), &self.etcd.large_responses);
+            let poll =
+                watcher.poll(id, wait, self.etcd.cluster_handle(), &self.etcd.large_responses);
             self.polls.push(poll);
         }
     }

@@ -10,7 +10,7 @@ use super::requests::key_value;
 use crate::etcd::messages::{self as etcd, KeyValue, WatchCreate};
 use crate::recipes::deployment::Origin;
 use crate::recipes::insist;
-use crate::sidecar::keys::Through;
+use crate::sidecar::keys::ClusterHandle;
 use crate::store::events::{Event, Events, Poll, Position};
 use crate::store::range::KeyRange;
 use crate::store::request::{Request, Response};
@@ -121,7 +121,7 @@ impl Watcher {
         &mut self,
         id: i64,
         wait: Duration,
-        cluster: Through,
+        cluster: ClusterHandle,
         turns: &Arc<Pool>,
     ) -> Abortable<BoxFuture<'static, Polled>> {
         let poll = Poll { wait_millis: wait.as_millis() as u64, ..self.poll.clone() };

@@ -1,6 +1,6 @@
 //! Resolves a node's host name and opens the connection on which the SSH handshake will run.
 
-use super::proxy::{Stream, Through};
+use super::proxy::{ProxyProcess, Stream};
 use super::{DialError, Endpoint, unused_login};
 use crate::files::pod::is_in_pod;
 use crate::names;
@@ -55,12 +55,12 @@ pub(super) async fn reach(
         return connecting.await.map(Stream::Dialled);
     };
     unused_login::wait_for_capacity(&endpoint.host, endpoint.port).await;
-    let through = Through::start(args, &endpoint.host, endpoint.port);
-    let through = through.map_err(|source| {
+    let proxy = ProxyProcess::start(args, &endpoint.host, endpoint.port);
+    let proxy = proxy.map_err(|source| {
         let (target, program) = (target.to_string(), args.join(" "));
         DialError::Program { target, program, source }
     })?;
-    Ok(Stream::Through(Box::new(through)))
+    Ok(Stream::Proxy(Box::new(proxy)))
 }
 
 async fn connect(

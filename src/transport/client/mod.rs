@@ -233,8 +233,8 @@ pub(crate) async fn dial_with(
     let mut stream = tokio::time::timeout_at(deadline, connecting)
         .await
         .map_err(|_| timeout("connecting"))??;
-    if let Stream::Through(through) = &mut stream {
-        *said = std::mem::take(&mut through.said);
+    if let Stream::Proxy(proxy) = &mut stream {
+        *said = std::mem::take(&mut proxy.said);
     }
     // russh's connection task keeps running until its stream fails, even if this future is dropped.
     // The guard makes the stream fail.
@@ -262,7 +262,7 @@ async fn secure(
     stream.set_nodelay().map_err(|e| broken("connecting")(e.into()))?;
     let address = match &stream {
         Stream::Dialled(stream) => stream.peer_addr().ok(),
-        Stream::Through(_) => None,
+        Stream::Proxy(_) => None,
     };
     let (config, behind) = match dialler {
         Dialler::Person => (settings.client(), CLIENT_WRITE_BEHIND_BYTES),

@@ -27,11 +27,11 @@ tokio::task_local! {
 /// A TCP socket or the pipes of a proxy command.
 pub(crate) enum Stream {
     Dialled(TcpStream),
-    Through(Box<Through>),
+    Proxy(Box<ProxyProcess>),
 }
 
 /// A running proxy command.
-pub(crate) struct Through {
+pub(crate) struct ProxyProcess {
     /// The process and its output, until `drop` takes them. Dropping the process kills it.
     process: Option<(Child, ChildStdout)>,
     input: ChildStdin,
@@ -78,11 +78,11 @@ impl StderrTail {
     }
 }
 
-impl Through {
+impl ProxyProcess {
     /// Starts the proxy command, replacing `%h` with `host` and `%p` with `port`. Its standard
     /// error is captured. Otherwise every failed connection attempt would print another error on
     /// the terminal.
-    pub(crate) fn start(args: &[String], host: &str, port: u16) -> io::Result<Through> {
+    pub(crate) fn start(args: &[String], host: &str, port: u16) -> io::Result<ProxyProcess> {
         let filled = |arg: &String| fill(arg, host, port);
         let mut args = args.iter().map(filled);
         let nothing = || io::Error::new(io::ErrorKind::InvalidInput, "no program is named");
@@ -93,7 +93,7 @@ impl Through {
         match (child.stdin.take(), child.stdout.take()) {
             (Some(input), Some(output)) => {
                 let login = Some(LoginAttempt::begin(host, port));
-                Ok(Through { process: Some((child, output)), input, login, said })
+                Ok(ProxyProcess { process: Some((child, output)), input, login, said })
             }
             _ => Err(io::Error::other("the program has no pipes")),
         }
@@ -110,7 +110,7 @@ impl Through {
     }
 }
 
-impl Drop for Through {
+impl Drop for ProxyProcess {
     fn drop(&mut self) {
         if let (Some(login), Some((child, output))) = (self.login.take(), self.process.take())
             && let (Some(pid), Ok(output)) = (child.id(), output.into_owned_fd())
@@ -143,7 +143,7 @@ impl Stream {
     pub(crate) fn set_nodelay(&self) -> io::Result<()> {
         match self {
             Stream::Dialled(stream) => stream.set_nodelay(true),
-            Stream::Through(_) => Ok(()),
+            Stream::Proxy(_) => Ok(()),
         }
     }
 }
@@ -156,7 +156,7 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Stream::Dialled(stream) => Pin::new(stream).poll_read(cx, buf),
-            Stream::Through(through) => through.poll_read(cx, buf),
+            Stream::Proxy(proxy) => proxy.poll_read(cx, buf),
         }
     }
 }
@@ -169,21 +169,21 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Stream::Dialled(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Stream::Through(through) => Pin::new(&mut through.input).poll_write(cx, bytes),
+            Stream::Proxy(proxy) => Pin::new(&mut proxy.input).poll_write(cx, bytes),
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Stream::Dialled(stream) => Pin::new(stream).poll_flush(cx),
-            Stream::Through(through) => Pin::new(&mut through.input).poll_flush(cx),
+            Stream::Proxy(proxy) => Pin::new(&mut proxy.input).poll_flush(cx),
         }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Stream::Dialled(stream) => Pin::new(stream).poll_shutdown(cx),
-            Stream::Through(through) => Pin::new(&mut through.input).poll_shutdown(cx),
+            Stream::Proxy(proxy) => Pin::new(&mut proxy.input).poll_shutdown(cx),
         }
     }
 }
@@ -202,7 +202,7 @@ mod tests {
     #[tokio::test]
     async fn a_program_is_a_connection() {
         let args = ["sh", "-c", "echo $0 $1; exec cat", "%h", "%p"].map(str::to_owned);
-        let mut way = Stream::Through(Box::new(Through::start(&args, "db1", 7022).unwrap()));
+        let mut way = Stream::Proxy(Box::new(ProxyProcess::start(&args, "db1", 7022).unwrap()));
         let mut said = [0; 9];
         way.read_exact(&mut said).await.unwrap();
         assert_eq!(said, *b"db1 7022\n");

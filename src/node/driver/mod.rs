@@ -52,7 +52,7 @@ pub use crate::node::state::applied::{Judge, StoreView};
 use crate::node::state::events::{Event, RequestError};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
-use crate::node::state::own_votes::witnesses;
+use crate::node::state::own_votes::rollback_reporters;
 use crate::node::state::peers::Peers;
 pub use crate::node::state::rebuild_error::RebuildError;
 use crate::node::state::world::World;
@@ -471,7 +471,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if let Some(vote) = self.log.own_vote_due(self.now())
             && let Some(newest) = self.node.newest()
         {
-            self.send(&witnesses(self.node.id(), newest), Message::Pledge(vote));
+            self.send(&rollback_reporters(self.node.id(), newest), Message::Pledge(vote));
         }
     }
 

@@ -7,7 +7,7 @@
 use super::survey::Site;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::configuration::Configuration;
-use crate::paxos::follower::direct_read::WITNESSES;
+use crate::paxos::follower::direct_read::CONFIRMERS;
 use crate::paxos::follower::two_votes::SHARED_VOTES;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -106,7 +106,7 @@ pub(super) fn mean_latency(
             let mut ways: Vec<Duration> = configuration.acceptors().filter_map(by_way_of).collect();
             *ways.select_nth_unstable(quorums.phase2() - 1).1
         };
-        Some((write, time(quorums.confirmation(), WITNESSES)))
+        Some((write, time(quorums.confirmation(), CONFIRMERS)))
     };
     // The latency of a write and of a read at a node that uses a relay. A relayed read always
     // includes one round trip from the leader to a quorum.

@@ -77,7 +77,7 @@ impl OwnVotes {
 /// Returns the peers to which the leader reports its votes: the proposers and learners. Reporting
 /// to other peers would be useless, because the rollback check does not accept echoed pledges from
 /// them.
-pub(crate) fn witnesses(me: NodeId, configuration: &Configuration) -> Vec<NodeId> {
+pub(crate) fn rollback_reporters(me: NodeId, configuration: &Configuration) -> Vec<NodeId> {
     let reports = |id: &NodeId| {
         let roles = configuration.member(*id).map(|member| member.roles);
         *id != me && roles.is_some_and(|roles| roles.proposer.is_some() || roles.learner)

@@ -28,7 +28,7 @@ use crate::paxos::replica::Replica;
 const READ_REQUEST_BIT: u64 = 1 << 63;
 
 /// The number of acceptors that confirm a direct read: the leader and the follower.
-pub(crate) const WITNESSES: usize = 2;
+pub(crate) const CONFIRMERS: usize = 2;
 
 /// Returns the read's token if `round` marks a direct read request.
 pub(crate) fn token_in(round: u64) -> Option<u64> {
@@ -43,10 +43,10 @@ impl<V: Value> Replica<V> {
 
     /// Returns this node's voter generation if the node can help to confirm a direct read. The node
     /// must be a voter, and the quorum sizes must allow two voters to confirm a read.
-    fn as_witness(&self) -> Option<VoterGeneration> {
+    fn as_confirmer(&self) -> Option<VoterGeneration> {
         let generation = self.acceptor.as_ref()?.durable_generation(self.durable)?;
         let governing = self.governing();
-        let are_two_enough = governing.quorums().confirmation() <= WITNESSES;
+        let are_two_enough = governing.quorums().confirmation() <= CONFIRMERS;
         (are_two_enough && governing.is_voter(self.id, generation)).then_some(generation)
     }
 
@@ -58,7 +58,7 @@ impl<V: Value> Replica<V> {
         ballot: Ballot,
     ) -> Option<Statement<V>> {
         let generation =
-            self.as_witness().filter(|_| self.has_direct_reads && token < READ_REQUEST_BIT)?;
+            self.as_confirmer().filter(|_| self.has_direct_reads && token < READ_REQUEST_BIT)?;
         Some(Statement::HeartbeatAck {
             ballot,
             round: token | READ_REQUEST_BIT,
@@ -80,8 +80,9 @@ impl<V: Value> Replica<V> {
         let proposer = self.proposer.as_ref()?;
         let Phase::Leading(leading) = &proposer.phase else { return None };
         let governing = self.governing();
-        let are_witnesses =
-            self.as_witness().is_some() && from != self.id && governing.is_voter(from, generation);
+        let can_confirm = self.as_confirmer().is_some()
+            && from != self.id
+            && governing.is_voter(from, generation);
         let has_begun = self.learner.chosen() >= leading.first_noop;
         let is_changing = governing.number != leading.configuration || self.is_changing();
         let is_settled = has_begun && (!is_changing || planted!(ReadsDuringChange));
@@ -92,6 +93,6 @@ impl<V: Value> Replica<V> {
         } else {
             proposer.last_proposed()
         };
-        (are_witnesses && is_settled && still_leads).then_some(index)
+        (can_confirm && is_settled && still_leads).then_some(index)
     }
 }

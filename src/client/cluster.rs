@@ -553,11 +553,11 @@ mod tests {
     #[test]
     fn a_released_node_is_recognised_by_how_it_refuses_a_newer_request() {
         use crate::wire::client_request::Scan;
-        let said = "the node ended it with 65 paxos: the stream of requests cannot be read any \
+        let stderr = "the node ended it with 65 paxos: the stream of requests cannot be read any \
                     further: reading a rpc request failed: there is no kind 5; upgrade this node";
-        assert!(is_too_old(&Request::ListLeases.into(), said));
+        assert!(is_too_old(&Request::ListLeases.into(), stderr));
         assert!(!is_too_old(&Request::ListLeases.into(), "the connection was reset"));
-        assert!(!is_too_old(&Request::List(Scan::default()).into(), said));
+        assert!(!is_too_old(&Request::List(Scan::default()).into(), stderr));
     }
 
     /// If the nodes were only overloaded, the error must tell the caller to retry later. It must

@@ -69,8 +69,8 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
     node.revoked.reload();
     let keys =
         DialKeys { identity: &node.identity, others: &node.others, revoked: Some(&node.revoked) };
-    let mut said = StderrTail::default();
-    let dialled = dial_with(Dialler::Person, &node.endpoint, keys, settings, &mut said);
+    let mut stderr = StderrTail::default();
+    let dialled = dial_with(Dialler::Person, &node.endpoint, keys, settings, &mut stderr);
     let error = match dialled.await {
         Ok(connection) => {
             HAS_LOGGED_IN.store(true, Ordering::Relaxed);
@@ -84,15 +84,15 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
         }
         Err(error) => error.to_string(),
     };
-    let said = said.text().await;
+    let stderr = stderr.text().await;
     Err(match way {
-        Some(way) if PERMANENT_ERRORS.iter().any(|text| said.contains(text)) => {
-            let reason = format!("{NO_LOGIN}: {said}");
+        Some(way) if PERMANENT_ERRORS.iter().any(|text| stderr.contains(text)) => {
+            let reason = format!("{NO_LOGIN}: {stderr}");
             record_refusal(way, &reason);
             AskError::Denied(reason)
         }
-        _ if said.is_empty() => AskError::Unreachable(error),
-        _ => AskError::Unreachable(format!("{error}; the program that leads there said: {said}")),
+        _ if stderr.is_empty() => AskError::Unreachable(error),
+        _ => AskError::Unreachable(format!("{error}; the program that leads there said: {stderr}")),
     })
 }
 

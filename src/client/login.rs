@@ -95,16 +95,16 @@ async fn frames(socket: &NodeEndpoint, limit: Duration) -> Result<RpcClient, Ask
     let start = |stream: CommandStream| RpcClient::start(stream.input, stream.output);
     let opening = async {
         let mut stream = socket.ask(SECOND_RPC_SUBSYSTEM.as_bytes(), limit).await?;
-        let mut said = String::new();
+        let mut stderr = String::new();
         loop {
             match stream.output.next().await {
                 ChannelEvent::Stdout(greeting) => {
                     return Ok(start(stream).greeted_by(&greeting));
                 }
-                ChannelEvent::Stderr(text) => said = String::from_utf8_lossy(&text).into_owned(),
+                ChannelEvent::Stderr(text) => stderr = String::from_utf8_lossy(&text).into_owned(),
                 ChannelEvent::Exit(exit) if exit == u32::from(Code::Busy.exit()) => {
                     return Err(AskError::Unreachable(
-                        said.lines().next().unwrap_or("busy").into(),
+                        stderr.lines().next().unwrap_or("busy").into(),
                     ));
                 }
                 _ => return socket.ask(RPC_SUBSYSTEM.as_bytes(), limit).await.map(start),

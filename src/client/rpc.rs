@@ -491,7 +491,7 @@ async fn read(receiver: impl Receives, reading: Reading) {
 async fn read_to_end(mut receiver: impl Receives, shared: &Shared) {
     let mut decoder = FrameDecoder::new();
     // Collect standard error, where the node explains why it closes the channel.
-    let mut said = String::new();
+    let mut stderr = String::new();
     let reason = loop {
         let event = tokio::select! {
             biased;
@@ -505,12 +505,12 @@ async fn read_to_end(mut receiver: impl Receives, shared: &Shared) {
                 }
             }
             ChannelEvent::Stderr(bytes) => {
-                const SAID_BYTES_MAX: usize = 1024;
-                let space = SAID_BYTES_MAX.saturating_sub(said.len()).min(bytes.len());
-                said.push_str(&String::from_utf8_lossy(&bytes[..space]));
+                const STDERR_BYTES_MAX: usize = 1024;
+                let space = STDERR_BYTES_MAX.saturating_sub(stderr.len()).min(bytes.len());
+                stderr.push_str(&String::from_utf8_lossy(&bytes[..space]));
             }
-            ChannelEvent::Exit(exit) => break format!("the node ended it with {exit} {said}"),
-            ChannelEvent::Closed(reason) => break format!("{reason} {said}"),
+            ChannelEvent::Exit(exit) => break format!("the node ended it with {exit} {stderr}"),
+            ChannelEvent::Closed(reason) => break format!("{reason} {stderr}"),
         }
     };
     shared.finish(reason.trim_end());

@@ -407,8 +407,8 @@ mod tests {
         let changes = live.reload_after(|| ()).unwrap();
         for taken_up in [false, true] {
             let report = crate::config::report::changes(&live, &changes, taken_up, true);
-            let said: Vec<&str> = report.changes.iter().map(|one| one.in_force.as_str()).collect();
-            assert_eq!(said, ["never: the log decides"; 2]);
+            let shown: Vec<&str> = report.changes.iter().map(|one| one.in_force.as_str()).collect();
+            assert_eq!(shown, ["never: the log decides"; 2]);
         }
     }
 

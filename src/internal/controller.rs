@@ -74,7 +74,7 @@ pub fn check_locally(
     topology: Topology,
     keys_dir: PathBuf,
     tool: PathBuf,
-    say: Say<'_>,
+    progress: Say<'_>,
 ) -> Result<Report, Failure> {
     let (file, host) = (topology.file.clone(), local_host());
     let cluster = Cluster {
@@ -88,7 +88,7 @@ pub fn check_locally(
         prompt: nobody,
         force: false,
     };
-    preflight::check(&cluster, say)
+    preflight::check(&cluster, progress)
 }
 
 fn local_host() -> Arc<dyn Host> {

@@ -254,7 +254,7 @@ impl<V: Value> Replica<V> {
             ..self.catch_up
         };
         self.catch_up.left = self.fetch_timeout();
-        effects.say(source, Statement::Fetch { first });
+        effects.send(source, Statement::Fetch { first });
     }
 
     /// Returns the ticks to wait before sending a fetch request.
@@ -288,7 +288,7 @@ impl<V: Value> Replica<V> {
         if first < truncation_point {
             let (entries, more) = (Vec::new(), false);
             let gone = Statement::Fetched { first, entries, chosen, truncation_point, more };
-            self.outbox(effects).say(from, gone);
+            self.outbox(effects).send(from, gone);
             return Ok(());
         }
         // Members without a role get one chunk at a time. Hundreds of them may fetch after a
@@ -303,7 +303,7 @@ impl<V: Value> Replica<V> {
             let next = Slot(first.0.saturating_add(entries.len() as u64));
             let more = left > 0 && !entries.is_empty() && next <= chosen;
             let fetched = Statement::Fetched { first, entries, chosen, truncation_point, more };
-            self.outbox(effects).say(from, fetched);
+            self.outbox(effects).send(from, fetched);
             if !more {
                 break;
             }

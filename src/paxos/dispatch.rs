@@ -142,7 +142,7 @@ impl<V: Value> Replica<V> {
                 if origin == self.id {
                     effects.confirm(ConfirmedRead { token: Token(token), index });
                 } else if self.configurations.member(origin).is_some() {
-                    effects.say(origin, Statement::ReadIndex { origin, token, index });
+                    effects.send(origin, Statement::ReadIndex { origin, token, index });
                 }
             }
             Statement::Fetch { first } => self.on_fetch(from, first, effects)?,
@@ -248,7 +248,7 @@ impl<V: Value> Replica<V> {
                 }
             } else {
                 let refusal = acceptor.refusal(ballot, hears);
-                out.say(from, refusal);
+                out.send(from, refusal);
             }
         }
         if from != self.id {
@@ -332,7 +332,7 @@ impl<V: Value> Replica<V> {
             }
             if !accepted && acceptor.promised() > ballot {
                 let refusal = acceptor.refusal(ballot, hears);
-                out.say(from, refusal);
+                out.send(from, refusal);
             }
         }
         self.learner.on_proposals(ballot, first, entries, &self.configurations);
@@ -396,7 +396,7 @@ impl<V: Value> Replica<V> {
             disk: self.disk,
             chosen: self.learner.chosen(),
         };
-        self.outbox(effects).say(from, ack);
+        self.outbox(effects).send(from, ack);
     }
 
     fn on_heartbeat_ack(
@@ -496,7 +496,7 @@ impl<V: Value> Replica<V> {
             hears: self.hears().or_else(|| self.waits_for(from)),
             chosen: self.learner.chosen(),
         };
-        self.outbox(effects).say(from, report);
+        self.outbox(effects).send(from, report);
     }
 
     /// Returns whether this node tells a pre-vote candidate that it can write a promise to disk. A
@@ -564,7 +564,7 @@ impl<V: Value> Replica<V> {
         } else if hops < RELAY_HOPS_MAX
             && let Some((leader, _)) = self.election.leader()
         {
-            effects.say(leader, Statement::Forward { commands, hops: hops + 1 });
+            effects.send(leader, Statement::Forward { commands, hops: hops + 1 });
         }
     }
 
@@ -576,7 +576,7 @@ impl<V: Value> Replica<V> {
         effects: &mut Effects<V>,
     ) {
         if let Some(index) = generation.and_then(|life| self.direct_index((from, life), promised)) {
-            effects.say(from, Statement::ReadIndex { origin: from, token, index });
+            effects.send(from, Statement::ReadIndex { origin: from, token, index });
         } else if !self.has_left(from) {
             self.on_read_request(Reader { origin: from, token, via: from }, 0, effects);
         }
@@ -592,7 +592,7 @@ impl<V: Value> Replica<V> {
             && let Some((leader, _)) = self.election.leader()
         {
             let statement = Statement::ReadIndexRequest { origin, token, hops: hops + 1 };
-            effects.say(leader, statement);
+            effects.send(leader, statement);
         }
     }
 }

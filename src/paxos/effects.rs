@@ -291,11 +291,11 @@ impl<V> Effects<V> {
         self.end = LogPosition(self.end.0 + 1);
     }
 
-    pub(super) fn say(&mut self, to: NodeId, statement: Statement<V>) {
+    pub(super) fn send(&mut self, to: NodeId, statement: Statement<V>) {
         self.statements.push(Outgoing { to: vec![to], statement });
     }
 
-    pub(super) fn say_to_all(&mut self, to: Vec<NodeId>, statement: Statement<V>) {
+    pub(super) fn broadcast(&mut self, to: Vec<NodeId>, statement: Statement<V>) {
         if !to.is_empty() {
             self.statements.push(Outgoing { to, statement });
         }

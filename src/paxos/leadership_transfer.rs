@@ -222,7 +222,7 @@ impl<V: Value> Replica<V> {
             return self.transfer_leadership(to, effects);
         }
         let (leader, _) = self.election.leader().ok_or(Stays::NoLeader)?;
-        effects.say(leader, Statement::RequestTransfer { to });
+        effects.send(leader, Statement::RequestTransfer { to });
         Ok(())
     }
 
@@ -354,7 +354,7 @@ impl<V: Value> Proposer<V> {
         let is_overdue = transfer.repeat_after.is_some_and(|after| transfer.since_request >= after);
         if (idle || is_held_up) && electable && (!transfer.requested || is_overdue) {
             (transfer.requested, transfer.since_request) = (true, 0);
-            out.say(transfer.to, Statement::TransferLeadership { ballot: leading.ballot });
+            out.send(transfer.to, Statement::TransferLeadership { ballot: leading.ballot });
         }
     }
 

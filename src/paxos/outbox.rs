@@ -56,16 +56,16 @@ impl<V: Clone + PartialEq> Outbox<'_, V> {
         self.effects.append(record);
     }
 
-    pub(super) fn say(&mut self, to: NodeId, statement: Statement<V>) {
+    pub(super) fn send(&mut self, to: NodeId, statement: Statement<V>) {
         if to == self.me {
             self.loopback.now.push_back(statement.into());
         } else {
-            self.effects.say(to, statement);
+            self.effects.send(to, statement);
         }
     }
 
     /// Sends one statement to several nodes, so that its frame is encoded only once.
-    pub(super) fn say_to_all(
+    pub(super) fn broadcast(
         &mut self,
         to: impl IntoIterator<Item = NodeId>,
         statement: Statement<V>,
@@ -74,7 +74,7 @@ impl<V: Clone + PartialEq> Outbox<'_, V> {
         if to_itself {
             self.loopback.now.push_back(statement.clone().into());
         }
-        self.effects.say_to_all(peers, statement);
+        self.effects.broadcast(peers, statement);
     }
 
     /// Sends a pledge to the nodes in `to` once the log is durable.

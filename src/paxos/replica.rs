@@ -237,9 +237,9 @@ impl<V: Value> Replica<V> {
         if self.proposer.as_ref().is_some_and(|p| !matches!(p.phase, Phase::Idle)) {
             self.reads.push(Reader { origin: self.id, token: token.0, via: self.id });
         } else if let (Some((leader, ballot)), None) = (self.election.leader(), self.lanes.detour) {
-            effects.say(leader, self.direct_request(token.0, ballot).unwrap_or(request));
+            effects.send(leader, self.direct_request(token.0, ballot).unwrap_or(request));
         } else if let Some(relay) = self.passes_on_to() {
-            effects.say(relay, request);
+            effects.send(relay, request);
         } else {
             effects.reject(token, Rejection::NoLeader);
         }
@@ -358,7 +358,7 @@ impl<V: Value> Replica<V> {
     pub(super) fn request_pre_votes(&mut self, round: u64, effects: &mut Effects<V>) {
         let acceptors: BTreeSet<NodeId> = self.governing().acceptors().collect();
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects };
-        out.say_to_all(acceptors, Statement::PreVoteRequest { round });
+        out.broadcast(acceptors, Statement::PreVoteRequest { round });
     }
 
     pub(super) fn start_campaign(&mut self, effects: &mut Effects<V>) {
@@ -441,7 +441,7 @@ impl<V: Value> Replica<V> {
             configuration: newest.number,
         };
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects };
-        out.say_to_all(to, statement);
+        out.broadcast(to, statement);
     }
 
     fn start_read_round(&mut self, effects: &mut Effects<V>) {
@@ -478,7 +478,7 @@ impl<V: Value> Replica<V> {
         leading.told = chosen;
         let statement = Statement::Chosen { ballot: leading.ballot, chosen };
         let participants = self.configurations.participants().iter().copied();
-        effects.say_to_all(participants.filter(|id| *id != self.id).collect(), statement);
+        effects.broadcast(participants.filter(|id| *id != self.id).collect(), statement);
     }
 
     /// Delivers the messages that this node's roles have sent to each other, outputs chosen
@@ -550,7 +550,7 @@ impl<V: Value> Replica<V> {
             if origin == self.id {
                 effects.confirm(ConfirmedRead { token: Token(token), index });
             } else {
-                effects.say(via, Statement::ReadIndex { origin, token, index });
+                effects.send(via, Statement::ReadIndex { origin, token, index });
             }
         }
     }

@@ -106,19 +106,19 @@ impl Memory {
 
     /// Records a pledge that the acceptor sends.
     pub fn pledged<V>(&mut self, pledge: &Pledge<V>) {
-        let said = HighestPledge::of(pledge);
+        let sent = HighestPledge::of(pledge);
         let slot = match *pledge {
             Pledge::Promise { .. } => Slot(u64::MAX),
             Pledge::Accepted { first, .. } => first,
         };
         self.since = Some(match self.since {
-            None => Since { first: (said.ballot, slot), highest: said, lowest: slot },
-            Some(since) if since.highest.ballot > said.ballot => since,
+            None => Since { first: (sent.ballot, slot), highest: sent, lowest: slot },
+            Some(since) if since.highest.ballot > sent.ballot => since,
             Some(Since { first, highest, lowest }) => {
-                let is_same = highest.ballot == said.ballot;
+                let is_same = highest.ballot == sent.ballot;
                 let lowest = if is_same { lowest.min(slot) } else { slot };
-                let first = if first.0 == said.ballot { (first.0, lowest) } else { first };
-                let highest = if is_same { highest.max(said) } else { said };
+                let first = if first.0 == sent.ballot { (first.0, lowest) } else { first };
+                let highest = if is_same { highest.max(sent) } else { sent };
                 Since { first, highest, lowest }
             }
         });
@@ -128,13 +128,13 @@ impl Memory {
     /// another voter generation cannot be checked, and always passes.
     pub fn bears_out(&self, seen: HighestPledge) -> bool {
         let is_ours = self.generation == Some(seen.generation);
-        !is_ours || self.may_have_said(seen) || self.held(seen)
+        !is_ours || self.may_have_pledged(seen) || self.held(seen)
     }
 
     /// Returns whether the current process may have made the pledge. `Since` stores only the lowest
     /// and highest ballots and slots, so this returns true for any pledge in that range, even one
     /// that was never made.
-    fn may_have_said(&self, seen: HighestPledge) -> bool {
+    fn may_have_pledged(&self, seen: HighestPledge) -> bool {
         self.since.is_some_and(|Since { first, highest, lowest }| {
             let is_promise = seen.last == Slot(0);
             let is_within = |lowest| is_promise || seen.last >= lowest;
@@ -272,8 +272,8 @@ mod tests {
         memory.pledged(&accepted(201, 3, 4));
         memory.pledged(&accepted(201, 2, 2));
         memory.pledged(&promise(201));
-        for said in [seen(201, 2), seen(201, 3), seen(201, 4), seen(201, 0), seen(101, 0)] {
-            assert!(memory.bears_out(said), "{said:?}");
+        for sent in [seen(201, 2), seen(201, 3), seen(201, 4), seen(201, 0), seen(101, 0)] {
+            assert!(memory.bears_out(sent), "{sent:?}");
         }
         assert!(!memory.bears_out(seen(201, 1)) && !memory.bears_out(seen(201, 5)));
         memory.pledged(&promise(301));

@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn a_bad_line_is_named() {
         let good = r#"{"key":"a","value":"1"}"#;
-        for (bad, said) in [
+        for (bad, expected) in [
             (good, "an earlier line has the key"),
             (r#"{"key":"b","val"#, "no valid JSON"),
             (r#"{"key":"b"}"#, "\"value\" is missing"),
@@ -160,7 +160,7 @@ mod tests {
         ] {
             let message =
                 Import::parse(format!("{good}\n\n{bad}").as_bytes(), false).unwrap_err().message;
-            assert!(message.contains("line 3") && message.contains(said), "{message}");
+            assert!(message.contains("line 3") && message.contains(expected), "{message}");
         }
     }
 }

@@ -190,7 +190,7 @@ struct StalledLoop {
     since: Duration,
     work: Work,
     /// The length of the stall when it was last logged.
-    said: Duration,
+    last_logged: Duration,
 }
 
 /// An event that a check detected.
@@ -342,16 +342,20 @@ impl Watchdog {
             if known || work == Work::Idle || !is_late {
                 continue;
             }
-            let found =
-                StalledLoop { looped: Arc::clone(looped), since, work, said: Duration::ZERO };
+            let found = StalledLoop {
+                looped: Arc::clone(looped),
+                since,
+                work,
+                last_logged: Duration::ZERO,
+            };
             changes.push(Change::Stalled(found.stall(now)));
             self.shared.metrics.stalls(&looped.watched.name).inc();
             stalled.push(found);
         }
         for stalled in &mut *stalled {
             let stall = stalled.stall(now);
-            if stall.lasts >= stalled.said + STUCK_LONG {
-                stalled.said = stall.lasts;
+            if stall.lasts >= stalled.last_logged + STUCK_LONG {
+                stalled.last_logged = stall.lasts;
                 changes.push(Change::Stuck(stall));
             }
         }

@@ -222,11 +222,12 @@ fn put_frame(kind: FrameKind, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)
 }
 
 /// Returns whether a node closed the channel because the node is too old to support the request.
-/// `said` is the node's error message. This function searches it for the wording used by old
+/// `error_text` is the node's error message. This function searches it for the wording used by old
 /// releases, which support at most cluster version 3.
-pub(crate) fn is_unknown_to_node(said: &str) -> bool {
-    const SAID: [&str; 2] = ["rpc request failed: there is no kind", "\"paxos-rpc\" is no command"];
-    SAID.iter().any(|message| said.contains(message))
+pub(crate) fn is_unknown_to_node(error_text: &str) -> bool {
+    const MESSAGES: [&str; 2] =
+        ["rpc request failed: there is no kind", "\"paxos-rpc\" is no command"];
+    MESSAGES.iter().any(|message| error_text.contains(message))
 }
 
 /// Returns the failure for a response whose type does not match the request.

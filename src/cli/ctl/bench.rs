@@ -120,7 +120,7 @@ pub(super) fn bench(
         "bench --clean"
     );
     if args.clean {
-        let clean = |say: Say<'_>| clean_up(cluster, names, say);
+        let clean = |on_step: Say<'_>| clean_up(cluster, names, on_step);
         let deleted = with_progress(cluster, &mut speaker, None, again, |_step| {}, clean)?;
         let text = format!("deleted {deleted} keys under {PREFIX}\n");
         return Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "deleted": deleted}) });
@@ -128,7 +128,8 @@ pub(super) fn bench(
     if !given.yes {
         confirm_load(cluster, &options)?;
     }
-    let bench = |say: Say<'_>| bench::run(cluster, names, &options, interrupt::stop_requested, say);
+    let bench =
+        |on_step: Say<'_>| bench::run(cluster, names, &options, interrupt::stop_requested, on_step);
     let report = with_progress(cluster, &mut speaker, None, again, |_step| {}, bench)?;
     let exit = match (report.interrupted, &report.left) {
         (true, _) => Code::Interrupted.exit(),

@@ -64,7 +64,7 @@ pub(super) fn after_repair(
     let Some(step) = plan.repair(&facts) else { return Ok((plan, facts, false)) };
     let repair = Plan { steps: vec![step], notes: vec![REPAIR.into()], ..Plan::default() };
     show(cluster, &repair, given, "")?;
-    let work = |say: Say<'_>| apply(cluster, "repair", &repair, &facts, None, say);
+    let work = |progress: Say<'_>| apply(cluster, "repair", &repair, &facts, None, progress);
     match journaled(cluster, "repair", &[], &mut speaker(given.format), work) {
         Err(failure) if matches!(failure.code, Code::Interrupted | Code::Busy) => Err(failure),
         // Plan again even if the repair failed for another reason. The new plan retries the repair,
@@ -144,12 +144,12 @@ pub(super) fn raise(
         output::stderr(warning.as_bytes());
         confirm()?;
     }
-    let mut say = speaker(given.format);
+    let mut progress = speaker(given.format);
     // Write the explicit target version to the journal from which an interrupted command is
     // resumed. If the journal said "the next version", resuming could raise the version twice.
     let operation = Operation::Raise(Some(version));
-    journaled(cluster, operation.verb(), &operation.args(), &mut say, |say: Say<'_>| {
-        say(&format!("raise the cluster version to {version}"))?;
+    journaled(cluster, operation.verb(), &operation.args(), &mut progress, |progress: Say<'_>| {
+        progress(&format!("raise the cluster version to {version}"))?;
         raise_version(cluster, version)
     })?;
     let text = format!("the cluster is at version {version}; rollback is no longer possible\n");
@@ -184,16 +184,16 @@ pub(super) fn carry_out(
     plan: &Plan,
     facts: &Facts,
 ) -> Result<Reply, Failure> {
-    let mut say = speaker(given.format);
+    let mut progress = speaker(given.format);
     let verb = operation.verb();
-    let apply = |say: Say<'_>| apply(cluster, verb, plan, facts, given.revision, say);
+    let apply = |progress: Say<'_>| apply(cluster, verb, plan, facts, given.revision, progress);
     // The journal records operations so that an interrupted one can be resumed. An empty plan
     // changes nothing, so it normally gets no entry. If an earlier deployment was interrupted, the
     // entry is still written, because it marks that deployment as finished.
     let ssh_config = if plan.is_empty() && !plan.unfinished.has_deployment {
-        with_progress(cluster, &mut say, None, "deploy again".to_owned(), |_step| {}, apply)?
+        with_progress(cluster, &mut progress, None, "deploy again".to_owned(), |_step| {}, apply)?
     } else {
-        journaled(cluster, verb, &operation.args(), &mut say, apply)?
+        journaled(cluster, verb, &operation.args(), &mut progress, apply)?
     };
 
     let name = &cluster.topology.cluster;

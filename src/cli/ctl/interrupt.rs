@@ -190,7 +190,7 @@ fn end_at_once(failure: Failure, format: Format) -> ! {
     login::forget_shared();
     // Print on another thread and with a timeout, because a thread that is blocked writing to a
     // paused terminal may hold the output lock indefinitely.
-    let (sender, said) = sync_channel::<()>(1);
+    let (sender, printed) = sync_channel::<()>(1);
     std::thread::spawn(move || {
         if was_prompting {
             output::stderr(b"\n");
@@ -199,7 +199,7 @@ fn end_at_once(failure: Failure, format: Format) -> ! {
         fail(&failure, format);
         let _nobody_waits = sender.send(());
     });
-    let _too_late = said.recv_timeout(FINAL_MESSAGE_TIMEOUT);
+    let _too_late = printed.recv_timeout(FINAL_MESSAGE_TIMEOUT);
     crate::ctrl_c::die_if_pressed();
     std::process::exit(Code::Interrupted.exit().into())
 }

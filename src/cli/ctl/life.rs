@@ -128,7 +128,7 @@ pub(crate) fn restart(
     names: &[String],
     format: Format,
 ) -> Result<Reply, Failure> {
-    let restart = |say: Say<'_>| nodes::restart_in_turn(cluster, names, say);
+    let restart = |on_step: Say<'_>| nodes::restart_in_turn(cluster, names, on_step);
     let operation = Operation::Restart(names.to_vec());
     let (verb, args) = (operation.verb(), operation.args());
     let done = journaled(cluster, verb, &args, &mut speaker(format), restart)?;
@@ -180,7 +180,7 @@ pub(super) fn start_with_sidecars(
         done = serde_json::from_value(reply.json[field].take()).unwrap_or_default();
     }
     let args = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));
-    let work = |say: Say<'_>| sidecar_control::start(cluster, &sidecars, restarts, say);
+    let work = |on_step: Say<'_>| sidecar_control::start(cluster, &sidecars, restarts, on_step);
     done.extend(journaled(cluster, verb, &args, &mut speaker(format), work)?);
     Ok(started_reply(field, &done))
 }
@@ -197,7 +197,7 @@ pub(super) fn destroy(
     };
     let was_known = is_known(cluster) || sidecars::are_deployed(cluster);
     let again = ctl_hint!("continue with: {}", "destroy --confirm {name}");
-    let destroy = |say: Say<'_>| destroy::destroy_and_report(cluster, confirm, say);
+    let destroy = |on_step: Say<'_>| destroy::destroy_and_report(cluster, confirm, on_step);
     let left = with_progress(cluster, &mut speaker(format), None, again, |_step| {}, destroy)?;
     let mut text = if was_known {
         format!("cluster {name} is gone\n")

@@ -44,8 +44,8 @@ fn form(text: &str) -> Option<&'static str> {
 /// Returns whether `text` starts with an INI section header or a line of the form
 /// `host name=value`.
 fn is_ini(text: &str) -> bool {
-    let is_said = |line: &&str| !line.is_empty() && !line.starts_with(['#', ';']);
-    let Some(first) = text.lines().map(str::trim).find(is_said) else { return false };
+    let has_content = |line: &&str| !line.is_empty() && !line.starts_with(['#', ';']);
+    let Some(first) = text.lines().map(str::trim).find(has_content) else { return false };
     let section = first.strip_prefix('[').and_then(|rest| rest.split_once(']'));
     match section {
         Some((name, _comment)) => !name.is_empty() && !name.contains([',', '"', '\'', '{']),

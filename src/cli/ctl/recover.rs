@@ -82,7 +82,7 @@ pub(super) fn carry_out(
 ) -> Result<Reply, Failure> {
     let operation = Operation::Recover { from: from.to_owned(), lost: lost.to_vec(), revision };
     let (verb, args) = (operation.verb(), operation.args());
-    let work = |say: Say<'_>| recover::recover(cluster, from, lost, revision, say);
+    let work = |on_step: Say<'_>| recover::recover(cluster, from, lost, revision, on_step);
     let recovered = journaled(cluster, verb, &args, &mut speaker(format), work)?;
     Ok(report(cluster, lost, &recovered))
 }

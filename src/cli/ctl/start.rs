@@ -39,7 +39,7 @@ pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Resu
     let started = plan.steps.iter().filter(|step| step.action == Action::Start);
     let started: Vec<String> = started.flat_map(|step| step.nodes.clone()).collect();
     if !started.is_empty() || !plan.blockers.is_empty() {
-        let work = |say: Say<'_>| apply(cluster, "start", &plan, &facts, None, say);
+        let work = |on_step: Say<'_>| apply(cluster, "start", &plan, &facts, None, on_step);
         journaled(cluster, "start", names, &mut speaker(format), work)?;
     }
     Ok(started_reply("started", &started))

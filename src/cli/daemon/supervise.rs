@@ -42,12 +42,12 @@ pub fn run(args: &[OsString]) -> u8 {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let outcome = runtime.and_then(|runtime| runtime.block_on(watch(program, args)));
     outcome.unwrap_or_else(|error| {
-        say(&format!("cannot watch over the node: {error}"));
+        log_line(&format!("cannot watch over the node: {error}"));
         Code::Internal.exit()
     })
 }
 
-fn say(text: &str) {
+fn log_line(text: &str) {
     let now = humantime::format_rfc3339_micros(std::time::SystemTime::now());
     output::stderr(format!("{now} supervisor: {text}\n").as_bytes());
 }
@@ -81,7 +81,7 @@ async fn watch(program: &OsString, args: &[OsString]) -> std::io::Result<u8> {
                 };
                 follow_log();
                 if let Some(exit) = final_exit_status(status) {
-                    say(&format!("the node ended with {status}; it is not started again"));
+                    log_line(&format!("the node ended with {status}; it is not started again"));
                     return Ok(exit);
                 }
                 format!("ended with {status}")
@@ -90,7 +90,7 @@ async fn watch(program: &OsString, args: &[OsString]) -> std::io::Result<u8> {
         if started.elapsed() >= RAN_WELL {
             wait = WAIT_MIN;
         }
-        say(&format!("the node {ended}; it is started again in {wait:?}"));
+        log_line(&format!("the node {ended}; it is started again in {wait:?}"));
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
             // `paxos-ctl` sends SIGHUP after it delivers new keys or settings. They may fix the

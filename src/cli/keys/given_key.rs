@@ -31,8 +31,8 @@ fn only_key(text: &str) -> Result<String, (String, &'static str)> {
         let hint = "convert it: ssh-keygen -i -f FILE > NEW.pub";
         return fault("it has the form of RFC 4716", hint);
     }
-    let is_said = |line: &&str| !line.is_empty() && !line.starts_with('#');
-    let mut lines = text.lines().map(str::trim).filter(is_said);
+    let has_content = |line: &&str| !line.is_empty() && !line.starts_with('#');
+    let mut lines = text.lines().map(str::trim).filter(has_content);
     let Some(line) = lines.next() else {
         return fault("it is empty", "give the path of a .pub file");
     };

@@ -255,10 +255,10 @@ impl KeysCommand<'_> {
         work: impl FnOnce(KeyManager<'_>, Say<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let args = operation.args(self.cluster)?;
-        journaled(self.cluster, operation.verb(), &args, &mut speaker(self.format), |say| {
+        journaled(self.cluster, operation.verb(), &args, &mut speaker(self.format), |on_step| {
             let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
-            let done = work(manager, say)?;
-            manager.deliver_to_sidecars(say).map(|()| done)
+            let done = work(manager, on_step)?;
+            manager.deliver_to_sidecars(on_step).map(|()| done)
         })
     }
 }
@@ -532,7 +532,7 @@ impl KeysCommand<'_> {
             request: Some(request.clone()),
         };
         let (revoked, delivered) =
-            self.run(&operation, |keys, say| keys.revoke(&target, cause, take_over, say))?;
+            self.run(&operation, |keys, on_step| keys.revoke(&target, cause, take_over, on_step))?;
         let epoch = revoked.epoch;
         let word = if revoked.changed { "revoked" } else { "was revoked already:" };
         let lines: Vec<String> = revoked.revocations.iter().map(revocation_text).collect();

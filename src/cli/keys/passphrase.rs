@@ -114,8 +114,8 @@ fn by_program(program: &OsString, message: &str) -> Result<Passphrase, Unasked> 
     let output = child.stdout.take();
     let mut child = Tethered::new(child);
     let mut output = output.ok_or_else(|| failed(&"has no output"))?;
-    let said = line_of(&mut output, |_| Key::Other, || Ok(()));
-    if let Ok(TypedLine::Typed(_)) = said {
+    let typed = line_of(&mut output, |_| Key::Other, || Ok(()));
+    if let Ok(TypedLine::Typed(_)) = typed {
         // Discard any further output, then check the program's exit status.
         while let Ok(TypedLine::Typed(_)) = line_of(&mut output, |_| Key::Other, || Ok(())) {}
         if interrupt::stop_requested() {
@@ -124,7 +124,7 @@ fn by_program(program: &OsString, message: &str) -> Result<Passphrase, Unasked> 
             child.must_have_succeeded().map_err(|error| failed(&error))?
         }
     }
-    match said {
+    match typed {
         Ok(TypedLine::Typed(line)) => Ok(line),
         Ok(TypedLine::GivenUp) => Err(Unasked::Interrupted),
         Ok(TypedLine::None) => Err(failed(&"gave none")),

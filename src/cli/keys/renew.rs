@@ -67,8 +67,8 @@ impl KeysCommand<'_> {
         let (wanted, args) = (people.request(nodes), [nodes, &people.args()].concat());
         let mut renewal = None;
         // If any certificate could not be renewed, the journal records the run as failed.
-        let ran = self.run(&KeyOperation::Renew(args), |keys, say| {
-            let renewal = renewal.insert(keys.renew(&wanted, say)?);
+        let ran = self.run(&KeyOperation::Renew(args), |keys, on_step| {
+            let renewal = renewal.insert(keys.renew(&wanted, on_step)?);
             renewal.failure().map_or(Ok(()), Err)
         });
         match (renewal, ran) {

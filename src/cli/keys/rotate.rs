@@ -65,7 +65,7 @@ impl KeysCommand<'_> {
 
     fn rotate_node(self, node: &str) -> Result<Reply, Failure> {
         let operation = KeyOperation::RotateNode(node.to_owned());
-        let work = self.run(&operation, |keys, say| keys.rotate_node(node, say));
+        let work = self.run(&operation, |keys, on_step| keys.rotate_node(node, on_step));
         let replaced = work?;
         let (key, revoked) = (&replaced.key, &replaced.revoked);
         let lines = revoked.lines().join(", ");
@@ -82,7 +82,7 @@ impl KeysCommand<'_> {
 
     fn renew_all(self, role: CaRole) -> Result<Reply, Failure> {
         let operation = KeyOperation::RenewAll(role);
-        let renewed = self.run(&operation, |keys, say| keys.renew_all(role, say))?;
+        let renewed = self.run(&operation, |keys, on_step| keys.renew_all(role, on_step))?;
         let text = if renewed.names.is_empty() {
             format!("there are no {role} certificates to renew\n")
         } else {
@@ -98,21 +98,22 @@ impl KeysCommand<'_> {
     fn rotate(self, role: CaRole, goal: Goal) -> Result<Reply, Failure> {
         self.show_rotation(Some(role), goal)?;
         let operation = KeyOperation::RotateCa(role, goal);
-        let rotated = self.run(&operation, |keys, say| keys.rotate(role, goal, say))?;
+        let rotated = self.run(&operation, |keys, on_step| keys.rotate(role, goal, on_step))?;
         self.rotated(&rotated)
     }
 
     pub(super) fn roll_back(self) -> Result<Reply, Failure> {
         self.show_rotation(None, Goal::Undone)?;
         let operation = KeyOperation::RollBack;
-        let rotated = self.run(&operation, |keys, say| keys.roll_back(say))?;
+        let rotated = self.run(&operation, |keys, on_step| keys.roll_back(on_step))?;
         self.rotated(&rotated)
     }
 
     pub(crate) fn resume(self, goal: Goal, take_over: bool) -> Result<Reply, Failure> {
         self.show_rotation(None, goal)?;
-        let work =
-            self.run(&KeyOperation::Resume(goal), |keys, say| keys.resume(goal, take_over, say));
+        let work = self.run(&KeyOperation::Resume(goal), |keys, on_step| {
+            keys.resume(goal, take_over, on_step)
+        });
         let (rotated, delivered) = work?;
         if let Some(rotated) = rotated {
             return self.rotated(&rotated);

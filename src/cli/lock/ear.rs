@@ -35,7 +35,7 @@ impl Ear {
 
     /// Tells the ear to exit, and returns whether it observed Ctrl-C.
     pub(super) async fn has_heard(mut self) -> bool {
-        let query = async { self.0.shutdown().await.is_ok() && spawn::says_yes(&mut self.0).await };
+        let query = async { self.0.shutdown().await.is_ok() && spawn::read_ack(&mut self.0).await };
         tokio::time::timeout(HELPER_TIMEOUT, query).await.unwrap_or(false)
     }
 }

@@ -117,7 +117,7 @@ impl Guard {
         if self.verdict.is_some() {
             return std::future::pending().await;
         }
-        self.verdict = Some(spawn::says_yes(&mut self.link).await);
+        self.verdict = Some(spawn::read_ack(&mut self.link).await);
     }
 }
 

@@ -163,7 +163,7 @@ async fn serve(mut link: UnixStream, mut deadline: watch::Receiver<Moment>) -> b
         }
     };
     tokio::select! {
-        is_gone = spawn::says_yes(&mut from) => is_gone,
+        is_gone = spawn::read_ack(&mut from) => is_gone,
         never = telling => never,
     }
 }

@@ -40,7 +40,7 @@ pub(super) async fn start(mut command: Command) -> io::Result<UnixStream> {
     // that reads from `near` return end-of-file when the helper exits.
     drop(command);
     let mut link = for_runtime(near)?;
-    match tokio::time::timeout(HELPER_TIMEOUT, says_yes(&mut link)).await {
+    match tokio::time::timeout(HELPER_TIMEOUT, read_ack(&mut link)).await {
         Ok(true) => Ok(link),
         _ => Err(io::Error::other("a helper process did not start")),
     }
@@ -48,7 +48,7 @@ pub(super) async fn start(mut command: Command) -> io::Result<UnixStream> {
 
 /// Waits for one byte from the process at the other end of `link`. Returns false if that process
 /// closes the socket instead. This function is cancel safe.
-pub(super) async fn says_yes(link: &mut (impl AsyncReadExt + Unpin)) -> bool {
+pub(super) async fn read_ack(link: &mut (impl AsyncReadExt + Unpin)) -> bool {
     link.read_u8().await.is_ok()
 }
 

@@ -53,9 +53,9 @@ pub(super) async fn send_command(
     let mut is_first = true;
     let status = loop {
         match tokio::time::timeout_at(deadline, stream.output.next()).await.map_err(late)? {
-            ChannelEvent::Stderr(said) if is_first && said.starts_with(HAS_QUORUM) => {
-                if said != HAS_QUORUM {
-                    printer.stderr(&said.slice(HAS_QUORUM.len()..));
+            ChannelEvent::Stderr(text) if is_first && text.starts_with(HAS_QUORUM) => {
+                if text != HAS_QUORUM {
+                    printer.stderr(&text.slice(HAS_QUORUM.len()..));
                 }
                 return Ok(stream);
             }

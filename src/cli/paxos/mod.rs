@@ -82,7 +82,7 @@ pub fn run(args: Vec<OsString>) -> u8 {
     }
     sockets::claim_own_login();
     let ended = prepare(words).and_then(|plan| match plan {
-        Plan::Say(response) => Ok(output::print_response(&response, format)),
+        Plan::Print(response) => Ok(output::print_response(&response, format)),
         Plan::Send(nodes, ParsedCommand { verb: Verb::Recipe(recipe, _), timeout, .. }) => {
             let client = Client::over(nodes.endpoints);
             let client = if nodes.are_chosen { client } else { client.following_members() };
@@ -105,7 +105,7 @@ pub fn run(args: Vec<OsString>) -> u8 {
 /// The action selected by the arguments.
 enum Plan {
     /// Print a result that does not require a node.
-    Say(CommandResult),
+    Print(CommandResult),
     /// Send the request to the first reachable node.
     Send(Nodes, ParsedCommand),
     /// Verify a backup file.
@@ -123,13 +123,13 @@ struct Nodes {
 
 fn prepare(args: Vec<Vec<u8>>) -> Result<Plan, Failure> {
     if args.first().is_some_and(|arg| arg == b"--version" || arg == b"-V") {
-        return Ok(Plan::Say(version()));
+        return Ok(Plan::Print(version()));
     }
     let (route, typed, args) = split_way(args)?;
     with_invocation(|invocation| invocation.connection_flags = typed);
     let mut request = line::parse_args(&args)?;
     if let Some(response) = run_locally(&request.verb)? {
-        return Ok(Plan::Say(response));
+        return Ok(Plan::Print(response));
     }
     let route = match &request.verb {
         Verb::Recipe(Recipe::Export { prefix, file: Some(file), .. }, _) => {

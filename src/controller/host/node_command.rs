@@ -10,7 +10,7 @@ const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 /// Runs one command and returns its output. The timeout `limit` applies separately to connecting
 /// and to receiving the response.
-pub(crate) async fn say(
+pub(crate) async fn run_on_node(
     endpoint: &NodeEndpoint,
     command: &str,
     limit: Duration,
@@ -23,18 +23,18 @@ pub(crate) async fn say(
         let (mut input, mut output) = (stream.input, stream.output);
         // Ignore the error. If the connection has closed, reading the output below reports it.
         let _gone = input.end().await;
-        let mut said = CommandOutput::default();
+        let mut collected = CommandOutput::default();
         loop {
             match output.next().await {
-                ChannelEvent::Stdout(bytes) => said.stdout.extend_from_slice(&bytes),
-                ChannelEvent::Stderr(bytes) => said.stderr.extend_from_slice(&bytes),
-                ChannelEvent::Exit(status) => said.exit = Some(status.cast_signed()),
-                ChannelEvent::Closed(reason) => match said.exit {
-                    Some(_) => return Ok(said),
+                ChannelEvent::Stdout(bytes) => collected.stdout.extend_from_slice(&bytes),
+                ChannelEvent::Stderr(bytes) => collected.stderr.extend_from_slice(&bytes),
+                ChannelEvent::Exit(status) => collected.exit = Some(status.cast_signed()),
+                ChannelEvent::Closed(reason) => match collected.exit {
+                    Some(_) => return Ok(collected),
                     None => return Err(reason),
                 },
             }
-            if said.stdout.len() + said.stderr.len() > RESPONSE_BYTES_MAX {
+            if collected.stdout.len() + collected.stderr.len() > RESPONSE_BYTES_MAX {
                 return Err(format!("its answer has more than {RESPONSE_BYTES_MAX} bytes"));
             }
         }

@@ -221,8 +221,8 @@ pub(crate) fn make_account(name: &str, home: &str) -> io::Result<Account> {
     command.args(["--system", "--user-group", "--no-create-home", "--home-dir", home]);
     let output = command.args(["--shell", "/usr/sbin/nologin", name]).output()?;
     account_named(name).ok_or_else(|| {
-        let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        io::Error::other(format!("cannot create the account {name}: {said}"))
+        let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        io::Error::other(format!("cannot create the account {name}: {stderr}"))
     })
 }
 

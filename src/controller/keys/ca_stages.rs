@@ -385,12 +385,12 @@ mod tests {
         assert_eq!(issuer.recertify_people(now).unwrap(), ["alice"]);
         assert!(issuer.recertify_people(now).unwrap().is_empty(), "once is enough");
         let (_, after) = issuer.keys().person("alice").unwrap();
-        let said = |certificate: &Certificate| {
+        let contents = |certificate: &Certificate| {
             let valid_before = certificate.valid_before();
             let principals = certificate.valid_principals().to_vec();
             (principals, certificate.critical_options().clone(), valid_before)
         };
-        assert_eq!(said(&after), said(&before));
+        assert_eq!(contents(&after), contents(&before));
         assert_ne!(after.signature_key(), before.signature_key());
         assert_ne!(after.serial(), before.serial());
 

@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_log_begins_anew_if_the_operator_says_so() {
+    fn a_lost_log_is_replaced_on_request() {
         let facts = settled(|f| {
             *at(f, "n2") = NodeFacts::default();
             f.options.replace = vec!["n2".to_owned()];

@@ -8,7 +8,7 @@ use crate::controller::apply::rotation::commands::KeyManager;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::observe::client::{Contact, NodeClient, QUERY_TIMEOUT};
-use crate::controller::host::node_command::say;
+use crate::controller::host::node_command::run_on_node;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
 use crate::wire::words::line::ParsedCommand;
@@ -76,7 +76,7 @@ pub(crate) async fn copy_from_any(
 /// newest time that any node reports.
 pub(crate) async fn confirm(nodes: &[NodeEndpoint]) {
     let nodes = nodes.iter().filter(|node| !node.forces_command());
-    let telling = nodes.map(|node| say(node, "paxos snapshot confirm", CONFIRM_LIMIT));
+    let telling = nodes.map(|node| run_on_node(node, "paxos snapshot confirm", CONFIRM_LIMIT));
     futures::future::join_all(telling).await;
 }
 

@@ -538,7 +538,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             // that result from it.
             self.note();
             for outgoing in self.node.effects.take_statements() {
-                self.network.outlook.said(&outgoing, self.now());
+                self.network.outlook.on_sent(&outgoing, self.now());
                 self.send(&outgoing.to, Message::Statement(outgoing.statement));
             }
             self.log.hold(self.node.effects.take_pledges());

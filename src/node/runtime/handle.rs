@@ -369,7 +369,8 @@ impl NodeHandle {
         let by = self.on_node_clock(deadline);
         self.push(Event::Transfer(Transfer { to, deadline: by, reply }))?;
         receive(receiver, deadline).await.unwrap_or_else(|why| {
-            let text = format!("{}; leadership may still move: check which node leads", why.says());
+            let text =
+                format!("{}; leadership may still move: check which node leads", why.describe());
             Err(RequestError::UnknownOutcome(text))
         })
     }
@@ -388,7 +389,7 @@ impl NodeHandle {
         let by = self.on_node_clock(deadline);
         self.push(Event::ChangeMembers(ChangeMembers { change, deadline: by, reply }))?;
         receive(receiver, deadline).await.unwrap_or_else(|why| {
-            let text = format!("{}; the members may have been changed", why.says());
+            let text = format!("{}; the members may have been changed", why.describe());
             Err(RequestError::UnknownOutcome(text))
         })
     }
@@ -537,7 +538,7 @@ enum NoResponse {
 }
 
 impl NoResponse {
-    fn says(self) -> &'static str {
+    fn describe(self) -> &'static str {
         match self {
             NoResponse::Stopped => "the node stopped",
             NoResponse::Stuck => "the node's thread did not answer in time (see `paxos status`)",
@@ -548,7 +549,7 @@ impl NoResponse {
 /// Converts to the error for a read-only request, which is safe to retry on another node.
 impl From<NoResponse> for RequestError {
     fn from(why: NoResponse) -> RequestError {
-        RequestError::NoQuorum(format!("{}; ask another node", why.says()))
+        RequestError::NoQuorum(format!("{}; ask another node", why.describe()))
     }
 }
 

@@ -99,10 +99,11 @@ pub(crate) struct Peer {
     /// Whether the peer has a store, or `None` if it has not reported that.
     pub(crate) keeps_store: Option<bool>,
     /// The peer's newest configuration when it reported `keeps_store`.
-    said_in: Option<ConfigurationNumber>,
+    reported_in: Option<ConfigurationNumber>,
     /// The last configuration in which the peer was not a learner. A node drops its store when it
-    /// stops being a learner, so `keeps_store` is reliable only if `said_in` is later than this.
-    /// Configurations that this node never saw count as ones in which the peer was not a learner.
+    /// stops being a learner, so `keeps_store` is reliable only if `reported_in` is later than
+    /// this. Configurations that this node never saw count as ones in which the peer was not a
+    /// learner.
     no_learner_in: Option<ConfigurationNumber>,
     /// Whether this node has announced the membership over the current connection.
     is_told: bool,
@@ -279,9 +280,9 @@ impl PeerTable {
     }
 
     /// Records the send time of an outgoing heartbeat or pre-vote, and which peers should respond.
-    pub(crate) fn said(&mut self, outgoing: &Outgoing<Bytes>, now: Duration) {
-        let is_request = |said: &_| {
-            matches!(said, Statement::Heartbeat { .. } | Statement::PreVoteRequest { .. })
+    pub(crate) fn on_sent(&mut self, outgoing: &Outgoing<Bytes>, now: Duration) {
+        let is_request = |statement: &_| {
+            matches!(statement, Statement::Heartbeat { .. } | Statement::PreVoteRequest { .. })
         };
         if is_request(&outgoing.statement) {
             for peer in &outgoing.to {
@@ -333,7 +334,7 @@ impl PeerTable {
         newest: ConfigurationNumber,
     ) {
         let peer = self.peers.entry(from).or_default();
-        (peer.keeps_store, peer.said_in) = (Some(known.keeps_store), Some(known.configuration));
+        (peer.keeps_store, peer.reported_in) = (Some(known.keeps_store), Some(known.configuration));
         peer.is_told &= known.configuration >= newest;
     }
 
@@ -356,8 +357,9 @@ impl PeerTable {
 
     /// Returns whether a peer has reported a store since it last became a learner.
     pub(crate) fn has_reported_store(&self, id: NodeId) -> bool {
-        self.peer(id)
-            .is_some_and(|peer| peer.keeps_store == Some(true) && peer.said_in > peer.no_learner_in)
+        self.peer(id).is_some_and(|peer| {
+            peer.keeps_store == Some(true) && peer.reported_in > peer.no_learner_in
+        })
     }
 
     /// Schedules another membership announcement to these peers.
@@ -514,7 +516,7 @@ mod tests {
         let (ballot, chosen) = (Ballot::ZERO, Slot(0));
         let configuration = ConfigurationNumber(1);
         let statement = Statement::Heartbeat { ballot, round, chosen, configuration };
-        table.said(&Outgoing { to: vec![PEER], statement }, now);
+        table.on_sent(&Outgoing { to: vec![PEER], statement }, now);
     }
 
     fn acknowledge(table: &mut PeerTable, round: u64, now: Duration) {
@@ -560,7 +562,7 @@ mod tests {
 
     fn request_pre_votes(table: &mut PeerTable, now: Duration) {
         let statement = Statement::PreVoteRequest { round: 1 };
-        table.said(&Outgoing { to: vec![PEER], statement }, now);
+        table.on_sent(&Outgoing { to: vec![PEER], statement }, now);
     }
 
     #[test]

@@ -48,7 +48,7 @@ impl<V: Value> Replica<V> {
             }) {
                 commands.push(next);
             }
-            effects.say(to, Statement::Forward { commands, hops: 0 });
+            effects.send(to, Statement::Forward { commands, hops: 0 });
         }
     }
 

@@ -77,7 +77,7 @@ impl<V: Value> Replica<V> {
             // consider that fetch finished.
             let fetched =
                 Statement::Fetched { first, entries, chosen, truncation_point, more: true };
-            effects.say_to_all(self.lanes.reported.relayed.iter().copied().collect(), fetched);
+            effects.broadcast(self.lanes.reported.relayed.iter().copied().collect(), fetched);
             first = next;
         }
     }

@@ -222,7 +222,7 @@ impl<V: Value> Replica<V> {
         let successor = ballot.and_then(|ballot| Some((ballot, self.successor()?)));
         self.step_down(StepDown::Transferred, effects);
         if let Some((ballot, successor)) = successor {
-            effects.say(successor, Statement::TransferLeadership { ballot });
+            effects.send(successor, Statement::TransferLeadership { ballot });
         }
     }
 }

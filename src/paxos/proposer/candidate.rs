@@ -106,7 +106,7 @@ impl<V: Value> Proposer<V> {
             configuration: preparing.configuration,
             first: preparing.first,
         };
-        out.say_to_all(acceptors, statement);
+        out.broadcast(acceptors, statement);
     }
 
     /// Polls the acceptors whose promises are missing, to find out whether they are still writing
@@ -119,7 +119,7 @@ impl<V: Value> Proposer<V> {
         out: &mut Outbox<'_, V>,
     ) {
         let Phase::Preparing(preparing) = &self.phase else { return };
-        out.say_to_all(preparing.missing(configurations), Statement::PreVoteRequest { round });
+        out.broadcast(preparing.missing(configurations), Statement::PreVoteRequest { round });
     }
 
     /// Handles an acceptor's report of its latest promise, which may not be durable yet.

@@ -303,5 +303,5 @@ pub(crate) fn send<V: Value>(
         entries: batch.entries.clone(),
         chosen,
     };
-    out.say_to_all(to, statement);
+    out.broadcast(to, statement);
 }

@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_right_says_exactly_becomes_one() {
+    fn only_exact_equivalents_are_converted() {
         for (kind, key, end, expected) in [
             (READ, "/a/", "/a0", Some("read:/a/")),
             (READ_WRITE, "/a", "/b", Some("write-prefix:/a")),

@@ -37,8 +37,10 @@ use std::path::{Path, PathBuf};
 /// aborts the operation.
 pub type Progress<'a> = &'a mut dyn FnMut(&str) -> Result<(), Failure>;
 
-pub(super) fn saying(say: Progress<'_>) -> impl FnMut(&str) -> Result<(), error::Failure> {
-    move |line| say(line).map_err(|failure| failure.current())
+pub(super) fn adapt_progress(
+    on_step: Progress<'_>,
+) -> impl FnMut(&str) -> Result<(), error::Failure> {
+    move |line| on_step(line).map_err(|failure| failure.current())
 }
 
 /// Copies the store to a file.
@@ -77,21 +79,29 @@ pub mod bench {
         names: &[String],
         options: &BenchOptions,
         is_stopped: fn() -> bool,
-        say: Progress<'_>,
+        on_step: Progress<'_>,
     ) -> Result<BenchReport, Failure> {
         Ok(current::tools::bench::run(
             &cluster.current(),
             names,
             options,
             is_stopped,
-            &mut saying(say),
+            &mut adapt_progress(on_step),
         )?)
     }
 
     /// Deletes the keys written by all benchmarks, including benchmarks that are still running.
     /// Returns the number of deleted keys.
-    pub fn clean(cluster: &Cluster, names: &[String], say: Progress<'_>) -> Result<u64, Failure> {
-        Ok(current::tools::bench::clean_up(&cluster.current(), names, &mut saying(say))?)
+    pub fn clean(
+        cluster: &Cluster,
+        names: &[String],
+        on_step: Progress<'_>,
+    ) -> Result<u64, Failure> {
+        Ok(current::tools::bench::clean_up(
+            &cluster.current(),
+            names,
+            &mut adapt_progress(on_step),
+        )?)
     }
 }
 
@@ -108,12 +118,12 @@ pub mod deploy {
         pub fn destroy(
             cluster: &Cluster,
             confirm: &str,
-            say: current::facts::cluster::Say<'_>,
+            on_step: current::facts::cluster::Say<'_>,
         ) -> Result<Vec<PathBuf>, error::Failure> {
             Ok(current::apply::deploy::destroy::destroy_and_report(
                 &cluster.current(),
                 confirm,
-                say,
+                on_step,
             )?
             .files)
         }
@@ -152,9 +162,9 @@ pub mod destroy {
     pub fn destroy(
         cluster: &Cluster,
         confirm: &str,
-        say: Progress<'_>,
+        on_step: Progress<'_>,
     ) -> Result<Vec<PathBuf>, Failure> {
-        Ok(deploy::destroy::destroy(cluster, confirm, &mut saying(say))?)
+        Ok(deploy::destroy::destroy(cluster, confirm, &mut adapt_progress(on_step))?)
     }
 }
 
@@ -241,10 +251,10 @@ pub mod nodes {
         cluster: &Cluster,
         names: &[String],
         force: bool,
-        say: Progress<'_>,
+        on_step: Progress<'_>,
     ) -> Result<Vec<String>, Failure> {
         let cluster = current::facts::cluster::Cluster { force, ..cluster.current() };
-        Ok(current::apply::nodes::restart_in_turn(&cluster, names, &mut saying(say))?)
+        Ok(current::apply::nodes::restart_in_turn(&cluster, names, &mut adapt_progress(on_step))?)
     }
 
     /// Waits until the running nodes respond and have a leader. Use this when resuming a deployment
@@ -405,8 +415,8 @@ impl Systemd {
 impl ConnectError {
     /// Returns whether sshd closed the connection before authentication.
     pub fn is_crowded(&self) -> bool {
-        let said = self.reason.strip_prefix("ssh ended: ");
-        said.is_some_and(|said| SshEnd::of(said, true) == SshEnd::Crowded)
+        let stderr = self.reason.strip_prefix("ssh ended: ");
+        stderr.is_some_and(|stderr| SshEnd::of(stderr, true) == SshEnd::Crowded)
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Its `inventory` field uses the [`Inventory`] type of those releases instead of the current type.
 
-use super::calls::saying;
+use super::calls::adapt_progress;
 use super::inventory::{Inventory, NodeSpec};
 use super::operations::{Current, Host};
 use crate::controller::facts::cluster as current;
@@ -73,8 +73,8 @@ impl Cluster {
     }
 
     /// Checks that every host meets the requirements and that the hosts can reach each other.
-    pub fn check(&self, say: Progress<'_>) -> Result<Report, Failure> {
-        Ok(preflight::check(&self.current(), &mut saying(say))?)
+    pub fn check(&self, on_step: Progress<'_>) -> Result<Report, Failure> {
+        Ok(preflight::check(&self.current(), &mut adapt_progress(on_step))?)
     }
 
     /// Returns the node called `name`. Fails if the inventory has no such node.

@@ -191,7 +191,7 @@ impl Etcd {
         info!(prefix, "etcd's API answers \"no leader\" until an import from etcd is complete");
         let prefix = prefix.map(Bytes::from);
         let polling = async {
-            let (mut said, mut has_warned) = (None, false);
+            let (mut logged, mut has_warned) = (None, false);
             loop {
                 match self.sources(prefix.clone()).await {
                     Ok(all) => {
@@ -209,7 +209,7 @@ impl Etcd {
                         has_warned = is_stale;
                     }
                     Err(Failure { code, message, hint, .. })
-                        if said.replace(code) != Some(code) =>
+                        if logged.replace(code) != Some(code) =>
                     {
                         warn!("cannot tell whether the import is complete: {message}; {hint}");
                     }

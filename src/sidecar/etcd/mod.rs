@@ -192,7 +192,7 @@ impl Etcd {
 
     /// Monitors whether the cluster has a quorum and updates `has_leader`, until the sidecar stops.
     pub(super) async fn follow_quorum(self: Arc<Etcd>) {
-        let (mut said, mut unserved) = (None, 0);
+        let (mut logged, mut unserved) = (None, 0);
         let trying = async {
             loop {
                 let before = self.served.load(Ordering::Relaxed);
@@ -210,10 +210,11 @@ impl Etcd {
                     self.served.fetch_add(1, Ordering::Relaxed);
                     // Log the error and its hint for the operator. Clients do not see them, because
                     // they receive only etcd's standard error messages.
-                    if let Some(Failure { message, hint, .. }) = failure.filter(|_| said != code) {
+                    if let Some(Failure { message, hint, .. }) = failure.filter(|_| logged != code)
+                    {
                         warn!("etcd's API cannot be served: {message}; {hint}");
                     }
-                    said = code;
+                    logged = code;
                 }
             }
         };

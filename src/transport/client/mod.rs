@@ -216,13 +216,13 @@ impl<'a> From<&'a ClientIdentity> for DialKeys<'a> {
     }
 }
 
-/// Dials `endpoint`, trying the identities in order. `said` captures a proxy command's stderr.
+/// Dials `endpoint`, trying the identities in order. `stderr` captures a proxy command's stderr.
 pub(crate) async fn dial_with(
     dialler: Dialler,
     endpoint: &Endpoint,
     keys: DialKeys<'_>,
     settings: &Settings,
-    said: &mut StderrTail,
+    stderr: &mut StderrTail,
 ) -> Result<Connection, DialError> {
     let target = endpoint.to_string();
     let limit = settings.dial_timeout;
@@ -234,7 +234,7 @@ pub(crate) async fn dial_with(
         .await
         .map_err(|_| timeout("connecting"))??;
     if let Stream::Proxy(proxy) = &mut stream {
-        *said = std::mem::take(&mut proxy.said);
+        *stderr = std::mem::take(&mut proxy.stderr);
     }
     // russh's connection task keeps running until its stream fails, even if this future is dropped.
     // The guard makes the stream fail.

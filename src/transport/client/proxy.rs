@@ -38,7 +38,7 @@ pub(crate) struct ProxyProcess {
     /// Set while the command may still be logging in to a bastion. It becomes `None` once the
     /// command has produced output or exited.
     login: Option<LoginAttempt>,
-    pub(super) said: StderrTail,
+    pub(super) stderr: StderrTail,
 }
 
 /// How many bytes of the command's standard error are kept. The last bytes are kept, because the
@@ -89,11 +89,11 @@ impl ProxyProcess {
         let mut command = Command::new(args.next().ok_or_else(nothing)?);
         command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.kill_on_drop(true).spawn()?;
-        let said = child.stderr.take().map(StderrTail::of).unwrap_or_default();
+        let stderr = child.stderr.take().map(StderrTail::of).unwrap_or_default();
         match (child.stdin.take(), child.stdout.take()) {
             (Some(input), Some(output)) => {
                 let login = Some(LoginAttempt::begin(host, port));
-                Ok(ProxyProcess { process: Some((child, output)), input, login, said })
+                Ok(ProxyProcess { process: Some((child, output)), input, login, stderr })
             }
             _ => Err(io::Error::other("the program has no pipes")),
         }
@@ -203,12 +203,12 @@ mod tests {
     async fn a_program_is_a_connection() {
         let args = ["sh", "-c", "echo $0 $1; exec cat", "%h", "%p"].map(str::to_owned);
         let mut way = Stream::Proxy(Box::new(ProxyProcess::start(&args, "db1", 7022).unwrap()));
-        let mut said = [0; 9];
-        way.read_exact(&mut said).await.unwrap();
-        assert_eq!(said, *b"db1 7022\n");
+        let mut output = [0; 9];
+        way.read_exact(&mut output).await.unwrap();
+        assert_eq!(output, *b"db1 7022\n");
         way.write_all(b"back").await.unwrap();
-        let mut said = [0; 4];
-        way.read_exact(&mut said).await.unwrap();
-        assert_eq!(said, *b"back");
+        let mut output = [0; 4];
+        way.read_exact(&mut output).await.unwrap();
+        assert_eq!(output, *b"back");
     }
 }

@@ -63,7 +63,7 @@ pub struct AgentKey {
     socket: PathBuf,
     key: PublicKey,
     /// Why the agent last refused to sign.
-    said: Mutex<Option<String>>,
+    last_error: Mutex<Option<String>>,
 }
 
 /// An ssh-agent and its keys.
@@ -96,14 +96,14 @@ impl Agent {
         self.keys.contains(&bytes).then(|| AgentKey {
             socket: self.socket.clone(),
             key: wanted.clone(),
-            said: Mutex::default(),
+            last_error: Mutex::default(),
         })
     }
 }
 
 impl AgentKey {
-    fn said(&self) -> MutexGuard<'_, Option<String>> {
-        self.said.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_error(&self) -> MutexGuard<'_, Option<String>> {
+        self.last_error.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn sign(&self, message: &[u8]) -> Result<Signature, String> {
@@ -143,7 +143,7 @@ impl Signer<Signature> for CaKey {
         match self {
             CaKey::Here(key) => key.try_sign(message),
             CaKey::InAgent(agent) => agent.sign(message).map_err(|why| {
-                *agent.said() = Some(why);
+                *agent.last_error() = Some(why);
                 signature::Error::new()
             }),
         }
@@ -163,7 +163,7 @@ impl Signing for CaKey {
     fn refusal(&self) -> Option<String> {
         match self {
             CaKey::Here(_) => None,
-            CaKey::InAgent(agent) => agent.said().clone(),
+            CaKey::InAgent(agent) => agent.last_error().clone(),
         }
     }
 }
@@ -327,8 +327,8 @@ mod tests {
             (vec![SIGN_RESPONSE, 0, 0], "no signature"),
             (vec![SIGN_RESPONSE, 0, 0, 0, 1, 7], "no signature"),
         ] {
-            let said = sign_with(response).unwrap_err();
-            assert!(said.contains(why), "{said}");
+            let last_error = sign_with(response).unwrap_err();
+            assert!(last_error.contains(why), "{last_error}");
         }
     }
 }

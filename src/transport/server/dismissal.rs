@@ -74,7 +74,7 @@ impl Sessions {
         let failure = Failure::new(Code::Denied, message, "ask the operator for a new one");
         let reason = super::terminal::to_screen(render_failure(&failure, Format::Table));
         let output = [RESET_SCREEN, &reason].concat();
-        let saying = async {
+        let sending = async {
             for id in views {
                 let _gone = handle.data(id, output.clone()).await;
                 let _gone = handle.exit_status_request(id, Code::Denied.exit().into()).await;
@@ -83,6 +83,6 @@ impl Sessions {
             }
             std::future::pending::<()>().await;
         };
-        let _time_is_up = tokio::time::timeout(MESSAGE_TIMEOUT, saying).await;
+        let _time_is_up = tokio::time::timeout(MESSAGE_TIMEOUT, sending).await;
     }
 }

@@ -520,7 +520,7 @@ async fn serve(
             ended = &mut session => return ended,
             () = stop.cancelled() => {}
         }
-        say_goodbye(&handle, session, &control).await
+        close_gracefully(&handle, session, &control).await
     };
     tokio::pin!(connection);
     let ended = tokio::select! {
@@ -548,7 +548,7 @@ async fn serve(
 }
 
 /// Disconnects a client because the node is stopping.
-async fn say_goodbye(
+async fn close_gracefully(
     handle: &russh::server::Handle,
     mut session: Pin<&mut impl Future<Output = Result<(), russh::Error>>>,
     control: &SocketControl,

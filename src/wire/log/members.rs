@@ -36,7 +36,7 @@ pub(crate) fn texts(configuration: &Configuration) -> Vec<MemberText> {
 
 /// Returns the quorum sizes of phase 1 and phase 2.
 pub(crate) fn sizes(configuration: &Configuration) -> Result<(u16, u16), String> {
-    let size = |size: usize| u16::try_from(size).map_err(said);
+    let size = |size: usize| u16::try_from(size).map_err(error_text);
     let quorums = configuration.quorums();
     Ok((size(quorums.phase1())?, size(quorums.phase2())?))
 }
@@ -50,7 +50,7 @@ pub(crate) fn configuration(
     let mut members = BTreeMap::new();
     for text in texts {
         let roles = Roles {
-            proposer: text.proposer.map(ProposerId::new).transpose().map_err(said)?,
+            proposer: text.proposer.map(ProposerId::new).transpose().map_err(error_text)?,
             acceptor: text.acceptor.as_deref().map(read_generation).transpose()?,
             learner: text.learner,
         };
@@ -61,9 +61,9 @@ pub(crate) fn configuration(
         }
     }
     let acceptors = members.values().filter(|m| m.roles.acceptor.is_some()).count();
-    let acceptors = u16::try_from(acceptors).map_err(said)?;
-    let quorums = QuorumSystem::flexible(acceptors, phase1, phase2).map_err(said)?;
-    Configuration::new(number, members, quorums).map_err(said)
+    let acceptors = u16::try_from(acceptors).map_err(error_text)?;
+    let quorums = QuorumSystem::flexible(acceptors, phase1, phase2).map_err(error_text)?;
+    Configuration::new(number, members, quorums).map_err(error_text)
 }
 
 pub(super) fn generation_text(generation: VoterGeneration) -> String {
@@ -80,6 +80,6 @@ pub(crate) fn cluster_id(text: &str) -> Result<ClusterId, String> {
     number.map(ClusterId).map_err(|_| format!("cluster_id {text:?} is not hexadecimal"))
 }
 
-fn said(error: impl Display) -> String {
+fn error_text(error: impl Display) -> String {
     error.to_string()
 }

@@ -238,7 +238,7 @@ mod tests {
 
     #[test]
     fn a_mistake_is_refused_with_its_place() {
-        for (text, said) in [
+        for (text, expected_text) in [
             ("", "empty"),
             ("if absent a\nput a 1", "line 2: it begins with \"put\""),
             ("if revision a == x", "line 1: \"x\" is no number"),
@@ -253,7 +253,7 @@ mod tests {
             (r#"{"then": 1}"#, "no list"),
         ] {
             let message = parse_text(text.as_bytes()).unwrap_err().message;
-            assert!(message.contains(said), "{text}: {message}");
+            assert!(message.contains(expected_text), "{text}: {message}");
         }
     }
 }

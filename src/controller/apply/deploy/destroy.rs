@@ -50,7 +50,7 @@ pub(crate) struct Left {
 pub(crate) fn destroy_and_report(
     cluster: &Cluster,
     confirm: &str,
-    say: Say<'_>,
+    on_step: Say<'_>,
 ) -> Result<Left, Failure> {
     let name = &cluster.topology.cluster;
     let (confirmed, mark) = confirm.split_once(':').unwrap_or((confirm, ""));
@@ -70,7 +70,7 @@ pub(crate) fn destroy_and_report(
         _ => None,
     };
     let _exclusive = Exclusive::of_all(cluster, "destroy")?;
-    say("stop the nodes")?;
+    on_step("stop the nodes")?;
     if halt(cluster, &nodes, Halt::Gently).is_err() {
         // The graceful stop failed, so kill the nodes. If a host is unreachable, killing fails too,
         // and the command exits before it deletes anything. A supervisor may restart a killed node.
@@ -80,15 +80,15 @@ pub(crate) fn destroy_and_report(
     // Remove the sidecars only after all nodes have stopped. If a node is unreachable, the command
     // then fails before it has changed any sidecar.
     let mut left = Vec::new();
-    let sidecars = remove_sidecars(cluster, &mut left, say)?;
+    let sidecars = remove_sidecars(cluster, &mut left, on_step)?;
     for node in &nodes {
-        say(&format!("{}: remove {}", node.name, node.data_dir.display()))?;
+        on_step(&format!("{}: remove {}", node.name, node.data_dir.display()))?;
         left.extend(cluster.host.remove(&NodePaths::of(node))?);
         if let Some(folder) = default_folder(node, name) {
             let _holds_other_nodes = fs::remove_dir(folder);
         }
     }
-    say(&format!("remove {}", cluster.keys_dir.display()))?;
+    on_step(&format!("remove {}", cluster.keys_dir.display()))?;
     let names = key_names();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let unable = |error| {
@@ -147,13 +147,13 @@ fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
 fn remove_sidecars(
     cluster: &Cluster,
     left: &mut Vec<PathBuf>,
-    say: Say<'_>,
+    on_step: Say<'_>,
 ) -> Result<Vec<Failure>, Failure> {
     // Continue even if the cluster's keys cannot be opened. A sidecar is removed only if it belongs
     // to this cluster, but its record in the keys directory may be enough to prove that.
     let (keys, mut failures) = (cluster.open_keys().ok().flatten(), Vec::new());
     for sidecar in Sidecar::all(cluster).map_err(|why| failures.push(why)).unwrap_or_default() {
-        say(&format!("sidecar {}: stop it and delete its files", sidecar.name()))?;
+        on_step(&format!("sidecar {}: stop it and delete its files", sidecar.name()))?;
         let removed = remove_from_host(cluster, &sidecar, keys.as_ref());
         left.extend(removed.iter().flatten().map(PathBuf::from));
         failures.extend(removed.and_then(|_| sidecar.forget(cluster)).err());

@@ -12,7 +12,7 @@ use crate::controller::apply::nodes::guard::Disruption;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::observe::client::{NodeResponse, QUERY_TIMEOUT, ROUND_TRIP, leader};
 use crate::controller::facts::observe::membership::{Membership, newest};
-use crate::controller::host::node_command::say;
+use crate::controller::host::node_command::run_on_node;
 use crate::controller::host::reach::run::CommandOutput;
 use crate::controller::host::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
 use crate::paxos::members::change::{MemberChange, RoleSet};
@@ -59,12 +59,12 @@ struct Changed {
     error: Option<Failure>,
 }
 
-fn parse_response(node: &str, said: &CommandOutput) -> Result<Option<String>, Failure> {
-    match serde_json::from_slice::<Changed>(&said.stdout) {
+fn parse_response(node: &str, output: &CommandOutput) -> Result<Option<String>, Failure> {
+    match serde_json::from_slice::<Changed>(&output.stdout) {
         Ok(Changed { error: Some(failure), .. }) => Err(failure.received()),
         Ok(Changed { restart, .. }) => Ok(restart),
         Err(error) => {
-            let told = String::from_utf8_lossy(&said.stderr);
+            let told = String::from_utf8_lossy(&output.stderr);
             let message = format!("{node} answered something else ({error}): {}", told.trim());
             let hint = "see that the nodes and paxos-ctl are of one version";
             Err(Failure::new(Code::Internal, message, hint))
@@ -169,11 +169,11 @@ impl NodeManager<'_> {
             let message = "no node of the inventory knows a leader";
             return Err(Failure::new(Code::NoQuorum, message, ctl_hint!("see {}", "status")));
         };
-        let said = self.send(node, &line).map_err(|why| {
+        let output = self.send(node, &line).map_err(|why| {
             let message = format!("{}: {why}", node.name);
             Failure::new(Code::UnknownOutcome, message, ctl_hint!("see {}", "status"))
         })?;
-        parse_response(&node.name, &said)
+        parse_response(&node.name, &output)
     }
 
     /// Sends a command to a node, trying each of its known addresses.
@@ -181,8 +181,8 @@ impl NodeManager<'_> {
         let mut last = "it has no address".to_owned();
         for contact in self.cluster.contacts().iter().filter(|contact| contact.name == node.name) {
             let endpoint = self.client.endpoint(contact);
-            match self.client.run(say(&endpoint, line, QUERY_TIMEOUT + ROUND_TRIP)) {
-                Ok(said) => return Ok(said),
+            match self.client.run(run_on_node(&endpoint, line, QUERY_TIMEOUT + ROUND_TRIP)) {
+                Ok(output) => return Ok(output),
                 Err(why) => last = why,
             }
         }
@@ -408,15 +408,15 @@ mod tests {
 
     #[test]
     fn answers_of_nodes_are_understood() {
-        let said = |text: &str| {
+        let parse = |text: &str| {
             parse_response("n1", &CommandOutput { stdout: text.into(), ..CommandOutput::default() })
         };
         let done = r#"{"ok":true,"configuration":5,"restart":"n4"}"#;
-        assert_eq!(said(done).unwrap().as_deref(), Some("n4"));
-        assert_eq!(said(r#"{"ok":true,"configuration":5,"restart":null}"#).unwrap(), None);
+        assert_eq!(parse(done).unwrap().as_deref(), Some("n4"));
+        assert_eq!(parse(r#"{"ok":true,"configuration":5,"restart":null}"#).unwrap(), None);
         let refused = r#"{"ok":false,"error":{"code":"busy","message":"m","hint":"h"}}"#;
-        assert_eq!(said(refused).unwrap_err().code, Code::Busy);
-        assert_eq!(said("").unwrap_err().code, Code::Internal);
+        assert_eq!(parse(refused).unwrap_err().code, Code::Busy);
+        assert_eq!(parse("").unwrap_err().code, Code::Internal);
     }
 
     #[test]

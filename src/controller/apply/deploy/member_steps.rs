@@ -91,7 +91,7 @@ impl Deployer<'_> {
     pub(super) fn revoke_lost_keys(
         &mut self,
         nodes: &[&NodeSpec],
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<(), Failure> {
         for name in nodes.iter().map(|node| &node.name) {
             let old = self.issuer.keys().node_path(name, NODE_KEY);
@@ -110,7 +110,7 @@ impl Deployer<'_> {
                 write_text(&kept, &line)?;
                 let kept = shell_words::quote(&kept.to_string_lossy()).into_owned();
                 let until = ctl_hint!("until: {}", "keys revoke {kept}");
-                say(&format!("{name}: its lost key stays valid {until}"))?;
+                on_step(&format!("{name}: its lost key stays valid {until}"))?;
             }
         }
         Ok(())

@@ -98,14 +98,14 @@ pub(crate) fn apply(
     plan: &Plan,
     facts: &Facts,
     revision: Option<u64>,
-    say: Say<'_>,
+    on_step: Say<'_>,
 ) -> Result<PathBuf, Failure> {
     if let Some(blocker) = plan.stopper() {
         return Err(blocker.to_failure());
     }
     let (first, mut steps) = (plan.steps.first(), plan.steps.as_slice());
     if let Some(step) = first.filter(|step| step.action == Action::CreateKeys) {
-        say(&step.to_string())?;
+        on_step(&step.to_string())?;
         steps = &steps[1..];
     }
     // All other steps need the keys, so create them if necessary and lock them for the whole run.
@@ -133,7 +133,7 @@ pub(crate) fn apply(
     let (failed, faults, moved, manager) = Default::default();
     let mut deployer =
         Deployer { cluster, facts, issuer, state, manager, failed, faults, moved, revision };
-    let path = deployer.carry_out(steps, exclusive.as_ref(), say);
+    let path = deployer.carry_out(steps, exclusive.as_ref(), on_step);
     // Even if the run was aborted, also report the nodes that failed earlier.
     let ended = path.as_ref().err().cloned();
     let blockers = plan.blockers.iter().map(Blocker::to_failure);
@@ -159,7 +159,7 @@ impl<'a> Deployer<'a> {
         &mut self,
         all_steps: &[Step],
         mut exclusive: Option<&Exclusive>,
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<PathBuf, Failure> {
         let (steps, of_sidecars) =
             all_steps.split_at(all_steps.partition_point(|it| it.of_sidecar().is_none()));
@@ -174,15 +174,15 @@ impl<'a> Deployer<'a> {
                 exclusive.extend()?;
                 self.check_plan(all_steps)?;
             }
-            say(&step.to_string())?;
+            on_step(&step.to_string())?;
             if let Some(steps) = unprepared.take_if(|_| step.action.needs_links()) {
                 self.name_members(steps);
                 self.prepare_moves(steps)?;
             }
-            for (node, failure) in self.take(&step, say)? {
+            for (node, failure) in self.take(&step, on_step)? {
                 let given_up = format!("{node}: given up: {}", failure.message);
                 self.failed.insert(node, failure);
-                say(&given_up)?;
+                on_step(&given_up)?;
             }
         }
         if exclusive.is_some() && !of_sidecars.is_empty() {
@@ -200,7 +200,7 @@ impl<'a> Deployer<'a> {
         note_hosts(self.cluster);
         let ssh_config = self.issuer.write_ssh_config(&self.cluster.ssh_targets())?;
         self.record_sidecars()?;
-        self.deploy_sidecars(of_sidecars, say)?;
+        self.deploy_sidecars(of_sidecars, on_step)?;
         Ok(ssh_config)
     }
 
@@ -209,7 +209,7 @@ impl<'a> Deployer<'a> {
     ///
     /// Returns `Err` if the whole deployment must stop. For example, after a failed restart, the
     /// next node must not be stopped.
-    fn take(&mut self, step: &Step, say: Say<'_>) -> Result<Vec<(String, Failure)>, Failure> {
+    fn take(&mut self, step: &Step, on_step: Say<'_>) -> Result<Vec<(String, Failure)>, Failure> {
         if step.action.changes_members() {
             return self.change_members(step).map(|()| Vec::new());
         }
@@ -222,7 +222,7 @@ impl<'a> Deployer<'a> {
             Action::CreateKeys => {}
             Action::SendProgram => {
                 if changes_any(cluster, self.facts, &step.nodes) {
-                    self.keep_replaced_program(say)?;
+                    self.keep_replaced_program(on_step)?;
                 }
                 let (facts, state) = (self.facts, self.state.as_ref());
                 outcomes = in_parallel(&nodes, |node| {
@@ -235,7 +235,7 @@ impl<'a> Deployer<'a> {
                 });
             }
             Action::Certify => {
-                self.revoke_lost_keys(&nodes, say)?;
+                self.revoke_lost_keys(&nodes, on_step)?;
                 outcomes = self.certify(&nodes)?;
             }
             Action::IssueOperator => _ = self.issuer.ensure_operator(SystemTime::now())?,
@@ -279,13 +279,15 @@ impl<'a> Deployer<'a> {
     /// Saves a copy of the binary that this deployment is about to replace, so that `rollback` can
     /// return to it. Unlike `upgrade`, this does not record the new binary as the target of later
     /// deployments.
-    fn keep_replaced_program(&mut self, say: Say<'_>) -> Result<(), Failure> {
+    fn keep_replaced_program(&mut self, on_step: Say<'_>) -> Result<(), Failure> {
         let (cluster, nodes) = (self.cluster, to_copy(self.cluster, self.facts));
         let Some(state) = self.state.as_mut().filter(|_| !nodes.is_empty()) else { return Ok(()) };
         let new = Program::of(&cluster.executable(Some(state), nodes[0].0))?;
         let kept = match Fetched::from_hosts(cluster, nodes)? {
             Ok(fetched) => fetched.keep(cluster, &new)?,
-            Err(why) => return say(&format!("rollback will not return to the old program: {why}")),
+            Err(why) => {
+                return on_step(&format!("rollback will not return to the old program: {why}"));
+            }
         };
         let Some(previous) = kept else { return Ok(()) };
         state.previous = Some(previous.clone());

@@ -29,8 +29,11 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Lifetime of an application's certificate, the same as for node certificates.
 const LIFETIME: Duration = DAY.saturating_mul(90);
 
-/// Waits until a command can be run in every pod, reporting progress through `say`.
-pub(crate) fn wait_for_pods(cluster: &Cluster, say: &mut dyn FnMut(&str)) -> Result<(), Failure> {
+/// Waits until a command can be run in every pod, reporting progress through `on_step`.
+pub(crate) fn wait_for_pods(
+    cluster: &Cluster,
+    on_step: &mut dyn FnMut(&str),
+) -> Result<(), Failure> {
     let mut waiting = Workload::of(&cluster.topology)?.nodes;
     let mut last = String::new();
     let look = || -> Result<Option<()>, Failure> {
@@ -38,7 +41,7 @@ pub(crate) fn wait_for_pods(cluster: &Cluster, say: &mut dyn FnMut(&str)) -> Res
             if let Some(why) = node.connection.pod().and_then(why_not_running) {
                 let line = format!("waiting for pod {}: {why}", node.name);
                 if line != last {
-                    say(&line);
+                    on_step(&line);
                     last = line;
                 }
                 return Ok(None);

@@ -78,7 +78,7 @@ pub(crate) fn start(
     cluster: &Cluster,
     sidecars: &[Sidecar],
     restarts: bool,
-    say: Say<'_>,
+    on_step: Say<'_>,
 ) -> Result<Vec<String>, Failure> {
     let verb = if restarts { "restart" } else { "start" };
     let _exclusive = Exclusive::of_those_here(cluster, verb, false)?;
@@ -92,7 +92,7 @@ pub(crate) fn start(
         if restarts && ports.is_some() {
             std::thread::sleep(std::mem::replace(&mut pause, RECONNECT_PAUSE));
         }
-        say(&format!("{verb} {}", sidecar.key_name()))?;
+        on_step(&format!("{verb} {}", sidecar.key_name()))?;
         sidecar.execute(cluster, keys.as_ref(), Task::Restart)?;
         started.push(sidecar.key_name());
     }

@@ -34,7 +34,11 @@ const LOGIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Deployer<'_> {
     #[expect(clippy::disallowed_methods, reason = "no sidecar knows which clients will come back")]
-    pub(super) fn deploy_sidecars(&mut self, steps: &[Step], say: Say<'_>) -> Result<(), Failure> {
+    pub(super) fn deploy_sidecars(
+        &mut self,
+        steps: &[Step],
+        on_step: Say<'_>,
+    ) -> Result<(), Failure> {
         let (mut failed_restart, mut pause) = (None, Duration::ZERO);
         let all_steps = steps;
         // Urgent steps run even if a node or another sidecar has failed.
@@ -64,9 +68,9 @@ impl Deployer<'_> {
                 }
             }
             for (step, (_, action)) in steps.iter().zip(steps.iter().filter_map(Step::of_sidecar)) {
-                say(&step.to_string())?;
+                on_step(&step.to_string())?;
                 let checked = self.check_sidecar_step(&sidecar, action, all_steps);
-                match checked.and_then(|()| self.take_for(&mut sidecar, action, say)) {
+                match checked.and_then(|()| self.take_for(&mut sidecar, action, on_step)) {
                     Ok(()) => continue,
                     Err(failure) if failure.code == Code::Interrupted => return Err(failure),
                     Err(failure) => self.faults.push(failure),
@@ -114,15 +118,15 @@ impl Deployer<'_> {
     /// The revocation is not delivered to nodes that were unreachable during planning. Each such
     /// node causes a warning rather than an error, because the sidecar has stopped using the old
     /// certificate.
-    fn revoke_old_certificate(&mut self, id: &str, say: Say<'_>) -> Result<(), Failure> {
+    fn revoke_old_certificate(&mut self, id: &str, on_step: Say<'_>) -> Result<(), Failure> {
         let unreachable = self.facts.nodes.iter().filter(|(_, node)| node.out_of_reach.is_some());
         let left_out: Vec<String> = unreachable.map(|(name, _)| name.clone()).collect();
         let manager = KeyManager { cluster: self.cluster, left_out: &left_out };
         let (old, why) = (Target::KeyId(id.to_owned()), "its permissions were narrowed");
-        let (_, delivered) = manager.revoke_by(&mut self.issuer, &old, why, None, say)?;
+        let (_, delivered) = manager.revoke_by(&mut self.issuer, &old, why, None, on_step)?;
         for missed in delivered.iter().filter(|one| one.reached == Reached::LeftOut) {
             let node = &missed.node;
-            say(&ctl_hint!(
+            on_step(&ctl_hint!(
                 "warning: {node} may accept {id} until it learns of the revocation from the other \
                  nodes. When its host is reachable again, run: {}",
                 "deploy"
@@ -135,7 +139,7 @@ impl Deployer<'_> {
         &mut self,
         sidecar: &mut Sidecar,
         action: &SidecarAction,
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<(), Failure> {
         let (cluster, keys) = (self.cluster, self.issuer.keys());
         match action {
@@ -164,7 +168,7 @@ impl Deployer<'_> {
                 sidecar.execute(cluster, Some(keys), Task::Start(setup.clone())).map(drop)
             }
             Remove => remove_from_host(cluster, sidecar, Some(keys))?.iter().try_for_each(|path| {
-                say(&format!("not deleted, because paxos-ctl did not create it: {path}"))
+                on_step(&format!("not deleted, because paxos-ctl did not create it: {path}"))
             }),
             SetUsers(text) => {
                 let (files, reload, refresh) =
@@ -175,14 +179,23 @@ impl Deployer<'_> {
             }
             RevokeOld(id) => {
                 wait_for_login(cluster, sidecar, keys, id)?;
-                self.revoke_old_certificate(id, say)
+                self.revoke_old_certificate(id, on_step)
             }
             Revoke => {
                 let (name, why) = (Target::Person(sidecar.key_name()), "the sidecar was removed");
-                let (revoked, _) =
-                    KeyManager::of(cluster).revoke_by(&mut self.issuer, &name, why, None, say)?;
+                let (revoked, _) = KeyManager::of(cluster).revoke_by(
+                    &mut self.issuer,
+                    &name,
+                    why,
+                    None,
+                    on_step,
+                )?;
                 if revoked.misses_other_copies {
-                    say(&format!("warning: {}: {}", sidecar.key_name(), other_copies_warning()))?;
+                    on_step(&format!(
+                        "warning: {}: {}",
+                        sidecar.key_name(),
+                        other_copies_warning()
+                    ))?;
                 }
                 Ok(())
             }

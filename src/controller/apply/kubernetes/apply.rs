@@ -42,15 +42,15 @@ pub(crate) fn apply(
     command.args(["apply", "--filename=-", "--server-side", "--force-conflicts"]);
     command.args(["--field-manager=paxos-ctl", "--output=json"]).args(target_args(pod, namespace));
     let fed = feed(&mut command, as_stored(object).to_string().into_bytes(), APPLY_LIMIT);
-    parsed(&fed.map_err(|said| reason(&said, object))?)
+    parsed(&fed.map_err(|text| reason(&text, object))?)
 }
 
 /// Reads the named Secret from the pod's namespace. Returns `None` if it does not exist.
 pub(crate) fn get(name: &str, pod: &Pod) -> Result<Option<Value>, String> {
     let mut command = deaf(KUBECTL);
     command.args(["get", "--ignore-not-found", "--output=json"]).args(target_args(Some(pod), None));
-    let said = feed(command.arg(format!("secret/{name}")), Vec::new(), APPLY_LIMIT)?;
-    if said.trim_ascii().is_empty() { Ok(None) } else { parsed(&said).map(Some) }
+    let text = feed(command.arg(format!("secret/{name}")), Vec::new(), APPLY_LIMIT)?;
+    if text.trim_ascii().is_empty() { Ok(None) } else { parsed(&text).map(Some) }
 }
 
 /// Tries to run the node binary in the pod, and returns the error if that fails.
@@ -59,8 +59,8 @@ pub(crate) fn why_not_running(pod: &Pod) -> Option<String> {
     feed(command.args(pod.exec(&[PROGRAM, "--version"])), Vec::new(), APPLY_LIMIT).err()
 }
 
-fn parsed(said: &[u8]) -> Result<Value, String> {
-    serde_json::from_slice(said).map_err(|_| format!("{KUBECTL} printed no JSON"))
+fn parsed(text: &[u8]) -> Result<Value, String> {
+    serde_json::from_slice(text).map_err(|_| format!("{KUBECTL} printed no JSON"))
 }
 
 /// Moves the Secret's files from `stringData` to `data`, so that they can be deleted later.
@@ -131,7 +131,7 @@ fn feed(command: &mut Command, input: Vec<u8>, limit: Duration) -> Result<Vec<u8
     // Write from a thread, so that a child that does not read cannot block us. The write returns
     // when the child exits.
     std::thread::spawn(move || {
-        let _said_below = stdin.write_all(&input);
+        let _reported_below = stdin.write_all(&input);
     });
     let read = output.read_tail(OBJECT_BYTES_MAX, Instant::now() + limit);
     if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut) {
@@ -139,8 +139,8 @@ fn feed(command: &mut Command, input: Vec<u8>, limit: Duration) -> Result<Vec<u8
     }
     child.must_have_succeeded().map_err(|ended| {
         complaints.finish();
-        let said = complaints.text();
-        if said.is_empty() { format!("{KUBECTL} {ended}") } else { said }
+        let text = complaints.text();
+        if text.is_empty() { format!("{KUBECTL} {ended}") } else { text }
     })?;
     read.map(Vec::from).map_err(|error| format!("its output cannot be read: {error}"))
 }

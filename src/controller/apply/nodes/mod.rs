@@ -68,7 +68,7 @@ struct Survey {
 pub(crate) fn restart_in_turn(
     cluster: &Cluster,
     names: &[String],
-    say: Say<'_>,
+    on_step: Say<'_>,
 ) -> Result<Vec<String>, Failure> {
     let mut nodes = cluster.named_nodes(names)?;
     must_be_here(cluster, &nodes)?;
@@ -81,7 +81,7 @@ pub(crate) fn restart_in_turn(
     {
         // Report the restart step although it will not run. A script that reads the output can then
         // see for which node the restart was refused.
-        say(&restart_step(&first.name))?;
+        on_step(&restart_step(&first.name))?;
         return Err(failure);
     }
     nodes.iter().try_for_each(|node| manager.must_start_again(node, true))?;
@@ -90,7 +90,7 @@ pub(crate) fn restart_in_turn(
     let blocking =
         found.filter(|it| !it.may_serve()).map(|it| it.faulty_nodes()).unwrap_or_default();
     for (at, node) in nodes.iter().enumerate() {
-        say(&restart_step(&node.name))?;
+        on_step(&restart_step(&node.name))?;
         if nodes.get(at + 1).is_some_and(|next| blocking.contains(&next.name)) {
             manager.must_spare(&node.name, Disruption::Restart)?;
             manager.stop_and_start(node)?;
@@ -327,12 +327,12 @@ impl<'a> NodeManager<'a> {
             let message = format!("{name} ended right after its start: {}", own.message);
             return Failure::new(own.code, message, format!("{} (log: {})", own.hint, log));
         }
-        let said = if tail.is_empty() {
+        let output = if tail.is_empty() {
             "it printed nothing".to_owned()
         } else {
             format!("its last words were:\n  {}", tail.join("\n  "))
         };
-        let message = format!("{name} ended right after its start; {said}");
+        let message = format!("{name} ended right after its start; {output}");
         let hint = match &paths.layout {
             // Before a node has opened its log file, its messages go to systemd alone.
             Layout::System { cluster } if tail.is_empty() => format!(

@@ -5,7 +5,7 @@ use crate::config::{Environment, Loaded, SettingsError};
 use crate::controller::desired::{Connection, NodeSpec};
 use crate::controller::facts::observe::client::{Contact, QUERY_TIMEOUT};
 use crate::controller::host::found::FileState;
-use crate::controller::host::node_command::say;
+use crate::controller::host::node_command::run_on_node;
 use crate::controller::host::{HostState, Layout, NodePaths, Wanted, in_keys, names};
 use crate::transport::pki::identity;
 use crate::wire::error::{Code, Failure};
@@ -73,11 +73,15 @@ impl NodeManager<'_> {
     /// different versions and support different settings.
     fn fault_of_settings(&self, node: &NodeSpec, found: &HostState) -> Option<String> {
         let endpoint = self.client.endpoint(&Contact::of(node));
-        let said = self.client.run(say(&endpoint, "paxos config diff -o json", QUERY_TIMEOUT)).ok();
-        let said: Option<Value> = said.and_then(|said| serde_json::from_slice(&said.stdout).ok());
-        let said = said.unwrap_or_default();
-        if said["error"]["code"] == Code::BadSettings.name() {
-            return said["error"]["message"].as_str().map(str::to_owned);
+        let output = self
+            .client
+            .run(run_on_node(&endpoint, "paxos config diff -o json", QUERY_TIMEOUT))
+            .ok();
+        let output: Option<Value> =
+            output.and_then(|output| serde_json::from_slice(&output.stdout).ok());
+        let output = output.unwrap_or_default();
+        if output["error"]["code"] == Code::BadSettings.name() {
+            return output["error"]["message"].as_str().map(str::to_owned);
         }
         if node.layout == Layout::Image {
             // The controller cannot validate a pod's settings itself. All pods share one file,
@@ -87,7 +91,7 @@ impl NodeManager<'_> {
         let path = NodePaths::of(node).path(names::SETTINGS);
         let settings = match Loaded::parse(found.files.last()?.as_ref()?, &Environment::default()) {
             Ok(loaded) => loaded.settings,
-            Err(_) if said["ok"] == true => return None,
+            Err(_) if output["ok"] == true => return None,
             Err(problems) => return Some(SettingsError::Mistakes { path, problems }.to_string()),
         };
         let is_same = [
@@ -96,7 +100,7 @@ impl NodeManager<'_> {
             ("id", settings.id == node.id.0),
         ];
         let changed = |key: &str| {
-            let changes = said["changes"].as_array().into_iter().flatten();
+            let changes = output["changes"].as_array().into_iter().flatten();
             changes.into_iter().any(|change| change["key"] == key)
         };
         let moved = ["data_dir", "keys_dir"].into_iter().find(|key| changed(key));

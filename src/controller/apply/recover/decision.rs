@@ -56,7 +56,7 @@ impl<'a> Recovery<'a> {
         begun: Option<&Begun>,
         seen: &Survivors<'a>,
         mut from: &'a NodeSpec,
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<Option<Decided<'a>>, Failure> {
         let open = begun.filter(|begun| begun.goes_on).map(|begun| &begun.recovery);
         let waits = self.waiting_recovery(from)?;
@@ -69,9 +69,9 @@ impl<'a> Recovery<'a> {
         if is_checked {
             decide(&seen.state, &seen.held, &seen.extents, &from.name, self.lost)?;
         }
-        let stored = self.stored(seen, say)?;
+        let stored = self.stored(seen, on_step)?;
         let revision = self.revision_to_continue_at(stored, seen)?;
-        let held = self.stop_and_read(&seen.nodes, say)?;
+        let held = self.stop_and_read(&seen.nodes, on_step)?;
         // Checks whether `from` has applied the recovery file of an earlier run. If it has, its log
         // contains that file's configuration or a later one.
         let knows = |open: &RecoveryRecord| {
@@ -91,7 +91,7 @@ impl<'a> Recovery<'a> {
         }
         let (mut decision, grants) = decided?;
         if grants.is_new_voter {
-            self.prepare_new_voter(from, stored, seen, say)?;
+            self.prepare_new_voter(from, stored, seen, on_step)?;
         }
         let last = decision.recovery.last.0;
         list_removed(&mut decision, &state, &held, stored);
@@ -108,12 +108,12 @@ impl<'a> Recovery<'a> {
     fn stop_and_read(
         &self,
         nodes: &[&NodeSpec],
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<BTreeMap<String, Remains>, Failure> {
         let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
-        say(&format!("stop the survivors: {}", names.join(", ")))?;
+        on_step(&format!("stop the survivors: {}", names.join(", ")))?;
         halt(self.cluster, nodes, Halt::Gently)?;
-        say("read what their logs hold")?;
+        on_step("read what their logs hold")?;
         let read = nodes.iter().zip(in_parallel(nodes, |node| self.survey(node)));
         read.map(|(node, remains)| Ok((node.name.clone(), remains?))).collect()
     }
@@ -123,7 +123,7 @@ impl<'a> Recovery<'a> {
     /// Only a running node can report these values, so the node with that store is started if
     /// necessary. A node with a pending recovery file is left stopped, because starting it would
     /// apply the file.
-    fn stored(&self, seen: &Survivors<'a>, say: Say<'_>) -> Result<Option<Stored>, Failure> {
+    fn stored(&self, seen: &Survivors<'a>, on_step: Say<'_>) -> Result<Option<Stored>, Failure> {
         let of = |status: &StatusReport| {
             Some(Stored { version: status.cluster_version?, revision: status.revision? })
         };
@@ -134,7 +134,7 @@ impl<'a> Recovery<'a> {
         if seen.running.contains(name) || self.waiting_recovery(node)?.is_some() {
             return Ok(seen.responses.get(name).and_then(|response| of(response.as_ref().ok()?)));
         }
-        say(&format!("{name}: start, to read the revision of its store"))?;
+        on_step(&format!("{name}: start, to read the revision of its store"))?;
         self.start(node)?;
         let manager = NodeManager::of(self.cluster)?;
         manager.wait_responsive(&[node])?;
@@ -176,7 +176,7 @@ impl<'a> Recovery<'a> {
         node: &NodeSpec,
         stored: Option<Stored>,
         seen: &Survivors<'_>,
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<(), Failure> {
         let (cluster, paths) = (self.cluster, NodePaths::of(node));
         let program = cluster.executable(Some(&self.state), node);
@@ -191,7 +191,7 @@ impl<'a> Recovery<'a> {
         }
         let wanted = Wanted { executable: Some(&program), files: &[] };
         if cluster.host.find(&paths, &wanted)?.executable != FileState::Same {
-            say(&format!("send the program to {}", node.name))?;
+            on_step(&format!("send the program to {}", node.name))?;
             cluster.host.receive_executable(&paths, &program)?;
         }
         Ok(())

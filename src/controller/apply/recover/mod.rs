@@ -135,7 +135,7 @@ pub(crate) fn recover(
     from: &str,
     lost: &[String],
     revision: Option<u64>,
-    say: Say<'_>,
+    on_step: Say<'_>,
 ) -> Result<Recovered, Failure> {
     let from = cluster.known_node(from)?;
     if lost.contains(&from.name) {
@@ -152,7 +152,7 @@ pub(crate) fn recover(
     manager.must_be_newest(issuer.keys())?;
     let _exclusive = Exclusive::of_all(cluster, "recover")?;
     let mut recovery = Recovery { cluster, lost, state: cluster.formed()?, revision };
-    recovery.carry_out(from, &mut issuer, say)
+    recovery.carry_out(from, &mut issuer, on_step)
 }
 
 /// Returns whether the keys directory has an unrevoked key of a lost node.
@@ -168,30 +168,30 @@ impl<'a> Recovery<'a> {
         &mut self,
         from: &'a NodeSpec,
         issuer: &mut Issuer,
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<Recovered, Failure> {
         let (cluster, lost) = (self.cluster, self.lost);
         let begun = begun(&mut self.state, &from.name, lost)?;
         let seen = self.see()?;
         self.must_help(&seen)?;
-        let decided = self.decision(begun.as_ref(), &seen, from, say)?;
+        let decided = self.decision(begun.as_ref(), &seen, from, on_step)?;
         let from = decided.as_ref().map_or(from, |decided| decided.from);
         if let Some(Decided { decision, .. }) = &decided {
             let names = if lost.is_empty() { "the lost votes".to_owned() } else { lost.join(", ") };
-            say(&format!("give up {names}"))?;
+            on_step(&format!("give up {names}"))?;
             give_up(&mut self.state, begun, &from.name, lost, decision);
             self.state.save(&cluster.keys_dir)?;
         }
-        let unrevoked = self.revoke_lost(issuer, say)?;
+        let unrevoked = self.revoke_lost(issuer, on_step)?;
         let mut not_there = cluster.node_names();
         not_there.retain(|name| self.state.lost(name).is_some());
-        KeyManager::of(cluster).leaving_out(&not_there)?.deliver(issuer.keys(), say)?;
+        KeyManager::of(cluster).leaving_out(&not_there)?.deliver(issuer.keys(), on_step)?;
         if let Some(Decided { decision, .. }) = &decided {
             let number = decision.recovery.configuration.number.0;
-            say(&format!("{}: write configuration {number}", from.name))?;
+            on_step(&format!("{}: write configuration {number}", from.name))?;
             self.send_recovery(from, decision)?;
         }
-        let revision = self.start_survivors(from, &seen.nodes, say)?;
+        let revision = self.start_survivors(from, &seen.nodes, on_step)?;
         for recovery in &mut self.state.recoveries {
             recovery.done = true;
         }
@@ -232,7 +232,7 @@ impl<'a> Recovery<'a> {
 
     /// Revokes the keys of the lost nodes. Returns the nodes whose key is not in the keys
     /// directory.
-    fn revoke_lost(&self, issuer: &mut Issuer, say: Say<'_>) -> Result<Vec<String>, Failure> {
+    fn revoke_lost(&self, issuer: &mut Issuer, on_step: Say<'_>) -> Result<Vec<String>, Failure> {
         let mut unrevoked = Vec::new();
         for name in self.state.recoveries.iter().flat_map(|recovery| &recovery.lost) {
             let key = issuer.keys().node_path(name, "node_key.pub");
@@ -242,7 +242,7 @@ impl<'a> Recovery<'a> {
             }
             let target = Target::File(key);
             if issuer.revoke(&target, "lost for ever", SystemTime::now())?.changed {
-                say(&format!("revoke the key of {name}"))?;
+                on_step(&format!("revoke the key of {name}"))?;
             }
         }
         Ok(unrevoked)
@@ -280,19 +280,19 @@ impl<'a> Recovery<'a> {
         &self,
         from: &NodeSpec,
         survivors: &[&NodeSpec],
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<Option<u64>, Failure> {
         let mut order = survivors.to_vec();
         order.sort_by_key(|node| node.name != from.name);
         let manager = NodeManager::of(self.cluster)?;
         for node in &order {
             if !self.cluster.runs(node)? {
-                say(&format!("{}: start", node.name))?;
+                on_step(&format!("{}: start", node.name))?;
                 self.start(node)?;
             }
             manager.wait_responsive(&[node])?;
         }
-        say("wait until they serve")?;
+        on_step("wait until they serve")?;
         manager.wait_leader(&order, STOP_GRACE)?;
         let members = Membership::from(&self.state);
         for node in &order {

@@ -120,13 +120,13 @@ impl Certified {
     pub(crate) fn end_with_operator(
         &mut self,
         issuer: &Issuer,
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<(), Failure> {
         for name in self.nodes.iter().chain(&self.people) {
-            say(&format!("{name}: certified anew"))?;
+            on_step(&format!("{name}: certified anew"))?;
         }
         if self.signed(issuer.ensure_operator(SystemTime::now()))? == Some(true) {
-            say(&Step::from(Action::IssueOperator).to_string())?;
+            on_step(&Step::from(Action::IssueOperator).to_string())?;
         }
         Ok(())
     }

@@ -72,10 +72,10 @@ impl<'a> KeyManager<'a> {
     pub(crate) fn deliver(
         &self,
         keys: &ClusterKeys,
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<Vec<Delivered>, Failure> {
-        say(&Step::from(CaAction::Deliver(keys.trust_bundle().epoch)).to_string())?;
-        self.bring(keys, say)
+        on_step(&Step::from(CaAction::Deliver(keys.trust_bundle().epoch)).to_string())?;
+        self.bring(keys, on_step)
     }
 
     /// Like [`KeyManager::deliver`], but does not print the progress line that announces the
@@ -83,9 +83,9 @@ impl<'a> KeyManager<'a> {
     pub(super) fn bring(
         &self,
         keys: &ClusterKeys,
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<Vec<Delivered>, Failure> {
-        let (delivered, missed) = self.bring_where_possible(keys, say)?;
+        let (delivered, missed) = self.bring_where_possible(keys, on_step)?;
         if missed.is_empty() {
             return Ok(delivered);
         }
@@ -98,7 +98,7 @@ impl<'a> KeyManager<'a> {
     pub(super) fn bring_where_possible(
         &self,
         keys: &ClusterKeys,
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<(Vec<Delivered>, Vec<Missed>), Failure> {
         let topology = &self.cluster.topology;
         let outcomes =
@@ -108,7 +108,7 @@ impl<'a> KeyManager<'a> {
             let reached = match outcome {
                 Ok(reached) => reached,
                 Err(error) if self.left_out.contains(&node.name) => {
-                    say(&format!("left out: {error}"))?;
+                    on_step(&format!("left out: {error}"))?;
                     Reached::LeftOut
                 }
                 Err(error) => {
@@ -129,7 +129,7 @@ impl<'a> KeyManager<'a> {
             let hint = "use the inventory that the cluster was deployed with";
             missed.push(Missed { why: Failure::new(Code::Internal, why, hint), name: stray.name });
         }
-        self.publish(keys, &delivered, say)?;
+        self.publish(keys, &delivered, on_step)?;
         let state = self.cluster.state()?;
         let members = state.iter().flat_map(|state| state.known().members);
         let members = members.map(|member| member.name);

@@ -26,7 +26,7 @@ impl KeyManager<'_> {
         &self,
         keys: &ClusterKeys,
         delivered: &[Delivered],
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<(), Failure> {
         let nodes = self.active(delivered);
         if nodes.is_empty() {
@@ -34,7 +34,7 @@ impl KeyManager<'_> {
         }
         let epoch = keys.trust_bundle().epoch;
         self.publish_by(keys, &nodes).or_else(|why| {
-            say(&format!(
+            on_step(&format!(
                 "trust bundle {epoch} may be missing from the cluster's log, so unreachable nodes \
                  may not get it: {why}"
             ))

@@ -94,7 +94,11 @@ impl KeyManager<'_> {
     /// Renews the requested certificates, and the operator's certificate if it is due. Works even
     /// if all certificates have expired. Fails only if it cannot start or is interrupted; other
     /// errors go to [`Renewal::missed`].
-    pub(crate) fn renew(&self, wanted: &RenewalRequest, say: Say<'_>) -> Result<Renewal, Failure> {
+    pub(crate) fn renew(
+        &self,
+        wanted: &RenewalRequest,
+        on_step: Say<'_>,
+    ) -> Result<Renewal, Failure> {
         let nodes = self.cluster.named_nodes(&wanted.nodes)?;
         let is_scheduled = wanted.nodes.is_empty();
         let issuer = self.issuer()?;
@@ -127,14 +131,14 @@ impl KeyManager<'_> {
                 Err(error) => missed.push(Missed { name: name.to_owned(), why: error.into() }),
             }
         }
-        certified.end_with_operator(&issuer, say)?;
+        certified.end_with_operator(&issuer, on_step)?;
         let operator = certified.unsigned.take();
         missed.extend(operator.map(|why| Missed { name: OPERATOR.to_owned(), why }));
-        say(&Step::from(CaAction::Deliver(issuer.keys().trust_bundle().epoch)).to_string())?;
-        let (delivered, unreached) = self.bring_where_possible(issuer.keys(), say)?;
+        on_step(&Step::from(CaAction::Deliver(issuer.keys().trust_bundle().epoch)).to_string())?;
+        let (delivered, unreached) = self.bring_where_possible(issuer.keys(), on_step)?;
         missed.extend(unreached);
-        missed.extend(self.put_secrets(issuer.keys(), &wanted.secrets, say)?);
-        let sidecars = sidecars::renew(self.cluster, &issuer, say)?;
+        missed.extend(self.put_secrets(issuer.keys(), &wanted.secrets, on_step)?);
+        let sidecars = sidecars::renew(self.cluster, &issuer, on_step)?;
         missed.extend(sidecars.missed.into_iter().map(|(name, why)| Missed { name, why }));
 
         // Keep only the first error for each name.
@@ -152,12 +156,12 @@ impl KeyManager<'_> {
     }
 
     /// Delivers changed credentials to the sidecars. Call this after the nodes have been updated.
-    pub(crate) fn deliver_to_sidecars(&self, say: Say<'_>) -> Result<(), Failure> {
+    pub(crate) fn deliver_to_sidecars(&self, on_step: Say<'_>) -> Result<(), Failure> {
         if !sidecars::are_deployed(self.cluster) {
             return Ok(());
         }
         let issuer = self.bundle_issuer()?;
-        let missed = sidecars::deliver(self.cluster, &issuer, self.left_out, say)?;
+        let missed = sidecars::deliver(self.cluster, &issuer, self.left_out, on_step)?;
         if missed.is_empty() {
             return Ok(());
         }
@@ -172,11 +176,14 @@ impl KeyManager<'_> {
         &self,
         keys: &ClusterKeys,
         secrets: &[ApplicationSecret],
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<Vec<Missed>, Failure> {
         let mut missed = Vec::new();
         for secret in secrets {
-            say(&format!("put the key and certificate of {} into its Secret", secret.application))?;
+            on_step(&format!(
+                "put the key and certificate of {} into its Secret",
+                secret.application
+            ))?;
             if let Err(why) = secret.put(keys, &self.cluster.topology.nodes) {
                 missed.push(Missed { name: secret.application.clone(), why });
             }
@@ -187,11 +194,11 @@ impl KeyManager<'_> {
     /// Renews every certificate that the CA `role` issues, whether or not it is due. Depending on
     /// `role`, these are the nodes' host certificates, their peer certificates, or the valid
     /// certificates of the people in the keys directory. Revoked certificates are not renewed.
-    pub(crate) fn renew_all(&self, role: CaRole, say: Say<'_>) -> Result<Renewed, Failure> {
+    pub(crate) fn renew_all(&self, role: CaRole, on_step: Say<'_>) -> Result<Renewed, Failure> {
         let issuer = self.issuer()?;
         issuer.prepare(Signing::All(role))?;
         let _exclusive = Exclusive::of_all(self.cluster, "keys rotate")?;
-        say(&format!("renew the {role} certificates"))?;
+        on_step(&format!("renew the {role} certificates"))?;
         let now = SystemTime::now();
         let mut unchecked = sidecars::Unchecked::default();
         let mut certified = if role == CaRole::Operator {
@@ -213,17 +220,17 @@ impl KeyManager<'_> {
             let nodes = self.cluster.named_nodes(&[])?;
             let certified = self.certify_nodes(&nodes, |node| self.key_of(node), sign)?;
             for node in revoked {
-                say(&format!("{node}: its key is revoked, and stays so"))?;
+                on_step(&format!("{node}: its key is revoked, and stays so"))?;
             }
             certified
         };
-        certified.end_with_operator(&issuer, say)?;
-        let delivered = self.deliver(issuer.keys(), say)?;
+        certified.end_with_operator(&issuer, on_step)?;
+        let delivered = self.deliver(issuer.keys(), on_step)?;
         certified.must_be_all()?;
         if !unchecked.failures.is_empty() {
             // Some sidecars could not be renewed. Deliver the new certificates of the others before
             // reporting the error.
-            let undelivered = sidecars::deliver(self.cluster, &issuer, self.left_out, say)?;
+            let undelivered = sidecars::deliver(self.cluster, &issuer, self.left_out, on_step)?;
             let missed: BTreeMap<_, _> =
                 undelivered.into_iter().chain(unchecked.failures).collect();
             let reasons = missed.into_values().map(|why| (why.message, why.hint)).collect();
@@ -304,14 +311,14 @@ mod tests {
         let renew = |role| scene.manager().renew_all(role, &mut silent);
         let before = serials();
         scene.revoke("n3").unwrap();
-        let mut said = Vec::new();
-        let mut say = |step: &str| {
-            said.push(step.to_owned());
+        let mut steps = Vec::new();
+        let mut on_step = |step: &str| {
+            steps.push(step.to_owned());
             Ok(())
         };
-        let renewed = scene.manager().renew_all(CaRole::Host, &mut say).unwrap();
+        let renewed = scene.manager().renew_all(CaRole::Host, &mut on_step).unwrap();
         assert_eq!(renewed.names, ["n1", "n2"]);
-        assert!(said.contains(&"n3: its key is revoked, and stays so".to_owned()), "{said:?}");
+        assert!(steps.contains(&"n3: its key is revoked, and stays so".to_owned()), "{steps:?}");
         let hosts = serials();
         assert_eq!(hosts[1], before[1]);
         assert!(hosts[0][0] != before[0][0] && hosts[0][1] != before[0][1]);

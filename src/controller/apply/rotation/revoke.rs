@@ -50,9 +50,9 @@ impl KeyManager<'_> {
         target: &Target,
         cause: impl Into<Cause<'a>>,
         take_over: bool,
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<(Revoked, Vec<Delivered>), Failure> {
-        self.revoke_by(&mut self.bundle_issuer()?, target, cause, Some(take_over), say)
+        self.revoke_by(&mut self.bundle_issuer()?, target, cause, Some(take_over), on_step)
     }
 
     /// Like `revoke`, with an existing `issuer`. Pass `None` for `take_over` if the hosts are
@@ -63,7 +63,7 @@ impl KeyManager<'_> {
         target: &Target,
         cause: impl Into<Cause<'a>>,
         take_over: Option<bool>,
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<(Revoked, Vec<Delivered>), Failure> {
         let now = self.time_of_nodes();
         // Certificates that have expired are not revoked. A clock that is ahead could make a valid
@@ -90,10 +90,10 @@ impl KeyManager<'_> {
         let _exclusive =
             take_over.map(|force| self.lock_hosts("keys revoke", force)).transpose()?;
         let coverage = self.must_be_newest(issuer.keys())?.coverage(issuer.keys());
-        say("sign a bundle of the next epoch")?;
+        on_step("sign a bundle of the next epoch")?;
         let revoked = issuer.revoke_covering(target, coverage, cause, earliest);
         let revoked = revoked.map_err(|error| refusal(error, target, is_person))?;
-        let delivered = self.deliver(issuer.keys(), say);
+        let delivered = self.deliver(issuer.keys(), on_step);
         // The revocation may include the certificate that this operator uses, which must then be
         // reissued. Do that after the delivery, so that the revocation is not delayed.
         let renewed = issuer.ensure_operator_for(now, Duration::ZERO).map_err(Failure::from);
@@ -101,8 +101,8 @@ impl KeyManager<'_> {
         let certified = Certified { unsigned: renewed.err(), ..Certified::default() };
         let delivered = delivered.map_err(|failure| certified.beside(failure))?;
         if is_renewed {
-            say("issue the operator's certificate")?;
-            self.publish(issuer.keys(), &delivered, say)?;
+            on_step("issue the operator's certificate")?;
+            self.publish(issuer.keys(), &delivered, on_step)?;
         }
         certified.must_be_all().map_err(|failure| {
             let (lines, epoch) = (revoked.lines().join(", "), revoked.epoch);

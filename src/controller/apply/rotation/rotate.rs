@@ -174,7 +174,7 @@ impl KeyManager<'_> {
         &self,
         role: CaRole,
         goal: Goal,
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<Rotated, Failure> {
         let mut issuer = self.issuer()?;
         let under_way = issuer.keys().rotating()?;
@@ -191,13 +191,13 @@ impl KeyManager<'_> {
         if let Some((dropped, Phase::DroppingNew)) = under_way {
             // An earlier rotation is being rolled back. Finish that rollback first, because some
             // nodes may still trust the CA that the earlier rotation created.
-            self.rotate_on(&mut issuer, dropped, Goal::Done, say)?;
+            self.rotate_on(&mut issuer, dropped, Goal::Done, on_step)?;
         }
-        self.rotate_on(&mut issuer, role, goal, say)
+        self.rotate_on(&mut issuer, role, goal, on_step)
     }
 
     /// Returns to the old CA, unless a node may have dropped it already.
-    pub(crate) fn roll_back(&self, say: Say<'_>) -> Result<Rotated, Failure> {
+    pub(crate) fn roll_back(&self, on_step: Say<'_>) -> Result<Rotated, Failure> {
         let mut issuer = self.issuer()?;
         let under_way = issuer.keys().rotating()?;
         if under_way.is_some() {
@@ -215,7 +215,7 @@ impl KeyManager<'_> {
             let hint = ctl_hint!("continue: {}; then rotate it again, if necessary", "keys resume");
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
-        self.rotate_on(&mut issuer, role, Goal::Undone, say)
+        self.rotate_on(&mut issuer, role, Goal::Undone, on_step)
     }
 
     /// Repeats the current stage of a rotation, and continues until `goal` is reached.
@@ -224,7 +224,7 @@ impl KeyManager<'_> {
         issuer: &mut Issuer,
         role: CaRole,
         goal: Goal,
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<Rotated, Failure> {
         let (mut people, mut delivered) = (Vec::new(), Vec::new());
         let mut certified = Certified::default();
@@ -241,7 +241,7 @@ impl KeyManager<'_> {
             let epoch = issuer.keys().trust_bundle().epoch;
             let (steps, next) = stage(role, phase, goal, epoch, &nodes);
             for step in &steps {
-                say(&step.to_string())?;
+                on_step(&step.to_string())?;
                 match step.action {
                     CaAction::Create(_) => issuer.begin_rotation(role)?,
                     CaAction::Certify => {
@@ -250,13 +250,14 @@ impl KeyManager<'_> {
                         certified.may_drop(role, phase)?;
                     }
                     CaAction::Deliver(_) => {
-                        let brought = self.bring(issuer.keys(), say);
+                        let brought = self.bring(issuer.keys(), on_step);
                         delivered = brought.map_err(|failure| certified.beside(failure))?;
                         certified.must_be_all()?;
                         // Update the sidecars before the next stage. If a sidecar cannot be
                         // updated, the rotation must still continue on the nodes. At the end of the
                         // command, that sidecar is tried again, and any error is reported.
-                        let _missed = sidecars::deliver(self.cluster, issuer, self.left_out, say)?;
+                        let _missed =
+                            sidecars::deliver(self.cluster, issuer, self.left_out, on_step)?;
                     }
                     CaAction::Switch(_) => issuer.switch(role)?,
                     CaAction::Return(_) => issuer.go_back(role)?,
@@ -356,13 +357,13 @@ mod tests {
     #[test]
     fn a_rotation_waits_for_a_node_that_missed_its_certificates() {
         let scene = TestCluster::new();
-        let mut say = |step: &str| {
+        let mut on_step = |step: &str| {
             if step.contains("peer CA sign") {
                 scene.at("n3", |host| host.misses = 1);
             }
             Ok(())
         };
-        let rotated = scene.manager().rotate(CaRole::Peer, Goal::Switched, &mut say);
+        let rotated = scene.manager().rotate(CaRole::Peer, Goal::Switched, &mut on_step);
         let failure = rotated.unwrap_err();
         assert!(failure.message.contains("n3: ") && !failure.message.contains("n2: "));
         let before = scene.each(|host| host.active.2);
@@ -389,14 +390,14 @@ mod tests {
             let planned = manager.plan_rotation(role, goal).unwrap();
             let planned: Vec<String> = planned.iter().map(ToString::to_string).collect();
             let mut taken = Vec::new();
-            let mut say = |step: &str| {
+            let mut on_step = |step: &str| {
                 taken.push(step.to_owned());
                 Ok(())
             };
             match (role, goal) {
-                (Some(role), _) => _ = manager.rotate(role, goal, &mut say).unwrap(),
-                (None, Goal::Undone) => _ = manager.roll_back(&mut say).unwrap(),
-                (None, _) => _ = manager.resume(goal, false, &mut say).unwrap(),
+                (Some(role), _) => _ = manager.rotate(role, goal, &mut on_step).unwrap(),
+                (None, Goal::Undone) => _ = manager.roll_back(&mut on_step).unwrap(),
+                (None, _) => _ = manager.resume(goal, false, &mut on_step).unwrap(),
             }
             assert_eq!(taken, planned, "{goal:?}");
             assert!(planned.len() >= 3, "{planned:?}");

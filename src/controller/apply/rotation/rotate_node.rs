@@ -58,7 +58,7 @@ impl ClusterKeys {
 impl KeyManager<'_> {
     /// Generates a new key on the node's host and revokes the old key, or continues an unfinished
     /// rotation. If a step fails, [`KeyManager::resume`] continues from there.
-    pub(crate) fn rotate_node(&self, name: &str, say: Say<'_>) -> Result<Replaced, Failure> {
+    pub(crate) fn rotate_node(&self, name: &str, on_step: Say<'_>) -> Result<Replaced, Failure> {
         let node = self.cluster.known_node(name)?;
         let mut issuer = self.issuer()?;
         let under_way = issuer.keys().rotating()?;
@@ -71,12 +71,12 @@ impl KeyManager<'_> {
         let _exclusive = Exclusive::of_all(self.cluster, "keys rotate")?;
         self.must_be_newest(issuer.keys())?;
         if issuer.keys().replaced(name)?.is_none() {
-            say(&format!("{name}: record the old key"))?;
+            on_step(&format!("{name}: record the old key"))?;
             let path = issuer.keys().node_path(name, REPLACED);
             let key = parse_public(&path, &self.installed_key(node)?)?;
             write_text(&path, &certify::public_line(&key))?;
         }
-        self.replace_node_key(&mut issuer, node, say)
+        self.replace_node_key(&mut issuer, node, on_step)
     }
 
     /// Continues all unfinished rotations of node keys. Skips the nodes that the operator has
@@ -84,13 +84,13 @@ impl KeyManager<'_> {
     pub(super) fn go_on_replacing(
         &self,
         issuer: &mut Issuer,
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<Vec<Replaced>, Failure> {
         let mut replaced = Vec::new();
         for node in self.nodes_not_left_out() {
             if issuer.keys().replaced(&node.name)?.is_some() {
                 self.must_be_newest(issuer.keys())?;
-                replaced.push(self.replace_node_key(issuer, node, say)?);
+                replaced.push(self.replace_node_key(issuer, node, on_step)?);
             }
         }
         Ok(replaced)
@@ -108,7 +108,7 @@ impl KeyManager<'_> {
         &self,
         issuer: &mut Issuer,
         node: &NodeSpec,
-        say: Say<'_>,
+        on_step: Say<'_>,
     ) -> Result<Replaced, Failure> {
         let (name, paths, host) = (&node.name, NodePaths::of(node), &self.cluster.host);
         let record = issuer.keys().node_path(name, REPLACED);
@@ -116,21 +116,21 @@ impl KeyManager<'_> {
         let mut key = parse_public(&record, &line)?;
         let old = issuer.keys().replaced(name)?;
         if old.is_some_and(|old| old.key_data() == key.key_data()) {
-            say(&format!("{name}: make another key on its host"))?;
+            on_step(&format!("{name}: make another key on its host"))?;
             line = host.next_node_key(&paths, name)?;
             key = parse_public(&record, &line)?;
         }
-        say(&format!("{name}: certify its new key"))?;
+        on_step(&format!("{name}: certify its new key"))?;
         let now = SystemTime::now();
         issuer.ensure_node(name, node.id, &line, now)?;
         if issuer.ensure_operator(now)? {
-            say("issue the operator's certificate")?;
+            on_step("issue the operator's certificate")?;
         }
-        say(&format!("{name}: have it use its new key"))?;
+        on_step(&format!("{name}: have it use its new key"))?;
         let reached = self.deliver_to(issuer.keys(), node, Some(&line), false)?;
         let is_running = reached == Reached::Active;
         if is_running {
-            say(&format!("{name}: make new logins with it"))?;
+            on_step(&format!("{name}: make new logins with it"))?;
             let (client, others) =
                 (self.strict_client(issuer.keys())?, self.cluster.named_nodes(&[])?);
             let proven = self.prove_logins(&client, issuer.keys(), &[node], &others);
@@ -140,11 +140,11 @@ impl KeyManager<'_> {
                 Failure::new(Code::Internal, message, hint)
             })?;
         }
-        say(&format!("{name}: keep its new key only"))?;
+        on_step(&format!("{name}: keep its new key only"))?;
         host.settle_node_key(&paths)?;
-        say(&format!("{name}: revoke its key before"))?;
+        on_step(&format!("{name}: revoke its key before"))?;
         let revoked = issuer.revoke(&Target::File(record.clone()), REASON, now)?;
-        let delivered = self.deliver(issuer.keys(), say)?;
+        let delivered = self.deliver(issuer.keys(), on_step)?;
         if is_running {
             let client = self.strict_client(issuer.keys())?;
             self.wait_connected(&client, node, &self.nodes_not_left_out(), Instant::now())?;
@@ -163,7 +163,7 @@ mod tests {
     /// work finished first.
     fn killed_at(step: usize, work: impl FnOnce(Say<'_>)) -> bool {
         let mut steps = 0;
-        let mut say = |_: &str| {
+        let mut on_step = |_: &str| {
             steps += 1;
             // Unwinding acts like a kill: it stops the work and releases the locks.
             if steps == step {
@@ -171,7 +171,7 @@ mod tests {
             }
             Ok(())
         };
-        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| work(&mut say))).is_err()
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| work(&mut on_step))).is_err()
     }
 
     #[test]
@@ -182,7 +182,7 @@ mod tests {
             scene.at("n2", |host| host.running = false);
             let key = || scene.at("n2", |host| host.key.clone()).unwrap();
             let old = key();
-            if !killed_at(step, |say| _ = scene.manager().rotate_node("n2", say).unwrap()) {
+            if !killed_at(step, |on_step| _ = scene.manager().rotate_node("n2", on_step).unwrap()) {
                 break;
             }
             scene.resume().unwrap();
@@ -208,7 +208,7 @@ mod tests {
         let scene = TestCluster::new();
         scene.at("n2", |host| host.running = false);
         let old = scene.at("n2", |host| host.key.clone()).unwrap();
-        assert!(killed_at(4, |say| _ = scene.manager().rotate_node("n2", say).unwrap()));
+        assert!(killed_at(4, |on_step| _ = scene.manager().rotate_node("n2", on_step).unwrap()));
         let next = scene.at("n2", |host| host.next.clone()).unwrap();
         scene.revoke("n2").unwrap();
         assert!(scene.keys().is_revoked(&old) && scene.keys().is_revoked(&next));

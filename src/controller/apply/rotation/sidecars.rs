@@ -69,33 +69,40 @@ fn certified(
 pub(crate) fn renew(
     cluster: &Cluster,
     issuer: &Issuer,
-    say: Say<'_>,
+    on_step: Say<'_>,
 ) -> Result<RenewedSidecars, Failure> {
     let (keys, mut result) = (issuer.keys(), RenewedSidecars::default());
-    warn_about_revoked(cluster, keys, say)?;
+    warn_about_revoked(cluster, keys, on_step)?;
     let mut due = certified(cluster, keys, &mut result.missed);
     due.retain(|(_, old)| is_due(keys, old));
     for ((sidecar, old), rights) in due.iter().zip(read_rights(cluster, keys, &due)) {
         let Some(rights) = rights.transpose() else {
-            say(&conflict_warning(sidecar))?;
+            on_step(&conflict_warning(sidecar))?;
             continue;
         };
-        say(&format!("sidecar {}: renew its certificate", sidecar.name()))?;
+        on_step(&format!("sidecar {}: renew its certificate", sidecar.name()))?;
         match rights.and_then(|rights| sign_again(issuer, sidecar, old, rights)) {
             Ok(()) => result.renewed.push(sidecar.key_name()),
             Err(failure) => result.missed.push((sidecar.key_name(), failure)),
         }
     }
-    result.missed.extend(deliver(cluster, issuer, &[], say)?);
+    result.missed.extend(deliver(cluster, issuer, &[], on_step)?);
     let all = certified(cluster, keys, &mut Vec::new());
     let copied = in_parallel(&all, |(sidecar, _)| refresh(cluster, keys, sidecar));
     for ((sidecar, _), copied) in all.iter().zip(copied) {
         for copy in copied.iter().flat_map(|found| &found.copies).filter(|copy| copy.differs) {
-            say(&format!("sidecar {}: copied {} again", sidecar.name(), copy.source.display()))?;
+            on_step(&format!(
+                "sidecar {}: copied {} again",
+                sidecar.name(),
+                copy.source.display()
+            ))?;
         }
         let has_copies = sidecar.record.iter().any(|record| record.has_copies == Some(true));
         if has_copies && copied.iter().any(|found| found.copies.is_empty()) {
-            say(&format!("sidecar {}: only a deployment copies its files again", sidecar.name()))?;
+            on_step(&format!(
+                "sidecar {}: only a deployment copies its files again",
+                sidecar.name()
+            ))?;
         }
         let failure = copied.map_or_else(Some, |found| found.fault(sidecar.name()));
         result.missed.extend(failure.map(|failure| (sidecar.key_name(), failure)));
@@ -106,11 +113,15 @@ pub(crate) fn renew(
 
 /// Warns about each sidecar that is not renewed because its certificate is revoked. This is not an
 /// error, because an operator may have revoked it on purpose.
-fn warn_about_revoked(cluster: &Cluster, keys: &ClusterKeys, say: Say<'_>) -> Result<(), Failure> {
+fn warn_about_revoked(
+    cluster: &Cluster,
+    keys: &ClusterKeys,
+    on_step: Say<'_>,
+) -> Result<(), Failure> {
     // Read errors are ignored here, because `renew` collects them when it calls `certified`.
     for sidecar in Sidecar::installed(cluster).unwrap_or_default() {
         if matches!(sidecar.certificate(keys), Ok(Some(newest)) if is_revoked(keys, &newest)) {
-            say(&format!(
+            on_step(&format!(
                 "sidecar {}: warning: it is not renewed, because its newest certificate in this \
                  keys directory is revoked. If another copy of the directory has given it a new \
                  one, use that copy (--keys-dir)",
@@ -269,7 +280,7 @@ pub(crate) fn deliver(
     cluster: &Cluster,
     issuer: &Issuer,
     left_out: &[String],
-    say: Say<'_>,
+    on_step: Say<'_>,
 ) -> Result<Failures, Failure> {
     let (keys, mut missed, mut outdated) = (issuer.keys(), Vec::new(), Vec::new());
     for (sidecar, _) in certified(cluster, keys, &mut missed) {
@@ -284,12 +295,12 @@ pub(crate) fn deliver(
         return Ok(missed);
     }
     let names: Vec<&str> = outdated.iter().map(Sidecar::name).collect();
-    say(&format!("deliver the new credentials to the sidecars on {}", names.join(", ")))?;
+    on_step(&format!("deliver the new credentials to the sidecars on {}", names.join(", ")))?;
     let states = in_parallel(&outdated, |sidecar| sidecar.read_installed(cluster, keys));
     let mut ready: Vec<(&Sidecar, Files)> = Vec::new();
     for (sidecar, state) in outdated.iter().zip(states) {
         let is_urgent = state.as_ref().is_ok_and(|state| needs_certificate(keys, &state.files));
-        match state.and_then(|state| files_to_deliver(issuer, sidecar, &state.files, say)) {
+        match state.and_then(|state| files_to_deliver(issuer, sidecar, &state.files, on_step)) {
             Ok(files) => {
                 if is_urgent && !files.contains_key(CERTIFICATE) {
                     missed.push((sidecar.key_name(), conflict_error(sidecar)));
@@ -322,7 +333,7 @@ fn files_to_deliver(
     issuer: &Issuer,
     sidecar: &Sidecar,
     installed: &Files,
-    say: Say<'_>,
+    on_step: Say<'_>,
 ) -> Result<Files, Failure> {
     let keys = issuer.keys();
     let mut files = sidecar.key_files(keys)?;
@@ -334,7 +345,7 @@ fn files_to_deliver(
     let can_wait = sidecar.rights_in(installed).is_some_and(|on_host| Some(on_host) != rights)
         && !needs_certificate(keys, installed);
     if rights.is_none() && can_wait {
-        say(&conflict_warning(sidecar))?;
+        on_step(&conflict_warning(sidecar))?;
     }
     match rights.filter(|_| !can_wait) {
         None => _ = files.remove(CERTIFICATE),

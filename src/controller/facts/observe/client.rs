@@ -6,7 +6,7 @@
 use crate::client::endpoint::NodeEndpoint;
 use crate::client::ssh_config::Node;
 use crate::controller::desired::NodeSpec;
-use crate::controller::host::node_command::say;
+use crate::controller::host::node_command::run_on_node;
 use crate::controller::host::reach::run::CommandOutput;
 use crate::controller::keys::{ClusterKeys, OPERATOR};
 use crate::transport::client::{ClientIdentity, Endpoint, HostCheck};
@@ -176,8 +176,8 @@ impl NodeClient {
         let query = |node: &Contact| {
             let (name, endpoint) = (node.name.clone(), self.endpoint(node));
             async move {
-                let said = say(&endpoint, "paxos status -o json", limit).await;
-                (name, said.as_ref().ok().and_then(read_notes), said.and_then(read_status))
+                let output = run_on_node(&endpoint, "paxos status -o json", limit).await;
+                (name, output.as_ref().ok().and_then(read_notes), output.and_then(read_status))
             }
         };
         let results = self.runtime.block_on(futures::future::join_all(contacts.iter().map(query)));
@@ -198,10 +198,10 @@ impl NodeClient {
     /// error.
     pub fn tell(&self, node: &NodeSpec, command: &str, limit: Duration) -> Result<(), String> {
         let endpoint = self.endpoint(&Contact::of(node));
-        let said = self.runtime.block_on(say(&endpoint, command, limit + ROUND_TRIP))?;
-        match said.exit {
+        let output = self.runtime.block_on(run_on_node(&endpoint, command, limit + ROUND_TRIP))?;
+        match output.exit {
             Some(0) => Ok(()),
-            _ => Err(String::from_utf8_lossy(&said.stderr).trim().to_owned()),
+            _ => Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
         }
     }
 }
@@ -224,15 +224,15 @@ struct NodeNotes {
     margin: Option<MarginReport>,
 }
 
-fn read_notes(said: &CommandOutput) -> Option<NodeNotes> {
-    serde_json::from_slice(&said.stdout).ok()
+fn read_notes(output: &CommandOutput) -> Option<NodeNotes> {
+    serde_json::from_slice(&output.stdout).ok()
 }
 
 /// Parses a status response. The exit status is ignored, because a node without a quorum prints a
 /// valid status but exits with 69.
-fn read_status(said: CommandOutput) -> NodeResponse {
-    serde_json::from_slice(&said.stdout).map_err(|error| {
-        let told = if said.stdout.is_empty() { &said.stderr } else { &said.stdout };
+fn read_status(output: CommandOutput) -> NodeResponse {
+    serde_json::from_slice(&output.stdout).map_err(|error| {
+        let told = if output.stdout.is_empty() { &output.stderr } else { &output.stdout };
         let told = String::from_utf8_lossy(&told[..told.len().min(300)]).trim().to_owned();
         format!("its answer is not a status ({error}): {told}")
     })

@@ -8,7 +8,7 @@ use crate::client::endpoint::NodeEndpoint;
 use crate::config::{Environment, Loaded};
 use crate::controller::host::error::HostError;
 use crate::controller::host::found::FileState;
-use crate::controller::host::node_command::say;
+use crate::controller::host::node_command::run_on_node;
 use crate::controller::host::process::began;
 use crate::controller::host::protocol::Digest;
 use crate::controller::host::started::{self, Outdated, has_log, waits};
@@ -122,8 +122,9 @@ pub(crate) fn status(paths: &NodePaths) -> Result<String, HostError> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (path, _held) = paths.open()?.socket(names::SOCKET)?;
         let endpoint = NodeEndpoint::Socket(path);
-        let said = runtime.block_on(say(&endpoint, "paxos status -o json", STATUS_LIMIT))?;
-        Ok(String::from_utf8_lossy(&said.stdout).into_owned())
+        let output =
+            runtime.block_on(run_on_node(&endpoint, "paxos status -o json", STATUS_LIMIT))?;
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     };
     query().map_err(|reason| {
         let hint = ctl_hint!("see whether it runs, and its log: `{}`", "logs" + paths.node);

@@ -262,11 +262,11 @@ impl Systemd {
         if status.success() {
             return Ok(String::from_utf8_lossy(&stdout).into_owned());
         }
-        let said = match String::from_utf8_lossy(&stderr).trim() {
+        let reason = match String::from_utf8_lossy(&stderr).trim() {
             "" => status.to_string(),
-            said => said.to_owned(),
+            reason => reason.to_owned(),
         };
-        Err(io::Error::other(format!("{command_line}: {said}")))
+        Err(io::Error::other(format!("{command_line}: {reason}")))
     }
 }
 

@@ -171,17 +171,17 @@ fn serve(
     listens: &SyncSender<Result<(), String>>,
 ) {
     // Ignore a send error, because the receiver may have timed out.
-    let say = |result: Result<(), String>| _ = listens.send(result);
+    let report = |result: Result<(), String>| _ = listens.send(result);
     let runtime = match event_loop() {
         Ok(runtime) => runtime,
-        Err(error) => return say(Err(format!("cannot start an event loop: {error}"))),
+        Err(error) => return report(Err(format!("cannot start an event loop: {error}"))),
     };
     runtime.block_on(async {
         let server = match Server::bind(listen, options).await {
             Ok(server) => server,
-            Err(error) => return say(Err(error.to_string())),
+            Err(error) => return report(Err(error.to_string())),
         };
-        say(Ok(()));
+        report(Ok(()));
         let end = async {
             let _either = tokio::time::timeout(LISTEN_LIMIT, stop.cancelled()).await;
             stop.cancel();

@@ -292,8 +292,8 @@ mod tests {
             let connection = dial(&endpoint, &identity, &Settings::default()).await.unwrap();
             if let Ok(mut channel) = connection.exec("paxos status").await {
                 use crate::transport::client::ChannelEvent::{Closed, Exit};
-                let said = tokio::time::timeout(DIAL_LIMIT, channel.next()).await;
-                assert!(matches!(said, Ok(Closed(_) | Exit(1..))), "{said:?}");
+                let event = tokio::time::timeout(DIAL_LIMIT, channel.next()).await;
+                assert!(matches!(event, Ok(Closed(_) | Exit(1..))), "{event:?}");
             }
             assert!(connection.subsystem("paxos-consensus").await.is_err(), "it is no node");
         });

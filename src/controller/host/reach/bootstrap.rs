@@ -322,8 +322,8 @@ impl Bootstrap {
         let copied = self.ssh.output.copy_to(&mut file, FETCHED_BYTES_MAX, deadline);
         copied.map_err(|error| failed(format!("{} did not arrive: {error}", path.display())))?;
         if hex(&sha256(to).map_err(here)?) != sum {
-            let said = self.ssh.complaint();
-            return Err(failed(format!("{} did not arrive whole: {said}", path.display())));
+            let text = self.ssh.complaint();
+            return Err(failed(format!("{} did not arrive whole: {text}", path.display())));
         }
         Ok(())
     }
@@ -377,14 +377,14 @@ mod tests {
                 Err(error) if error.kind() == ErrorKind::NotFound && shell != "sh" => continue,
                 output => output.unwrap(),
             };
-            let said = String::from_utf8_lossy(&output.stdout).into_owned();
-            let lines: Vec<&str> = said.lines().collect();
+            let text = String::from_utf8_lossy(&output.stdout).into_owned();
+            let lines: Vec<&str> = text.lines().collect();
             assert_eq!(
                 lines.first().zip(lines.get(1)),
                 Some((&"", &GREETING)),
                 "{shell}: {output:?}"
             );
-            assert_eq!(lines.last(), Some(&"/bin/sh"), "{shell}: {said}");
+            assert_eq!(lines.last(), Some(&"/bin/sh"), "{shell}: {text}");
         }
     }
 }

@@ -124,8 +124,8 @@ mod tests {
     #[test]
     fn a_missing_program_is_reported() {
         let output = deaf("no-such-program").output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(said.contains(NOT_FOUND) && said.contains("no-such-program"), "{said}");
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(stderr.contains(NOT_FOUND) && stderr.contains("no-such-program"), "{stderr}");
     }
 
     #[test]

@@ -35,13 +35,13 @@ pub(crate) enum SshEnd {
 }
 
 impl SshEnd {
-    /// Classifies `said`, the standard error of `ssh`.
+    /// Classifies `stderr`, the standard error of `ssh`.
     ///
     /// `responded` is true if the host has already responded, which shows that the login succeeded.
     /// A message such as "Permission denied" must then come from a remote command and not from
     /// `ssh`.
-    pub(crate) fn of(said: &str, responded: bool) -> SshEnd {
-        let Some(last) = last_line(said) else { return SshEnd::Silent };
+    pub(crate) fn of(stderr: &str, responded: bool) -> SshEnd {
+        let Some(last) = last_line(stderr) else { return SshEnd::Silent };
         let no_client = format!("{}{SSH}", child::NOT_FOUND);
         let known = [
             ("HOST IDENTIFICATION HAS CHANGED", SshEnd::HostKeyChanged),
@@ -56,7 +56,7 @@ impl SshEnd {
         ];
         let hung_up =
             ["Connection closed by", "Connection reset by", "kex_exchange_identification"];
-        match known.into_iter().find(|(needle, _)| !responded && said.contains(needle)) {
+        match known.into_iter().find(|(needle, _)| !responded && stderr.contains(needle)) {
             Some((_, end)) => end,
             None if hung_up.iter().any(|needle| last.starts_with(needle)) => SshEnd::Crowded,
             None => SshEnd::Other,
@@ -64,17 +64,17 @@ impl SshEnd {
     }
 }
 
-fn last_line(said: &str) -> Option<&str> {
-    said.lines().rev().find(|line| !line.trim().is_empty())
+fn last_line(stderr: &str) -> Option<&str> {
+    stderr.lines().rev().find(|line| !line.trim().is_empty())
 }
 
-/// Returns whether the error output `said` shows that the container image lacks the requested
+/// Returns whether the error output `stderr` shows that the container image lacks the requested
 /// executable. Excludes the similar messages that `kubectl` prints for a missing kubeconfig or
 /// credential plugin.
-pub(crate) fn lacks_program(said: &str) -> bool {
-    let is_missing = said.contains("executable file")
-        || (said.contains("exec: ") && said.contains("no such file or directory"));
-    is_missing && !said.contains("getting credentials")
+pub(crate) fn lacks_program(stderr: &str) -> bool {
+    let is_missing = stderr.contains("executable file")
+        || (stderr.contains("exec: ") && stderr.contains("no such file or directory"));
+    is_missing && !stderr.contains("getting credentials")
 }
 
 /// A failure to connect to a host or to communicate with it.
@@ -96,18 +96,18 @@ impl ConnectError {
         HostError::new(paths, what, self.reason, self.hint)
     }
 
-    /// Builds an error from `said`, the error output of `ssh`. See [`SshEnd::of`].
+    /// Builds an error from `stderr`, the error output of `ssh`. See [`SshEnd::of`].
     pub(crate) fn explain(
         login: &Login,
-        said: &str,
+        stderr: &str,
         error: &io::Error,
         responded: bool,
     ) -> ConnectError {
-        let last = last_line(said).unwrap_or_default();
+        let last = last_line(stderr).unwrap_or_default();
         let or_try = |hint: &str| format!("{hint}: {}", login.to_command());
-        match SshEnd::of(said, responded) {
+        match SshEnd::of(stderr, responded) {
             SshEnd::HostKeyChanged => {
-                let line = said.lines().find(|line| line.starts_with("Offending"));
+                let line = stderr.lines().find(|line| line.starts_with("Offending"));
                 let line = line.map_or(String::new(), |line| format!(" ({})", line.trim()));
                 ConnectError::new(
                     format!("its host key is not the one that known_hosts has{line}"),
@@ -147,20 +147,20 @@ impl ConnectError {
         }
     }
 
-    /// Builds an error from `said`, the error output of `kubectl exec` or `kubectl logs`. The
+    /// Builds an error from `stderr`, the error output of `kubectl exec` or `kubectl logs`. The
     /// messages can come from `kubectl`, the API server or the container runtime, and vary between
     /// versions.
-    pub(crate) fn of_pod(pod: &Pod, said: &str, error: &io::Error) -> ConnectError {
-        let has = |needle: &[&str]| needle.iter().any(|needle| said.contains(needle));
+    pub(crate) fn of_pod(pod: &Pod, stderr: &str, error: &io::Error) -> ConnectError {
+        let has = |needle: &[&str]| needle.iter().any(|needle| stderr.contains(needle));
         let container = &pod.container;
         if has(&[&format!("{}{KUBECTL}", child::NOT_FOUND)]) {
             return ConnectError::new(format!("cannot run {KUBECTL}"), NO_KUBECTL);
         }
-        let Some(last) = last_line(said) else {
+        let Some(last) = last_line(stderr) else {
             let hint = format!("see whether the pod runs: {}", pod.to_command("get pod"));
             return ConnectError::new(format!("the connection ended: {error}"), hint);
         };
-        let hint = if lacks_program(said) {
+        let hint = if lacks_program(stderr) {
             format!(
                 "container {container} has no {PROGRAM}: use the image of this project there, or \
                  name the node's container with ansible_kubectl_container"
@@ -177,7 +177,7 @@ impl ConnectError {
         } else if has(&["(Forbidden)"]) {
             "have the cluster's administrator let you create pods/exec and get pods/log there"
                 .to_owned()
-        } else if said.contains("context ") && said.contains("does not exist") {
+        } else if stderr.contains("context ") && stderr.contains("does not exist") {
             "correct ansible_kubectl_context; kubectl config get-contexts lists them".to_owned()
         } else {
             format!("see whether this works: {}", pod.to_command("get pod"))
@@ -212,11 +212,11 @@ mod tests {
 
     #[test]
     fn a_changed_host_key_is_explained_and_never_to_be_ignored() {
-        let said = "@@@@\n@ WARNING: REMOTE HOST IDENTIFICATION HAS CHANGED! @\n\
+        let stderr = "@@@@\n@ WARNING: REMOTE HOST IDENTIFICATION HAS CHANGED! @\n\
                     Offending ED25519 key in /k/known_hosts:3\n\
                     Host key verification failed.";
         let error = io::Error::from(io::ErrorKind::UnexpectedEof);
-        let trouble = ConnectError::explain(&login(), said, &error, false);
+        let trouble = ConnectError::explain(&login(), stderr, &error, false);
         assert!(trouble.reason.contains("known_hosts:3"), "{trouble:?}");
         for forbidden in ["StrictHostKeyChecking", "ssh-keygen -R", "ignore"] {
             assert!(!trouble.hint.contains(forbidden), "{trouble:?}");
@@ -227,7 +227,7 @@ mod tests {
     fn errors_of_kubectl_have_a_remedy() {
         let error = io::Error::from(io::ErrorKind::UnexpectedEof);
         let pod = crate::controller::host::pod::tests::pod();
-        for (said, reason, hint) in [
+        for (stderr, reason, hint) in [
             ("sh: 1: exec: kubectl: not found", "cannot run kubectl", "install kubectl"),
             (
                 "Error from server (NotFound): pods \"paxos-0\" not found",
@@ -265,7 +265,7 @@ mod tests {
             ("something new", "kubectl ended: something new", "get pod paxos-0"),
             ("", "the connection ended", "get pod paxos-0"),
         ] {
-            let found = ConnectError::of_pod(&pod, said, &error);
+            let found = ConnectError::of_pod(&pod, stderr, &error);
             assert!(found.reason.contains(reason), "{found:?}");
             assert!(found.hint.contains(hint), "{found:?}");
         }
@@ -285,12 +285,12 @@ mod tests {
             ("Connection closed by UNKNOWN port 65535", "ssh ended: Connection", "ops@db1"),
             ("", "the connection ended", "-p 2222 ops@db1"),
         ];
-        for (said, reason, hint) in cases {
-            let trouble = ConnectError::explain(&login(), said, &error, false);
+        for (stderr, reason, hint) in cases {
+            let trouble = ConnectError::explain(&login(), stderr, &error, false);
             assert!(trouble.reason.contains(reason), "{trouble:?}");
             assert!(trouble.hint.contains(hint), "{trouble:?}");
-            let is_crowded = SshEnd::of(said, false) == SshEnd::Crowded;
-            assert_eq!(is_crowded, said.contains("Connection closed by"), "{said}");
+            let is_crowded = SshEnd::of(stderr, false) == SshEnd::Crowded;
+            assert_eq!(is_crowded, stderr.contains("Connection closed by"), "{stderr}");
         }
     }
 }

@@ -159,7 +159,7 @@ impl Login {
         let mut known = KNOWN.lock().expect("no holder of this lock panics");
         let result = Arc::clone(known.entry((self.clone(), port)).or_default());
         drop(known);
-        let is_refusal = |said: String| said.contains("administratively prohibited");
+        let is_refusal = |errors: String| errors.contains("administratively prohibited");
         *result.get_or_init(|| self.try_forwarding(port).is_some_and(is_refusal))
     }
 
@@ -171,14 +171,14 @@ impl Login {
         ssh.args(self.words()).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let login = LoginAttempt::begin(&self.host, port);
         let mut child = ssh.spawn().ok()?;
-        let (stderr, (sender, said)) = (child.stderr.take(), mpsc::sync_channel(1));
+        let (stderr, (sender, errors)) = (child.stderr.take(), mpsc::sync_channel(1));
         std::thread::spawn(move || sender.send(stderr.map(std::io::read_to_string)));
-        let said = said.recv_timeout(FORWARDING_TRIAL_LIMIT);
+        let errors = errors.recv_timeout(FORWARDING_TRIAL_LIMIT);
         let (output, child) = (child.stdout.take(), Tethered::new(child));
-        if let (Err(_), Some(output)) = (&said, output) {
+        if let (Err(_), Some(output)) = (&errors, output) {
             login.finish_unused(child.id(), output.into(), child);
         }
-        said.ok()??.ok()
+        errors.ok()??.ok()
     }
 
     fn forwarding(&self, ours: &[&str]) -> Vec<String> {

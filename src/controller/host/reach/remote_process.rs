@@ -144,8 +144,8 @@ impl RemoteProcess {
         }
         self.child.wait();
         self.complaints.finish();
-        let said = self.complaints.text();
-        if timed_out && said.is_empty() {
+        let stderr = self.complaints.text();
+        if timed_out && stderr.is_empty() {
             let command = match &self.target {
                 Destination::Host(login) => format!("{} true", login.to_command()),
                 Destination::Pod(pod) => pod.to_command("get pod"),
@@ -154,8 +154,10 @@ impl RemoteProcess {
             return ConnectError::new("it did not answer in time", hint);
         }
         match &self.target {
-            Destination::Host(login) => ConnectError::explain(login, &said, error, self.responded),
-            Destination::Pod(pod) => ConnectError::of_pod(pod, &said, error),
+            Destination::Host(login) => {
+                ConnectError::explain(login, &stderr, error, self.responded)
+            }
+            Destination::Pod(pod) => ConnectError::of_pod(pod, &stderr, error),
         }
     }
 

@@ -78,18 +78,18 @@ fn run_in_pod(pod: &Pod, sudo: bool, line: &str) -> Result<CommandOutput, String
     }
     let ran = watch(Command::new(KUBECTL).args(pod.exec(&args)));
     let ran = ran.map_err(|error| format!("cannot run {KUBECTL}: {error}; {NO_KUBECTL}"))?;
-    let said = String::from_utf8_lossy(&ran.stderr);
-    if ran.exit != Some(0) && lacks_program(&said) {
+    let stderr = String::from_utf8_lossy(&ran.stderr);
+    if ran.exit != Some(0) && lacks_program(&stderr) {
         return Err(format!(
             "{}\nthe image has paxos and no shell or other program; for these: {} --image=busybox \
              --target={}",
-            said.trim(),
+            stderr.trim(),
             pod.to_command("debug --stdin --tty"),
             pod.container
         ));
     }
     if kubectl_failed(&ran) {
-        let error = ConnectError::of_pod(pod, &said, &io::ErrorKind::UnexpectedEof.into());
+        let error = ConnectError::of_pod(pod, &stderr, &io::ErrorKind::UnexpectedEof.into());
         return Err(format!("{}; {}", error.reason, error.hint));
     }
     Ok(ran)
@@ -101,8 +101,8 @@ fn kubectl_failed(ran: &CommandOutput) -> bool {
     // The two cases differ only in the last line of standard error. If the output was truncated,
     // that line is unknown, and the failure is attributed to the command.
     let is_whole = ran.stderr.len() < KEPT_BYTES_MAX;
-    let said = ran.stderr.trim_ascii_end();
-    ran.exit == Some(KUBECTL_FAILED) && is_whole && !said.ends_with(COMMAND_FAILED.as_bytes())
+    let stderr = ran.stderr.trim_ascii_end();
+    ran.exit == Some(KUBECTL_FAILED) && is_whole && !stderr.ends_with(COMMAND_FAILED.as_bytes())
 }
 
 fn watch(command: &mut Command) -> io::Result<CommandOutput> {
@@ -164,15 +164,15 @@ mod tests {
 
     #[test]
     fn a_failure_of_kubectl_is_distinguished_from_one_of_the_command() {
-        for (exit, said, expected) in [
+        for (exit, stderr, expected) in [
             (1, "error: unable to upgrade connection: container not found (\"paxos\")\n", true),
             (1, "Error from server (NotFound): pods \"paxos-0\" not found\n", true),
             (1, "no such key\ncommand terminated with exit code 1\n", false),
             (3, "command terminated with exit code 3\n", false),
             (0, "", false),
         ] {
-            let ran = CommandOutput { exit: Some(exit), stdout: Vec::new(), stderr: said.into() };
-            assert_eq!(kubectl_failed(&ran), expected, "{said}");
+            let ran = CommandOutput { exit: Some(exit), stdout: Vec::new(), stderr: stderr.into() };
+            assert_eq!(kubectl_failed(&ran), expected, "{stderr}");
         }
     }
 

@@ -140,23 +140,23 @@ pub(crate) fn run(
     names: &[String],
     options: &BenchOptions,
     is_stopped: fn() -> bool,
-    say: Say<'_>,
+    on_step: Say<'_>,
 ) -> Result<BenchReport, Failure> {
     let prefix = format!("{PREFIX}{:08x}/", rand::random::<u32>());
     let (runtime, nodes) = (runtime()?, nodes(cluster, names)?);
-    say(&format!("connect {} clients", options.clients))?;
+    on_step(&format!("connect {} clients", options.clients))?;
     let connected = connect(&nodes, &prefix, options.clients, options.value_bytes);
     let clients = runtime.block_on(connected)?;
-    say(&format!("write {} keys under {prefix}", options.keys))?;
+    on_step(&format!("write {} keys under {prefix}", options.keys))?;
     let written = runtime.block_on(write_keys(&clients, options, is_stopped));
     let measured = written.and_then(|()| {
-        say(&format!("send requests for {:.1} s", options.length.as_secs_f64()))?;
+        on_step(&format!("send requests for {:.1} s", options.length.as_secs_f64()))?;
         let measured = runtime.block_on(measure(clients.clone(), options, is_stopped));
         must_have_successes(measured, options)
     });
-    // Printing progress with `say` returns an error once the user has pressed Ctrl-C. Ignore the
-    // error, because the keys must still be deleted.
-    let _interrupted = say("delete the keys");
+    // Printing progress with `on_step` returns an error once the user has pressed Ctrl-C. Ignore
+    // the error, because the keys must still be deleted.
+    let _interrupted = on_step("delete the keys");
     let left =
         runtime.block_on(delete_keys(&clients)).err().map(|why| LeftKeys::new(&prefix, &why));
     match (measured, left) {
@@ -177,9 +177,13 @@ pub(crate) fn run(
 ///
 /// # Errors
 /// Fails if the cluster is unreachable or a delete fails.
-pub(crate) fn clean_up(cluster: &Cluster, names: &[String], say: Say<'_>) -> Result<u64, Failure> {
+pub(crate) fn clean_up(
+    cluster: &Cluster,
+    names: &[String],
+    on_step: Say<'_>,
+) -> Result<u64, Failure> {
     let (runtime, nodes) = (runtime()?, nodes(cluster, names)?);
-    say(&format!("delete all keys under {PREFIX}"))?;
+    on_step(&format!("delete all keys under {PREFIX}"))?;
     let clients = runtime.block_on(connect(&nodes, PREFIX, 1, 0))?;
     runtime.block_on(delete_keys(&clients))
 }

@@ -42,13 +42,13 @@ type TriedFrom<'a> = Vec<(&'a str, Tried)>;
 
 /// Checks every host and returns the report. Host problems appear in the report; this fails if the
 /// controller's own files cannot be read.
-pub(crate) fn check(cluster: &Cluster, say: Say<'_>) -> Result<Report, Failure> {
+pub(crate) fn check(cluster: &Cluster, on_step: Say<'_>) -> Result<Report, Failure> {
     let keys = cluster.open_keys()?;
     let state = cluster.state()?;
     let ca_keys = keys.iter().flat_map(|keys| keys.host_ca_keys());
     let ca_keys: Vec<String> = ca_keys.map(|key| certify::public_line(&key)).collect();
     let nodes: Vec<&NodeSpec> = cluster.topology.nodes.iter().collect();
-    say(&format!("look at {}", counted(nodes.len(), "host")))?;
+    on_step(&format!("look at {}", counted(nodes.len(), "host")))?;
     let examined = in_parallel(&nodes, |&node| {
         let paths = NodePaths::of(node);
         let executable = cluster.executable(state.as_ref(), node);
@@ -56,7 +56,7 @@ pub(crate) fn check(cluster: &Cluster, say: Say<'_>) -> Result<Report, Failure> 
         examined.map(|examined| ExaminedHost { node, paths, examined })
     });
     let subjects: Vec<&ExaminedHost<'_>> = examined.iter().flatten().collect();
-    let (refused, tried) = try_logins(cluster, &subjects, &ca_keys, say)?;
+    let (refused, tried) = try_logins(cluster, &subjects, &ca_keys, on_step)?;
     let known = KnownCluster {
         cluster: &cluster.topology.cluster,
         state: state.as_ref(),
@@ -71,7 +71,7 @@ fn try_logins<'a>(
     cluster: &Cluster,
     subjects: &[&ExaminedHost<'a>],
     ca_keys: &[String],
-    say: Say<'_>,
+    on_step: Say<'_>,
 ) -> Result<(Vec<HostError>, TriedFrom<'a>), Failure> {
     let callers = subjects.iter().filter_map(|subject| subject.examined.probed.caller.clone().ok());
     let callers: Vec<String> = callers.collect();
@@ -79,7 +79,7 @@ fn try_logins<'a>(
     let listening = in_parallel(subjects, |subject| listening(cluster, subject, ca_keys, &callers));
     let dials: Vec<&Dial> = listening.iter().flatten().flatten().collect();
     if dials.len() > 1 || subjects.len() > 1 {
-        say(&format!("log in from each to each of {}", counted(dials.len(), "node")))?;
+        on_step(&format!("log in from each to each of {}", counted(dials.len(), "node")))?;
     }
     let tried = in_parallel(subjects, |subject| {
         let others = dials.iter().filter(|dial| dial.node != subject.node.name);

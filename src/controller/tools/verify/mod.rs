@@ -321,9 +321,9 @@ impl Checks<'_> {
         let all = |name: &&str| COMMANDS.map(|args| Ask::of(name, args));
         let requests: Vec<Ask> = names.iter().flat_map(all).collect();
         let outputs = self.nodes.ask(&requests, QUERY_TIMEOUT);
-        let responses = |[said, health, log, recorder]: &[NodeCommand; 4]| ProposerResponses {
-            node: said.node.clone(),
-            status: status(said),
+        let responses = |[output, health, log, recorder]: &[NodeCommand; 4]| ProposerResponses {
+            node: output.node.clone(),
+            status: status(output),
             health: health.clone(),
             log: log.clone(),
             recorder: recorder.clone(),

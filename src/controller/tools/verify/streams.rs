@@ -16,7 +16,7 @@ use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::found::Facts;
 use crate::controller::facts::observe::client::{Contact, NodeClient, QUERY_TIMEOUT, ROUND_TRIP};
 use crate::controller::facts::observe::membership::Membership;
-use crate::controller::host::node_command::say;
+use crate::controller::host::node_command::run_on_node;
 use crate::controller::host::reach::run::CommandOutput;
 use crate::controller::plan::scale::scaled;
 use crate::wire::error::{Code, Failure};
@@ -114,15 +114,15 @@ impl SshNodes {
     async fn one(&self, request: &Ask, limit: Duration) -> NodeCommand {
         let begun = Instant::now();
         let limit = self.timeout_for(&request.node, limit);
-        let said = match self.endpoint(&request.node) {
-            Some(endpoint) => say(&endpoint, &request.command, limit).await,
+        let response = match self.endpoint(&request.node) {
+            Some(endpoint) => run_on_node(&endpoint, &request.command, limit).await,
             None => Err("no such node is known".to_owned()),
         };
-        match &said {
+        match &response {
             Ok(_) => self.silent.borrow_mut().remove(&request.node),
             Err(_) => self.silent.borrow_mut().insert(request.node.clone()),
         };
-        let said = said.unwrap_or_else(|error| CommandOutput {
+        let response = response.unwrap_or_else(|error| CommandOutput {
             stderr: error.into_bytes(),
             ..CommandOutput::default()
         });
@@ -130,9 +130,9 @@ impl SshNodes {
         NodeCommand {
             node: request.node.clone(),
             command: request.command.clone(),
-            exit: said.exit,
-            stdout: text(&said.stdout),
-            stderr: text(&said.stderr),
+            exit: response.exit,
+            stdout: text(&response.stdout),
+            stderr: text(&response.stderr),
             took: begun.elapsed(),
         }
     }
@@ -222,32 +222,32 @@ async fn over(
         let args = request.command.strip_prefix("paxos ").unwrap_or(&request.command);
         // Ignore write errors, because reading the output gives a more useful error.
         let _gone = input.send(format!("@0 {args}\n").into_bytes().into()).await;
-        let mut said = Vec::new();
+        let mut response = Vec::new();
         loop {
             match output.next().await {
-                ChannelEvent::Stdout(bytes) => said.extend_from_slice(&bytes),
+                ChannelEvent::Stdout(bytes) => response.extend_from_slice(&bytes),
                 ChannelEvent::Stderr(bytes) => {
                     return Err(String::from_utf8_lossy(&bytes).into_owned());
                 }
                 ChannelEvent::Exit(_) => {}
                 ChannelEvent::Closed(reason) => return Err(reason),
             }
-            if said.ends_with(b"\n") {
-                return Ok(String::from_utf8_lossy(&said).into_owned());
+            if response.ends_with(b"\n") {
+                return Ok(String::from_utf8_lossy(&response).into_owned());
             }
         }
     };
-    let said = timeout(limit, line).await;
-    let said = said.unwrap_or_else(|_| Err(format!("it did not answer within {limit:?}")));
-    match said {
-        Ok(said) => {
-            let line: Option<BatchResponse> = serde_json::from_str(&said).ok();
+    let response = timeout(limit, line).await;
+    let response = response.unwrap_or_else(|_| Err(format!("it did not answer within {limit:?}")));
+    match response {
+        Ok(response) => {
+            let line: Option<BatchResponse> = serde_json::from_str(&response).ok();
             let exit = |error: &BatchError| Code::from_name(&error.code).map(Code::exit);
             result.exit = line.and_then(|line| match (line.ok, &line.error) {
                 (true, _) => Some(0),
                 (false, error) => error.as_ref().and_then(exit).map(i32::from),
             });
-            result.stdout = said;
+            result.stdout = response;
         }
         Err(why) => result.stderr = why,
     }
@@ -397,8 +397,8 @@ impl Flow {
                 ChannelEvent::Stderr(bytes) => errors.extend_from_slice(&bytes),
                 ChannelEvent::Exit(_) => {}
                 ChannelEvent::Closed(reason) => {
-                    let said = String::from_utf8_lossy(&errors);
-                    return format!("{reason} {}", said.trim());
+                    let response = String::from_utf8_lossy(&errors);
+                    return format!("{reason} {}", response.trim());
                 }
             }
             while let Some(end) = waiting.iter().position(|&byte| byte == b'\n') {

@@ -96,7 +96,7 @@ impl Transfer {
 
 /// The text of an error that clients must never see. It is in lower case, because responses are
 /// converted to lower case before they are searched for it.
-const NEVER_SAID: &str = "not the leader";
+const FORBIDDEN_ERROR: &str = "not the leader";
 
 /// Checks that requests succeed during a leadership transfer.
 pub(super) fn no_leader(roster: &Membership, transfer: &Transfer) -> Verdict {
@@ -141,8 +141,8 @@ fn judge_resigning(
     after: Option<&String>,
 ) {
     let took = ms(command.took);
-    if command.stdout.to_lowercase().contains(NEVER_SAID)
-        || command.stderr.to_lowercase().contains(NEVER_SAID)
+    if command.stdout.to_lowercase().contains(FORBIDDEN_ERROR)
+        || command.stderr.to_lowercase().contains(FORBIDDEN_ERROR)
     {
         findings.wrong(format!("{} answers \"Not the leader\"", command.failure()));
     }
@@ -166,7 +166,7 @@ fn judge_requests(findings: &mut Findings, node: &str, requests: &[Timed], trans
             Some(after) => format!("{} after the resign", ms(after)),
             None => format!("{} before the resign", ms(begun.saturating_sub(request.sent))),
         };
-        let how = match (&request.answered, text.to_lowercase().contains(NEVER_SAID)) {
+        let how = match (&request.answered, text.to_lowercase().contains(FORBIDDEN_ERROR)) {
             (_, true) => "gets \"Not the leader\"",
             (Some(_), false) => "is refused",
             (None, false) => "is not answered",

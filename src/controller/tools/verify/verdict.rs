@@ -17,7 +17,7 @@ use std::time::Duration;
 pub(super) const FAILED_SHOWN: usize = 3;
 
 /// The maximum number of characters of a node's output that a line of evidence quotes.
-const SAID_SHOWN: usize = 240;
+const OUTPUT_CHARS_MAX: usize = 240;
 
 /// One of the fixed checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -202,13 +202,13 @@ impl NodeCommand {
     pub fn words(&self) -> String {
         let told = serde_json::from_str::<FailureResponse>(&self.stdout).map(|told| told.error);
         let told = told.map(|Failure { code, message, .. }| format!("{message} ({})", code.name()));
-        let said = match (&told, self.stderr.trim().is_empty()) {
+        let output = match (&told, self.stderr.trim().is_empty()) {
             (Ok(told), _) => told,
             (Err(_), true) => &self.stdout,
             (Err(_), false) => &self.stderr,
         };
-        let line = said.split_whitespace().collect::<Vec<_>>().join(" ");
-        match line.char_indices().nth(SAID_SHOWN) {
+        let line = output.split_whitespace().collect::<Vec<_>>().join(" ");
+        match line.char_indices().nth(OUTPUT_CHARS_MAX) {
             Some((end, _)) => format!("{}…", &line[..end]),
             None => line,
         }

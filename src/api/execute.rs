@@ -247,11 +247,11 @@ impl<B: Backend> Executor<B> {
     ) -> Result<CommandResult, Failure> {
         access.check_admin("publish the trust bundle")?;
         let bundle = self.trusted()?;
-        let told =
+        let response =
             |epoch: u64| CommandResult::Text { name: "bundle_epoch", text: epoch.to_string() };
         let in_log = self.backend().status().keys.as_ref().and_then(|keys| keys.in_log);
         if in_log.is_some_and(|in_log| in_log >= bundle.epoch) {
-            return Ok(told(bundle.epoch));
+            return Ok(response(bundle.epoch));
         }
         let signed = Bytes::from(bundle.text.clone());
         let operation = Operation::PublishBundle { epoch: bundle.epoch, signed };
@@ -266,7 +266,7 @@ impl<B: Backend> Executor<B> {
             .await
             .map_err(|error| failure(error, Attempt::Other))?
         {
-            Outcome::BundleEpoch(epoch) => Ok(told(epoch)),
+            Outcome::BundleEpoch(epoch) => Ok(response(epoch)),
             other => Err(Failure::new(
                 Code::Internal,
                 format!("publishing the bundle got the outcome of another operation: {other:?}"),

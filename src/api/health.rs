@@ -269,11 +269,11 @@ mod tests {
         };
         let health = Health::new(Stage::WaitsForKeys("there is no genesis.yaml".to_owned()));
         assert_eq!(results(&health), [true, false, true]);
-        let told = health.report(Probe::Startup).lines();
-        assert!(told.contains("waiting for paxos-ctl deploy: there is no genesis"), "{told}");
+        let text = health.report(Probe::Startup).lines();
+        assert!(text.contains("waiting for paxos-ctl deploy: there is no genesis"), "{text}");
         health.enter(Stage::ReadsLog(Box::new(|| "reading the log, 40 %".to_owned())));
         assert_eq!(results(&health), [true, false, false]);
-        let told = health.report(Probe::Startup).lines();
-        assert_eq!(told, "[-]log: reading the log, 40 %\nfailed\n");
+        let text = health.report(Probe::Startup).lines();
+        assert_eq!(text, "[-]log: reading the log, 40 %\nfailed\n");
     }
 }

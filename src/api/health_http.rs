@@ -137,25 +137,25 @@ pub fn start(
 }
 
 async fn listen(address: SocketAddr, pages: Arc<dyn Service>, status: &ArcSwapOption<HttpStatus>) {
-    let tell = |problem: Option<String>| {
+    let publish = |problem: Option<String>| {
         let address = address.to_string();
         status.store(Some(Arc::new(HttpStatus { address, problem })));
     };
-    let mut told = None;
+    let mut logged = None;
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => {
-                tell(None);
+                publish(None);
                 info!(%address, "health and metrics are served over HTTP");
                 let never = CancellationToken::new();
                 http::serve(listener, LIMITS, Arc::clone(&pages), never).await;
             }
             Err(error) => {
                 let problem = error.to_string();
-                tell(Some(problem.clone()));
-                if told.as_ref() != Some(&problem) {
+                publish(Some(problem.clone()));
+                if logged.as_ref() != Some(&problem) {
                     warn!(%address, %error, "health and metrics are not served over HTTP yet");
-                    told = Some(problem);
+                    logged = Some(problem);
                 }
             }
         }
@@ -190,8 +190,8 @@ mod tests {
         assert_eq!(body("/livez"), (200, "ok\n".to_owned()));
         assert_eq!(body("/readyz"), (503, "failed\n".to_owned()));
         assert_eq!(body("/livez?verbose"), (200, "[+]loops ok\nok\n".to_owned()));
-        let (status, told) = body("/startupz?exclude=x&verbose=1");
-        assert!(status == 200 && told.starts_with("[+]keys ok: waiting for paxos-ctl"), "{told}");
+        let (status, text) = body("/startupz?exclude=x&verbose=1");
+        assert!(status == 200 && text.starts_with("[+]keys ok: waiting for paxos-ctl"), "{text}");
         for path in ["/health", "/healthz?a=%zz&&", "/readyz?verbose=0", "http://node/readyz?"] {
             assert_eq!(body(path), (503, "failed\n".to_owned()), "{path}");
         }

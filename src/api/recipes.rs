@@ -73,7 +73,7 @@ impl<B: Backend> KvClient for ForClient<'_, B> {
         true
     }
 
-    async fn tell(&self, text: &str) {
+    async fn notify(&self, text: &str) {
         if let Some(output) = self.output {
             let _gone = complain(output, format!("paxos: {text}\n").into()).await;
         }

@@ -96,7 +96,7 @@ fn serve(settings: SidecarSettings) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(internal)?;
     let ended = runtime.block_on(async {
-        let stopped = told_to_stop().map_err(internal)?;
+        let stopped = stop_signal().map_err(internal)?;
         let hangups = signal(SignalKind::hangup()).map_err(internal)?;
         crate::sidecar::run_until(settings, Some(hangups), stopped).await
     });
@@ -106,7 +106,7 @@ fn serve(settings: SidecarSettings) -> Result<(), Failure> {
 
 /// Installs handlers for SIGTERM and SIGINT, and returns a future that completes when either signal
 /// arrives.
-fn told_to_stop() -> std::io::Result<impl Future<Output = ()>> {
+fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     Ok(async move {

@@ -167,10 +167,10 @@ impl Client {
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         let held_lease =
             Arc::new(HeldLease::grant(self, whole_seconds(ttl), &note_of_this_program()).await?);
-        let (stop, (tell, lost)) = (CancellationToken::new(), watch::channel(None));
+        let (stop, (lost_tx, lost)) = (CancellationToken::new(), watch::channel(None));
         let (client, kept, stopped) = (self.clone(), Arc::clone(&held_lease), stop.clone());
         let task = tokio::spawn(async move {
-            tell.send_replace(stopped.run_until_cancelled(kept.keep(&client)).await);
+            lost_tx.send_replace(stopped.run_until_cancelled(kept.keep(&client)).await);
             stopped.cancelled().await;
             kept.revoke(&client).await
         });
@@ -268,7 +268,7 @@ impl Client {
         let plan = LockPlan { holders: holders.unwrap_or(1), wait, ..LockPlan::new(name, value) };
         plan.check()?;
         let ttl_seconds = ttl.map_or(LOCK_TTL_SECONDS, whole_seconds);
-        let (stopped, (tell, lost)) = (CancellationToken::new(), watch::channel(None));
+        let (stopped, (lost_tx, lost)) = (CancellationToken::new(), watch::channel(None));
         let (client, stop, (give, held)) =
             (self.clone(), stopped.clone().drop_guard(), oneshot::channel());
         // Use a separate task, so that the client leaves the lock's queue even if this future is
@@ -280,7 +280,7 @@ impl Client {
             let Some(mut holder) = acquired.await? else { return Ok(()) };
             let key = holder.entry.key().clone();
             let _may_be_dropped = give.send((Arc::clone(&holder.lease), key, holder.entry.token));
-            tell.send_replace(stopped.run_until_cancelled(holder.keep(&client)).await);
+            lost_tx.send_replace(stopped.run_until_cancelled(holder.keep(&client)).await);
             // Do not release the lock until the guard is dropped, even if the lock was reported as
             // lost. The cluster may still consider the lock held. Releasing it would let the next
             // holder start while this application may still be working.

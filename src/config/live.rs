@@ -245,13 +245,14 @@ impl LiveSettings {
         {
             (node.apply)(&loaded.settings);
         }
-        let told = |reloads: bool| {
-            let told = changes.iter().filter(|change| change.definition.reloads == reloads);
-            told.map(|change| format!("{}={}", change.definition.key, change.after))
+        let listed = |reloads: bool| {
+            let listed = changes.iter().filter(|change| change.definition.reloads == reloads);
+            listed
+                .map(|change| format!("{}={}", change.definition.key, change.after))
                 .collect::<Vec<_>>()
                 .join(" ")
         };
-        info!(changed = told(true), waits_for_restart = told(false), "settings read again");
+        info!(changed = listed(true), waits_for_restart = listed(false), "settings read again");
         let waiting = changes.iter().filter(|change| !change.definition.reloads).cloned().collect();
         self.standing.store(Arc::new(Standing { loaded, waiting, refused: None }));
         Ok(changes)
@@ -306,11 +307,11 @@ mod tests {
     fn open(path: &Path, more: &str) -> (LiveSettings, Arc<AtomicUsize>) {
         fs::write(path, format!("{NEEDED}{more}")).unwrap();
         let live = LiveSettings::open(path, Environment::default()).unwrap();
-        let told: Arc<AtomicUsize> = Arc::default();
-        let count = Arc::clone(&told);
+        let applied: Arc<AtomicUsize> = Arc::default();
+        let count = Arc::clone(&applied);
         let metrics = Metrics::new("c", "n1").config.clone();
         live.connect(metrics, move |_| _ = count.fetch_add(1, Ordering::Relaxed));
-        (live, told)
+        (live, applied)
     }
 
     fn level(live: &LiveSettings) -> String {
@@ -321,19 +322,19 @@ mod tests {
     fn a_file_is_applied_completely_or_not_at_all() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("config.yaml");
-        let (live, told) = open(&path, "");
+        let (live, applied) = open(&path, "");
         for _ in 0..100 {
             assert!(live.reload_after(|| ()).unwrap().is_empty());
         }
         assert_eq!(
-            told.load(Ordering::Relaxed),
+            applied.load(Ordering::Relaxed),
             1,
             "a reload without a change notifies no part of the node"
         );
 
         fs::write(&path, format!("{NEEDED}log_level: debug\nconnections_max: none\n")).unwrap();
         assert!(live.reload_after(|| ()).is_err());
-        assert_eq!((level(&live).as_str(), told.load(Ordering::Relaxed)), ("info", 1));
+        assert_eq!((level(&live).as_str(), applied.load(Ordering::Relaxed)), ("info", 1));
         let refused = live.standing().refused.clone().unwrap();
         assert!(refused.contains("config.yaml:7: connections_max is \"none\""), "{refused}");
 
@@ -342,7 +343,7 @@ mod tests {
         let changed: Vec<&str> = changes.iter().map(|change| change.definition.key).collect();
         assert_eq!(changed, ["log_level", "log_segment"]);
         let standing = live.standing();
-        assert_eq!((level(&live).as_str(), told.load(Ordering::Relaxed)), ("debug", 2));
+        assert_eq!((level(&live).as_str(), applied.load(Ordering::Relaxed)), ("debug", 2));
         assert_eq!(standing.loaded.settings.log_segment, 16 << 20, "it waits for a restart");
         assert_eq!(standing.waiting[0].after, "32MiB");
         assert_eq!(standing.refused, None);
@@ -354,16 +355,16 @@ mod tests {
     fn a_changed_file_is_applied_once_it_is_completely_written() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("config.yaml");
-        let (live, told) = open(&path, "log_level: info\n");
+        let (live, applied) = open(&path, "log_level: info\n");
         live.look();
         // Simulate a half-written file. It parses without errors, but must not be applied.
         fs::write(&path, NEEDED).unwrap();
         live.look();
         fs::write(&path, format!("{NEEDED}log_level: warn\n")).unwrap();
         live.look();
-        assert_eq!((level(&live).as_str(), told.load(Ordering::Relaxed)), ("info", 1));
+        assert_eq!((level(&live).as_str(), applied.load(Ordering::Relaxed)), ("info", 1));
         live.look();
-        assert_eq!((level(&live).as_str(), told.load(Ordering::Relaxed)), ("warn", 2));
+        assert_eq!((level(&live).as_str(), applied.load(Ordering::Relaxed)), ("warn", 2));
 
         fs::remove_file(&path).unwrap();
         (0..3).for_each(|_| live.look());
@@ -371,14 +372,14 @@ mod tests {
         assert_eq!(level(&live), "warn");
         fs::write(&path, format!("{NEEDED}log_level: warn\n")).unwrap();
         (0..2).for_each(|_| live.look());
-        assert_eq!((&live.standing().refused, told.load(Ordering::Relaxed)), (&None, 2));
+        assert_eq!((&live.standing().refused, applied.load(Ordering::Relaxed)), (&None, 2));
     }
 
     #[test]
     fn a_reload_waits_until_the_file_is_completely_written() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("config.yaml");
-        let (live, told) = open(&path, "log_level: info\n");
+        let (live, applied) = open(&path, "log_level: info\n");
         fs::write(&path, NEEDED).unwrap();
         // This poll and the reload's first read see the same bytes. There is no pause between them,
         // so the reload must not conclude that the file is complete.
@@ -394,7 +395,7 @@ mod tests {
             fs::write(&path, &lines).unwrap();
         });
         assert!(matches!(refused, Err(SettingsError::Unfinished { .. })), "{refused:?}");
-        assert_eq!((level(&live).as_str(), told.load(Ordering::Relaxed)), ("warn", 2));
+        assert_eq!((level(&live).as_str(), applied.load(Ordering::Relaxed)), ("warn", 2));
         assert_eq!(live.standing().refused, None, "no mistake was found in it");
     }
 

@@ -434,13 +434,13 @@ mod tests {
             let report = report(Health::Healthy, None);
             AgedRecord { record: Arc::new(Record { id: NodeId(id), stamp, report }), age: 0 }
         };
-        let told = |ids: [u64; 4]| GossipMessage::Records {
+        let records_of = |ids: [u64; 4]| GossipMessage::Records {
             records: ids.map(record).into(),
             wanted: Vec::new(),
         };
-        assert_eq!(two.step(NodeId(77), told([6, 7, 8, 9])), None, "it is no member");
+        assert_eq!(two.step(NodeId(77), records_of([6, 7, 8, 9])), None, "it is no member");
         assert_eq!(two.seen().count(), 0);
-        two.step(one.id, told([2, 6, 8, 99]));
+        two.step(one.id, records_of([2, 6, 8, 99]));
         let ids = |of: &Gossip| of.seen().map(|seen| seen.record.id.0).collect::<Vec<_>>();
         assert_eq!(ids(&two).len(), 2, "{:?}", ids(&two));
         two.set_members(members(7));

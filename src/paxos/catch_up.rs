@@ -204,12 +204,12 @@ impl<V: Value> Replica<V> {
         newest: ConfigurationNumber,
     ) {
         self.learner.hear(by, chosen);
-        self.newest_told = self.newest_told.max(newest);
+        self.newest_reported = self.newest_reported.max(newest);
     }
 
     /// Returns whether a peer has reported a configuration that this node does not know.
     pub fn is_outdated(&self) -> bool {
-        self.newest_told > self.configurations.newest().number
+        self.newest_reported > self.configurations.newest().number
     }
 
     /// Fetches the entries after an installed snapshot from the peer that sent the snapshot. Only

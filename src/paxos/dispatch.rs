@@ -109,7 +109,7 @@ impl<V: Value> Replica<V> {
             Statement::Heartbeat { ballot, round, chosen, configuration } => {
                 self.check_ballot(from, ballot)?;
                 self.on_heartbeat(from, ballot, round, chosen, effects);
-                self.newest_told = self.newest_told.max(configuration);
+                self.newest_reported = self.newest_reported.max(configuration);
             }
             ack @ Statement::HeartbeatAck { .. } => self.on_heartbeat_ack(from, ack, effects)?,
             Statement::PreVoteRequest { round } => self.on_pre_vote_request(from, round, effects),

@@ -98,7 +98,7 @@ pub struct Replica<V> {
     /// Whether the acceptor has stopped voting because its log lost a promise or a vote.
     pub(super) fenced: bool,
     /// The newest configuration that any peer has reported.
-    pub(super) newest_told: ConfigurationNumber,
+    pub(super) newest_reported: ConfigurationNumber,
     /// The first slot that the log holds.
     pub(super) truncation_point: Slot,
     pub(super) forwards: Vec<V>,
@@ -152,7 +152,7 @@ impl<V: Value> Replica<V> {
             catch_up: CatchUp::default(),
             disk: DiskHealth::Healthy,
             fenced: recovered.fenced,
-            newest_told: configurations.newest().number,
+            newest_reported: configurations.newest().number,
             truncation_point: recovered.truncation_point,
             forwards: Vec::new(),
             promising: None,
@@ -433,7 +433,7 @@ impl<V: Value> Replica<V> {
         let newest = self.configurations.newest();
         let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) else { return };
         leading.round += 1;
-        leading.told = chosen;
+        leading.announced = chosen;
         let statement = Statement::Heartbeat {
             ballot: leading.ballot,
             round: leading.round,
@@ -458,7 +458,7 @@ impl<V: Value> Replica<V> {
             return;
         }
         self.reads.start(leading.round + 1, index);
-        if leading.told < chosen {
+        if leading.announced < chosen {
             // This heartbeat also announces newly chosen slots, so all members with a role need it.
             self.heartbeat(effects);
         } else {
@@ -472,10 +472,10 @@ impl<V: Value> Replica<V> {
     pub(super) fn announce_chosen(&mut self, effects: &mut Effects<V>) {
         let chosen = self.learner.chosen();
         let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) else { return };
-        if leading.told >= chosen {
+        if leading.announced >= chosen {
             return;
         }
-        leading.told = chosen;
+        leading.announced = chosen;
         let statement = Statement::Chosen { ballot: leading.ballot, chosen };
         let participants = self.configurations.participants().iter().copied();
         effects.broadcast(participants.filter(|id| *id != self.id).collect(), statement);

@@ -39,7 +39,7 @@ pub(super) async fn delete(
         match page(cluster, &query).await {
             Ok(found) if found.room > 0 => {
                 let command = undo_command(revision, keys);
-                cluster.tell(&format!("to bring them back: {command}")).await;
+                cluster.notify(&format!("to bring them back: {command}")).await;
             }
             // The node is unreachable, or its release does not support history queries. It is
             // unknown whether an undo is possible, so print nothing.

@@ -192,7 +192,7 @@ impl QueueEntry {
                 Standing::Waits(keys) => keys,
             };
             if std::mem::take(&mut explains_wait) {
-                cluster.tell(NO_LIMIT).await;
+                cluster.notify(NO_LIMIT).await;
             }
             let looked = async {
                 before.turn_to(keys);

@@ -77,13 +77,13 @@ pub(crate) trait KvClient: Sync {
     fn tries_again(&self, _failure: &Failure) {}
 
     /// Shows a message to the user, separately from the command's output.
-    fn tell(&self, _text: &str) -> impl Future<Output = ()> + Send {
+    fn notify(&self, _text: &str) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
 
     /// Warns the user about a problem that delays the recipe or may affect its result.
     fn warn(&self, text: &str) -> impl Future<Output = ()> + Send {
-        async move { self.tell(&format!("warning: {text}")).await }
+        async move { self.notify(&format!("warning: {text}")).await }
     }
 
     /// Called before each lease renewal, which is sent only after this future completes. A node

@@ -50,7 +50,7 @@ impl<A: KvClient> KvClient for Paced<'_, A> {
                 result => return result,
             }
             if !self.is_throttled.swap(true, Relaxed) {
-                self.tell("slowing down to stay within this user's rate limit (paxos_limits)")
+                self.notify("slowing down to stay within this user's rate limit (paxos_limits)")
                     .await;
             }
             pause().await;
@@ -73,8 +73,8 @@ impl<A: KvClient> KvClient for Paced<'_, A> {
         self.cluster.tries_again(failure);
     }
 
-    async fn tell(&self, text: &str) {
-        self.cluster.tell(text).await;
+    async fn notify(&self, text: &str) {
+        self.cluster.notify(text).await;
     }
 
     async fn wait_for_holder(&self) {

@@ -160,8 +160,8 @@ impl From<Event> for v0_4::Event {
             Event::Leave(it) => Self::Leave(it),
             Event::Transfer(it) => Self::Transfer(it),
             Event::ChangeMembers(ChangeMembers { change, deadline, reply }) => {
-                let reply = Box::new(move |told: Result<Result<_, error::Failure>, _>| {
-                    reply(told.map(|changed| changed.map_err(Failure::from)))
+                let reply = Box::new(move |result: Result<Result<_, error::Failure>, _>| {
+                    reply(result.map(|changed| changed.map_err(Failure::from)))
                 });
                 Self::ChangeMembers(v0_4::ChangeMembers { change, deadline, reply })
             }
@@ -223,8 +223,8 @@ impl Event {
             new::Event::Transfer(it) => Self::Transfer(it.into()),
             new::Event::ChangeMembers(it) => {
                 let v0_4::ChangeMembers { change, deadline, reply } = it.into();
-                let reply = Box::new(move |told: Result<Result<_, Failure>, _>| {
-                    reply(told.map(|changed| changed.map_err(|it| it.current())))
+                let reply = Box::new(move |result: Result<Result<_, Failure>, _>| {
+                    reply(result.map(|changed| changed.map_err(|it| it.current())))
                 });
                 Self::ChangeMembers(ChangeMembers { change, deadline, reply })
             }

@@ -191,7 +191,7 @@ impl Login {
         }
         let name = match credentials::tenant_name(&self.nodes) {
             None if is_connected => match query_node(&self.client, Verb::Users, LOOK_MAX).await {
-                Ok(told) => told.json["caller"].as_str().map(str::to_owned),
+                Ok(reply) => reply.json["caller"].as_str().map(str::to_owned),
                 Err(failure) if matches!(failure.code, Code::NoQuorum | Code::Busy) => return,
                 // The node is too old for this command.
                 Err(_) => None,
@@ -418,14 +418,14 @@ impl Cluster {
         if login.is_known.load(Ordering::Relaxed) {
             return false;
         }
-        if let Ok(told) = query_node(&login.client, Verb::Status, LOOK_MAX).await
-            && let Some(id) = told.json["cluster_id"].as_str()
+        if let Ok(reply) = query_node(&login.client, Verb::Status, LOOK_MAX).await
+            && let Some(id) = reply.json["cluster_id"].as_str()
         {
             if self.floor().cluster.get_or_init(|| id.to_owned()) != id {
                 self.floor.store(Arc::default());
                 self.floor().cluster.get_or_init(|| id.to_owned());
             }
-            let is_new = told.json["cluster_version"].as_u64() >= Some(HISTORY_VERSION.into());
+            let is_new = reply.json["cluster_version"].as_u64() >= Some(HISTORY_VERSION.into());
             self.floor().is_understood.store(is_new, Ordering::Relaxed);
             login.is_known.store(is_new, Ordering::Relaxed);
         }
@@ -542,16 +542,16 @@ pub(crate) async fn query_json(
 ) -> Result<Told, Failure> {
     let call = async {
         let mut command = client.command(line, timeout).await.map_err(not_taken)?;
-        let told = read_response(&mut command).await?;
-        if told.json["health"] == "no_quorum" {
+        let reply = read_response(&mut command).await?;
+        if reply.json["health"] == "no_quorum" {
             client.turn_from(&command);
         }
-        Ok::<Told, Failure>(told)
+        Ok::<Told, Failure>(reply)
     };
     let late = |_| no_response("it took too long");
-    let told = tokio::time::timeout(timeout, call).await.map_err(late)??;
-    match told.json.get("error") {
-        None => Ok(told),
+    let reply = tokio::time::timeout(timeout, call).await.map_err(late)??;
+    match reply.json.get("error") {
+        None => Ok(reply),
         Some(error) => Err(serde_json::from_value(error.clone())
             .unwrap_or_else(|_| no_response("its failure is of an unknown kind"))),
     }

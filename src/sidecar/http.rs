@@ -103,7 +103,7 @@ impl From<Failure> for Refusal {
 /// The kind of endpoint that a path refers to.
 enum Target {
     Keys(Vec<Route>, Bytes),
-    Told(Verb),
+    NodeQuery(Verb),
     Page(Observed),
 }
 
@@ -113,8 +113,8 @@ fn target(path: &str) -> Result<Target, Failure> {
         return Ok(Target::Keys(routes, key));
     }
     Ok(match resource(path)? {
-        Resource::Leader => Target::Told(Verb::Leader),
-        Resource::Members => Target::Told(Verb::Members),
+        Resource::Leader => Target::NodeQuery(Verb::Leader),
+        Resource::Members => Target::NodeQuery(Verb::Members),
         Resource::Observed(what) => Target::Page(what),
         Resource::Key(_) | Resource::Keys => unreachable!("these have routes"),
     })
@@ -129,7 +129,7 @@ impl Service for Http {
                 Ok(Target::Keys(routes, key)) => {
                     self.admit(&request, self.keys(&routes, key, &request)).await
                 }
-                Ok(Target::Told(verb)) => {
+                Ok(Target::NodeQuery(verb)) => {
                     self.admit(&request, self.query_node(verb, &request)).await
                 }
                 Err(failure) => Err(failure.into()),
@@ -314,8 +314,8 @@ impl Http {
         let _permit = self.room.enter()?;
         allow(request, READING)?;
         let timeout = timeout_alone(query_of(request), self.timeout)?;
-        let told = self.pages.cluster.query(&Tenant::default(), verb, timeout).await;
-        let told = told.map_err(|failure| {
+        let reply = self.pages.cluster.query(&Tenant::default(), verb, timeout).await;
+        let reply = reply.map_err(|failure| {
             match failure.code {
                 // There is no leader at the moment. Return 503 instead of 404, because the
                 // condition is temporary.
@@ -323,7 +323,7 @@ impl Http {
                 _ => failure.into(),
             }
         })?;
-        Ok(http::with_type(StatusCode::OK, JSON, told.text))
+        Ok(http::with_type(StatusCode::OK, JSON, reply.text))
     }
 }
 

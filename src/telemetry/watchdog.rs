@@ -280,10 +280,10 @@ impl Watchdog {
     pub fn start(&self) -> io::Result<Watcher> {
         self.begin();
         let stop = Arc::new((Mutex::new(false), Condvar::new()));
-        let (watchdog, told) = (self.clone(), Arc::clone(&stop));
+        let (watchdog, stopping) = (self.clone(), Arc::clone(&stop));
         let thread = std::thread::Builder::new().name("watchdog".to_owned());
         let thread = thread.spawn(move || {
-            while !is_told(&told) {
+            while !wait_for_stop(&stopping) {
                 watchdog.look();
             }
         })?;
@@ -399,10 +399,10 @@ fn log(change: &Change) {
 }
 
 /// Waits for the next check. Returns whether the thread must stop.
-fn is_told(stop: &(Mutex<bool>, Condvar)) -> bool {
-    let (told, changed) = stop;
-    let told = told.lock().unwrap_or_else(PoisonError::into_inner);
-    let waited = changed.wait_timeout_while(told, LOOK_EVERY, |told| !*told);
+fn wait_for_stop(stop: &(Mutex<bool>, Condvar)) -> bool {
+    let (stopping, changed) = stop;
+    let stopping = stopping.lock().unwrap_or_else(PoisonError::into_inner);
+    let waited = changed.wait_timeout_while(stopping, LOOK_EVERY, |stopping| !*stopping);
     *waited.unwrap_or_else(PoisonError::into_inner).0
 }
 

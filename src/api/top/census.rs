@@ -143,14 +143,14 @@ impl Census {
                 .and_then(|_| limit(&Tenant::named(&tenant.certificate))),
             ..UserRow::default()
         };
-        for (name, told) in nodes {
-            let Some(told) = told else {
+        for (name, sample) in nodes {
+            let Some(sample) = sample else {
                 silent.push(name);
                 continue;
             };
-            more |= told.more_tenants;
-            let mut causes = told.refusal_causes.into_iter();
-            for Entry(certificate, user, numbers, cause) in told.tenants {
+            more |= sample.more_tenants;
+            let mut causes = sample.refusal_causes.into_iter();
+            for Entry(certificate, user, numbers, cause) in sample.tenants {
                 let tenant = Tenant::from_names(&certificate, user.as_deref());
                 let row = rows.entry(tenant).or_insert_with_key(empty);
                 add(row, numbers);

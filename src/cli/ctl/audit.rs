@@ -66,7 +66,7 @@ pub(crate) fn noted<T>(
     let named = if args.is_empty() { cluster.node_names().join(", ") } else { args.join(", ") };
     if let Ok(journal) = &mut journal {
         // If this write fails, `journal.end` fails too, and that error is reported below.
-        let _told_below = journal.step(&format!("{verb} {named}"));
+        let _reported_below = journal.step(&format!("{verb} {named}"));
     }
     let result = work();
     if let Err(error) = journal.and_then(|journal| journal.end(result.as_ref().err())) {
@@ -89,15 +89,15 @@ pub(crate) fn with_progress<T>(
     work: impl FnOnce(Say<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let mut working = Working::begin(go_on);
-    let mut telling = speaker.begin(run, cluster.node_names());
+    let mut progress = speaker.begin(run, cluster.node_names());
     let result = work(&mut |step| {
         working.may_begin(step)?;
         note(step);
-        telling.step(step);
+        progress.step(step);
         Ok(())
     });
     let result = result.map_err(|failure| working.explain(failure));
-    telling.end(StepEnd::of(&result));
+    progress.end(StepEnd::of(&result));
     result
 }
 

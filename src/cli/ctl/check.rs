@@ -13,18 +13,18 @@ use serde_json::json;
 pub(crate) fn check(cluster: &Cluster, format: Format) -> Result<Reply, Failure> {
     // Unlike the commands that change the cluster, `check` prints no JSON progress events, and a
     // signal stops it immediately.
-    let mut telling = match format {
+    let mut progress = match format {
         Format::Table => Some(speaker(format).begin(None, cluster.node_names())),
         Format::Json => None,
     };
     let checked = preflight::check(cluster, &mut |step| {
-        if let Some(telling) = &mut telling {
-            telling.step(step);
+        if let Some(progress) = &mut progress {
+            progress.step(step);
         }
         Ok(())
     });
-    if let Some(telling) = telling {
-        telling.end(StepEnd::of(&checked));
+    if let Some(progress) = progress {
+        progress.end(StepEnd::of(&checked));
     }
     let report = checked?;
     let exit = if report.ok { exit::DONE } else { Code::BadSettings.exit() };

@@ -72,7 +72,7 @@ impl Speaker {
 
     /// Starts reporting a run. `id` is the run's journal ID, and `nodes` lists the cluster's node
     /// names.
-    pub(crate) fn begin(&mut self, id: Option<&str>, nodes: Vec<String>) -> Telling {
+    pub(crate) fn begin(&mut self, id: Option<&str>, nodes: Vec<String>) -> RunProgress {
         let form = match self.format {
             Format::Json => {
                 EVENTS.store(true, Ordering::Relaxed);
@@ -84,15 +84,15 @@ impl Speaker {
             Format::Table => Form::Lines,
         };
         let id = id.map(str::to_owned);
-        *run() = Some(ShownRun { id, nodes, form, step: None, told: BTreeMap::new() });
-        Telling
+        *run() = Some(ShownRun { id, nodes, form, step: None, reported: BTreeMap::new() });
+        RunProgress
     }
 }
 
 /// A handle for reporting the steps of a run. Dropping it stops the reporting.
-pub(crate) struct Telling;
+pub(crate) struct RunProgress;
 
-impl Telling {
+impl RunProgress {
     /// Marks the previous step as done and starts a new step.
     pub(crate) fn step(&mut self, what: &str) {
         if let Some(run) = run().as_mut() {
@@ -109,7 +109,7 @@ impl Telling {
     }
 }
 
-impl Drop for Telling {
+impl Drop for RunProgress {
     fn drop(&mut self) {
         *run() = None;
     }
@@ -153,7 +153,7 @@ struct ShownRun {
     form: Form,
     step: Option<OpenStep>,
     /// When the progress of each node's upload was last reported.
-    told: BTreeMap<String, Instant>,
+    reported: BTreeMap<String, Instant>,
 }
 
 impl ShownRun {
@@ -177,7 +177,7 @@ impl ShownRun {
             Form::Moving(foot) => foot.step(node, what),
         }
         self.step = Some(OpenStep { node: node.map(str::to_owned), what: what.to_owned(), begun });
-        self.told.clear();
+        self.reported.clear();
     }
 
     fn end(&mut self, ended: StepEnd) {
@@ -190,9 +190,9 @@ impl ShownRun {
                     StepEnd::Done => "done",
                     StepEnd::Failed => "failed",
                 };
-                let mut told = step_event(self.id.as_deref(), node.as_deref(), &what, state);
-                told["seconds"] = json!(seconds);
-                event(&told);
+                let mut reported = step_event(self.id.as_deref(), node.as_deref(), &what, state);
+                reported["seconds"] = json!(seconds);
+                event(&reported);
             }
             Form::Moving(foot) => {
                 foot.clear();
@@ -209,11 +209,11 @@ impl ShownRun {
             Form::Lines => {}
             Form::Moving(foot) => foot.sent(node, sent, total),
             Form::Events => {
-                let last = self.told.get(node);
+                let last = self.reported.get(node);
                 if sent < total && last.is_some_and(|last| last.elapsed() < BYTES_EVERY) {
                     return;
                 }
-                self.told.insert(node.to_owned(), Instant::now());
+                self.reported.insert(node.to_owned(), Instant::now());
                 event(&json!({"event": "bytes", "host": node, "sent": sent, "total": total}));
             }
         }
@@ -258,8 +258,8 @@ mod tests {
     #[test]
     fn steps_with_and_without_a_node_are_distinguished() {
         let nodes = ["n1", "n2"].map(str::to_owned).into();
-        let (form, told) = (Form::Lines, BTreeMap::new());
-        let run = ShownRun { id: None, nodes, form, step: None, told };
+        let (form, reported) = (Form::Lines, BTreeMap::new());
+        let run = ShownRun { id: None, nodes, form, step: None, reported };
         assert_eq!(run.split("n2: install executable: x"), (Some("n2"), "install executable: x"));
         for step in ["left out: n1: cannot log in", "n3: start", "send the program to n1", ""] {
             assert_eq!(run.split(step), (None, step));

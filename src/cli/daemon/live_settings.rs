@@ -81,7 +81,7 @@ impl Live {
     /// Reloads the settings file, using blocking I/O. Success or failure is reported in the node's
     /// log, status and metrics.
     pub(super) fn reload(&self) {
-        let _told = self.file.reload();
+        let _reported = self.file.reload();
     }
 }
 

@@ -167,7 +167,7 @@ async fn begin(
     // Start the HTTP listener before the first disk access, which may hang.
     let instruments = Instruments::start(settings, reads_log());
     if waits_for_keys {
-        let tell = |missing: &str| {
+        let report = |missing: &str| {
             info!(missing, "waits for paxos-ctl deploy");
             notifier.status(&format!("waits for paxos-ctl deploy: {missing}"));
             instruments.health.enter(Stage::WaitsForKeys(missing.to_owned()));
@@ -175,7 +175,7 @@ async fn begin(
             waiting::write(&settings.data_dir, &note);
         };
         pod::protect_private_keys(&settings.keys_dir);
-        wait_for_keys(settings, tell).await;
+        wait_for_keys(settings, report).await;
         waiting::remove(&settings.data_dir);
         instruments.health.enter(reads_log());
     }
@@ -230,12 +230,12 @@ async fn serve(
     let version = &Build::own().version;
     // Enable graceful shutdown before reporting that the node is ready, because a stop signal may
     // arrive immediately after that report.
-    let told_to_stop = stop_signals.node_runs();
+    let stop_signal = stop_signals.node_runs();
     health.enter(Stage::Runs(handle.clone()));
     info!(node = %settings.node, addresses = ?listening, version, "{READY}");
     notifier.ready(&format!("{} {version} listens on {listening:?}", settings.node));
 
-    let _cannot_panic = told_to_stop.await;
+    let _cannot_panic = stop_signal.await;
     handle.begin_stopping();
     notifier.stopping();
     api.close_views().await;

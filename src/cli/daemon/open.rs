@@ -88,14 +88,14 @@ const KEYS_NEEDED: [&str; 5] = [NODE_KEY, ROOT, BUNDLE, HOST_CERTIFICATE, PEER_C
 /// noticeable during a deployment.
 const KEYS_LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Waits indefinitely for the files that `paxos-ctl deploy` delivers. Calls `tell` with the reason
-/// for waiting each time the reason changes.
-pub(super) async fn wait_for_keys(settings: &Settings, tell: impl Fn(&str)) {
-    let mut told = None;
+/// Waits indefinitely for the files that `paxos-ctl deploy` delivers. Calls `report` with the
+/// reason for waiting each time the reason changes.
+pub(super) async fn wait_for_keys(settings: &Settings, report: impl Fn(&str)) {
+    let mut reported = None;
     while let Some(missing) = missing(settings) {
-        if told.as_ref() != Some(&missing) {
-            tell(&missing);
-            told = Some(missing);
+        if reported.as_ref() != Some(&missing) {
+            report(&missing);
+            reported = Some(missing);
         }
         tokio::time::sleep(KEYS_LOOK_EVERY).await;
     }

@@ -399,23 +399,23 @@ mod tests {
 
     #[test]
     fn a_start_is_extended_when_the_disk_returned_data_and_only_then() {
-        let told = |text: &str| Some(format!("EXTEND_TIMEOUT_USEC=600000000\nSTATUS={text}"));
+        let report = |text: &str| Some(format!("EXTEND_TIMEOUT_USEC=600000000\nSTATUS={text}"));
         let scene = Scene::new(Duration::ZERO);
         assert_eq!(scene.heard(), None, "nothing was read");
         assert!(scene.read("1.log", 40, 0));
-        assert_eq!(scene.heard(), told("reading the log, 10 %"));
+        assert_eq!(scene.heard(), report("reading the log, 10 %"));
         assert_eq!(scene.disk.progress.describe(), "reading the log, 10 %");
         assert!(!scene.read("2.log", 40, 290), "the disk does not return that");
         assert_eq!(scene.heard(), None, "no progress, and no more time");
         assert!(scene.read("2.log", 100, 0));
-        assert_eq!(scene.heard(), told("reading the log, 50 %"));
+        assert_eq!(scene.heard(), report("reading the log, 50 %"));
         scene.disk.progress.loads();
         std::fs::write(scene.folder.path().join("7.snapshot"), [0; 50]).unwrap();
         assert!(scene.read("7.snapshot", 10, 0));
-        assert_eq!(scene.heard(), told("reading the snapshot, 20 %"));
+        assert_eq!(scene.heard(), report("reading the snapshot, 20 %"));
         scene.disk.progress.applies();
         assert!(scene.read("2.log", 300, 0));
-        assert_eq!(scene.heard(), told("applying the log, 100 %"));
+        assert_eq!(scene.heard(), report("applying the log, 100 %"));
         let open = scene.disk.open(&scene.folder.path().join("1.log")).unwrap();
         scene.disk.progress.end();
         assert!(scene.read("1.log", 40, 0) && open.read(&mut [0; 9], 0).is_ok());

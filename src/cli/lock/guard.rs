@@ -96,11 +96,11 @@ impl Guard {
         Ok(Guard { link: spawn::start(command).await?, name, verdict: None })
     }
 
-    pub(super) fn tell(&self, orders: Orders) -> io::Result<()> {
+    pub(super) fn send_orders(&self, orders: Orders) -> io::Result<()> {
         self.send(&orders.to_line())
     }
 
-    pub(super) fn tell_gone(&self) {
+    pub(super) fn report_gone(&self) {
         let _may_have_ended = self.send(GONE);
     }
 
@@ -141,7 +141,7 @@ async fn serve(name: &OsStr) -> io::Result<()> {
     };
     if is_all_gone {
         if let Some(outer) = &mut duty.outer {
-            outer.tell_gone().await;
+            outer.report_gone().await;
         }
         duty.lines.get_mut().write_all(YES).await?;
     }
@@ -162,7 +162,7 @@ impl Duty {
         loop {
             let outer = self.outer.as_ref().map_or(orders.deadline, |outer| outer.deadline);
             let deadline = orders.deadline.earlier(outer);
-            self.inners.tell(deadline);
+            self.inners.set_deadline(deadline);
             has_gone |= is_orphan && is_gone(orders.group);
             if has_gone && self.inners.is_empty() {
                 return !self.inners.has_lost_one;

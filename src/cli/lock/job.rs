@@ -116,7 +116,7 @@ impl Job {
         if self.terminal.is_some() {
             self.ear = Some(Ear::start(self.group).await?);
         }
-        self.guard.tell(self.orders())?;
+        self.guard.send_orders(self.orders())?;
         if !self.lease.stops().left().is_zero() {
             self.offer_terminal();
             self.signal(Signal::CONT);
@@ -162,7 +162,7 @@ impl Job {
         self.reaper.reap();
         if self.command.status().is_some() && !self.has_group_gone && is_gone(self.group) {
             self.has_group_gone = true;
-            self.guard.tell_gone();
+            self.guard.report_gone();
         }
     }
 
@@ -207,7 +207,7 @@ impl Job {
                 return Ok(Some(signal));
             }
             _ = self.renewals.changed() => {
-                if self.guard.tell(self.orders()).is_err() && !self.has_group_gone {
+                if self.guard.send_orders(self.orders()).is_err() && !self.has_group_gone {
                     return Err(lost("its guard process does not run"));
                 }
             }
@@ -265,7 +265,7 @@ impl Job {
         self.ear = None;
         let orders = self.orders().ending();
         if !self.is_over() {
-            let _may_have_ended = self.guard.tell(orders);
+            let _may_have_ended = self.guard.send_orders(orders);
             self.signal(Signal::TERM);
             self.signal(Signal::CONT);
             if !self.is_over_by(orders.deadline).await {

@@ -81,11 +81,11 @@ impl Outer {
         if self.is_closed {
             return std::future::pending().await;
         }
-        let told = self.lines.next_line().await.ok().flatten().and_then(|it| Moment::parse(&it));
-        (self.deadline, self.is_closed) = (told.unwrap_or_else(Moment::now), told.is_none());
+        let latest = self.lines.next_line().await.ok().flatten().and_then(|it| Moment::parse(&it));
+        (self.deadline, self.is_closed) = (latest.unwrap_or_else(Moment::now), latest.is_none());
     }
 
-    pub(super) async fn tell_gone(&mut self) {
+    pub(super) async fn report_gone(&mut self) {
         let _may_have_ended = self.lines.get_mut().write_all(YES).await;
     }
 }
@@ -115,8 +115,8 @@ impl Inners {
         })
     }
 
-    pub(super) fn tell(&self, deadline: Moment) {
-        self.deadline.send_if_modified(|told| std::mem::replace(told, deadline) != deadline);
+    pub(super) fn set_deadline(&self, deadline: Moment) {
+        self.deadline.send_if_modified(|latest| std::mem::replace(latest, deadline) != deadline);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -154,7 +154,7 @@ impl Inners {
 /// exited.
 async fn serve(mut link: UnixStream, mut deadline: watch::Receiver<Moment>) -> bool {
     let (mut from, mut to) = link.split();
-    let telling = async {
+    let sending = async {
         loop {
             let line = format!("{}\n", deadline.borrow_and_update().encode());
             if to.write_all(line.as_bytes()).await.is_err() || deadline.changed().await.is_err() {
@@ -164,6 +164,6 @@ async fn serve(mut link: UnixStream, mut deadline: watch::Receiver<Moment>) -> b
     };
     tokio::select! {
         is_gone = spawn::read_ack(&mut from) => is_gone,
-        never = telling => never,
+        never = sending => never,
     }
 }

@@ -51,7 +51,7 @@ impl KvClient for RetryingClient {
         KvClient::timeout(&self.client)
     }
 
-    async fn tell(&self, text: &str) {
+    async fn notify(&self, text: &str) {
         output::stderr(format!("paxos: {text}\n").as_bytes());
     }
 

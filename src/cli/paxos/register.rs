@@ -135,12 +135,12 @@ async fn drain(
         "the command is still running {:?} after the signal to stop; resuming its registration",
         plan.drain_time
     );
-    cluster.tell(&message).await;
+    cluster.notify(&message).await;
 }
 
 async fn withdraw(cluster: &impl KvClient, registrar: &mut Registrar) {
     if let Err(failure) = registrar.withdraw(cluster).await {
-        cluster.tell(&format!("the key ends by its TTL, for {}", failure.message)).await;
+        cluster.notify(&format!("the key ends by its TTL, for {}", failure.message)).await;
     }
 }
 
@@ -157,12 +157,12 @@ async fn keep(
     });
     loop {
         if let Err(why) = &result {
-            cluster.tell(&format!("the check {why}; no key is kept until it succeeds")).await;
+            cluster.notify(&format!("the check {why}; no key is kept until it succeeds")).await;
             withdraw(cluster, registrar).await;
             while next().await.is_err() {
                 let _was_reported = registrar.withdraw(cluster).await;
             }
-            cluster.tell("the check succeeds").await;
+            cluster.notify("the check succeeds").await;
         }
         let failing = async {
             loop {

@@ -152,7 +152,7 @@ pub(crate) struct Facts {
     /// The leader, if a node reported one.
     pub leader: Option<String>,
     /// The members, if a node reported them.
-    pub told: Option<Membership>,
+    pub reported: Option<Membership>,
     /// The members that the leader reports as down.
     pub down: Vec<String>,
     /// The members with a health problem. A rolling restart begins with these members. When a plan
@@ -182,7 +182,7 @@ impl Facts {
     /// before the first deployment.
     pub(crate) fn members(&self) -> Option<Membership> {
         let state = self.state.as_ref()?;
-        Some(self.told.clone().unwrap_or_else(|| state.into()))
+        Some(self.reported.clone().unwrap_or_else(|| state.into()))
     }
 
     /// Returns whether `id`, which the inventory assigns to a new node, belonged to a former

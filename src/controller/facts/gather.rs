@@ -302,8 +302,8 @@ fn query_running_nodes(
     running.retain(|node| facts.nodes.get(&node.name).is_some_and(|n| n.running.is_some()));
     let (responses, notes) = node_client.query_with_info(&running, QUERY_TIMEOUT);
     facts.leader = leader(&responses);
-    facts.told = Membership::reported(&responses);
-    if let Some(members) = facts.told.clone() {
+    facts.reported = Membership::reported(&responses);
+    if let Some(members) = facts.reported.clone() {
         let found = ClusterFaults::reported(members, &responses, &notes.margins, |_| false);
         facts.faulty = found.faulty_nodes();
     }

@@ -332,9 +332,10 @@ mod tests {
         let mut file = OpenOptions::new().append(true).open(path).unwrap();
         file.write_all(b"{\"event\":\"do").unwrap();
         let runs = runs(&keys).unwrap();
-        let told = runs.iter().map(|r| (r.verb.as_str(), r.steps, r.outcome, r.detail.as_deref()));
+        let summaries =
+            runs.iter().map(|r| (r.verb.as_str(), r.steps, r.outcome, r.detail.as_deref()));
         assert_eq!(
-            told.collect::<Vec<_>>(),
+            summaries.collect::<Vec<_>>(),
             [
                 ("deploy", 1, "cut short", Some("n3: start")),
                 ("upgrade", 1, "interrupted", Some("stopped after n1")),

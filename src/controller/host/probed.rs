@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The files that identify which node and cluster a data directory belongs to. A probe returns
 /// their contents in [`HostState::files`], in this order.
-pub(crate) const TELLING: [&str; 2] = [names::SETTINGS, "keys/root.pub"];
+pub(crate) const IDENTITY_FILES: [&str; 2] = [names::SETTINGS, "keys/root.pub"];
 
 /// The measurements of one host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +23,8 @@ pub struct Probed {
     pub came: i64,
     /// The host's wall-clock time when the probe finished, in the same unit.
     pub left: i64,
-    /// The state of the node's files and process, including the contents of the [`TELLING`] files.
+    /// The state of the node's files and process, including the contents of the [`IDENTITY_FILES`]
+    /// files.
     pub found: HostState,
     /// The CPU architecture, such as `x86_64`.
     pub architecture: String,

@@ -129,8 +129,9 @@ mod tests {
         recovered.votes = [vote(4, 10), vote(5, 10)].into_iter().collect();
         recovered.learned.insert(Slot(5), entry(vec![5]));
         let votes = Remains::of(&recovered).votes;
-        let told = votes.iter().map(|bytes| decode_vote(&Bytes::copy_from_slice(bytes)).unwrap());
+        let reported =
+            votes.iter().map(|bytes| decode_vote(&Bytes::copy_from_slice(bytes)).unwrap());
         let (_, voted) = vote(4, 10);
-        assert_eq!(told.collect::<Vec<_>>(), [voted, known_chosen(Slot(5), entry(vec![5]))]);
+        assert_eq!(reported.collect::<Vec<_>>(), [voted, known_chosen(Slot(5), entry(vec![5]))]);
     }
 }

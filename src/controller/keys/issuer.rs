@@ -231,9 +231,9 @@ fn ensure_ca(directory: &Path, role: CaRole, cluster: &str) -> Result<PublicKey,
     let (path, public) = (directory.join(&name), directory.join(format!("{name}.pub")));
     let refused = |reason: String| Err(KeysError::malformed(&public, reason));
     let key = match (is_vacant(&path)?, read_public(directory, &name)?) {
-        (false, told) => {
+        (false, stored) => {
             let key = certify::load_key_file(&path)?.public_key().clone();
-            if told.is_some_and(|told| told.key_data() != key.key_data()) {
+            if stored.is_some_and(|stored| stored.key_data() != key.key_data()) {
                 return refused(format!("it is not the public half of {}", path.display()));
             }
             key

@@ -259,7 +259,7 @@ impl Blocker {
 
 /// Replaces the `LogLost` blockers with one `AllLogsLost` if every member has lost its log. The
 /// hint of `LogLost` would be wrong, because it assumes that the other nodes still work.
-pub(super) fn tell_lost_logs_together(blockers: &mut Vec<Blocker>, facts: &Facts) {
+pub(super) fn merge_lost_log_blockers(blockers: &mut Vec<Blocker>, facts: &Facts) {
     let lost = |blocker: &Blocker| match blocker {
         Blocker::LogLost(node) => Some(node.clone()),
         _ => None,

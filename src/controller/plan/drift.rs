@@ -64,8 +64,13 @@ pub(super) fn other_quorums(topology: &Topology, state: &ClusterState) -> Option
     (wanted != formed).then_some(Blocker::Quorums { formed, wanted })
 }
 
-/// Returns the differences between the inventory and the running cluster, which `told` describes.
-pub(crate) fn drift(topology: &Topology, state: &ClusterState, told: &Membership) -> Vec<Blocker> {
+/// Returns the differences between the inventory and the running cluster, which `reported`
+/// describes.
+pub(crate) fn drift(
+    topology: &Topology,
+    state: &ClusterState,
+    reported: &Membership,
+) -> Vec<Blocker> {
     let mut wanted = Membership::from(topology);
     for node in &mut wanted.members {
         // A recovery from quorum loss may have removed a node's acceptor role, while the inventory
@@ -73,7 +78,7 @@ pub(crate) fn drift(topology: &Topology, state: &ClusterState, told: &Membership
         let may_vote = state.acceptors().any(|founder| founder.name == node.name);
         node.roles.retain(|role| role != "acceptor" || may_vote);
     }
-    let differences = told.differences(&wanted).into_iter();
+    let differences = reported.differences(&wanted).into_iter();
     let drift = differences.filter_map(|difference| {
         let (node, what) = match difference {
             (Some(node), Some(member)) if node.address != member.address => {
@@ -117,9 +122,9 @@ mod tests {
     fn messages(change: impl FnOnce(&mut Membership)) -> Vec<String> {
         let topology = three_nodes();
         let state = state(&topology, &[]);
-        let mut told = Membership::from(&state);
-        change(&mut told);
-        drift(&topology, &state, &told).iter().map(ToString::to_string).collect()
+        let mut reported = Membership::from(&state);
+        change(&mut reported);
+        drift(&topology, &state, &reported).iter().map(ToString::to_string).collect()
     }
 
     #[test]
@@ -127,10 +132,22 @@ mod tests {
         assert_eq!(messages(|_| ()), [""; 0]);
         type Change = fn(&mut Membership);
         let table: [(Change, &str); 4] = [
-            (|told| drop(told.members.remove(1)), "n2: it is in the inventory, but not a member"),
-            (|told| told.members[0].name = "n9".to_owned(), "n9: the running cluster counts it"),
-            (|told| told.members[2].address = "h:5".to_owned(), "n3: the inventory has it at 127"),
-            (|told| told.members[2].roles.truncate(1), "n3: in the inventory it is proposer and"),
+            (
+                |reported| drop(reported.members.remove(1)),
+                "n2: it is in the inventory, but not a member",
+            ),
+            (
+                |reported| reported.members[0].name = "n9".to_owned(),
+                "n9: the running cluster counts it",
+            ),
+            (
+                |reported| reported.members[2].address = "h:5".to_owned(),
+                "n3: the inventory has it at 127",
+            ),
+            (
+                |reported| reported.members[2].roles.truncate(1),
+                "n3: in the inventory it is proposer and",
+            ),
         ];
         for (change, part) in table {
             let found = messages(change);
@@ -142,12 +159,12 @@ mod tests {
     fn a_difference_that_the_state_explains_is_reported_once() {
         let topology = three_nodes();
         let all = state(&topology, &[]);
-        let told = Membership::from(&all);
+        let reported = Membership::from(&all);
         let mut fewer = topology.clone();
         fewer.nodes.pop();
-        assert_eq!(drift(&fewer, &all, &told), [], "it stays a member, and that is a note");
+        assert_eq!(drift(&fewer, &all, &reported), [], "it stays a member, and that is a note");
         let formed_without = state(&fewer, &[]);
-        let told = Membership::from(&formed_without);
-        assert_eq!(drift(&topology, &formed_without, &told), [], "it is told to be no member");
+        let reported = Membership::from(&formed_without);
+        assert_eq!(drift(&topology, &formed_without, &reported), [], "it is told to be no member");
     }
 }

@@ -362,10 +362,10 @@ mod tests {
         assert!(install.iter().all(|step| !step.contains("start")), "{install:?}");
 
         // The controller was killed after n4 became a learner, but before n4 created its log.
-        let mut told = facts.members().unwrap();
-        told.members.push(Membership::from(&some_nodes(4, "")).members.remove(3));
-        told.members[3].roles = vec!["learner".to_owned()];
-        facts.told = Some(told);
+        let mut reported = facts.members().unwrap();
+        reported.members.push(Membership::from(&some_nodes(4, "")).members.remove(3));
+        reported.members[3].roles = vec!["learner".to_owned()];
+        facts.reported = Some(reported);
         let found = steps(&some_nodes(4, ""), &facts);
         assert_eq!(found[found.len() - 2..], joins("n4")[1..]);
         // The controller was killed after it delivered the genesis file to n4, and before n4
@@ -450,10 +450,10 @@ mod tests {
         let mut topology = some_nodes(4, "");
         (topology.nodes[3].proposer, topology.nodes[3].acceptor) = (None, false);
         let mut facts = five();
-        let mut told = Membership::from(&some_nodes(4, ""));
-        told.members[2].roles = vec!["learner".to_owned()];
-        (told.phase1, told.phase2) = (2, 2);
-        facts.told = Some(told);
+        let mut reported = Membership::from(&some_nodes(4, ""));
+        reported.members[2].roles = vec!["learner".to_owned()];
+        (reported.phase1, reported.phase2) = (2, 2);
+        facts.reported = Some(reported);
         let found = steps(&topology, &facts);
         let roles = |node: &str, roles: &str| format!("{node}: catch up and become {roles}");
         let expected = [roles("n3", "learner, acceptor, proposer"), roles("n4", "learner")];
@@ -500,9 +500,9 @@ mod tests {
         assert_eq!(found.iter().filter(|step| step.contains("start")).count(), 1, "{found:?}");
 
         // If the node is on a new host, its address must be updated before it can catch up.
-        let mut told = facts.members().unwrap();
-        told.members[1].address = "127.0.0.1:9".to_owned();
-        let found = steps(&three_nodes(), &Facts { told: Some(told), ..facts });
+        let mut reported = facts.members().unwrap();
+        reported.members[1].address = "127.0.0.1:9".to_owned();
+        let found = steps(&three_nodes(), &Facts { reported: Some(reported), ..facts });
         let last = ["move to 127.0.0.1:2", last[0], last[1]].map(|step| format!("n2: {step}"));
         assert_eq!(found[found.len() - 3..], last);
         assert!(found.contains(&"n2: install keys and certificates, settings".to_owned()));
@@ -512,22 +512,22 @@ mod tests {
     fn roles_addresses_and_quorums_follow_the_inventory() {
         let facts = |change: &dyn Fn(&mut Membership)| {
             settled(|f| {
-                let mut told = Membership::from(&three_nodes());
-                change(&mut told);
-                f.told = Some(told);
+                let mut reported = Membership::from(&three_nodes());
+                change(&mut reported);
+                f.reported = Some(reported);
             })
         };
-        let moved = facts(&|told| {
-            told.members[0].address = "127.0.0.1:8".to_owned();
-            told.members[1].address = "127.0.0.1:9".to_owned();
+        let moved = facts(&|reported| {
+            reported.members[0].address = "127.0.0.1:8".to_owned();
+            reported.members[1].address = "127.0.0.1:9".to_owned();
         });
         let expected = ["n2: move to 127.0.0.1:2", "n1: move to 127.0.0.1:1"];
         assert_eq!(steps(&three_nodes(), &moved), expected, "the leader comes last");
         let moved = Facts { faulty: ["n1".to_owned()].into(), ..moved };
         assert_eq!(steps(&three_nodes(), &moved), [expected[1], expected[0]], "faulty nodes first");
-        let demoted = facts(&|told| {
-            told.members[1].roles.truncate(1);
-            (told.phase1, told.phase2) = (2, 2);
+        let demoted = facts(&|reported| {
+            reported.members[1].roles.truncate(1);
+            (reported.phase1, reported.phase2) = (2, 2);
         });
         let all = "n2: catch up and become learner, acceptor, proposer";
         assert_eq!(steps(&three_nodes(), &demoted), [all]);

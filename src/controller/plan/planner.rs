@@ -2,7 +2,7 @@
 //! deployment), then orders the steps for the remaining nodes.
 
 use super::access::{self, Access};
-use super::blocker::{Blocker, blocker, tell_lost_logs_together};
+use super::blocker::{Blocker, blocker, merge_lost_log_blockers};
 use super::drift::{drift, other_quorums};
 use super::first_raise::first_raise;
 use super::limits;
@@ -89,15 +89,15 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
             )
         }));
     }
-    tell_lost_logs_together(&mut plan.blockers, facts);
+    merge_lost_log_blockers(&mut plan.blockers, facts);
     match &facts.state {
         None if logs.is_empty() => {}
         None => plan.blockers.push(Blocker::FormedElsewhere(logs)),
         Some(_) if !facts.keys => plan.blockers.push(Blocker::KeysGone),
         Some(state) if !facts.members_change() => {
             plan.blockers.extend(other_quorums(topology, state));
-            let told = facts.told.iter();
-            plan.blockers.extend(told.flat_map(|told| drift(topology, state, told)));
+            let reported = facts.reported.iter();
+            plan.blockers.extend(reported.flat_map(|reported| drift(topology, state, reported)));
         }
         Some(_) => plan.blockers.extend(member_blockers(topology, facts)),
     }

@@ -132,17 +132,17 @@ mod tests {
     /// voters, and `voters` is the desired number of voters.
     fn five(voting: &[&str], voters: usize) -> Facts {
         let topology = some_nodes(5, "");
-        let mut told = Membership::from(&topology);
-        for member in told.members.iter_mut().filter(|m| !voting.contains(&m.name.as_str())) {
+        let mut reported = Membership::from(&topology);
+        for member in reported.members.iter_mut().filter(|m| !voting.contains(&m.name.as_str())) {
             member.roles = vec!["learner".to_owned()];
         }
-        (told.phase1, told.phase2) = (voting.len() / 2 + 1, voting.len() / 2 + 1);
+        (reported.phase1, reported.phase2) = (voting.len() / 2 + 1, voting.len() / 2 + 1);
         settled(|facts| {
             let mut state = state(&topology, &NAMES);
             set_voters(&mut state, &topology, voters);
             facts.state = Some(state);
             facts.nodes = NAMES.map(|name| (name.to_owned(), running(7))).into();
-            facts.told = Some(told);
+            facts.reported = Some(reported);
         })
     }
 

@@ -76,8 +76,8 @@ pub(crate) async fn copy_from_any(
 /// newest time that any node reports.
 pub(crate) async fn confirm(nodes: &[NodeEndpoint]) {
     let nodes = nodes.iter().filter(|node| !node.forces_command());
-    let telling = nodes.map(|node| run_on_node(node, "paxos snapshot confirm", CONFIRM_LIMIT));
-    futures::future::join_all(telling).await;
+    let requests = nodes.map(|node| run_on_node(node, "paxos snapshot confirm", CONFIRM_LIMIT));
+    futures::future::join_all(requests).await;
 }
 
 /// Calls [`confirm`] for all nodes that store data.
@@ -172,8 +172,8 @@ async fn copy(
             ChannelEvent::Exit(0) => return file.sync_all().map_err(here),
             ChannelEvent::Exit(_) => {
                 let text = String::from_utf8_lossy(&complaint);
-                let told = Failure::from_text(&text).map(Failure::received);
-                return Err(told.map_or_else(|| broken(text.trim().to_owned()), Stopped::There));
+                let reported = Failure::from_text(&text).map(Failure::received);
+                return Err(reported.map_or_else(|| broken(text.trim().to_owned()), Stopped::There));
             }
             ChannelEvent::Closed(reason) => return Err(broken(reason)),
         }

@@ -93,7 +93,7 @@ const AMPLE_PART: u64 = 100 / (100 - LOW_PERCENT);
 
 /// How often a node that is low on space repeats its report. Peers may have missed the last report,
 /// or restarted since.
-const TELL_EVERY: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A node also repeats its report when the size of its store has changed by `limit / STEPS`. Nodes
 /// without a store learn the size only from these reports.
@@ -117,7 +117,7 @@ pub(crate) struct Admission {
     has_disk: bool,
     /// The last report sent to peers, and when it was sent. `None` unless this node is low on
     /// space.
-    told: Option<(MemberSpace, Duration)>,
+    reported: Option<(MemberSpace, Duration)>,
     ledger: Ledger,
     /// The smallest store limit in the cluster, or `None` unless memory is short. Memory is short
     /// if the store is nearly full, or if it holds many results of writes that clients have not
@@ -223,10 +223,11 @@ fn is_nearly_full(bytes: u64, bytes_max: u64) -> bool {
 }
 
 /// Returns whether the state has changed enough since the last report to send a new one at once.
-fn differs(told: &MemberSpace, now: &MemberSpace) -> bool {
-    let moved = told.store_bytes.abs_diff(now.store_bytes);
+fn differs(reported: &MemberSpace, now: &MemberSpace) -> bool {
+    let moved = reported.store_bytes.abs_diff(now.store_bytes);
     let has_moved = moved > now.store_bytes_max / STEPS;
-    has_moved || (told.has_disk, told.store_bytes_max) != (now.has_disk, now.store_bytes_max)
+    has_moved
+        || (reported.has_disk, reported.store_bytes_max) != (now.has_disk, now.store_bytes_max)
 }
 
 impl Admission {
@@ -237,7 +238,7 @@ impl Admission {
             limit: None,
             loaded_bytes: 0,
             has_disk: true,
-            told: None,
+            reported: None,
             ledger,
             pressed_limit,
             quotas,
@@ -278,11 +279,12 @@ impl Admission {
     }
 
     /// Checks the free space, and reports a shortage to the peers. The report is a `MemberMessage`,
-    /// so it is sent only if `may_tell` indicates that the cluster version supports such messages.
+    /// so it is sent only if `can_report` indicates that the cluster version supports such
+    /// messages.
     pub(crate) fn tick(
         &mut self,
         has_disk: bool,
-        may_tell: bool,
+        can_report: bool,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
@@ -290,11 +292,11 @@ impl Admission {
         self.tick_tenants(node, &network.outlook);
         let (store_bytes, store_bytes_max) = self.store(node).unwrap_or_default();
         let (space, now) = (MemberSpace { store_bytes, store_bytes_max, has_disk }, node.now());
-        let is_due = self.told.is_none_or(|(told, when)| {
-            now.saturating_sub(when) >= TELL_EVERY || differs(&told, &space)
+        let is_due = self.reported.is_none_or(|(reported, when)| {
+            now.saturating_sub(when) >= REPORT_INTERVAL || differs(&reported, &space)
         });
         let is_low = !has_disk || is_nearly_full(store_bytes, store_bytes_max);
-        let was_low = self.told.is_some();
+        let was_low = self.reported.is_some();
         if !is_due || !(was_low || is_low) {
             return;
         }
@@ -303,10 +305,10 @@ impl Admission {
             (true, false) => info!(?space, "there is space for more data again"),
             _ => {}
         }
-        self.told = is_low.then_some((space, now));
+        self.reported = is_low.then_some((space, now));
         let members = node.newest().into_iter().flat_map(|newest| newest.members().keys());
         let others: Vec<NodeId> = members.copied().filter(|id| *id != node.id()).collect();
-        if may_tell && !others.is_empty() {
+        if can_report && !others.is_empty() {
             network.send(&others, PeerMessage::Members(MemberMessage::Space(space)));
         }
     }
@@ -458,7 +460,7 @@ impl Admission {
 
     /// Returns whether this node itself is low on memory or disk space.
     pub(crate) fn is_low(&self) -> bool {
-        self.told.is_some()
+        self.reported.is_some()
     }
 
     /// Returns the reason why no data can be added, or `None` if there is space.
@@ -487,9 +489,9 @@ impl Admission {
         // Do not warn about the disk twice. The status reports a completely full disk separately,
         // and `Shortage::Disks` was added above.
         let disk = node.replica().map(|replica| replica.status().disk);
-        let is_told =
+        let is_reported =
             disk == Some(DiskHealth::Full) || matches!(shortage, Some(Shortage::Disks(_)));
-        if !self.has_disk && !is_told {
+        if !self.has_disk && !is_reported {
             let why = "the disk of this node has no room for the next file of its log";
             problems.push((why.to_owned(), "free space in its data directory".to_owned()));
         }

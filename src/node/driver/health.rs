@@ -103,7 +103,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         {
             self.network.send(&[leader], PeerMessage::Padding(BULK_BYTES));
         }
-        self.network.outlook.told_of_condition(from, condition, now);
+        self.network.outlook.on_condition(from, condition, now);
     }
 
     pub(super) fn tick_health(&mut self) {

@@ -521,11 +521,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.traces.expire(now, &self.node);
         self.members.tick(&mut self.node, &mut self.network);
         self.members.expire(now);
-        let may_tell = self.members.may_tell(&self.node);
-        self.admission.tick(self.log.has_space(), may_tell, &self.node, &mut self.network);
+        let can_report = self.members.can_report(&self.node);
+        self.admission.tick(self.log.has_space(), can_report, &self.node, &mut self.network);
         let Driver { autopilot, members, node, network, recorder, .. } = self;
         autopilot.tick(members, node, network, recorder);
-        self.snapshots.tick(&mut self.log, may_tell, &mut self.node, &mut self.network);
+        self.snapshots.tick(&mut self.log, can_report, &mut self.node, &mut self.network);
         let retry = self.network.election_timeout() * RETRY_ELECTIONS;
         self.proposals.resubmit(retry, &backlogged, &mut self.node);
     }

@@ -6,7 +6,7 @@
 
 use super::lag::Lag;
 use super::margin::disk_fault;
-use super::own_condition::SYNC_TOLD_FROM;
+use super::own_condition::SYNC_REPORTED_MIN;
 use super::service::Service;
 use crate::node::observe::status::{MemberStatus, PeerState};
 use crate::node::state::network::{Network, SILENT_ELECTIONS};
@@ -28,8 +28,8 @@ use std::time::Duration;
 const KEEPALIVES_NOTICE: Duration = Duration::from_secs(10);
 
 /// A disk is slow if its sync time is at least this many times the median sync time of the other
-/// acceptors. An acceptor reports its sync time only if it is at least [`SYNC_TOLD_FROM`]. For an
-/// acceptor that reports nothing, the median uses that threshold as the sync time.
+/// acceptors. An acceptor reports its sync time only if it is at least [`SYNC_REPORTED_MIN`]. For
+/// an acceptor that reports nothing, the median uses that threshold as the sync time.
 const SLOW_DISK_TIMES: u64 = 5;
 
 /// A connection is reported as faulty once it has broken this many times in a row. A key rotation
@@ -119,13 +119,13 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let roles = newest.member(self.node.id())?.roles;
         let sync = |peer| self.condition(peer).and_then(|it| it.sync_millis);
         let Evidence { node, network, .. } = self;
-        let would_tell = |peer: &NodeId| {
+        let would_report = |peer: &NodeId| {
             *peer == node.id()
                 || (network.outlook.link(*peer) != Some(false) && network.takes_reports(*peer))
         };
-        let others = newest.acceptors().filter(|peer| *peer != id).filter(would_tell);
+        let others = newest.acceptors().filter(|peer| *peer != id).filter(would_report);
         let mut times: Vec<u64> =
-            others.map(|peer| sync(peer).unwrap_or(SYNC_TOLD_FROM.as_millis() as u64)).collect();
+            others.map(|peer| sync(peer).unwrap_or(SYNC_REPORTED_MIN.as_millis() as u64)).collect();
         times.sort_unstable();
         let usual = *times.get(times.len().saturating_sub(1) / 2)?;
         let knows = roles.acceptor.is_some() || roles.proposer.is_some();
@@ -178,13 +178,13 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
 
     fn lagging(&self, id: NodeId, name: &str) -> Option<(String, String)> {
         let Evidence { node, lag, .. } = self;
-        let told = self.condition(id).and_then(|it| Some((it.lag_seconds?, it)));
+        let reported = self.condition(id).and_then(|it| Some((it.lag_seconds?, it)));
         let seen = if id == node.id() {
             lag.of_this_node(node)
         } else {
-            lag.of_peer(id, node).or(told.map(|(seconds, _)| format!("{seconds} s")))
+            lag.of_peer(id, node).or(reported.map(|(seconds, _)| format!("{seconds} s")))
         };
-        let cause = match told.map(|(_, it)| (it.is_log_behind, it.receiving_rate)) {
+        let cause = match reported.map(|(_, it)| (it.is_log_behind, it.receiving_rate)) {
             Some((true, Some(rate))) => format!(", and receives {} KB/s", rate / 1_000),
             Some((false, _)) => ", for its store is behind its log".to_owned(),
             Some((true, None)) | None => String::new(),

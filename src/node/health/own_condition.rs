@@ -24,11 +24,11 @@ use std::time::Duration;
 const JUDGE_EVERY: Duration = Duration::from_millis(200);
 
 /// How often an unchanged fault is reported again.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// If syncing the log to disk takes at least this long, the duration is reported to the peers. The
 /// nodes can then compare the speed of their disks.
-pub(super) const SYNC_TOLD_FROM: Duration = Duration::from_millis(50);
+pub(super) const SYNC_REPORTED_MIN: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 pub(crate) struct OwnCondition {
@@ -37,7 +37,7 @@ pub(crate) struct OwnCondition {
     pub(crate) is_log_damaged: bool,
     condition: Condition,
     judged: Duration,
-    told: Duration,
+    reported_at: Duration,
 }
 
 impl OwnCondition {
@@ -80,7 +80,7 @@ impl OwnCondition {
         let is_slow = service.is_slow(now);
         let condition = Condition {
             disk: status.disk,
-            sync_millis: (sync >= SYNC_TOLD_FROM).then_some(sync.as_millis() as u64),
+            sync_millis: (sync >= SYNC_REPORTED_MIN).then_some(sync.as_millis() as u64),
             held_up_percent: self.vitals.shortage(),
             lag_seconds: lags_by.map(|age| age.as_secs()),
             is_log_behind: lags_by.is_some() && lag.is_log_behind(status.chosen, now),
@@ -100,9 +100,10 @@ impl OwnCondition {
             has_moving_batches: is_slow && replica.has_moving_batches(),
             has_queued_writes: is_slow && status.queued > status.in_flight,
         };
-        let is_repeated = condition != Condition::default() && now >= self.told + TELL_EVERY;
+        let is_repeated =
+            condition != Condition::default() && now >= self.reported_at + REPORT_INTERVAL;
         if (is_news(&condition, &self.condition) || is_repeated) && !replica.is_client() {
-            let is_told = |id: &NodeId| {
+            let is_recipient = |id: &NodeId| {
                 let roles = replica.configurations().member(*id).map(|member| member.roles);
                 let decides =
                     roles.is_some_and(|it| it.acceptor.is_some() || it.proposer.is_some());
@@ -111,13 +112,13 @@ impl OwnCondition {
                     || condition.relay == Some(*id)
                     || condition.stalled_lanes.contains(id)
             };
-            let mut to: Vec<NodeId> = peers().filter(is_told).collect();
+            let mut to: Vec<NodeId> = peers().filter(is_recipient).collect();
             if condition.is_stuck || condition.has_moving_batches || condition.applies_large_slot {
                 let members = replica.configurations().newest().members().iter();
                 to.extend(members.filter(|(_, it)| it.roles.is_client()).map(|(id, _)| *id));
             }
             network.send(&to, PeerMessage::Condition(condition.clone()));
-            self.told = now;
+            self.reported_at = now;
         }
         (self.condition, self.judged) = (condition, now);
     }

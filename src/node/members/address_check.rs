@@ -92,9 +92,10 @@ pub(super) fn unreached(
         return None;
     }
     let votes = |it: &Seen<'_>| {
-        let told = network.outlook.peer(it.id).and_then(|peer| peer.votes_as);
-        let (told, acceptor) = (told.filter(|_| it.id != node.id()), it.member.roles.acceptor);
-        acceptor.is_some() && told.is_none_or(|told| told == acceptor)
+        let reported = network.outlook.peer(it.id).and_then(|peer| peer.votes_as);
+        let (reported, acceptor) =
+            (reported.filter(|_| it.id != node.id()), it.member.roles.acceptor);
+        acceptor.is_some() && reported.is_none_or(|reported| reported == acceptor)
     };
     let needs: [Need<'_>; 3] = [
         ("quorum", next.quorums().campaign(), &votes),

@@ -183,7 +183,7 @@ impl Autopilot {
             Seen {
                 silent: self.silent_since.get(&id).map(|since| now.saturating_sub(*since)),
                 votes: is_here
-                    || peer.and_then(|peer| peer.votes_as).is_none_or(|told| told == due),
+                    || peer.and_then(|peer| peer.votes_as).is_none_or(|reported| reported == due),
                 lacks: if is_here { 0 } else { chosen.0.saturating_sub(known.0) },
                 keeps_store: if is_here {
                     node.applied.store().is_some()

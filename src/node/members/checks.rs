@@ -129,8 +129,8 @@ fn no_quorum(
     network: &Network<impl Peers>,
 ) -> Option<Failure> {
     let votes = |id: NodeId, generation| {
-        let told = network.outlook.peer(id).and_then(|peer| peer.votes_as);
-        id == node.id() || told.is_none_or(|told| told == Some(generation))
+        let reported = network.outlook.peer(id).and_then(|peer| peer.votes_as);
+        id == node.id() || reported.is_none_or(|reported| reported == Some(generation))
     };
     let voters = next.voters().filter(|(id, generation)| responds(*id) && votes(*id, *generation));
     let (voters, needed) = (voters.count(), next.quorums().campaign());

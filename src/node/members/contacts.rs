@@ -68,7 +68,7 @@ pub(crate) struct ContactList {
     reported: (Duration, Option<ConfigurationNumber>),
     /// Whether a peer has sent a membership message, which proves that the cluster version is 3 or
     /// later. The version is recorded in the store, so a node without a store cannot look it up.
-    is_told_of_version: bool,
+    is_version_confirmed: bool,
 }
 
 impl ContactList {
@@ -83,7 +83,7 @@ impl ContactList {
             last_fetch: (Duration::ZERO, None),
             keeps_store: false,
             reported: (Duration::ZERO, None),
-            is_told_of_version: false,
+            is_version_confirmed: false,
         };
         list.publish(node);
         list
@@ -99,13 +99,13 @@ impl ContactList {
     pub(super) fn may_change(&self, node: &Node<impl World>) -> Option<bool> {
         let version = node.applied.store().map(Store::cluster_version);
         let by_store = version.map(|version| version >= SNAPSHOTS_VERSION);
-        if self.is_told_of_version { Some(true) } else { by_store }
+        if self.is_version_confirmed { Some(true) } else { by_store }
     }
 
     /// Records that a membership message has arrived, which proves that the cluster version
     /// supports such messages.
     pub(crate) fn heard(&mut self) {
-        self.is_told_of_version = true;
+        self.is_version_confirmed = true;
     }
 
     /// Handles a peer's announcement of its newest configuration.
@@ -121,7 +121,7 @@ impl ContactList {
             replica.on_peer_progress(from, known.chosen, known.configuration);
         }
         // If the peer's configuration is older, this node will repeat its own announcement.
-        network.outlook.told_of_members(from, &known, newest);
+        network.outlook.on_members_report(from, &known, newest);
         let before = self.newer.as_ref().map_or(newest, |newer| newer.configuration);
         if known.configuration > before {
             self.newer = Some(known);
@@ -151,15 +151,15 @@ impl ContactList {
         }
         let keeps_store = node.applied.store().is_some();
         if std::mem::replace(&mut self.keeps_store, keeps_store) != keeps_store {
-            network.outlook.tell_anew();
+            network.outlook.announce_to_all();
         }
         self.report_store(node, network);
         if self.may_change(node) == Some(true) {
-            let untold = network.outlook.take_untold();
-            if !untold.is_empty()
+            let recipients = network.outlook.take_unnotified();
+            if !recipients.is_empty()
                 && let Some(known) = known_members(node)
             {
-                network.send(&untold, PeerMessage::Members(MemberMessage::Known(known)));
+                network.send(&recipients, PeerMessage::Members(MemberMessage::Known(known)));
             }
         }
         self.fetch_from_next(node, network);
@@ -175,7 +175,7 @@ impl ContactList {
         let is_due = number != Some(newest.number) || node.now() >= when + REPORT_EVERY;
         if is_due && newest.keeps_store(node.id()) {
             self.reported = (node.now(), Some(newest.number));
-            network.outlook.tell_again(newest.participants());
+            network.outlook.announce_to(newest.participants());
         }
     }
 

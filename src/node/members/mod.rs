@@ -100,7 +100,7 @@ impl Members {
     }
 
     /// Returns whether the cluster version is known to support membership messages.
-    pub(crate) fn may_tell(&self, node: &Node<impl World>) -> bool {
+    pub(crate) fn can_report(&self, node: &Node<impl World>) -> bool {
         self.contacts.may_change(node) == Some(true)
     }
 
@@ -150,7 +150,7 @@ impl Members {
             MemberMessage::BecomeVoter | MemberMessage::Change { .. } | MemberMessage::Space(_)
                 if !node.is_member(from) => {}
             MemberMessage::Space(space) => {
-                network.outlook.told_of_space(from, space, node.now());
+                network.outlook.on_space_report(from, space, node.now());
             }
             MemberMessage::BecomeVoter => node.become_voter(),
             MemberMessage::Change { token, follows, change } => {

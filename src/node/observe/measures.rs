@@ -208,8 +208,8 @@ impl Measures {
 
     /// Returns whether this refusal should be logged, given the rate limit `REFUSED_EVERY`.
     fn is_news(&mut self, refused: (NodeId, Offence), now: Duration) -> bool {
-        let told = self.refused.get(&refused);
-        let is_news = told.is_none_or(|told| now.saturating_sub(*told) >= REFUSED_EVERY);
+        let logged = self.refused.get(&refused);
+        let is_news = logged.is_none_or(|logged| now.saturating_sub(*logged) >= REFUSED_EVERY);
         if is_news {
             self.refused.insert(refused, now);
         }
@@ -313,13 +313,13 @@ mod tests {
     #[test]
     fn all_refusals_are_counted_but_logging_is_rate_limited() {
         let (mut measures, numbers) = measures();
-        let mut is_told =
+        let mut is_logged =
             |peer, offence, now| measures.note(&Note::Refused(NodeId(peer), offence), now);
-        assert!(is_told(2, Offence::Stranger, at(0)));
-        assert!(!is_told(2, Offence::Stranger, at(50)));
-        assert!(is_told(2, Offence::StaleGeneration, at(50)));
-        assert!(is_told(3, Offence::Stranger, at(50)));
-        assert!(is_told(2, Offence::Stranger, REFUSED_EVERY));
+        assert!(is_logged(2, Offence::Stranger, at(0)));
+        assert!(!is_logged(2, Offence::Stranger, at(50)));
+        assert!(is_logged(2, Offence::StaleGeneration, at(50)));
+        assert!(is_logged(3, Offence::Stranger, at(50)));
+        assert!(is_logged(2, Offence::Stranger, REFUSED_EVERY));
         assert_eq!(numbers.messages_refused.get(), 5);
     }
 

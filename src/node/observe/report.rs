@@ -160,13 +160,13 @@ fn voteless(
 ) -> BTreeSet<NodeId> {
     let follows = status.leader.is_some() && status.leading.is_none();
     let has_no_vote = |id: &NodeId| {
-        let told = if *id == node.id() {
+        let reported = if *id == node.id() {
             node.replica().map(|replica| replica.own_generation().filter(|_| !status.fenced))
         } else {
             outlook.peer(*id).and_then(|peer| peer.votes_as).filter(|_| !follows)
         };
         let due = newest.member(*id).and_then(|member| member.roles.acceptor);
-        told.is_some_and(|told| told != due)
+        reported.is_some_and(|reported| reported != due)
     };
     newest.acceptors().filter(has_no_vote).collect()
 }
@@ -489,16 +489,16 @@ mod tests {
         let quorums = QuorumSystem::flexible(5, 4, 2).expect("a quorum system");
         let all = [RoleName::Proposer, RoleName::Acceptor, RoleName::Learner];
         let leader = Some((NodeId(1), "node1".to_owned()));
-        let told = |up: u64| {
+        let reported = |up: u64| {
             let state = |id| if id <= up { PeerState::Up } else { PeerState::Down };
             let members: Vec<_> = (1..=5).map(|id| member(id, &all, state(id))).collect();
             diagnose_cluster(quorums, &members, up as usize, &leader, &advice)
         };
-        assert_eq!(told(5).0, Health::Healthy);
-        let (health, why, _) = told(4);
+        assert_eq!(reported(5).0, Health::Healthy);
+        let (health, why, _) = reported(4);
         assert_eq!(health, Health::Degraded);
         assert!(!why.contains("election"), "{why}");
-        let (health, why, next) = told(2);
+        let (health, why, next) = reported(2);
         assert_eq!(health, Health::Degraded, "it serves");
         for part in ["if the leader is lost", "4 of 5 acceptors", "2 can be reached"] {
             assert!(why.contains(part), "{why}");
@@ -510,7 +510,7 @@ mod tests {
     fn without_any_store_in_reach_nothing_is_served() {
         let quorums = QuorumSystem::majority(1).expect("a quorum system");
         let leader = Some((NodeId(1), "node1".to_owned()));
-        let told = |states: [PeerState; 2]| {
+        let reported = |states: [PeerState; 2]| {
             let members = [
                 member(1, &[RoleName::Proposer, RoleName::Acceptor], PeerState::Up),
                 member(2, &[RoleName::Learner], states[0]),
@@ -518,9 +518,9 @@ mod tests {
             ];
             diagnose_cluster(quorums, &members, 1, &leader, &advice)
         };
-        assert_eq!(told([PeerState::Down, PeerState::Up]).0, Health::Degraded);
-        assert_eq!(told([PeerState::Down, PeerState::Unknown]).0, Health::Degraded);
-        let (health, why, _) = told([PeerState::Down, PeerState::Suspect]);
+        assert_eq!(reported([PeerState::Down, PeerState::Up]).0, Health::Degraded);
+        assert_eq!(reported([PeerState::Down, PeerState::Unknown]).0, Health::Degraded);
+        let (health, why, _) = reported([PeerState::Down, PeerState::Suspect]);
         assert_eq!(health, Health::NoQuorum);
         assert!(why.contains("store"), "{why}");
     }

@@ -126,8 +126,8 @@ impl Traces {
             TraceMessage::Ask { token, slot } => {
                 let slot = Slot(slot);
                 let (events, forgot) = (about(slot, node, recorder), recorder.forgot(slot));
-                let told = TraceMessage::Told { token, events, forgot };
-                network.send(&[from], PeerMessage::Trace(told));
+                let response = TraceMessage::Told { token, events, forgot };
+                network.send(&[from], PeerMessage::Trace(response));
             }
             TraceMessage::Told { token, events, forgot } => {
                 let Some(pending) = self.pending.get_mut(&token) else { return };

@@ -28,18 +28,18 @@ const MOVE_EVERY: Duration = Duration::from_secs(600);
 const AVOID_FOR: Duration = Duration::from_secs(3600);
 
 /// How often the reason is resent, because messages can be lost and nodes can restart.
-const TELL_EVERY: Duration = Duration::from_secs(5);
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How many times the requesting node sends the reason to the new leader.
-const TELLS_MAX: u32 = 6;
+const SENDS_MAX: u32 = 6;
 
 struct Known {
     placed: Placed,
     leader: NodeId,
     /// The time on this node's clock at which the transfer was `placed.age_seconds` old.
     heard: Duration,
-    told: Option<Duration>,
-    tells_left: u32,
+    sent: Option<Duration>,
+    sends_left: u32,
 }
 
 #[derive(Default)]
@@ -68,7 +68,7 @@ impl Reasons {
     /// Replaces the reason for this node's leadership, and announces it on the next tick.
     pub(super) fn revise(&mut self, reason: Reason) {
         if let Some(known) = &mut self.known {
-            (known.placed.reason, known.told) = (reason, None);
+            (known.placed.reason, known.sent) = (reason, None);
         }
     }
 
@@ -108,8 +108,8 @@ impl Reasons {
                 return;
             }
         }
-        let tells_left = if from == node.id() { TELLS_MAX } else { 0 };
-        self.known = Some(Known { placed, leader, heard: now, told: None, tells_left });
+        let sends_left = if from == node.id() { SENDS_MAX } else { 0 };
+        self.known = Some(Known { placed, leader, heard: now, sent: None, sends_left });
         self.update_report(node);
     }
 
@@ -139,14 +139,14 @@ impl Reasons {
             known.heard += second;
             known.placed.age_seconds = known.placed.age_seconds.saturating_add(1);
         }
-        if known.told.is_none_or(|told| now >= told + TELL_EVERY) {
-            let is_told = |id: &NodeId| {
+        if known.sent.is_none_or(|sent| now >= sent + ANNOUNCE_INTERVAL) {
+            let is_recipient = |id: &NodeId| {
                 *id != node.id()
-                    && (replica.is_leading() || (*id == known.leader && known.tells_left > 0))
+                    && (replica.is_leading() || (*id == known.leader && known.sends_left > 0))
             };
-            let to: Vec<NodeId> = replica.governing().participants().filter(is_told).collect();
+            let to: Vec<NodeId> = replica.governing().participants().filter(is_recipient).collect();
             network.send(&to, PeerMessage::Sites(SiteMessage::Placed(known.placed)));
-            (known.told, known.tells_left) = (Some(now), known.tells_left.saturating_sub(1));
+            (known.sent, known.sends_left) = (Some(now), known.sends_left.saturating_sub(1));
         }
         if is_older {
             self.update_report(node);

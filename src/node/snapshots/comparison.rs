@@ -9,7 +9,7 @@
 //! (`StoreNotes`). The leader also requests extra snapshots, so that stores are compared even when
 //! the log grows too slowly to trigger a snapshot.
 
-use super::digests::{HeldSnapshots, TELL_EVERY};
+use super::digests::{HeldSnapshots, REPORT_INTERVAL};
 use super::dispute::Dispute;
 use super::own::OwnSnapshots;
 use crate::disk::snapshots::store_notes::StoreNotes;
@@ -46,7 +46,7 @@ pub(super) struct Comparison {
     held: HeldSnapshots,
     dispute: Dispute,
     /// When the last periodic report was sent.
-    told: Duration,
+    reported: Duration,
     /// Whether the cluster is known to be at version 4 or later.
     has_flags: bool,
     /// The number of the configuration from which `held` got its list of learners (the nodes that
@@ -78,7 +78,7 @@ impl Comparison {
         Comparison {
             dispute: Dispute::new(held.is_in_doubt()),
             held,
-            told: Duration::ZERO,
+            reported: Duration::ZERO,
             has_flags: notes != StoreNotes::default(),
             members: None,
             notes,
@@ -221,13 +221,13 @@ impl Comparison {
         copies.disputed.clone_from(self.dispute.parties());
         let dropped = copies.dropped(node);
         let has_caught_up = self.durable_claim(node, network).is_some_and(|durable| {
-            self.durable.is_none_or(|told| told < dropped && dropped <= durable)
+            self.durable.is_none_or(|reported| reported < dropped && dropped <= durable)
         });
         if has_caught_up || self.claim(own, node) != self.claim {
-            self.tell(own, node, network);
-        } else if !network.copies.untold.is_empty() {
-            let untold = std::mem::take(&mut network.copies.untold);
-            self.tell_those(|id| untold.contains(&id), own, node, network);
+            self.report(own, node, network);
+        } else if !network.copies.unnotified.is_empty() {
+            let unreported = std::mem::take(&mut network.copies.unnotified);
+            self.report_to(|id| unreported.contains(&id), own, node, network);
         }
     }
 
@@ -265,42 +265,43 @@ impl Comparison {
     ///
     /// The extra report after each new snapshot does not reset the timer. If it did, frequent
     /// snapshots under load would keep the timer from ever firing.
-    pub(super) fn tell_again(
+    pub(super) fn report_if_due(
         &mut self,
         own: &OwnSnapshots,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) -> bool {
-        let is_due = node.now().saturating_sub(self.told) >= TELL_EVERY;
+        let is_due = node.now().saturating_sub(self.reported) >= REPORT_INTERVAL;
         if is_due {
-            self.told = node.now();
-            self.tell(own, node, network);
+            self.reported = node.now();
+            self.report(own, node, network);
         }
         is_due
     }
 
     /// Reports this node's newest snapshot and durable slot to all other nodes with a role.
-    pub(super) fn tell(
+    pub(super) fn report(
         &mut self,
         own: &OwnSnapshots,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
-        network.copies.untold.clear();
-        self.tell_those(|_| true, own, node, network);
+        network.copies.unnotified.clear();
+        self.report_to(|_| true, own, node, network);
         self.claim = self.claim(own, node);
         self.durable = self.durable_claim(node, network);
     }
 
-    fn tell_those(
+    fn report_to(
         &self,
-        is_told: impl Fn(NodeId) -> bool,
+        is_recipient: impl Fn(NodeId) -> bool,
         own: &OwnSnapshots,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
         let members = node.newest().into_iter().flat_map(Configuration::participants);
-        let others: Vec<NodeId> = members.filter(|id| *id != node.id() && is_told(*id)).collect();
+        let others: Vec<NodeId> =
+            members.filter(|id| *id != node.id() && is_recipient(*id)).collect();
         let durable = self.durable_claim(node, network).map(StoreClaim::Durable);
         for claim in self.claim(own, node).into_iter().chain(durable).filter(|_| !others.is_empty())
         {
@@ -352,8 +353,8 @@ impl Comparison {
             }
             network.responds(id, node.now()) && !network.lacks_store(id) && chosen >= Some(newest)
         };
-        let has_told = |id| self.held.all().any(|(of, held)| of == id && held.slot == newest);
-        self.held.stores().iter().any(|id| keeps_up(*id) && !has_told(*id))
+        let has_reported = |id| self.held.all().any(|(of, held)| of == id && held.slot == newest);
+        self.held.stores().iter().any(|id| keeps_up(*id) && !has_reported(*id))
     }
 
     /// Returns whether this node may send peer `to` only *confirmed* snapshots, whose digest is
@@ -413,10 +414,10 @@ impl Comparison {
         node: &Node<impl World>,
         network: &Network<impl Peers>,
     ) -> bool {
-        let may_tell = |id| network.outlook.link(id) == Some(true) && !network.lacks_store(id);
+        let may_report = |id| network.outlook.link(id) == Some(true) && !network.lacks_store(id);
         self.has_flags
             && node.applied.store().is_some()
-            && self.held.undecided(slot).any(may_tell)
+            && self.held.undecided(slot).any(may_report)
             && !planted!(DisputedEntriesDropped)
     }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// How often a node repeats the report of its newest snapshot. Peers may have missed the last
 /// report, or restarted since.
-pub(super) const TELL_EVERY: Duration = Duration::from_secs(10);
+pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How many of its own digests this node keeps, for comparison with peers that write their
 /// snapshots more slowly.
@@ -114,9 +114,10 @@ impl HeldSnapshots {
     /// Returns the other learners that have not yet reported `slot` or a later slot. Empty if a
     /// majority already agrees with this node.
     pub(super) fn undecided(&self, slot: Slot) -> impl Iterator<Item = NodeId> {
-        let has_told = move |id: &NodeId| self.peers.get(id).is_some_and(|held| held.slot >= slot);
+        let has_reported =
+            move |id: &NodeId| self.peers.get(id).is_some_and(|held| held.slot >= slot);
         let others = self.stores.iter().copied().filter(|id| *id != self.me);
-        others.filter(move |id| self.backed_at < slot && !has_told(id))
+        others.filter(move |id| self.backed_at < slot && !has_reported(id))
     }
 
     /// Returns whether this node's store is a copy whose digest could create a false majority. For
@@ -412,8 +413,8 @@ mod tests {
         let mut held = among(4);
         held.copies(Slot(10), PEER);
         held.taken(Slot(10), 7);
-        for (peer, told) in [(PEER, at(10, 7)), (OTHER, copy_at(10, 7)), (NodeId(4), at(10, 8))] {
-            held.on_report(peer, told);
+        for (peer, report) in [(PEER, at(10, 7)), (OTHER, copy_at(10, 7)), (NodeId(4), at(10, 8))] {
+            held.on_report(peer, report);
             assert!(held.notes().copy.is_some(), "{peer}");
         }
         held.on_report(NodeId(4), copy_at(10, 7));

@@ -6,7 +6,7 @@
 //! A dispute ends when a majority agrees, or when an operator removes the learner role from the
 //! nodes with corrupted stores.
 
-use super::digests::{HeldSnapshots, TELL_EVERY};
+use super::digests::{HeldSnapshots, REPORT_INTERVAL};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
@@ -16,14 +16,14 @@ use std::time::Duration;
 
 /// How long writes are still accepted after a dispute begins. When two stores differ, a third store
 /// usually reports its digest within seconds, which produces a majority and ends the dispute.
-const GRACE: Duration = TELL_EVERY;
+const GRACE: Duration = REPORT_INTERVAL;
 
 /// How long a digest that a peer has reported can keep a dispute open. Peers repeat their reports
-/// every `TELL_EVERY`, so two reports in a row may be lost without effect.
+/// every `REPORT_INTERVAL`, so two reports in a row may be lost without effect.
 ///
 /// Digests expire only below cluster version 4, where silence is the only sign that a peer has
 /// discarded its store. From version 4 on, such a peer explicitly withdraws its digest.
-const DIGEST_COUNTS: Duration = TELL_EVERY.saturating_mul(3);
+const DIGEST_COUNTS: Duration = REPORT_INTERVAL.saturating_mul(3);
 
 /// The state of a dispute between stores.
 #[derive(Debug, Default)]

@@ -202,7 +202,7 @@ impl NodeSnapshots {
         self.truncate(node, network);
         self.own.follow_log(&mut *self.disk);
         self.tick_transfer(node, network);
-        if self.comparison.tell_again(&self.own, node, network) {
+        if self.comparison.report_if_due(&self.own, node, network) {
             self.comparison.request_snapshots(self.wanted(node), node, network);
         }
         self.release.tick(log.has_space(), &self.comparison, &self.numbers, node, network);
@@ -354,7 +354,7 @@ impl NodeSnapshots {
                 self.problem = None;
                 if node.applied.store().is_some() && !is_extra {
                     self.compare(slot, digest, node);
-                    self.comparison.tell(&self.own, node, network);
+                    self.comparison.report(&self.own, node, network);
                 }
                 self.truncate(node, network);
             }

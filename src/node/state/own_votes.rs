@@ -7,7 +7,7 @@
 //! A leader counts its own votes without sending a message, so this check would miss the loss of
 //! those votes. The leader therefore sends its newest durable vote as an ordinary `Accepted`
 //! message. The first vote of a ballot is sent at once, and later votes at most once per
-//! [`TELL_EVERY`]. An idle cluster sends nothing.
+//! [`REPORT_INTERVAL`]. An idle cluster sends nothing.
 //!
 //! A vote must never be reported after this node has sent a pledge with a higher ballot. `take_due`
 //! explains why.
@@ -22,15 +22,15 @@ use std::time::Duration;
 /// The minimum interval between reports. A rollback may go unnoticed if it loses only the votes
 /// cast since the last report. Reporting every vote would be too expensive: each report costs a
 /// message per peer, and a busy leader casts thousands of votes per second.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Decides when to report this node's own votes.
 #[derive(Debug, Default)]
 pub(crate) struct OwnVotes {
     /// The newest vote, if it has not been reported yet.
-    untold: Option<Pledge<Bytes>>,
+    unreported: Option<Pledge<Bytes>>,
     /// The ballot of the last reported vote, and the time of the report.
-    told: Option<(Ballot, Duration)>,
+    reported: Option<(Ballot, Duration)>,
     /// The highest ballot among the pledges that this node has sent, not counting the reports made
     /// by this module.
     pledged: Option<Ballot>,
@@ -39,7 +39,7 @@ pub(crate) struct OwnVotes {
 impl OwnVotes {
     /// Records a vote that has become durable.
     pub(super) fn cast(&mut self, vote: Pledge<Bytes>) {
-        self.untold = Some(vote);
+        self.unreported = Some(vote);
     }
 
     /// Records a pledge that this node sends as part of Paxos itself, rather than as a report from
@@ -55,22 +55,25 @@ impl OwnVotes {
     /// than an earlier one's. If a peer echoed such a vote, this node would not recognise it. It
     /// would wrongly conclude that its log had been rolled back, and stop voting.
     pub(super) fn take_due(&mut self, now: Duration) -> Option<Pledge<Bytes>> {
-        let ballot = HighestPledge::of(self.untold.as_ref()?).ballot;
+        let ballot = HighestPledge::of(self.unreported.as_ref()?).ballot;
         if self.pledged > Some(ballot) {
-            self.untold = None;
+            self.unreported = None;
             return None;
         }
-        if self.told.is_some_and(|(told, when)| told == ballot && now < when + TELL_EVERY) {
+        if self
+            .reported
+            .is_some_and(|(reported, when)| reported == ballot && now < when + REPORT_INTERVAL)
+        {
             return None;
         }
-        self.told = Some((ballot, now));
-        self.untold.take()
+        self.reported = Some((ballot, now));
+        self.unreported.take()
     }
 
     /// Discards the unreported vote. Called when a rollback is detected, or when this node is
     /// readmitted as a new voter.
     pub(crate) fn forget(&mut self) {
-        self.untold = None;
+        self.unreported = None;
     }
 }
 
@@ -98,19 +101,19 @@ mod tests {
     }
 
     #[test]
-    fn the_first_vote_of_a_ballot_is_told_at_once_and_the_newest_after_a_while() {
+    fn only_the_first_vote_of_a_ballot_is_reported_at_once() {
         let (mut votes, now) = (OwnVotes::default(), Duration::from_secs(100));
         votes.cast(vote(101, 1));
         assert_eq!(votes.take_due(now), Some(vote(101, 1)));
         votes.cast(vote(101, 2));
         votes.cast(vote(101, 3));
-        assert_eq!(votes.take_due(now + TELL_EVERY / 2), None);
-        assert_eq!(votes.take_due(now + TELL_EVERY), Some(vote(101, 3)));
+        assert_eq!(votes.take_due(now + REPORT_INTERVAL / 2), None);
+        assert_eq!(votes.take_due(now + REPORT_INTERVAL), Some(vote(101, 3)));
         votes.cast(vote(201, 4));
-        assert_eq!(votes.take_due(now + TELL_EVERY), Some(vote(201, 4)));
-        assert_eq!(votes.take_due(now + 9 * TELL_EVERY), None);
+        assert_eq!(votes.take_due(now + REPORT_INTERVAL), Some(vote(201, 4)));
+        assert_eq!(votes.take_due(now + 9 * REPORT_INTERVAL), None);
         votes.pledged(&vote(302, 6));
         votes.cast(vote(201, 5));
-        assert_eq!(votes.take_due(now + 9 * TELL_EVERY), None, "it follows another leader");
+        assert_eq!(votes.take_due(now + 9 * REPORT_INTERVAL), None, "it follows another leader");
     }
 }

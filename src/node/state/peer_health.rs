@@ -106,7 +106,7 @@ pub(crate) struct Peer {
     /// learner.
     no_learner_in: Option<ConfigurationNumber>,
     /// Whether this node has announced the membership over the current connection.
-    is_told: bool,
+    is_notified: bool,
     /// Whether to send the membership announcement even if `linked` is `None`. A peer can be
     /// connected although `linked` is `None`. This happens if the peer connected before it became a
     /// member, and `PeerTable::keep` then deleted its entry.
@@ -311,7 +311,7 @@ impl PeerTable {
         // The peer may have restarted. If it is still low on space, it will report that again.
         self.spaces.remove(&peer);
         let peer = self.peers.entry(peer).or_default();
-        (peer.linked, peer.is_told) = (Some(true), false);
+        (peer.linked, peer.is_notified) = (Some(true), false);
         peer.last_heard = Some(now);
         peer.requested = None;
         peer.broken = None;
@@ -327,7 +327,7 @@ impl PeerTable {
 
     /// Records a peer's membership announcement. If the peer's configuration is older than
     /// `newest`, schedules this node's own announcement to that peer again.
-    pub(crate) fn told_of_members(
+    pub(crate) fn on_members_report(
         &mut self,
         from: NodeId,
         known: &KnownMembers,
@@ -335,7 +335,7 @@ impl PeerTable {
     ) {
         let peer = self.peers.entry(from).or_default();
         (peer.keeps_store, peer.reported_in) = (Some(known.keeps_store), Some(known.configuration));
-        peer.is_told &= known.configuration >= newest;
+        peer.is_notified &= known.configuration >= newest;
     }
 
     /// Records that this node's newest configuration has changed from `before` to `newest`.
@@ -363,14 +363,16 @@ impl PeerTable {
     }
 
     /// Schedules another membership announcement to these peers.
-    pub(crate) fn tell_again(&mut self, ids: impl Iterator<Item = NodeId>) {
+    pub(crate) fn announce_to(&mut self, ids: impl Iterator<Item = NodeId>) {
         for id in ids {
-            self.peers.entry(id).and_modify(|peer| (peer.is_told, peer.is_owed) = (false, true));
+            self.peers
+                .entry(id)
+                .and_modify(|peer| (peer.is_notified, peer.is_owed) = (false, true));
         }
     }
 
     /// Records a peer's report of its free space.
-    pub(crate) fn told_of_space(&mut self, from: NodeId, space: MemberSpace, now: Duration) {
+    pub(crate) fn on_space_report(&mut self, from: NodeId, space: MemberSpace, now: Duration) {
         self.spaces.insert(from, (space, now));
     }
 
@@ -382,7 +384,7 @@ impl PeerTable {
     }
 
     /// Records a peer's fault report.
-    pub(crate) fn told_of_condition(&mut self, from: NodeId, condition: Condition, now: Duration) {
+    pub(crate) fn on_condition(&mut self, from: NodeId, condition: Condition, now: Duration) {
         self.conditions.retain(|id, (_, when)| *id != from && now < *when + CONDITION_COUNTS);
         if condition != Condition::default() {
             self.conditions.insert(from, (condition, now));
@@ -403,19 +405,20 @@ impl PeerTable {
     }
 
     /// Schedules a membership announcement to all peers, because its content has changed.
-    pub(crate) fn tell_anew(&mut self) {
-        self.peers.values_mut().for_each(|peer| peer.is_told = false);
+    pub(crate) fn announce_to_all(&mut self) {
+        self.peers.values_mut().for_each(|peer| peer.is_notified = false);
     }
 
     /// Returns the peers that are due a membership announcement, and marks it as sent.
-    pub(crate) fn take_untold(&mut self) -> Vec<NodeId> {
+    pub(crate) fn take_unnotified(&mut self) -> Vec<NodeId> {
         let peers = self.peers.iter_mut();
-        let untold = peers.filter(|(_, peer)| peer.linked.unwrap_or(peer.is_owed) && !peer.is_told);
-        let tell = |(id, peer): (&NodeId, &mut Peer)| {
-            (peer.is_told, peer.is_owed) = (true, false);
+        let due =
+            peers.filter(|(_, peer)| peer.linked.unwrap_or(peer.is_owed) && !peer.is_notified);
+        let mark = |(id, peer): (&NodeId, &mut Peer)| {
+            (peer.is_notified, peer.is_owed) = (true, false);
             *id
         };
-        untold.map(tell).collect()
+        due.map(mark).collect()
     }
 
     /// Forgets all peers that are not in `contacts`.
@@ -538,8 +541,8 @@ mod tests {
         table.link_up(PEER, Duration::ZERO);
         table.keep(&BTreeSet::new());
         table.alive(PEER, Duration::ZERO);
-        table.tell_again([PEER].into_iter());
-        assert_eq!((table.take_untold(), table.take_untold()), (vec![PEER], vec![]));
+        table.announce_to([PEER].into_iter());
+        assert_eq!((table.take_unnotified(), table.take_unnotified()), (vec![PEER], vec![]));
     }
 
     #[test]

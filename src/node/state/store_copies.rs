@@ -16,7 +16,7 @@ pub(crate) struct StoreCopies {
     durable: BTreeMap<NodeId, Slot>,
     /// Newly connected peers, to which this node has yet to report how far its own store is
     /// durable.
-    pub(crate) untold: BTreeSet<NodeId>,
+    pub(crate) unnotified: BTreeSet<NodeId>,
     /// The learners whose stores differ, with no majority to show which is correct.
     pub(crate) disputed: BTreeSet<NodeId>,
     /// Whether learners also report their progress between snapshots, as they do from cluster
@@ -56,7 +56,7 @@ impl StoreCopies {
     /// disk.
     pub(crate) fn link_up(&mut self, peer: NodeId) {
         self.durable.remove(&peer);
-        self.untold.insert(peer);
+        self.unnotified.insert(peer);
     }
 }
 

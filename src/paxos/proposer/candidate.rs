@@ -213,7 +213,7 @@ impl<V: Value> Proposer<V> {
             quiet: u32::MAX,
             regular: 0,
             following_clients: BTreeSet::new(),
-            told: chosen,
+            announced: chosen,
             followers: BTreeMap::new(),
             positions: BTreeMap::new(),
             earlier: EarlierChosen::default(),

@@ -110,7 +110,7 @@ pub(super) struct Leading<V> {
     /// The members without a role that have confirmed that they follow this leader.
     pub(super) following_clients: BTreeSet<NodeId>,
     /// The end of the chosen prefix that was last announced to the followers.
-    pub(super) told: Slot,
+    pub(super) announced: Slot,
     pub(super) followers: BTreeMap<NodeId, Follower>,
     /// The end of the chosen prefix that each node reported. This includes acceptors that lost
     /// their log and cannot vote.
@@ -290,7 +290,7 @@ impl<V: Value> Proposer<V> {
             let Phase::Leading(leading) = &mut self.phase else { return };
             leading.next = batch.last().next();
             send(leading.ballot, &batch, hearers, chosen, configurations, out);
-            leading.told = chosen;
+            leading.announced = chosen;
             out.note(Note::Proposed { last: batch.last(), commands });
             leading.batches.push_back(batch);
         }

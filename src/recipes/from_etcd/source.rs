@@ -99,7 +99,7 @@ pub(super) fn files(plan: &EtcdSource) -> TlsFiles {
 /// Connects to etcd, retrying while a restart keeps the port closed. There is no need to wait for a
 /// leader, because etcd delays calls until it has elected one.
 async fn connect(cluster: &impl KvClient, plan: &EtcdSource) -> Result<Client, Status> {
-    let (files, started, mut has_told) = (files(plan), Instant::now(), false);
+    let (files, started, mut has_notified) = (files(plan), Instant::now(), false);
     loop {
         let client = timeout(CONNECT_MAX, Client::connect(&plan.endpoint, &files)).await;
         let may_wait = !plan.is_dry_run && started.elapsed() < RESTART_MAX;
@@ -111,8 +111,8 @@ async fn connect(cluster: &impl KvClient, plan: &EtcdSource) -> Result<Client, S
                 return Err(Status::new(UNAVAILABLE, format!("no answer in {CONNECT_MAX:?}")));
             }
         }
-        if !std::mem::replace(&mut has_told, true) {
-            cluster.tell(&format!("waiting up to {RESTART_MAX:?} for etcd's port")).await;
+        if !std::mem::replace(&mut has_notified, true) {
+            cluster.notify(&format!("waiting up to {RESTART_MAX:?} for etcd's port")).await;
         }
         sleep(CONNECT_EVERY).await;
     }

@@ -102,8 +102,9 @@ impl Etcd {
         if request.action == ACTIVATE && request.alarm != 0 {
             return Err(Status::fixed(UNIMPLEMENTED, "paxos: alarms cannot be raised by hand"));
         } else if request.action != DEACTIVATE && request.alarm <= NO_SPACE {
-            let told = self.cluster.query(&self.tenant, Verb::Probe(Probe::Ready), TIMEOUT).await?;
-            let mut checks = told.json["checks"].as_array().into_iter().flatten();
+            let reply =
+                self.cluster.query(&self.tenant, Verb::Probe(Probe::Ready), TIMEOUT).await?;
+            let mut checks = reply.json["checks"].as_array().into_iter().flatten();
             let is_full = checks.any(|check| check["name"] == "space" && check["why"] != "");
             alarms
                 .extend(is_full.then_some(Alarm { member_id: self.member_id(), alarm: NO_SPACE }));

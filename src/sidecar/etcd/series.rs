@@ -167,6 +167,6 @@ impl Series {
 
 /// Runs a command on a node and returns its JSON output, or `Null` if the command fails.
 async fn query(cluster: &Cluster, line: &str) -> Value {
-    let told = query_json(&cluster.client(), line.as_bytes(), POLL_INTERVAL).await;
-    told.map(|told| told.json).unwrap_or_default()
+    let reply = query_json(&cluster.client(), line.as_bytes(), POLL_INTERVAL).await;
+    reply.map(|reply| reply.json).unwrap_or_default()
 }

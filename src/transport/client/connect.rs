@@ -206,13 +206,13 @@ mod tests {
     async fn a_host_without_an_address_is_not_called_overloaded() {
         let limit = Duration::from_millis(50);
         let unknown = async { Err::<(), _>(io::Error::other("Name or service not known")) };
-        let told = look_up("paxos-9.paxos", limit, unknown).await.unwrap_err().to_string();
-        assert!(told.starts_with("no address for paxos-9.paxos: Name or service"), "{told}");
+        let message = look_up("paxos-9.paxos", limit, unknown).await.unwrap_err().to_string();
+        assert!(message.starts_with("no address for paxos-9.paxos: Name or service"), "{message}");
         let silent = std::future::pending::<io::Result<()>>();
-        let told = look_up("paxos-9.paxos", limit, silent).await.unwrap_err().to_string();
+        let message = look_up("paxos-9.paxos", limit, silent).await.unwrap_err().to_string();
         assert!(
-            told.contains("no address") && told.contains("did not answer within 40ms"),
-            "{told}"
+            message.contains("no address") && message.contains("did not answer within 40ms"),
+            "{message}"
         );
     }
 }

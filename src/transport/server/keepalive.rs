@@ -47,7 +47,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     #[test]
-    fn the_kernel_is_told_every_time() {
+    fn all_keepalive_options_are_set() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         demand(&socket, &Settings::default()).unwrap();

@@ -42,7 +42,8 @@ impl Farewell {
         let Ok(permit) = Arc::clone(&self.0).try_acquire_owned() else { return };
         let message = [version.as_bytes(), b"\r\n", &disconnect(reason)].concat();
         tokio::spawn(async move {
-            let _gone_or_slow = tokio::time::timeout(READ_MAX, tell(stream, &message)).await;
+            let _gone_or_slow =
+                tokio::time::timeout(READ_MAX, send_and_drain(stream, &message)).await;
             drop(permit);
         });
     }
@@ -51,7 +52,7 @@ impl Farewell {
 /// Sends `message`, and then discards the client's input until the client disconnects. If the
 /// server closed the socket with input still unread, the kernel would send a TCP reset, and the
 /// client could lose the message.
-async fn tell(mut stream: TcpStream, message: &[u8]) -> io::Result<()> {
+async fn send_and_drain(mut stream: TcpStream, message: &[u8]) -> io::Result<()> {
     stream.write_all(message).await?;
     stream.shutdown().await?;
     let mut ignored = [0; 1024];

@@ -16,11 +16,11 @@ const VERSION: u8 = 1;
 
 // The *kind* byte identifies a message's type. Its values must be unique among all peer messages.
 const REQUEST: u8 = 40;
-const TOLD: u8 = 41;
+const RESPONSE: u8 = 41;
 
 /// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`].
 pub(super) const FIRST_KIND: u8 = REQUEST;
-pub(super) const LAST_KIND: u8 = TOLD;
+pub(super) const LAST_KIND: u8 = RESPONSE;
 
 /// The maximum number of events that one node reports for one slot. A slot that is chosen at the
 /// first attempt has about a dozen.
@@ -56,7 +56,7 @@ struct WireTraceRequest(u64, u64);
 
 /// Fields: token, events as JSON, whether events may have been dropped.
 #[derive(Serialize, Deserialize)]
-struct WireTold(u64, Vec<String>, bool);
+struct WireTraceResponse(u64, Vec<String>, bool);
 
 pub(super) fn encode_trace(message: &TraceMessage, out: &mut Vec<u8>) {
     match message {
@@ -65,7 +65,7 @@ pub(super) fn encode_trace(message: &TraceMessage, out: &mut Vec<u8>) {
         }
         TraceMessage::Told { token, events, forgot } => {
             let events = events.iter().map(ProtocolEvent::to_json).collect();
-            encode(VERSION, TOLD, &WireTold(*token, events, *forgot), out);
+            encode(VERSION, RESPONSE, &WireTraceResponse(*token, events, *forgot), out);
         }
     }
 }
@@ -77,8 +77,8 @@ pub(super) fn decode_trace(input: &[u8]) -> Result<TraceMessage, DecodeError> {
             let WireTraceRequest(token, slot) = decode(TRACE, fields)?;
             Ok(TraceMessage::Ask { token, slot })
         }
-        TOLD => {
-            let WireTold(token, events, forgot) = decode(TRACE, fields)?;
+        RESPONSE => {
+            let WireTraceResponse(token, events, forgot) = decode(TRACE, fields)?;
             if events.len() > EVENTS_MAX || events.iter().any(|e| e.len() > EVENT_BYTES_MAX) {
                 return Err(DecodeError::invalid(TRACE, "it holds more than a slot can have"));
             }
@@ -149,7 +149,7 @@ mod tests {
         encode_trace(&TraceMessage::Told { token: 7, events, forgot: false }, &mut bytes);
         assert!(matches!(decode_trace(&bytes), Err(DecodeError::Invalid { .. })));
         bytes.clear();
-        encode(VERSION, TOLD, &WireTold(7, vec!["{}".to_owned()], false), &mut bytes);
+        encode(VERSION, RESPONSE, &WireTraceResponse(7, vec!["{}".to_owned()], false), &mut bytes);
         assert!(matches!(decode_trace(&bytes), Err(DecodeError::Invalid { .. })));
     }
 }

@@ -12,8 +12,9 @@ pub fn members_table(members: &[MemberReport]) -> String {
     }
     let rows = rows.zip(members).map(|(row, member)| {
         let [name, id, roles, address, state, rtt, chosen, heard] = row;
-        let told = member.gossip.as_ref().map(|told| (told.health.clone(), told.version.clone()));
-        let (health, version) = told.unwrap_or_else(|| ("-".to_owned(), "-".to_owned()));
+        let gossip =
+            member.gossip.as_ref().map(|gossip| (gossip.health.clone(), gossip.version.clone()));
+        let (health, version) = gossip.unwrap_or_else(|| ("-".to_owned(), "-".to_owned()));
         [name, id, roles, address, state, rtt, chosen, heard, health, version]
     });
     let head =
@@ -23,8 +24,8 @@ pub fn members_table(members: &[MemberReport]) -> String {
 
 fn member_row(member: &MemberReport) -> [String; 8] {
     let optional = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
-    let told = member.gossip.as_ref().map(|told| told.last_heard_seconds);
-    let heard = member.last_heard_seconds.or(told);
+    let gossip = member.gossip.as_ref().map(|gossip| gossip.last_heard_seconds);
+    let heard = member.last_heard_seconds.or(gossip);
     [
         member.name.clone(),
         member.id.0.to_string(),

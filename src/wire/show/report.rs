@@ -575,10 +575,10 @@ node3  3   proposer,acceptor,learner  127.0.0.1:7103  down   -      121     1m13
         report.stalled.push(StallReport { name: "node".into(), for_seconds: 12.5, what });
         report.age_seconds = 12.5;
         let json = serde_json::to_value(&report).unwrap();
-        let told = serde_json::json!([
+        let expected = serde_json::json!([
             {"loop": "node", "for_seconds": 12.5, "what": "taking in a peer's message"}
         ]);
-        assert_eq!(json["stalled"], told);
+        assert_eq!(json["stalled"], expected);
         let shown = "\
 next     start node3
 stalled  node for 12.5s: taking in a peer's message

@@ -64,8 +64,8 @@ fn parse_response(node: &str, output: &CommandOutput) -> Result<Option<String>, 
         Ok(Changed { error: Some(failure), .. }) => Err(failure.received()),
         Ok(Changed { restart, .. }) => Ok(restart),
         Err(error) => {
-            let told = String::from_utf8_lossy(&output.stderr);
-            let message = format!("{node} answered something else ({error}): {}", told.trim());
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            let message = format!("{node} answered something else ({error}): {}", stderr.trim());
             let hint = "see that the nodes and paxos-ctl are of one version";
             Err(Failure::new(Code::Internal, message, hint))
         }

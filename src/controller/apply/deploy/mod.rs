@@ -193,7 +193,7 @@ impl<'a> Deployer<'a> {
             self.name_members(steps);
         }
         self.note_version(self.facts.version)?;
-        if self.facts.told.is_some() && self.facts.members_change() {
+        if self.facts.reported.is_some() && self.facts.members_change() {
             self.remember_members()?;
         }
         note_directories(self.cluster);

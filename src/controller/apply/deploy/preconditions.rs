@@ -163,7 +163,7 @@ fn compare_lists(name: &str, planned: &Lists, now: &Lists) -> Result<(), Failure
 /// earlier `paxos-ctl` process may have been killed after it requested the change, and the request
 /// may have taken effect only after this plan was made.
 fn compare_members(planned: &Facts, now: &Facts, steps: &[Step]) -> Result<(), Failure> {
-    let reported = |facts: &Facts| facts.told.clone().filter(|_| facts.leader.is_some());
+    let reported = |facts: &Facts| facts.reported.clone().filter(|_| facts.leader.is_some());
     let Some((planned, now)) = reported(planned).zip(reported(now)) else { return Ok(()) };
     for name in planned.members.iter().chain(&now.members).map(|member| &member.name) {
         let member = now.member(name);
@@ -223,9 +223,9 @@ mod tests {
 
     #[test]
     fn a_removed_member_refuses_every_plan_that_does_not_remove_it() {
-        let planned = settled(|facts| facts.told = Some(Membership::from(&three_nodes())));
+        let planned = settled(|facts| facts.reported = Some(Membership::from(&three_nodes())));
         let mut now = planned.clone();
-        now.told.as_mut().unwrap().members.pop();
+        now.reported.as_mut().unwrap().members.pop();
         for action in [Action::RemoveMember, Action::Replace, Action::Restart] {
             for node in ["n2", "n3"] {
                 let result = compare_members(&planned, &now, &[Step::of(action.clone(), node)]);

@@ -112,7 +112,8 @@ impl NodeManager<'_> {
         if version >= next {
             return Ok(());
         }
-        let members = Membership::reported(&responses).into_iter().flat_map(|told| told.members);
+        let members =
+            Membership::reported(&responses).into_iter().flat_map(|reported| reported.members);
         let stranger = members.map(|member| member.name).find(|name| !responses.contains_key(name));
         if let Some(name) = stranger {
             let message = format!("{name} is a member and not in the inventory: it was not asked");
@@ -132,7 +133,7 @@ impl NodeManager<'_> {
         let command = format!("paxos version raise {next}");
         let mut last = "no node was asked".to_owned();
         for node in &self.cluster.topology.nodes {
-            match self.client.tell(node, &command, QUERY_TIMEOUT) {
+            match self.client.run_command(node, &command, QUERY_TIMEOUT) {
                 Ok(()) => return Ok(()),
                 Err(why) => last = format!("{}: {why}", node.name),
             }

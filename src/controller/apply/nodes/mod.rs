@@ -153,7 +153,7 @@ impl<'a> NodeManager<'a> {
 
     /// Asks a node to reload its settings file, and checks that it did.
     pub(crate) fn reload_settings(&self, node: &NodeSpec) -> Result<(), Failure> {
-        self.client.tell(node, "paxos config reload", QUERY_TIMEOUT).map_err(|why| {
+        self.client.run_command(node, "paxos config reload", QUERY_TIMEOUT).map_err(|why| {
             let message = format!("{} did not confirm its new settings: {why}", node.name);
             let hint = paxos_hint!("it loads them if it can; see \"{}\" there", "config show")
                 + &ctl_hint!(", or restart it: {}", "restart" + node.name);

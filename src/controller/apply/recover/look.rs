@@ -243,17 +243,17 @@ impl<'a> Recovery<'a> {
         let led_to = led.map(|status| status.chosen_slot).max().unwrap_or(0);
         let serves = statuses().any(takes_part);
         for node in &running {
-            let told = responses.get(&node.name).and_then(|response| response.as_ref().ok());
-            silent.extend(told.is_none().then(|| node.name.clone()));
+            let report = responses.get(&node.name).and_then(|response| response.as_ref().ok());
+            silent.extend(report.is_none().then(|| node.name.clone()));
             // For each node that knows a leader, use the highest chosen slot among those nodes.
             // Their reported slots differ only because they were queried at different times.
-            let chosen =
-                told.map_or(0, |told| told.leader.as_ref().map_or(told.chosen_slot, |_| led_to));
+            let chosen = report
+                .map_or(0, |report| report.leader.as_ref().map_or(report.chosen_slot, |_| led_to));
             let fenced = !serves && statuses().any(|status| status.voteless.contains(&node.name));
             let remains = Remains { fenced, ..assumed(&known, &node.name, chosen) };
             extents.insert(
                 node.name.clone(),
-                told.map_or(Extent::of_log(&remains), Extent::of_status),
+                report.map_or(Extent::of_log(&remains), Extent::of_status),
             );
             held.insert(node.name.clone(), remains);
         }

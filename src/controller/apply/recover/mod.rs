@@ -304,9 +304,9 @@ impl<'a> Recovery<'a> {
         let jumped = stores.filter(|status| status.cluster_version >= Some(COORDINATION_VERSION));
         let revision = jumped.filter_map(|status| status.revision).max();
         // Verify that the new configuration contains only survivors.
-        let told = Membership::reported(&responses);
-        let mut told = told.into_iter().flat_map(|told| told.members);
-        match told.find(|member| survivors.iter().all(|node| node.name != member.name)) {
+        let reported = Membership::reported(&responses);
+        let mut reported = reported.into_iter().flat_map(|reported| reported.members);
+        match reported.find(|member| survivors.iter().all(|node| node.name != member.name)) {
             None => Ok(revision),
             Some(member) => {
                 let message = format!("the survivors still count {} as a member", member.name);

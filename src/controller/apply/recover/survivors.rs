@@ -189,7 +189,7 @@ fn must_be_the_base<'a>(
                  {slot}; use --from {name}"
             ));
         }
-        if let Some(slot) = untold(remains, base)? {
+        if let Some(slot) = unreported_chosen_slot(remains, base)? {
             return Err(ctl_hint!(
                 "{name} knows what was chosen in slot {slot}, which {from} does not, and its \
                  program is too old to tell: start it with the program of this paxos-ctl first \
@@ -203,11 +203,11 @@ fn must_be_the_base<'a>(
 
 /// Finds a chosen slot whose entry the recovery would lose: the survivor's log summary `remains`
 /// lists the slot as chosen but omits the entry, and the source log `base` does not have it.
-fn untold(remains: &Remains, base: &Remains) -> Result<Option<u64>, String> {
-    let told: BTreeSet<u64> =
+fn unreported_chosen_slot(remains: &Remains, base: &Remains) -> Result<Option<u64>, String> {
+    let reported: BTreeSet<u64> =
         votes_of(remains)?.filter(is_known_chosen).map(|vote| vote.slot.0).collect();
     let is_known =
-        |slot: &u64| *slot <= base.chosen || base.learned.contains(slot) || told.contains(slot);
+        |slot: &u64| *slot <= base.chosen || base.learned.contains(slot) || reported.contains(slot);
     Ok(remains.learned.iter().find(|slot| !is_known(slot)).copied())
 }
 

@@ -49,6 +49,6 @@ impl KeyManager<'_> {
         // Prefer the leader. Any other node forwards the command to it.
         let node = nodes.iter().find(|node| node.name == leader).unwrap_or(&nodes[0]);
         let command = format!("paxos trust publish --timeout {}ms", QUERY_TIMEOUT.as_millis());
-        node_client.tell(node, &command, QUERY_TIMEOUT)
+        node_client.run_command(node, &command, QUERY_TIMEOUT)
     }
 }

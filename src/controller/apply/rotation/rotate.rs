@@ -295,7 +295,7 @@ impl KeyManager<'_> {
         let node = running.iter().find(|node| leader.as_ref() == Some(&node.name));
         let node = node.unwrap_or(&running[0]);
         let command = format!("paxos list --limit 1 --timeout {}ms", QUORUM_LIMIT.as_millis());
-        node_client.tell(node, &command, QUORUM_LIMIT).map_err(|why| {
+        node_client.run_command(node, &command, QUORUM_LIMIT).map_err(|why| {
             let why =
                 format!("the cluster does not serve: a test read at {} failed: {why}", node.name);
             failure(Code::NoQuorum, why)

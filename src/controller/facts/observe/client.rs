@@ -196,7 +196,12 @@ impl NodeClient {
 
     /// Runs a `paxos` command on a node as the operator. If the command fails, returns its standard
     /// error.
-    pub fn tell(&self, node: &NodeSpec, command: &str, limit: Duration) -> Result<(), String> {
+    pub fn run_command(
+        &self,
+        node: &NodeSpec,
+        command: &str,
+        limit: Duration,
+    ) -> Result<(), String> {
         let endpoint = self.endpoint(&Contact::of(node));
         let output = self.runtime.block_on(run_on_node(&endpoint, command, limit + ROUND_TRIP))?;
         match output.exit {
@@ -232,9 +237,9 @@ fn read_notes(output: &CommandOutput) -> Option<NodeNotes> {
 /// valid status but exits with 69.
 fn read_status(output: CommandOutput) -> NodeResponse {
     serde_json::from_slice(&output.stdout).map_err(|error| {
-        let told = if output.stdout.is_empty() { &output.stderr } else { &output.stdout };
-        let told = String::from_utf8_lossy(&told[..told.len().min(300)]).trim().to_owned();
-        format!("its answer is not a status ({error}): {told}")
+        let text = if output.stdout.is_empty() { &output.stderr } else { &output.stdout };
+        let text = String::from_utf8_lossy(&text[..text.len().min(300)]).trim().to_owned();
+        format!("its answer is not a status ({error}): {text}")
     })
 }
 

@@ -204,9 +204,9 @@ mod tests {
             ("node3".to_owned(), Ok(blank.clone())),
         ]
         .into();
-        let told = Membership::reported(&responses).unwrap();
-        assert_eq!((told.phase1, told.phase2, told.members.len()), (2, 2, 3));
-        assert_eq!(told.members[0].roles, ["proposer", "acceptor", "learner"]);
+        let reported = Membership::reported(&responses).unwrap();
+        assert_eq!((reported.phase1, reported.phase2, reported.members.len()), (2, 2, 3));
+        assert_eq!(reported.members[0].roles, ["proposer", "acceptor", "learner"]);
         let nobody = [("n1".to_owned(), Ok(blank)), ("n2".to_owned(), Err("gone".to_owned()))];
         assert_eq!(Membership::reported(&nobody.into()), None);
         let state = state(&three_nodes(), &[]);

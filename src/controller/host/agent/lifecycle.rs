@@ -129,7 +129,8 @@ pub(crate) fn halt(paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
         // Simulate a crash: kill only the node, so that its supervisor restarts it.
         Halt::AtOnce => (identity.find_beneath(), Signal::KILL, KILL_LIMIT),
     };
-    let told = how == Halt::Gently && failed_unit(paths, "stop it", service::begin_stop(paths))?;
+    let is_stopping =
+        how == Halt::Gently && failed_unit(paths, "stop it", service::begin_stop(paths))?;
     let Some(pid) = found else {
         return match paths.open() {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
@@ -138,7 +139,7 @@ pub(crate) fn halt(paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
             _ => Ok(Halted::WasNotRunning),
         };
     };
-    if !told {
+    if !is_stopping {
         let what = format!("signal process {pid}");
         if let Some(user) = ownership::other_user(pid) {
             let reason = format!("it runs as user {user}, and this is {}", ownership::this_user());

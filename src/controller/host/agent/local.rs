@@ -299,10 +299,10 @@ mod tests {
             fs::set_permissions(&secret, fs::Permissions::from_mode(0o640)).unwrap();
             std::os::unix::fs::symlink(&secret, paths.path(name)).unwrap();
             for (what, came) in looks_and_works(&paths) {
-                let told = came.unwrap_or_else(|error| error.to_string());
+                let text = came.unwrap_or_else(|error| error.to_string());
                 // The secret could appear as text or as the `Debug` output of its bytes.
                 for form in ["root:x", "114, 111, 111, 116"] {
-                    assert!(!told.contains(form), "{what} reads {name}: {told}");
+                    assert!(!text.contains(form), "{what} reads {name}: {text}");
                 }
             }
             assert_eq!(fs::read_to_string(&secret).unwrap(), "root:x:0:0\n", "{name}");

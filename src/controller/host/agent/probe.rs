@@ -14,7 +14,7 @@ use super::trial_login;
 use crate::config::Environment;
 use crate::controller::host::error::HostError;
 use crate::controller::host::mount::Mount;
-use crate::controller::host::probed::{DirectoryState, Disk, Probed, TELLING, wall_clock};
+use crate::controller::host::probed::{DirectoryState, Disk, IDENTITY_FILES, Probed, wall_clock};
 use crate::controller::host::{Layout, NodePaths, unit};
 use rustix::process::{Resource, getrlimit};
 use std::fs;
@@ -27,8 +27,8 @@ const SYSTEMD: u32 = 1;
 /// `paths`. Fails if one of the node's files exists but cannot be read.
 pub(crate) fn probe(paths: &NodePaths) -> Result<Probed, HostError> {
     let came = wall_clock();
-    let telling = TELLING.map(str::to_owned);
-    let found = find(paths, &telling, None)?;
+    let identity_files = IDENTITY_FILES.map(str::to_owned);
+    let found = find(paths, &identity_files, None)?;
     let nearest = nearest(&paths.directory);
     let directory = DirectoryState::of(paths, &nearest);
     let mount = Mount::of(&nearest).ok();
@@ -178,6 +178,6 @@ mod tests {
 
     #[test]
     fn identifying_files_have_the_paths_that_nodes_use() {
-        assert_eq!(TELLING[1], format!("{}/{}", names::KEYS, identity::ROOT));
+        assert_eq!(IDENTITY_FILES[1], format!("{}/{}", names::KEYS, identity::ROOT));
     }
 }

@@ -70,8 +70,8 @@ fn read_response<T: DeserializeOwned>(mut child: Child, limit: Duration) -> Resu
     };
     let (mut output, complaints) = (Inlet::new(output), Complaints::new(errors));
     let deadline = Instant::now() + limit;
-    let told = read_frame(|part| output.read_exact(part, deadline));
-    if told.is_err() {
+    let response = read_frame(|part| output.read_exact(part, deadline));
+    if response.is_err() {
         complaints.finish();
     }
     // Kill the child even if it has responded, instead of waiting for it to exit by itself. The
@@ -79,7 +79,7 @@ fn read_response<T: DeserializeOwned>(mut child: Child, limit: Duration) -> Resu
     // it from exiting.
     let _ended_already = child.kill();
     let _ended_or_hangs = poll_until(END_LIMIT, LOOK_EVERY, || child.try_wait());
-    told.map_err(|error| match complaints.text() {
+    response.map_err(|error| match complaints.text() {
         complaint if !complaint.is_empty() => complaint,
         _ if error.kind() == io::ErrorKind::TimedOut => {
             format!("its program did not read the log within {limit:?}")

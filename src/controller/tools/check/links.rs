@@ -305,7 +305,7 @@ mod tests {
         for (outcome, verdict, remedy) in cases {
             let row = judge_link(&topology.nodes[1], "n1", &dialled("n2", outcome));
             assert_eq!(row.verdict, verdict, "{row:?}");
-            assert!(row.remedy.as_deref().is_some_and(|told| told.contains(remedy)), "{row:?}");
+            assert!(row.remedy.as_deref().is_some_and(|text| text.contains(remedy)), "{row:?}");
         }
     }
 

@@ -162,7 +162,7 @@ impl Report {
         for row in &self.rows {
             let Some(remedy) = row.remedy.as_deref().map(flat) else { continue };
             let same =
-                all.iter_mut().find(|(check, _, told)| *check == row.check && *told == remedy);
+                all.iter_mut().find(|(check, _, known)| *check == row.check && *known == remedy);
             match same {
                 Some((_, nodes, _)) if nodes.contains(&row.node.as_str()) => {}
                 Some((_, nodes, _)) => nodes.push(&row.node),

@@ -294,8 +294,8 @@ impl Source {
                 ChannelEvent::Stderr(_) => {}
                 ChannelEvent::Exit(0) => return Ok(()),
                 ChannelEvent::Exit(_) => {
-                    let told = if buffer.is_empty() { &complaint } else { &buffer };
-                    return Err(String::from_utf8_lossy(told).trim().to_owned());
+                    let text = if buffer.is_empty() { &complaint } else { &buffer };
+                    return Err(String::from_utf8_lossy(text).trim().to_owned());
                 }
                 ChannelEvent::Closed(reason) => return Err(reason),
             }
@@ -335,15 +335,15 @@ fn understood(line: &[u8]) -> Result<(Option<Moment>, Body), String> {
     if let Ok(event) = serde_json::from_slice::<ProtocolEvent>(line) {
         return Ok((Some(event.at), Body::Event(Box::new(event))));
     }
-    let told = || {
-        let told = String::from_utf8_lossy(&line[..line.len().min(300)]).into_owned();
-        format!("its answer is not a log: {told}")
+    let invalid = || {
+        let invalid = String::from_utf8_lossy(&line[..line.len().min(300)]).into_owned();
+        format!("its answer is not a log: {invalid}")
     };
-    let value: serde_json::Value = serde_json::from_slice(line).map_err(|_| told())?;
+    let value: serde_json::Value = serde_json::from_slice(line).map_err(|_| invalid())?;
     if let Some(message) = value["error"]["message"].as_str() {
         return Err(message.to_owned());
     }
-    let text = value["line"].as_str().ok_or_else(told)?;
+    let text = value["line"].as_str().ok_or_else(invalid)?;
     Ok((time_of(text), Body::Line(text.to_owned())))
 }
 
@@ -462,11 +462,11 @@ mod tests {
         assert!(understood(b"hello").is_err());
     }
 
-    /// Simulates a connection that delivers the lines `told`, and returns the lines that are shown.
-    fn shown(seen: &mut LastShown, told: &[(Option<u64>, &str)]) -> Vec<String> {
+    /// Simulates a connection that delivers the lines `sent`, and returns the lines that are shown.
+    fn shown(seen: &mut LastShown, sent: &[(Option<u64>, &str)]) -> Vec<String> {
         let mut skip = if seen.last.is_some() { Skip::Until(seen.clone()) } else { Skip::Nothing };
         let mut shown = Vec::new();
-        for (own, text) in told {
+        for (own, text) in sent {
             let (own, body) = (own.map(Moment), Body::Line((*text).to_owned()));
             if !skip.leaves_out(own, &body) {
                 seen.note(own, &body);

@@ -86,7 +86,8 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
         Ok(facts) => {
             seen.blockers = plan_nodes(&cluster.topology, &facts).blockers;
             let wanted = Membership::from(&*scaled(&cluster.topology, &facts));
-            differences.extend(facts.told.iter().flat_map(|it| differences::between(it, &wanted)));
+            differences
+                .extend(facts.reported.iter().flat_map(|it| differences::between(it, &wanted)));
         }
         Err(failure) => seen.failure = Some(failure),
     }
@@ -182,6 +183,6 @@ fn facts(cluster: &Cluster, seen: &Observed) -> Result<Facts, Failure> {
     let (nodes, elsewhere) = (nodes.collect(), seen.elsewhere.clone());
     let version =
         seen.responses.values().flatten().filter_map(|status| status.cluster_version).max();
-    let told = Membership::reported(&seen.responses);
-    Ok(Facts { state, keys, nodes, elsewhere, version, told, ..Facts::default() })
+    let reported = Membership::reported(&seen.responses);
+    Ok(Facts { state, keys, nodes, elsewhere, version, reported, ..Facts::default() })
 }

@@ -454,9 +454,9 @@ mod tests {
                 next.lines().all(|line| table.contains(&format!("\nnext: {line}\n"))),
                 "{table}"
             );
-            let told = overview.nodes[1].error.as_deref().unwrap_or_default();
+            let shown = overview.nodes[1].error.as_deref().unwrap_or_default();
             let blocked = seen.blocker("n2").is_some();
-            assert_eq!(told.contains("its log is gone"), blocked);
+            assert_eq!(shown.contains("its log is gone"), blocked);
         }
     }
 
@@ -465,11 +465,11 @@ mod tests {
         let mut seen = seen(&["n1", "n2", "n3"], all_healthy());
         let deleted = HostState { running: Some(77), ..HostState::default() };
         seen.found.insert("n2".to_owned(), Ok(deleted.clone()));
-        let told = overview(&three_nodes(), &seen);
-        assert_eq!((told.health.as_str(), told.exit()), ("degraded", 2));
-        assert!(told.why.contains("n2 is running although the log was deleted"), "{}", told.why);
-        assert!(told.nodes[1].error.as_deref().is_some_and(|error| error.contains("deleted")));
-        assert_eq!(told.nodes[0].error, None);
+        let shown = overview(&three_nodes(), &seen);
+        assert_eq!((shown.health.as_str(), shown.exit()), ("degraded", 2));
+        assert!(shown.why.contains("n2 is running although the log was deleted"), "{}", shown.why);
+        assert!(shown.nodes[1].error.as_deref().is_some_and(|error| error.contains("deleted")));
+        assert_eq!(shown.nodes[0].error, None);
         // A new node that has a genesis file but has not created its log yet is healthy.
         let begins = HostState { genesis: true, ..deleted };
         seen.found.insert("n2".to_owned(), Ok(begins));
@@ -494,9 +494,9 @@ mod tests {
         let refused = ("n2".to_owned(), Err("Connection refused".to_owned()));
         let mut seen = seen(&["n1", "n2", "n3"], all_healthy().into_iter().chain([refused]));
         seen.starting.insert("n2".to_owned(), "starting, 40 % read".to_owned());
-        let told = overview(&three_nodes(), &seen);
-        assert_eq!((told.health.as_str(), told.why.as_str()), ("degraded", "n2 is starting"));
-        let table = told.to_table();
+        let shown = overview(&three_nodes(), &seen);
+        assert_eq!((shown.health.as_str(), shown.why.as_str()), ("degraded", "n2 is starting"));
+        let table = shown.to_table();
         assert!(table.contains("n2: starting, 40 % read"), "{table}");
         assert!(!table.contains("refused") && !table.contains("silent"), "{table}");
     }
@@ -505,9 +505,9 @@ mod tests {
     fn a_cluster_of_which_nothing_is_known_is_not_called_stopped() {
         let found = ["n1", "n2", "n3"].map(|name| (name.to_owned(), Ok(HostState::default())));
         let seen = Observed { found: found.into(), ..Observed::default() };
-        let told = overview(&three_nodes(), &seen);
-        assert_eq!(told.exit(), 69);
-        let table = told.to_table();
+        let shown = overview(&three_nodes(), &seen);
+        assert_eq!(shown.exit(), 69);
+        let table = shown.to_table();
         assert!(table.contains("never deployed") && table.contains("unknown"), "{table}");
         assert!(!table.contains("stopped") && !table.contains("starts"), "{table}");
     }
@@ -528,9 +528,9 @@ mod tests {
         let location = Location::User("ana".to_owned());
         let elsewhere = Elsewhere { nodes: vec!["n1".to_owned()], place: location };
         seen.elsewhere = vec![elsewhere.clone()];
-        let told = overview(&three_nodes(), &seen);
-        assert_eq!((told.exit(), told.next), (2, elsewhere.hint()));
-        let node = &told.nodes[0];
+        let shown = overview(&three_nodes(), &seen);
+        assert_eq!((shown.exit(), shown.next), (2, elsewhere.hint()));
+        let node = &shown.nodes[0];
         assert_eq!((node.pid, node.running, &*node.directory), (Some(78), true, "/a/paxos/c/n1"));
         assert_eq!(node.error, Some(elsewhere.to_string()));
     }

@@ -176,7 +176,7 @@ struct JudgedTransfer {
     elected: Verdict,
     /// Whether the transfer resulted in a new leader.
     is_new: bool,
-    is_telling: bool,
+    is_conclusive: bool,
 }
 
 impl Checks<'_> {
@@ -365,7 +365,7 @@ impl Checks<'_> {
         for _ in 1..TRANSFERS_MAX {
             let moved = self.transfer_once();
             // Never retry a failed check, because that could hide the failure.
-            if moved.is_telling || !moved.elected.pass || self.nodes.interrupted() {
+            if moved.is_conclusive || !moved.elected.pass || self.nodes.interrupted() {
                 return moved;
             }
         }
@@ -389,7 +389,7 @@ impl Checks<'_> {
                 let mut findings = Findings::default();
                 findings.wrong(why);
                 let elected = findings.verdict(Check::Election);
-                return JudgedTransfer { waited, elected, is_new: false, is_telling: true };
+                return JudgedTransfer { waited, elected, is_new: false, is_conclusive: true };
             }
             let command = match only {
                 None => format!("paxos leader resign --timeout {}s", REQUEST_LIMIT.as_secs()),
@@ -411,8 +411,8 @@ impl Checks<'_> {
             elected.pass
         });
         let waited = no_leader(self.roster, &transfer);
-        let (is_new, is_telling) = (transfer.moved(), transfer.is_telling());
-        JudgedTransfer { waited, elected, is_new, is_telling }
+        let (is_new, is_conclusive) = (transfer.moved(), transfer.is_conclusive());
+        JudgedTransfer { waited, elected, is_new, is_conclusive }
     }
 
     /// Returns the reason, if any, why the leader `before` must not resign. If enough acceptors are

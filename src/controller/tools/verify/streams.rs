@@ -431,7 +431,8 @@ impl Flow {
 fn wanted_members(cluster: &Cluster, client: &NodeClient) -> Result<Membership, Failure> {
     let mut facts = Facts { state: cluster.state()?, ..Facts::default() };
     if facts.state.as_ref().is_some_and(|state| state.voters.is_some()) {
-        facts.told = Membership::reported(&client.query_all(&cluster.contacts(), QUERY_TIMEOUT));
+        facts.reported =
+            Membership::reported(&client.query_all(&cluster.contacts(), QUERY_TIMEOUT));
     }
     Ok(Membership::from(&*scaled(&cluster.topology, &facts)))
 }

@@ -62,7 +62,7 @@ impl Transfer {
     /// Returns whether the result is conclusive. Any failure is conclusive. If the transfer and all
     /// requests succeeded, the result is conclusive only if a request was certainly in flight when
     /// leadership moved.
-    pub(super) fn is_telling(&self) -> bool {
+    pub(super) fn is_conclusive(&self) -> bool {
         let mut requests = self.requests.values().flatten();
         !self.moved()
             || !self.unreached.is_empty()

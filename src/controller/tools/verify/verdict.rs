@@ -200,10 +200,12 @@ impl NodeCommand {
 
     /// Returns the command's output or error as a single, truncated line.
     pub fn words(&self) -> String {
-        let told = serde_json::from_str::<FailureResponse>(&self.stdout).map(|told| told.error);
-        let told = told.map(|Failure { code, message, .. }| format!("{message} ({})", code.name()));
-        let output = match (&told, self.stderr.trim().is_empty()) {
-            (Ok(told), _) => told,
+        let reported =
+            serde_json::from_str::<FailureResponse>(&self.stdout).map(|reported| reported.error);
+        let reported =
+            reported.map(|Failure { code, message, .. }| format!("{message} ({})", code.name()));
+        let output = match (&reported, self.stderr.trim().is_empty()) {
+            (Ok(reported), _) => reported,
             (Err(_), true) => &self.stdout,
             (Err(_), false) => &self.stderr,
         };
@@ -241,9 +243,11 @@ pub(super) struct ProposerResponses {
 /// quorum sizes match the inventory.
 pub(super) fn proposer_reachable(roster: &Membership, reaches: &[ProposerResponses]) -> Verdict {
     let mut findings = Findings::default();
-    let told = || reaches.iter().filter_map(|reach| reach.status.as_ref().ok());
+    let reported = || reaches.iter().filter_map(|reach| reach.status.as_ref().ok());
     // If there is no leader, use the first node that responded.
-    if let Some(status) = told().find(|status| status.state == "leader").or_else(|| told().next()) {
+    if let Some(status) =
+        reported().find(|status| status.state == "leader").or_else(|| reported().next())
+    {
         compare(&mut findings, roster, status);
     }
     for reach in reaches {
@@ -281,22 +285,26 @@ pub(super) fn proposer_reachable(roster: &Membership, reaches: &[ProposerRespons
 
 /// Records each difference between the inventory and the membership in `status`.
 fn compare(findings: &mut Findings, wanted: &Membership, status: &StatusReport) {
-    let (node, told) = (&status.node, Membership::from(status));
-    let sizes = [("phase 1", told.phase1, wanted.phase1), ("phase 2", told.phase2, wanted.phase2)];
-    for (phase, told, wanted) in sizes.into_iter().filter(|(_, told, wanted)| told != wanted) {
+    let (node, reported) = (&status.node, Membership::from(status));
+    let sizes =
+        [("phase 1", reported.phase1, wanted.phase1), ("phase 2", reported.phase2, wanted.phase2)];
+    for (phase, reported, wanted) in
+        sizes.into_iter().filter(|(_, reported, wanted)| reported != wanted)
+    {
         findings.wrong(format!(
-            "{node}: its quorum of {phase} is {told} acceptors; the inventory says {wanted}"
+            "{node}: its quorum of {phase} is {reported} acceptors; the inventory says {wanted}"
         ));
     }
-    for difference in told.differences(wanted) {
+    for difference in reported.differences(wanted) {
         match difference {
             (Some(MemberRoles { name, .. }), None) => {
                 findings.wrong(format!("{node}: {name} of the inventory is no member"));
             }
-            (Some(wanted), Some(told)) if wanted.roles != told.roles => {
-                let (name, wanted, told) =
-                    (&told.name, wanted.roles_text(", "), told.roles_text(", "));
-                findings.wrong(format!("{node}: {name} is {told}; the inventory says {wanted}"));
+            (Some(wanted), Some(reported)) if wanted.roles != reported.roles => {
+                let (name, wanted, reported) =
+                    (&reported.name, wanted.roles_text(", "), reported.roles_text(", "));
+                findings
+                    .wrong(format!("{node}: {name} is {reported}; the inventory says {wanted}"));
             }
             (None, Some(MemberRoles { name, .. })) => {
                 findings

@@ -225,17 +225,17 @@ mod tests {
         let pages = Pages { health: Arc::new(Health::new(stage)), metrics };
         let status = Arc::new(ArcSwapOption::empty());
         start(address, pages, Arc::clone(&status)).unwrap();
-        let mut look = tokio::time::interval(Duration::from_millis(5));
+        let mut poll = tokio::time::interval(Duration::from_millis(5));
         let problem = |status: &ArcSwapOption<HttpStatus>| {
             status.load().as_ref().map(|http: &Arc<HttpStatus>| http.problem.clone())
         };
         while problem(&status).is_none() {
-            look.tick().await;
+            poll.tick().await;
         }
         assert!(problem(&status).flatten().is_some_and(|why| why.contains("in use")));
         drop(other);
         while problem(&status).flatten().is_some() {
-            look.tick().await;
+            poll.tick().await;
         }
         assert!(tokio::net::TcpStream::connect(address).await.is_ok());
     }

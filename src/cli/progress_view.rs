@@ -50,7 +50,7 @@ pub(super) fn beside<T>(write: impl FnOnce() -> T) -> T {
 /// Removes the display permanently, before the process exits.
 pub(super) fn take_away() {
     if let Some(lines) = shown().take() {
-        let _nobody_looks = lines.clear();
+        let _ignored = lines.clear();
         lines.set_draw_target(ProgressDrawTarget::hidden());
     }
 }
@@ -65,7 +65,7 @@ pub(super) fn is_wanted() -> bool {
 /// The progress display for the current step.
 pub(super) struct Foot {
     lines: MultiProgress,
-    looks: Looks,
+    styles: LineStyles,
     /// The line that shows the step itself.
     step: Option<ProgressBar>,
     /// The node name and step description, if the step applies to a single node.
@@ -92,8 +92,8 @@ impl Foot {
         let target = ProgressDrawTarget::term_like_with_hz(terminal, DRAWN_PER_SECOND);
         let lines = MultiProgress::with_draw_target(target);
         *shown() = Some(lines.clone());
-        let looks = Looks::new(names);
-        Foot { lines, looks, step: None, of_node: None, nodes: BTreeMap::new() }
+        let styles = LineStyles::new(names);
+        Foot { lines, styles, step: None, of_node: None, nodes: BTreeMap::new() }
     }
 
     /// Removes the lines of the current step.
@@ -109,13 +109,13 @@ impl Foot {
     /// Clears the previous step and shows a new step.
     pub(super) fn step(&mut self, node: Option<&str>, what: &str) {
         self.clear();
-        let look = if node.is_some() { &self.looks.node } else { &self.looks.step };
-        self.step = Some(self.add(look, node.unwrap_or_default(), what));
+        let styled = if node.is_some() { &self.styles.node } else { &self.styles.step };
+        self.step = Some(self.add(styled, node.unwrap_or_default(), what));
         self.of_node = node.map(|node| (node.to_owned(), what.to_owned()));
     }
 
-    fn add(&self, look: &ProgressStyle, node: &str, what: &str) -> ProgressBar {
-        let line = ProgressBar::no_length().with_style(look.clone());
+    fn add(&self, styled: &ProgressStyle, node: &str, what: &str) -> ProgressBar {
+        let line = ProgressBar::no_length().with_style(styled.clone());
         let line = self.lines.add(line.with_prefix(node.to_owned()).with_message(what.to_owned()));
         line.enable_steady_tick(TICK);
         line
@@ -127,14 +127,14 @@ impl Foot {
             line.set_message(format!("{step}: {what}"));
             return;
         }
-        let look = &self.looks.node;
+        let styled = &self.styles.node;
         if let Some(line) = self.nodes.get(node) {
             line.reset();
-            line.set_style(look.clone());
+            line.set_style(styled.clone());
             line.set_message(what.to_owned());
             line.enable_steady_tick(TICK);
         } else {
-            let line = self.add(look, node, what);
+            let line = self.add(styled, node, what);
             self.nodes.insert(node.to_owned(), line);
         }
     }
@@ -143,7 +143,7 @@ impl Foot {
     /// not jump.
     pub(super) fn ends(&mut self, node: &str) {
         if let (Some(line), Some(step)) = (&self.step, self.step_of(node)) {
-            line.set_style(self.looks.node.clone());
+            line.set_style(self.styles.node.clone());
             line.set_message(step.to_owned());
         } else if let Some(line) = self.nodes.get(node) {
             line.finish();
@@ -155,7 +155,7 @@ impl Foot {
         let own = self.step_of(node).and(self.step.as_ref());
         let Some(line) = own.or_else(|| self.nodes.get(node)) else { return };
         if line.length() != Some(total) {
-            line.set_style(self.looks.bytes.clone());
+            line.set_style(self.styles.bytes.clone());
             line.set_length(total);
         }
         line.set_position(sent);
@@ -169,16 +169,16 @@ impl Foot {
 }
 
 /// The styles of lines. The elapsed time comes first, so that it stays in one column.
-struct Looks {
+struct LineStyles {
     step: ProgressStyle,
     node: ProgressStyle,
     bytes: ProgressStyle,
 }
 
-impl Looks {
-    fn new(names: &[String]) -> Looks {
+impl LineStyles {
+    fn new(names: &[String]) -> LineStyles {
         let width = names.iter().map(|name| name.chars().count()).max().unwrap_or_default();
-        let look = |template: String| {
+        let styled = |template: String| {
             // An invalid template is a bug, but it should not abort the command.
             let style = ProgressStyle::with_template(&template);
             let style = style.unwrap_or_else(|_| ProgressStyle::default_spinner());
@@ -187,10 +187,10 @@ impl Looks {
         let start = "{spinner:.cyan} {elapsed:>4}";
         let node = format!("{start} {{prefix:{width}.bold}}");
         let bytes = "[{wide_bar:.cyan}] {bytes}/{total_bytes}";
-        Looks {
-            step: look(format!("{start} {{wide_msg}}")),
-            node: look(format!("{node} {{wide_msg}}")),
-            bytes: look(format!("{node} {{msg}} {bytes}")),
+        LineStyles {
+            step: styled(format!("{start} {{wide_msg}}")),
+            node: styled(format!("{node} {{wide_msg}}")),
+            bytes: styled(format!("{node} {{msg}} {bytes}")),
         }
     }
 }
@@ -262,7 +262,7 @@ impl TermLike for Terminal {
         kept.push('\r');
         let mut terminal = io::stderr().lock();
         // Ignore write errors, because indicatif stops drawing after an error.
-        let _nobody_looks = terminal.write_all(kept.as_bytes()).and_then(|()| terminal.flush());
+        let _ignored = terminal.write_all(kept.as_bytes()).and_then(|()| terminal.flush());
         Ok(())
     }
 }

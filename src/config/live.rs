@@ -21,7 +21,7 @@ use tracing::{error, info, warn};
 
 /// How often the file is polled. This delay is small compared with that of Kubernetes, which takes
 /// up to a minute to write a changed ConfigMap to the file.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pause between two reads during a requested reload. Writing a settings file takes much less
 /// time than this.
@@ -30,7 +30,7 @@ const RELOAD_PAUSE: Duration = Duration::from_millis(500);
 /// The maximum number of reads during a requested reload. If the file is still changing after that,
 /// the reload fails. The pauses between the reads add up to three seconds, so the reload finishes
 /// within the usual timeout of `paxos config reload`.
-const RELOAD_LOOKS_MAX: u32 = 7;
+const RELOAD_READS_MAX: u32 = 7;
 
 #[expect(clippy::disallowed_methods, reason = "the pause between two looks at the file")]
 fn pause(length: Duration) {
@@ -151,7 +151,7 @@ impl LiveSettings {
         // between them. The watcher thread may have read the file a moment ago, so discard its
         // result and start with a new read.
         turn.unsettled = None;
-        for _ in 0..RELOAD_LOOKS_MAX {
+        for _ in 0..RELOAD_READS_MAX {
             if let Some(read) = self.read_settled(&mut turn) {
                 return self.take_up(&mut turn, read);
             }
@@ -177,18 +177,18 @@ impl LiveSettings {
     /// Fails if the thread cannot be started.
     pub fn watch(self: &Arc<LiveSettings>) -> io::Result<()> {
         let settings: Weak<LiveSettings> = Arc::downgrade(self);
-        let look = move || {
+        let poll = move || {
             while let Some(settings) = settings.upgrade() {
-                settings.look();
+                settings.poll();
                 drop(settings);
-                pause(LOOK_EVERY);
+                pause(POLL_INTERVAL);
             }
         };
-        std::thread::Builder::new().name("settings".to_owned()).spawn(look).map(|_| ())
+        std::thread::Builder::new().name("settings".to_owned()).spawn(poll).map(|_| ())
     }
 
     /// Polls the file once, and applies it if it has changed and is now stable.
-    fn look(&self) {
+    fn poll(&self) {
         let mut turn = self.turn();
         match self.read_settled(&mut turn) {
             Some(read) if content(&read) == turn.judged => turn.unsettled = None,
@@ -356,22 +356,22 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("config.yaml");
         let (live, applied) = open(&path, "log_level: info\n");
-        live.look();
+        live.poll();
         // Simulate a half-written file. It parses without errors, but must not be applied.
         fs::write(&path, NEEDED).unwrap();
-        live.look();
+        live.poll();
         fs::write(&path, format!("{NEEDED}log_level: warn\n")).unwrap();
-        live.look();
+        live.poll();
         assert_eq!((level(&live).as_str(), applied.load(Ordering::Relaxed)), ("info", 1));
-        live.look();
+        live.poll();
         assert_eq!((level(&live).as_str(), applied.load(Ordering::Relaxed)), ("warn", 2));
 
         fs::remove_file(&path).unwrap();
-        (0..3).for_each(|_| live.look());
+        (0..3).for_each(|_| live.poll());
         assert!(live.standing().refused.clone().unwrap().contains("cannot read"));
         assert_eq!(level(&live), "warn");
         fs::write(&path, format!("{NEEDED}log_level: warn\n")).unwrap();
-        (0..2).for_each(|_| live.look());
+        (0..2).for_each(|_| live.poll());
         assert_eq!((&live.standing().refused, applied.load(Ordering::Relaxed)), (&None, 2));
     }
 
@@ -383,7 +383,7 @@ mod tests {
         fs::write(&path, NEEDED).unwrap();
         // This poll and the reload's first read see the same bytes. There is no pause between them,
         // so the reload must not conclude that the file is complete.
-        live.look();
+        live.poll();
         let whole = format!("{NEEDED}log_level: warn\n");
         let changes = live.reload_after(|| fs::write(&path, &whole).unwrap()).unwrap();
         assert_eq!((changes.len(), level(&live).as_str()), (1, "warn"));
@@ -431,10 +431,10 @@ mod tests {
         let live = LiveSettings::open(&at("config.yaml"), Environment::default()).unwrap();
         swap("..2", "warn");
         fs::remove_dir_all(at("..1")).unwrap();
-        live.look();
+        live.poll();
         // Swap again before the first swap has been applied.
         swap("..3", "error");
-        (0..2).for_each(|_| live.look());
+        (0..2).for_each(|_| live.poll());
         assert_eq!(level(&live), "error");
     }
 }

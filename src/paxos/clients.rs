@@ -31,7 +31,7 @@ impl<V: Value> Replica<V> {
 
     /// Updates whether this node is a client. It is a client if it has no role in the current
     /// configuration or in any pending configuration.
-    pub(super) fn look_for_role(&mut self) {
+    pub(super) fn update_is_client(&mut self) {
         let first = self.learner.chosen().next();
         let takes_part = self.configurations.from(first).any(|open| open.takes_part(self.id));
         self.election.set_client(!takes_part);

@@ -168,7 +168,7 @@ impl<V: Value> Replica<V> {
             stalled_max: start.timing.election,
             configurations,
         };
-        replica.look_for_role();
+        replica.update_is_client();
         Some(replica)
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// How often a sleeping task rechecks the clock. Polling is needed because timers do not advance
 /// while the machine is suspended.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[cfg(target_os = "linux")]
 const CLOCKS: [ClockId; 2] = [ClockId::MonotonicRaw, ClockId::Boottime];
@@ -70,7 +70,7 @@ impl Moment {
     /// deadline can be extended during the sleep.
     pub(crate) async fn reach(moment: impl Fn() -> Moment) {
         while let Some(left) = Some(moment().left()).filter(|left| !left.is_zero()) {
-            tokio::time::sleep(left.min(LOOK_EVERY)).await;
+            tokio::time::sleep(left.min(POLL_INTERVAL)).await;
         }
     }
 }

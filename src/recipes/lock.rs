@@ -194,7 +194,7 @@ impl QueueEntry {
             if std::mem::take(&mut explains_wait) {
                 cluster.notify(NO_LIMIT).await;
             }
-            let looked = async {
+            let reread = async {
                 before.turn_to(keys);
                 let in_sight = in_sight(&result);
                 let intrusion = in_sight.iter().find_map(|item| intrusion(&plan.name, item));
@@ -212,7 +212,7 @@ impl QueueEntry {
             result = tokio::select! {
                 biased;
                 () = late() => return Err(not_acquired(plan)),
-                looked = looked => looked?,
+                reread = reread => reread?,
             };
         }
     }
@@ -266,8 +266,8 @@ impl QueueEntry {
         // the queue was read. The loop then tries again. It terminates because the number of
         // contenders ahead can only decrease.
         loop {
-            let looked = txn(cluster, self.contender.look()).await?;
-            match self.contender.judge(&looked) {
+            let reread = txn(cluster, self.contender.look()).await?;
+            match self.contender.judge(&reread) {
                 Standing::Holds(token) => {
                     self.token = token;
                     return Ok(true);
@@ -289,11 +289,11 @@ impl QueueEntry {
     /// Waits until the holder's key is deleted.
     async fn until_removed(&mut self, cluster: &impl KvClient) -> Failure {
         loop {
-            let looked = match changed(cluster, &mut self.own, |_| true).await {
+            let reread = match changed(cluster, &mut self.own, |_| true).await {
                 Ok(()) => insist_on(cluster, self.contender.look()).await,
                 Err(failure) => Err(failure),
             };
-            match looked {
+            match reread {
                 Ok(result) if self.contender.judge(&result) == Standing::Gone => {
                     return self.removed(cluster);
                 }

@@ -48,7 +48,7 @@ pub use crate::released::sidecar_calls::cluster::*;
 /// How often the sidecar checks the credential files and the cluster's health. This is frequent
 /// enough: new credentials are issued hours before the old ones expire, and readiness probes query
 /// the sidecar only every few seconds.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How often the sidecar queries the cluster version, for as long as it is below 4. The interval is
 /// long because the query uses `paxos status`, whose response can be large.
@@ -59,7 +59,7 @@ const STATUS_EVERY: Duration = Duration::from_secs(30);
 const PAUSE_FOR_EACH_MEMBER: Duration = Duration::from_millis(100);
 
 /// The timeout of a health or status query. Nodes serve these queries from memory.
-const LOOK_MAX: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum backoff before rejected credentials are retried. They are retried even if the files
 /// have not changed, because the nodes may not have loaded the signing CA yet.
@@ -190,12 +190,14 @@ impl Login {
             return;
         }
         let name = match credentials::tenant_name(&self.nodes) {
-            None if is_connected => match query_node(&self.client, Verb::Users, LOOK_MAX).await {
-                Ok(reply) => reply.json["caller"].as_str().map(str::to_owned),
-                Err(failure) if matches!(failure.code, Code::NoQuorum | Code::Busy) => return,
-                // The node is too old for this command.
-                Err(_) => None,
-            },
+            None if is_connected => {
+                match query_node(&self.client, Verb::Users, QUERY_TIMEOUT).await {
+                    Ok(reply) => reply.json["caller"].as_str().map(str::to_owned),
+                    Err(failure) if matches!(failure.code, Code::NoQuorum | Code::Busy) => return,
+                    // The node is too old for this command.
+                    Err(_) => None,
+                }
+            }
             None => return,
             name => name,
         };
@@ -213,11 +215,12 @@ impl Login {
     /// node that accepts the key, and would miss rejections by the others.
     async fn try_each(&self) -> Vec<Result<(), AskError>> {
         let verb = Verb::Health;
-        let line = ParsedCommand { verb, timeout: LOOK_MAX, format: Some(Format::Json) }.to_line();
+        let line =
+            ParsedCommand { verb, timeout: QUERY_TIMEOUT, format: Some(Format::Json) }.to_line();
         let line = line.as_slice();
         let clients = self.nodes.iter().map(|node| Client::of(vec![node.clone()]));
-        let trying =
-            clients.map(|client| async move { client.command(line, LOOK_MAX).await.map(drop) });
+        let trying = clients
+            .map(|client| async move { client.command(line, QUERY_TIMEOUT).await.map(drop) });
         futures::future::join_all(trying).await
     }
 
@@ -386,14 +389,14 @@ impl Cluster {
         let mut is_forced = false;
         loop {
             refused = self.renew(refused.filter(|_| !is_forced), is_forced).await;
-            self.look().await;
+            self.check_health().await;
             self.learn_members(&mut listed).await;
             let is_due = last.is_none_or(|last| last.elapsed() >= STATUS_EVERY);
             if is_due && self.state().trouble.is_none() && self.learn_cluster().await {
                 last = Some(Instant::now());
             }
             self.login.load_full().learn_name(self.state().trouble.is_none()).await;
-            is_forced = tokio::time::timeout(LOOK_EVERY, self.reload.notified()).await.is_ok();
+            is_forced = tokio::time::timeout(POLL_INTERVAL, self.reload.notified()).await.is_ok();
         }
     }
 
@@ -418,7 +421,7 @@ impl Cluster {
         if login.is_known.load(Ordering::Relaxed) {
             return false;
         }
-        if let Ok(reply) = query_node(&login.client, Verb::Status, LOOK_MAX).await
+        if let Ok(reply) = query_node(&login.client, Verb::Status, QUERY_TIMEOUT).await
             && let Some(id) = reply.json["cluster_id"].as_str()
         {
             if self.floor().cluster.get_or_init(|| id.to_owned()) != id {
@@ -450,7 +453,7 @@ impl Cluster {
         if refused.as_ref().is_none_or(|refused| refused.reason != reason) {
             warn!(reason, "the new credentials cannot be used; the old ones stay in use");
         }
-        let wait = refused.map_or(LOOK_EVERY, |refused| refused.wait * 2).min(REFUSED_WAIT_MAX);
+        let wait = refused.map_or(POLL_INTERVAL, |refused| refused.wait * 2).min(REFUSED_WAIT_MAX);
         Some(Refused { files, reason, next_try: Instant::now() + wait, wait })
     }
 
@@ -483,8 +486,8 @@ impl Cluster {
     }
 
     /// Queries a node for the cluster's health, connecting first if necessary.
-    async fn look(&self) {
-        let result = query_node(&self.client(), Verb::Health, LOOK_MAX).await;
+    async fn check_health(&self) {
+        let result = query_node(&self.client(), Verb::Health, QUERY_TIMEOUT).await;
         let trouble = match &result {
             Ok(reply) if reply.json["health"] == "no_quorum" => {
                 let why = reply.json["why"].as_str().unwrap_or("it has no quorum");

@@ -135,8 +135,8 @@ impl Revisions {
         };
         let compares = listed.iter().map(differs).collect();
         // If the condition fails, read the key so that the error can report its current revision.
-        let look = Op::Get(RangeRead { detail: Detail::Keys, ..RangeRead::new(keys) });
-        let (then, otherwise) = if is_only { (look, write) } else { (write, look) };
+        let read = Op::Get(RangeRead { detail: Detail::Keys, ..RangeRead::new(keys) });
+        let (then, otherwise) = if is_only { (read, write) } else { (write, read) };
         Ok(Request::txn(Txn { compares, then: vec![then], otherwise: vec![otherwise] }))
     }
 }

@@ -19,7 +19,7 @@ use std::time::Duration;
 const RELEASES_MAX: usize = 256;
 
 /// How often the sidecar checks during shutdown whether all requests have finished.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The concurrency limiter for requests.
 #[derive(Debug)]
@@ -104,7 +104,7 @@ impl RequestLimiter {
     /// Waits until no request is in progress.
     pub async fn emptied(&self) {
         while self.taken.get() > 0 {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -187,7 +187,7 @@ impl<S: ReadEngine> View<S> {
             Request::FindLeases(filter, after) => Ok(self.find_leases(filter, *after, meter)),
             Request::History(lookback) => {
                 let (now, allows) = ((self.revision(), query.present), |it| meter.allows(it));
-                self.history().look_back(lookback, now, allows).map(Response::Changes)
+                self.history().read_page(lookback, now, allows).map(Response::Changes)
             }
             Request::CountLeases => Ok(Response::LeaseCounts(tenants::count(self.rows(), meter))),
             Request::Usage(prefix) => {

@@ -41,7 +41,7 @@ pub(crate) const BYTES_PER_UNIT: u64 = 1024;
 pub const LARGE_WORK: u64 = 4096;
 
 /// A [`Meter`] checks for cancellation after this many units of work: a few times per millisecond.
-const WORK_BETWEEN_LOOKS: u64 = 1024;
+const WORK_BETWEEN_CHECKS: u64 = 1024;
 
 /// Returns the work for one row of the given size.
 pub(super) fn work_of_row(bytes: usize) -> u64 {
@@ -195,7 +195,7 @@ impl Request {
 /// computation is invalid.
 pub(crate) struct Meter<'a> {
     work: Cell<u64>,
-    next_look: Cell<u64>,
+    next_check: Cell<u64>,
     has_stopped: Cell<bool>,
     /// Receives the total work so far, and returns whether to cancel.
     must_stop: &'a dyn Fn(u64) -> bool,
@@ -203,8 +203,8 @@ pub(crate) struct Meter<'a> {
 
 impl<'a> Meter<'a> {
     pub(crate) fn new(must_stop: &'a dyn Fn(u64) -> bool) -> Meter<'a> {
-        let next_look = Cell::new(WORK_BETWEEN_LOOKS);
-        Meter { work: Cell::new(0), next_look, has_stopped: Cell::new(false), must_stop }
+        let next_check = Cell::new(WORK_BETWEEN_CHECKS);
+        Meter { work: Cell::new(0), next_check, has_stopped: Cell::new(false), must_stop }
     }
 
     /// Returns a meter that counts work but never cancels.
@@ -218,8 +218,8 @@ impl<'a> Meter<'a> {
             return false;
         }
         let next = self.work.get() + work;
-        if next >= self.next_look.get() {
-            self.next_look.set(next + WORK_BETWEEN_LOOKS);
+        if next >= self.next_check.get() {
+            self.next_check.set(next + WORK_BETWEEN_CHECKS);
             if (self.must_stop)(next) {
                 self.has_stopped.set(true);
                 return false;

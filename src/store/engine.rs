@@ -87,16 +87,16 @@ pub trait ReadEngine {
     /// Returns the value of a row.
     fn get(&self, space: Space, key: &[u8]) -> Option<Bytes>;
 
-    /// Calls `look` with the value of a row, and returns the result. This is cheaper than
+    /// Calls `read` with the value of a row, and returns the result. This is cheaper than
     /// [`ReadEngine::get`], because the value is only borrowed.
-    fn peek<T>(&self, space: Space, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T>;
+    fn peek<T>(&self, space: Space, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Option<T>;
 
-    /// Calls `look` with the smallest key, and returns the result.
-    fn peek_first<T>(&self, space: Space, look: impl FnOnce(&[u8]) -> T) -> Option<T>;
+    /// Calls `read` with the smallest key, and returns the result.
+    fn peek_first<T>(&self, space: Space, read: impl FnOnce(&[u8]) -> T) -> Option<T>;
 
-    /// Calls `look` with the smallest key at or after `from`, and returns the result.
-    fn peek_from<T>(&self, space: Space, from: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
-        self.keys(space, Bound::Included(from)).next().map(|key| look(&key))
+    /// Calls `read` with the smallest key at or after `from`, and returns the result.
+    fn peek_from<T>(&self, space: Space, from: &[u8], read: impl FnOnce(&[u8]) -> T) -> Option<T> {
+        self.keys(space, Bound::Included(from)).next().map(|key| read(&key))
     }
 
     /// Returns the rows starting at `from`, in key order.

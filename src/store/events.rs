@@ -28,11 +28,11 @@ const PAGE_BYTES_MAX: usize = 2 << 20;
 const PAGE_CHANGES_MAX: usize = 16 * 1024;
 
 /// Comparing or sending this many bytes costs one work unit.
-const LOOK_BYTES: usize = 256;
+const BYTES_PER_UNIT: usize = 256;
 
 /// The costs of building an event and of a binary search, in work units.
 const EVENT_WORK: usize = 8;
-const SEARCH_LOOKS: usize = 32;
+const SEARCH_WORK: usize = 32;
 
 /// The minimum number of consecutive changes with ascending keys that `SortedRuns` indexes. For
 /// fewer changes, a scan is faster than a binary search.
@@ -40,7 +40,7 @@ const RUN_CHANGES_MIN: u64 = 64;
 
 /// Returns the maximum cost of a comparison with `key`, in work units.
 pub(crate) fn key_work(key: &[u8]) -> usize {
-    1 + key.len() / LOOK_BYTES
+    1 + key.len() / BYTES_PER_UNIT
 }
 
 /// A long-poll request for the next events of a watch.
@@ -181,8 +181,8 @@ impl History {
             return Err(Refusal::Compacted { oldest: self.first() });
         }
         let mut runs = runs.range(runs.partition_point(|run| run.end <= from)..).peekable();
-        let (mut events, mut bytes, mut looks) = (Vec::new(), 0, 0);
-        let (mut index, mut at, look) = (self.index_at(from), from, key_work(keys.start()));
+        let (mut events, mut bytes, mut spent) = (Vec::new(), 0, 0);
+        let (mut index, mut at, key_cost) = (self.index_at(from), from, key_work(keys.start()));
         let mut search = Search::new(order, self, keys);
         let next = loop {
             let Some(change) = self.get(index).filter(|change| change.revision <= last) else {
@@ -192,7 +192,7 @@ impl History {
             let is_next = change.revision > at.revision;
             at = if is_next { Position::at(change.revision) } else { at };
             let is_full = events.len() >= PAGE_EVENTS || bytes >= PAGE_BYTES;
-            if (is_full && is_next) || bytes >= PAGE_BYTES_MAX || looks >= PAGE_CHANGES_MAX {
+            if (is_full && is_next) || bytes >= PAGE_BYTES_MAX || spent >= PAGE_CHANGES_MAX {
                 break at;
             }
             while runs.next_if(|run| run.end <= at).is_some() {}
@@ -203,20 +203,20 @@ impl History {
             } else if let Some(run) = runs.peek().filter(|run| run.start <= at) {
                 let end = index + (run.end.offset - at.offset) as usize;
                 passed = self.skip_sorted(index..end, keys) - index;
-                looks += SEARCH_LOOKS * look;
+                spent += SEARCH_WORK * key_cost;
             } else if !is_full {
                 let (next, searched) = search.after_miss(index);
-                looks += searched * look;
-                if next - index > SEARCH_LOOKS
+                spent += searched * key_cost;
+                if next - index > SEARCH_WORK
                     && let Some(last_passed) = self.position_of(next - 1)
                 {
-                    (index, at, looks) = (next - 1, last_passed, looks + SEARCH_LOOKS);
+                    (index, at, spent) = (next - 1, last_passed, spent + SEARCH_WORK);
                 }
             }
-            (index, looks) = (index + passed, looks + look);
+            (index, spent) = (index + passed, spent + key_cost);
             at.offset += passed as u64;
         };
-        let work = looks + events.len() * EVENT_WORK + bytes / LOOK_BYTES;
+        let work = spent + events.len() * EVENT_WORK + bytes / BYTES_PER_UNIT;
         Ok((Events { events, next }, work))
     }
 

@@ -259,11 +259,11 @@ impl<E: Engine> Writer<'_, E> {
     /// Checks `condition` against the key. On success, returns the key's metadata if the key
     /// exists.
     fn check(&self, key: &[u8], condition: &Condition) -> Result<Option<Revisions>, Outcome> {
-        let look = |row: &[u8]| {
+        let evaluate = |row: &[u8]| {
             let (revisions, value) = split_key_value(row);
             (Some(revisions), holds(condition, Some((revisions, value))))
         };
-        let found = self.peek(Space::Keys, key, look);
+        let found = self.peek(Space::Keys, key, evaluate);
         let (current, is_met) = found.unwrap_or_else(|| (None, holds(condition, None)));
         let revision = current.map(|found| found.mod_revision);
         if is_met { Ok(current) } else { Err(Outcome::ConditionFailed { revision }) }

@@ -148,12 +148,12 @@ pub(super) struct PastKeys<'a, S> {
 }
 
 impl<S: ReadEngine> Keys for PastKeys<'_, S> {
-    fn row<T>(&self, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
+    fn row<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Option<T> {
         if let Ok(at) = self.replaced.binary_search_by_key(&key, |(key, _)| key) {
-            return Some(look(self.replaced[at].1));
+            return Some(read(self.replaced[at].1));
         }
-        let look = |row: &[u8]| self.past.has(key, row).then(|| look(row));
-        self.past.view.rows().peek(Space::Keys, key, look).flatten()
+        let read = |row: &[u8]| self.past.has(key, row).then(|| read(row));
+        self.past.view.rows().peek(Space::Keys, key, read).flatten()
     }
 
     fn rows_from(&self, start: &[u8], mut visit: impl FnMut(&[u8], Option<&[u8]>) -> bool) {

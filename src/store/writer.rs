@@ -244,8 +244,8 @@ impl<'a, E: Engine> Writer<'a, E> {
 }
 
 impl<R: ReadEngine> Keys for R {
-    fn row<T>(&self, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
-        self.peek(Space::Keys, key, look)
+    fn row<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Option<T> {
+        self.peek(Space::Keys, key, read)
     }
 
     fn rows_from(&self, start: &[u8], mut visit: impl FnMut(&[u8], Option<&[u8]>) -> bool) {
@@ -258,25 +258,25 @@ impl<E: Engine> ReadEngine for Writer<'_, E> {
         self.drafted(space, key).map_or_else(|| self.engine.get(space, key), Clone::clone)
     }
 
-    fn peek<T>(&self, space: Space, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
+    fn peek<T>(&self, space: Space, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Option<T> {
         match self.drafted(space, key) {
-            Some(value) => value.as_deref().map(look),
-            None => self.engine.peek(space, key, look),
+            Some(value) => value.as_deref().map(read),
+            None => self.engine.peek(space, key, read),
         }
     }
 
-    fn peek_first<T>(&self, space: Space, look: impl FnOnce(&[u8]) -> T) -> Option<T> {
+    fn peek_first<T>(&self, space: Space, read: impl FnOnce(&[u8]) -> T) -> Option<T> {
         if E::WRITES_IN_PLACE {
-            return self.engine.peek_first(space, look);
+            return self.engine.peek_first(space, read);
         }
-        self.peek_from(space, &[], look)
+        self.peek_from(space, &[], read)
     }
 
-    fn peek_from<T>(&self, space: Space, from: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
+    fn peek_from<T>(&self, space: Space, from: &[u8], read: impl FnOnce(&[u8]) -> T) -> Option<T> {
         if E::WRITES_IN_PLACE {
-            return self.engine.peek_from(space, from, look);
+            return self.engine.peek_from(space, from, read);
         }
-        self.keys(space, Bound::Included(from)).next().map(|key| look(&key))
+        self.keys(space, Bound::Included(from)).next().map(|key| read(&key))
     }
 
     fn count_before(&self, space: Space, key: &[u8]) -> u64 {

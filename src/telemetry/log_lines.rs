@@ -17,7 +17,7 @@ use std::time::Duration;
 const LINES_MAX: usize = 4096;
 
 /// How often the idle writer thread checks whether another process has rotated the log file.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 enum Item {
     Line(Vec<u8>),
@@ -115,7 +115,7 @@ impl Write for LogLines {
 fn write_all(items: &Receiver<Item>, dropped: &AtomicU64, mut to: impl Write) {
     // Write errors are ignored: if standard error is closed, there is nowhere to report them.
     loop {
-        match items.recv_timeout(LOOK_EVERY) {
+        match items.recv_timeout(POLL_INTERVAL) {
             Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) => rotate_if_needed(0),
             Ok(Item::Line(line)) => {

@@ -210,7 +210,7 @@ enum Change {
 struct WatchdogState {
     loops: Vec<Arc<Loop>>,
     stalled: Vec<StalledLoop>,
-    looked: Option<Duration>,
+    last_check: Option<Duration>,
     /// When the last process-wide pause ended (see [`PAUSE_MIN`]). For an iteration that started
     /// earlier, the time limit is counted from this moment.
     awake_since: Duration,
@@ -284,7 +284,7 @@ impl Watchdog {
         let thread = std::thread::Builder::new().name("watchdog".to_owned());
         let thread = thread.spawn(move || {
             while !wait_for_stop(&stopping) {
-                watchdog.look();
+                watchdog.check();
             }
         })?;
         Ok(Watcher { stop, thread: Some(thread) })
@@ -294,7 +294,7 @@ impl Watchdog {
     /// long gap between checks, so this lets the very first check detect a pause too.
     fn begin(&self) {
         let now = self.now();
-        self.state().looked = Some(now);
+        self.state().last_check = Some(now);
     }
 
     fn now(&self) -> Duration {
@@ -307,7 +307,7 @@ impl Watchdog {
     }
 
     /// Checks every loop once. Updates the list of stalls and the metrics before logging anything.
-    fn look(&self) {
+    fn check(&self) {
         for change in self.changes() {
             log(&change);
         }
@@ -317,8 +317,9 @@ impl Watchdog {
         let now = self.now();
         let mut state = self.state();
         let mut changes = Vec::new();
-        let slept = state.looked.map_or(Duration::ZERO, |looked| now.saturating_sub(looked));
-        state.looked = Some(now);
+        let slept =
+            state.last_check.map_or(Duration::ZERO, |last_check| now.saturating_sub(last_check));
+        state.last_check = Some(now);
         if slept >= LOOK_EVERY + PAUSE_MIN {
             state.awake_since = now;
             changes.push(Change::Paused(slept));

@@ -45,7 +45,7 @@ const CERTIFICATE_RESERVE_BYTES: usize = TIGHT_BYTES + TIGHT_BYTES / 2;
 const TIGHT_PACE: Duration = Duration::from_millis(250);
 
 /// The initial and maximum polling intervals of a request that waits for memory.
-const LOOK_AGAIN: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
 
 /// The longest wait for memory.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -250,7 +250,7 @@ impl ConnectionBudget {
     /// others.
     pub(crate) async fn reserve(&self, bytes: usize) -> Reservation {
         if let Some(user) = self.0.as_ref().and_then(|own| own.user()) {
-            let (since, (mut pause, longest)) = (Instant::now(), LOOK_AGAIN);
+            let (since, (mut pause, longest)) = (Instant::now(), POLL_INTERVAL);
             let is_due = || lock(&user.began).elapsed() >= TIGHT_PACE;
             if self.is_tight() {
                 Resource::Buffers.count_full();

@@ -30,7 +30,7 @@ const CONNECTION_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// A connection may exceed its maximum age while it is busy, for example streaming a response or
 /// waiting for a lock. This is the interval for checking whether it is still busy.
-const BUSY_LOOK_EVERY: Duration = Duration::from_secs(7);
+const BUSY_POLL_INTERVAL: Duration = Duration::from_secs(7);
 
 /// How long the request in progress may take when the server stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -110,7 +110,7 @@ async fn ends(served: &Served) -> Duration {
         if Arc::strong_count(&served.busy) == 1 {
             return LAST_RESPONSE_TIMEOUT;
         }
-        wait = BUSY_LOOK_EVERY;
+        wait = BUSY_POLL_INTERVAL;
     }
     SHUTDOWN_TIMEOUT
 }

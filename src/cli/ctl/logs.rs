@@ -123,7 +123,7 @@ fn followed(
     query: &LogQuery,
     format: Format,
 ) -> Result<Reply, Failure> {
-    let look = LineStyle::new(cluster, format);
+    let style = LineStyle::new(cluster, format);
     let mut failed = false;
     let mut show = |shown: Shown| match shown {
         Shown::ConnectError(text) => {
@@ -131,7 +131,7 @@ fn followed(
             true
         }
         Shown::Line(line) => {
-            let text = look.line(&line);
+            let text = style.line(&line);
             let written = if query.wants(&text) {
                 output::stdout(text.as_bytes())
             } else {
@@ -157,11 +157,11 @@ fn events(
     query: &LogQuery,
     format: Format,
 ) -> Result<Reply, Failure> {
-    let look = LineStyle::new(cluster, format);
+    let style = LineStyle::new(cluster, format);
     let (mut lines, mut troubles) = (Vec::new(), Vec::new());
     let mut show = |shown: Shown| {
         match shown {
-            Shown::Line(line) if query.wants(&look.line(&line)) => lines.push(line),
+            Shown::Line(line) if query.wants(&style.line(&line)) => lines.push(line),
             Shown::Line(_) => {}
             Shown::ConnectError(text) => troubles.push(text),
         }
@@ -185,7 +185,7 @@ fn events(
     for trouble in &troubles {
         output::stderr(format!("paxos-ctl: {trouble}\n").as_bytes());
     }
-    let text = lines.iter().map(|line| look.line(line)).collect();
+    let text = lines.iter().map(|line| style.line(line)).collect();
     let event = |line: &NodeLine| match &line.body {
         Body::Event(event) => Some(json!(event)),
         Body::Line(_) => None,

@@ -10,7 +10,7 @@ use crate::advice::Command;
 use crate::cli::exit;
 use crate::controller::apply::deploy::operation::Operation;
 use crate::controller::apply::recover::{
-    self, Carried, Recovered, Survivor, SurvivorReport, look_at_survivors,
+    self, Carried, Recovered, Survivor, SurvivorReport, inspect_survivors,
 };
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::host::unit;
@@ -57,7 +57,7 @@ pub(crate) fn recover(
     let RecoverArgs { lost, from, confirm, revision, .. } = args;
     let name = &cluster.topology.cluster;
     let Some(confirm) = confirm else {
-        return Ok(shown(cluster, file, *revision, &look_at_survivors(cluster, lost)?));
+        return Ok(shown(cluster, file, *revision, &inspect_survivors(cluster, lost)?));
     };
     if confirm != name {
         let message = format!("the cluster is {name}, but {confirm} was confirmed");
@@ -87,9 +87,9 @@ pub(super) fn carry_out(
     Ok(report(cluster, lost, &recovered))
 }
 
-fn shown(cluster: &Cluster, file: &Path, revision: Option<u64>, look: &SurvivorReport) -> Reply {
+fn shown(cluster: &Cluster, file: &Path, revision: Option<u64>, found: &SurvivorReport) -> Reply {
     let name = &cluster.topology.cluster;
-    let lost = look.lost.join(",");
+    let lost = found.lost.join(",");
     let row = |survivor: &Survivor| {
         let word = |yes: bool| if yes { "yes" } else { "no" }.to_owned();
         let number = |number: Option<u64>, unit: &str| {
@@ -105,11 +105,11 @@ fn shown(cluster: &Cluster, file: &Path, revision: Option<u64>, look: &SurvivorR
         ]
     };
     let columns = ["SURVIVOR", "RUNS", "VOTES", "CHOSEN", "LAST", "WRITTEN"];
-    let mut text = table(columns, look.survivors.iter().map(row));
-    let best = look.survivors.first().map(|survivor| survivor.name.as_str()).unwrap_or_default();
-    text.push_str(what_is_lost(look.loses_nothing));
-    text.extend(look.promoted.iter().map(|role| format!("{role}\n")));
-    text.push_str(if look.cannot_jump { CANNOT_JUMP } else { "" });
+    let mut text = table(columns, found.survivors.iter().map(row));
+    let best = found.survivors.first().map(|survivor| survivor.name.as_str()).unwrap_or_default();
+    text.push_str(what_is_lost(found.loses_nothing));
+    text.extend(found.promoted.iter().map(|role| format!("{role}\n")));
+    text.push_str(if found.cannot_jump { CANNOT_JUMP } else { "" });
     let (purpose, lost_flag) = match lost.as_str() {
         "" => ("to continue with the votes that are left".to_owned(), String::new()),
         lost => (format!("to give up {lost} for good"), format!(" --lost {lost}")),
@@ -122,11 +122,11 @@ fn shown(cluster: &Cluster, file: &Path, revision: Option<u64>, look: &SurvivorR
     let json = json!({
         "ok": true,
         "cluster": name,
-        "survivors": look.survivors,
-        "loses_nothing": look.loses_nothing,
+        "survivors": found.survivors,
+        "loses_nothing": found.loses_nothing,
         "from": best,
-        "lost": look.lost,
-        "promoted": look.promoted,
+        "lost": found.lost,
+        "promoted": found.promoted,
     });
     Reply { exit: CHANGES_PENDING, text, json }
 }

@@ -71,13 +71,13 @@ pub(crate) struct Ground {
 const LOG_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// How often the log's lock is polled.
-const LOG_LOOK_EVERY: Duration = Duration::from_millis(20);
+const LOG_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Waits, for a limited time, until no process has the log open.
 pub(super) async fn wait_for_log(directory: &Path) {
     let until = Instant::now() + LOG_WAIT_MAX;
     while log::is_in_use(directory) && Instant::now() < until {
-        tokio::time::sleep(LOG_LOOK_EVERY).await;
+        tokio::time::sleep(LOG_POLL_INTERVAL).await;
     }
 }
 
@@ -86,7 +86,7 @@ const KEYS_NEEDED: [&str; 5] = [NODE_KEY, ROOT, BUNDLE, HOST_CERTIFICATE, PEER_C
 
 /// How often a node checks whether its keys have been delivered. The resulting delay is barely
 /// noticeable during a deployment.
-const KEYS_LOOK_EVERY: Duration = Duration::from_secs(1);
+const KEYS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Waits indefinitely for the files that `paxos-ctl deploy` delivers. Calls `report` with the
 /// reason for waiting each time the reason changes.
@@ -97,7 +97,7 @@ pub(super) async fn wait_for_keys(settings: &Settings, report: impl Fn(&str)) {
             report(&missing);
             reported = Some(missing);
         }
-        tokio::time::sleep(KEYS_LOOK_EVERY).await;
+        tokio::time::sleep(KEYS_POLL_INTERVAL).await;
     }
 }
 

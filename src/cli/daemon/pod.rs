@@ -24,7 +24,7 @@ use tracing::{info, warn};
 use zeroize::Zeroizing;
 
 /// How often a pod that is not a member rereads its settings.
-const SETTINGS_LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Loads the settings without requiring this host to be in their member list. Returns `None` if the
 /// settings are invalid for another reason, or list no members.
@@ -51,7 +51,7 @@ pub(super) async fn wait_to_be_named(config: &Path, of_others: &Settings) -> Res
     while Loaded::read(config, &Environment::of_process()).is_err() {
         tokio::select! {
             _ = terminate.recv() => return Ok(()),
-            () = tokio::time::sleep(SETTINGS_LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
     let program = std::env::current_exe();

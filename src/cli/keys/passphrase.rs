@@ -34,7 +34,7 @@ use zeroize::Zeroizing;
 const PASSPHRASE_BYTES_MAX: usize = 1024;
 
 /// How often the prompt checks whether a signal has asked the command to stop.
-const LOOK_EVERY: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+const POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
 /// The terminal modes that are off while a passphrase is typed: echo, line editing and signals.
 const LOUD: LocalModes = LocalModes::ECHO
@@ -260,28 +260,28 @@ fn before_last(line: &[u8]) -> usize {
 
 /// Reads a line. If the line is too long, reads it to its end and returns an empty line.
 ///
-/// `look` is called before each read. If it returns [`io::ErrorKind::Interrupted`], the input so
-/// far is discarded, and reading continues.
+/// `before_read` is called before each read. If it returns [`io::ErrorKind::Interrupted`], the
+/// input so far is discarded, and reading continues.
 fn line_of(
     source: &mut (impl Read + AsFd),
     key: impl Fn(u8) -> Key,
-    mut look: impl FnMut() -> io::Result<()>,
+    mut before_read: impl FnMut() -> io::Result<()>,
 ) -> io::Result<TypedLine> {
     // Allocate the full size now, because a reallocation would leave a copy of the passphrase in
     // memory.
     let mut line = Zeroizing::new(vec![0; PASSPHRASE_BYTES_MAX]);
     let mut length: usize = 0;
     loop {
-        let ready = poll(&mut [PollFd::new(source, PollFlags::IN)], Some(&LOOK_EVERY));
+        let ready = poll(&mut [PollFd::new(source, PollFlags::IN)], Some(&POLL_INTERVAL));
         if interrupt::stop_requested() {
             return Ok(TypedLine::GivenUp);
         }
-        match look() {
+        match before_read() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {
                 length = 0;
                 continue;
             }
-            looked => looked?,
+            result => result?,
         }
         match ready {
             Ok(0) | Err(Errno::INTR) => continue,

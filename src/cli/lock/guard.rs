@@ -27,7 +27,7 @@ use tokio::net::UnixStream;
 pub(crate) const GUARD: &str = "__lock-guard";
 
 /// The polling interval while waiting for a process group to exit.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long to wait for a group to disappear after SIGKILL. The wait is limited because a process
 /// may hang in the kernel or remain a zombie.
@@ -187,7 +187,7 @@ impl Duty {
                 Some(()) = OptionFuture::from(self.outer.as_mut().map(Outer::changed)) => {}
                 () = self.inners.changed() => {}
                 () = Moment::reach(|| deadline), if !was_killed && !has_gone => {}
-                () = tokio::time::sleep(LOOK_EVERY), if is_orphan => {}
+                () = tokio::time::sleep(POLL_INTERVAL), if is_orphan => {}
             }
         }
     }
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn orders_come_back_and_never_name_every_process() {
         let deadline = Moment([Duration::from_secs(7), Duration::from_secs(9)]);
-        let orders = Orders { group: Pid::from_raw(42).unwrap(), deadline, grace: LOOK_EVERY };
+        let orders = Orders { group: Pid::from_raw(42).unwrap(), deadline, grace: POLL_INTERVAL };
         assert_eq!(Orders::parse(&orders.to_line()), Some(orders));
         for line in ["1 7 9 1", "0 7 9 1", "-1 7 9 1", "42 7 9"] {
             assert_eq!(Orders::parse(line), None, "{line}");

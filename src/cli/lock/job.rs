@@ -6,7 +6,7 @@
 
 use super::ear::Ear;
 use super::gate::GATE;
-use super::guard::{Guard, KILLED_WAIT_MAX, LOOK_EVERY, Orders};
+use super::guard::{Guard, KILLED_WAIT_MAX, Orders, POLL_INTERVAL};
 use super::terminal::{Terminal, WANTED};
 use super::{leftovers, nesting, spawn};
 use crate::cli::output;
@@ -188,7 +188,7 @@ impl Job {
         self.check_ctrl_c().await;
         let until = Moment::now().plus(LINGER);
         while !self.is_over() {
-            let signal = self.attend(LOOK_EVERY).await?;
+            let signal = self.attend(POLL_INTERVAL).await?;
             if until.left().is_zero() || signal.is_some_and(|signal| ENDING.contains(&signal)) {
                 self.name_leftovers();
                 break;
@@ -283,7 +283,7 @@ impl Job {
                 return false;
             }
             let _not_yet =
-                tokio::time::timeout(until.left().min(LOOK_EVERY), self.guard.ended()).await;
+                tokio::time::timeout(until.left().min(POLL_INTERVAL), self.guard.ended()).await;
         }
         true
     }

@@ -135,14 +135,14 @@ impl Cluster {
     }
 
     /// Returns the state of a node's host, without file contents.
-    pub(crate) fn look_at(&self, node: &NodeSpec) -> Result<HostState, HostError> {
+    pub(crate) fn inspect(&self, node: &NodeSpec) -> Result<HostState, HostError> {
         self.host.find(&NodePaths::of(node), &Wanted { executable: None, files: &[] })
     }
 
     /// Returns whether the node's process exists. This includes a process that is not serving yet
     /// because it is waiting for its key files to be installed.
     pub(crate) fn runs(&self, node: &NodeSpec) -> Result<bool, Failure> {
-        let found = self.look_at(node)?;
+        let found = self.inspect(node)?;
         Ok(found.running.or(found.waiting).is_some())
     }
 
@@ -173,7 +173,7 @@ impl Cluster {
     pub(crate) fn node_client(&self) -> Result<NodeClient, Failure> {
         let nodes = self.topology.nodes.iter();
         let far: Vec<&NodeSpec> = nodes.filter(|node| node.connection.login().is_some()).collect();
-        in_parallel(&far, |node| self.look_at(node).is_ok());
+        in_parallel(&far, |node| self.inspect(node).is_ok());
         NodeClient::new(&self.existing_keys()?, &self.topology.cluster)
     }
 }

@@ -43,7 +43,7 @@ pub(crate) fn gather(
 ) -> Result<Facts, Failure> {
     let mut facts = of_nodes(cluster, options)?;
     let (nodes, members) = (&cluster.topology.nodes, facts.members());
-    let looked = in_parallel(nodes, |node| {
+    let results = in_parallel(nodes, |node| {
         let found = &facts.nodes[&node.name];
         if found.out_of_reach.is_some() {
             return (None, None);
@@ -60,9 +60,9 @@ pub(crate) fn gather(
             .or_else(|why| if named.is_empty() { Ok(Some([].into())) } else { Err(why.into()) });
         (numbers.transpose(), unresolved)
     });
-    for (node, looked) in nodes.iter().zip(looked) {
+    for (node, results) in nodes.iter().zip(results) {
         let found = facts.nodes.entry(node.name.clone()).or_default();
-        (found.accounts, found.unresolved) = looked;
+        (found.accounts, found.unresolved) = results;
     }
     if nodes.iter().any(|node| node.tuning.contains_key("limits")) {
         // The plan warns if `limits` contains an unknown user, and uses the names in issued
@@ -95,7 +95,7 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
     })?;
     let state = cluster.state()?;
     must_not_run_elsewhere(cluster, &options.replace)?;
-    let leaving = look_at_leaving(cluster, &options);
+    let leaving = inspect_leaving(cluster, &options);
     let mut facts = Facts { state, keys: keys.is_some(), options, leaving, ..Facts::default() };
     if facts.state.is_none() {
         // Validate the client configuration now, to avoid creating a cluster that no client can
@@ -106,14 +106,14 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
         facts.operator = keys.operator_is_current(SystemTime::now())?;
         facts.own_cas = keys.trust_bundle().ca_keys.iter().map(|own| own.key.clone()).collect();
     }
-    let looked = look(cluster, facts.state.as_ref());
-    let seen = cluster.topology.nodes.iter().zip(&looked);
+    let results = inspect_hosts(cluster, facts.state.as_ref());
+    let seen = cluster.topology.nodes.iter().zip(&results);
     let seen: Vec<(&NodeSpec, &HostState)> =
         seen.filter_map(|(node, found)| Some((node, found.as_ref().ok()?))).collect();
     facts.elsewhere = elsewhere(cluster, &seen);
     must_not_be_a_second_cluster(cluster, &seen)?;
 
-    for (node, found) in cluster.topology.nodes.iter().zip(looked) {
+    for (node, found) in cluster.topology.nodes.iter().zip(results) {
         let found = match found {
             Ok(found) => {
                 let accepted = without_deferred(cluster, facts.state.as_ref(), node, &found);
@@ -148,8 +148,8 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
         facts.nodes.insert(node.name.clone(), found);
     }
     // Ignore an unknown root key on a host, unless most of the reachable hosts have one.
-    let looked = facts.nodes.values_mut().filter(|found| found.out_of_reach.is_none());
-    discount(looked.map(|found| &mut found.newer_bundle));
+    let results = facts.nodes.values_mut().filter(|found| found.out_of_reach.is_none());
+    discount(results.map(|found| &mut found.newer_bundle));
     if let Some(keys) = keys.filter(|_| facts.operator) {
         query_running_nodes(cluster, &keys, &mut facts)?;
     }
@@ -231,7 +231,7 @@ fn must_not_be_a_second_cluster(
 }
 
 /// Inspects the hosts of the nodes to remove. Skips nodes whose host is not recorded.
-fn look_at_leaving(
+fn inspect_leaving(
     cluster: &Cluster,
     options: &MemberOptions,
 ) -> BTreeMap<String, Result<HostState, String>> {
@@ -252,7 +252,10 @@ fn look_at_leaving(
 
 /// Inspects all hosts in parallel. In each result, `files` holds the key files followed by the
 /// settings file.
-fn look(cluster: &Cluster, state: Option<&ClusterState>) -> Vec<Result<HostState, HostError>> {
+fn inspect_hosts(
+    cluster: &Cluster,
+    state: Option<&ClusterState>,
+) -> Vec<Result<HostState, HostError>> {
     let settings = names::SETTINGS.to_owned();
     let files: Vec<String> = names::delivered().map(in_keys).chain([settings]).collect();
     in_parallel(&cluster.topology.nodes, |node| {

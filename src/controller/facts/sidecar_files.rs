@@ -314,7 +314,7 @@ pub(crate) fn inspect(
         };
     all.retain(|one| only.is_none_or(|only| one.wanted.is_some() && only.contains(one.name())));
     let specs = BTreeMap::from_iter(specs.iter().map(|spec| (&*spec.host.name, spec)));
-    let looks = in_parallel(&all, |sidecar| {
+    let states = in_parallel(&all, |sidecar| {
         let setup = specs.get(sidecar.name()).map(|spec| setup(&sidecar.paths, spec));
         let mut found = sidecar.execute(cluster, keys.as_ref(), Task::Look(setup))?;
         if found.ca_warnings.is_none() {
@@ -361,5 +361,5 @@ pub(crate) fn inspect(
             found,
         })
     };
-    all.into_iter().zip(looks).map(judge).collect()
+    all.into_iter().zip(states).map(judge).collect()
 }

@@ -25,14 +25,14 @@ use std::{fs, io};
 pub const SUPERVISED: &str = "--supervised";
 
 /// How often a stopping process is polled. Polling more often would gain nothing.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long to wait for a process to finish `exec`. During `exec`, `/proc` briefly shows the new
 /// executable with an empty command line, and this can last longer on a busy machine.
 const EXEC_LIMIT: Duration = Duration::from_secs(1);
 
 /// The polling interval while waiting for `exec` to finish.
-const EXEC_LOOK_EVERY: Duration = Duration::from_millis(1);
+const EXEC_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The maximum number of bytes to read from a command line. A node's command line has a few paths
 /// of at most 4 KiB each.
@@ -84,7 +84,7 @@ impl Identity {
     /// # Errors
     /// Fails if one of the processes cannot be signalled.
     pub fn end_all(&self, limit: Duration) -> io::Result<bool> {
-        let look = || -> io::Result<Option<()>> {
+        let poll = || -> io::Result<Option<()>> {
             let mut all: Vec<u32> = pids().into_iter().flatten().collect();
             all.retain(|pid| self.is_process(*pid));
             all.sort_by_key(|pid| is_supervised(*pid));
@@ -93,7 +93,7 @@ impl Identity {
             }
             Ok(all.is_empty().then_some(()))
         };
-        Ok(poll_until(limit, LOOK_EVERY, look)?.is_some())
+        Ok(poll_until(limit, POLL_INTERVAL, poll)?.is_some())
     }
 
     /// Returns whether process `pid` is currently the node.
@@ -166,7 +166,7 @@ impl Identity {
 
     /// Waits up to `limit` for the node's process `pid` to exit, and returns whether it did.
     pub fn wait_gone(&self, pid: u32, limit: Duration) -> bool {
-        comes_true(limit, LOOK_EVERY, || !self.is_process(pid))
+        comes_true(limit, POLL_INTERVAL, || !self.is_process(pid))
     }
 }
 
@@ -220,7 +220,7 @@ pub(crate) fn pids() -> Option<impl Iterator<Item = u32>> {
 /// During that time, the child has the flag `PF_FORKNOEXEC`; see proc_pid_stat(5).
 fn wait_for_exec(pid: u32) {
     const FORKED_WITHOUT_EXEC: u64 = 0x40;
-    let look = || -> io::Result<Option<()>> {
+    let poll = || -> io::Result<Option<()>> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
         let numbers: Vec<u64> = fields.take(7).map(|field| field.parse().unwrap_or(0)).collect();
@@ -228,7 +228,7 @@ fn wait_for_exec(pid: u32) {
             if parent == u64::from(std::process::id()) && flags & FORKED_WITHOUT_EXEC != 0);
         Ok((!is_starting).then_some(()))
     };
-    let _ended = poll_until(EXEC_LIMIT, EXEC_LOOK_EVERY, look);
+    let _ended = poll_until(EXEC_LIMIT, EXEC_POLL_INTERVAL, poll);
 }
 
 /// Reads a process's command line with a single `read`. If the process called `exec` between two
@@ -246,14 +246,14 @@ fn args_of(pid: u32) -> Option<Vec<u8>> {
     if ps::IS_NEEDED {
         return Some(ps::one(pid)?.args);
     }
-    let look = || -> io::Result<Option<Vec<u8>>> {
+    let poll = || -> io::Result<Option<Vec<u8>>> {
         let args = command_line(pid)?;
         // The command line is empty during `exec`, but also after the process has exited. In the
         // second case, reading the `exe` link fails, which stops the polling.
         fs::read_link(format!("/proc/{pid}/exe"))?;
         Ok((!args.is_empty()).then_some(args))
     };
-    poll_until(EXEC_LIMIT, EXEC_LOOK_EVERY, look).ok().flatten()
+    poll_until(EXEC_LIMIT, EXEC_POLL_INTERVAL, poll).ok().flatten()
 }
 
 /// Returns whether a process has a SIGHUP handler. A node that is still starting, or that runs an

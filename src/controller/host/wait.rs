@@ -9,30 +9,30 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Calls `look` until it returns a value or `limit` has passed. `look` is called at least once, and
+/// Calls `poll` until it returns a value or `limit` has passed. `poll` is called at least once, and
 /// one last time after the deadline.
 #[expect(clippy::disallowed_methods, reason = "it sleeps between looks, not for a condition")]
 pub fn poll_until<T, E>(
     limit: Duration,
-    look_every: Duration,
-    mut look: impl FnMut() -> Result<Option<T>, E>,
+    interval: Duration,
+    mut poll: impl FnMut() -> Result<Option<T>, E>,
 ) -> Result<Option<T>, E> {
     let deadline = Instant::now() + limit;
     loop {
-        // Read the clock before calling `look`. This guarantees that the function gives up only
+        // Read the clock before calling `poll`. This guarantees that the function gives up only
         // after a call that started after the deadline.
         let over = Instant::now() >= deadline;
-        let seen = look()?;
+        let seen = poll()?;
         if seen.is_some() || over {
             return Ok(seen);
         }
-        std::thread::sleep(look_every);
+        std::thread::sleep(interval);
     }
 }
 
-/// Polls `look` and returns whether it became true within `limit`.
-pub(crate) fn comes_true(limit: Duration, every: Duration, mut look: impl FnMut() -> bool) -> bool {
-    poll_until(limit, every, || Ok::<_, ()>(look().then_some(()))) == Ok(Some(()))
+/// Polls `poll` and returns whether it became true within `limit`.
+pub(crate) fn comes_true(limit: Duration, every: Duration, mut poll: impl FnMut() -> bool) -> bool {
+    poll_until(limit, every, || Ok::<_, ()>(poll().then_some(()))) == Ok(Some(()))
 }
 
 /// How long a step that changes the cluster may keep waiting after a stop signal. This is long
@@ -77,10 +77,10 @@ pub(crate) fn heed_stop(grace: Duration) -> Result<(), Failure> {
 pub(crate) fn poll_unless_stopped<T>(
     grace: Duration,
     limit: Duration,
-    look_every: Duration,
-    mut look: impl FnMut() -> Result<Option<T>, Failure>,
+    interval: Duration,
+    mut poll: impl FnMut() -> Result<Option<T>, Failure>,
 ) -> Result<Option<T>, Failure> {
-    poll_until(limit, look_every, || match look()? {
+    poll_until(limit, interval, || match poll()? {
         None => heed_stop(grace).map(|()| None),
         seen => Ok(seen),
     })
@@ -90,25 +90,25 @@ pub(crate) fn poll_unless_stopped<T>(
 /// a snapshot transfer restarts, for example.
 const SETBACKS_MAX: u32 = 3;
 
-/// Waits for work to finish, for as long as it makes progress. `look` returns the current progress,
+/// Waits for work to finish, for as long as it makes progress. `poll` returns the current progress,
 /// or `None` when the work is done.
 ///
 /// Returns `Ok(Err(progress))`, with the last progress value, if that value does not change for the
 /// duration `limit`, or decreases too often. Returns `Err(_)` if a stop signal interrupts the wait.
 pub(crate) fn poll_while_advancing<P: Ord + Copy>(
     limit: Duration,
-    look_every: Duration,
-    mut look: impl FnMut() -> Option<P>,
+    interval: Duration,
+    mut poll: impl FnMut() -> Option<P>,
 ) -> Result<Result<(), P>, Failure> {
-    let (Some(mut reached), mut setbacks) = (look(), 0) else { return Ok(Ok(())) };
+    let (Some(mut reached), mut setbacks) = (poll(), 0) else { return Ok(Ok(())) };
     loop {
         let before = reached;
         let is_done = || {
-            let now = look();
+            let now = poll();
             reached = now.unwrap_or(reached);
             Ok(now.is_none().then_some(()))
         };
-        if poll_unless_stopped(STOP_GRACE, limit, look_every, is_done)?.is_some() {
+        if poll_unless_stopped(STOP_GRACE, limit, interval, is_done)?.is_some() {
             return Ok(Ok(()));
         }
         setbacks += u32::from(reached < before);
@@ -177,13 +177,13 @@ mod tests {
 
     #[test]
     fn polling_ends_with_a_result_or_at_the_deadline() {
-        let mut looks = 0;
-        let mut look = |wanted: u32| {
-            looks += 1;
-            Ok::<_, ()>((looks >= wanted).then_some(looks))
+        let mut polls = 0;
+        let mut poll = |wanted: u32| {
+            polls += 1;
+            Ok::<_, ()>((polls >= wanted).then_some(polls))
         };
-        assert_eq!(poll_until(Duration::MAX / 4, Duration::ZERO, || look(3)), Ok(Some(3)));
-        assert_eq!(poll_until(Duration::ZERO, Duration::ZERO, || look(9)), Ok(None));
+        assert_eq!(poll_until(Duration::MAX / 4, Duration::ZERO, || poll(3)), Ok(Some(3)));
+        assert_eq!(poll_until(Duration::ZERO, Duration::ZERO, || poll(9)), Ok(None));
         assert_eq!(
             poll_until(Duration::ZERO, Duration::ZERO, || Err::<Option<()>, _>("no")),
             Err("no")

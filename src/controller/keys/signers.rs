@@ -117,7 +117,7 @@ impl Signers {
         {
             return Ok(CaKey::Here(Box::new(key)));
         }
-        let agent = match self.agent.get_or_init(look_at_agent) {
+        let agent = match self.agent.get_or_init(query_agent) {
             Ok(agent) => match agent.key(wanted) {
                 Some(key) => return Ok(CaKey::InAgent(key)),
                 None => "the ssh-agent does not hold it, or is locked".to_owned(),
@@ -315,7 +315,7 @@ impl Signers {
     }
 }
 
-fn look_at_agent() -> Result<Agent, String> {
+fn query_agent() -> Result<Agent, String> {
     match std::env::var_os("SSH_AUTH_SOCK").filter(|socket| !socket.is_empty()) {
         None => Err("there is no ssh-agent (SSH_AUTH_SOCK)".to_owned()),
         Some(socket) => Agent::look(Path::new(&socket)),

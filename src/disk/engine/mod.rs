@@ -117,28 +117,35 @@ impl ReadEngine for MemoryEngine {
         }
     }
 
-    fn peek<T>(&self, space: Space, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
+    fn peek<T>(&self, space: Space, key: &[u8], inspect: impl FnOnce(&[u8]) -> T) -> Option<T> {
         match space {
-            Space::Outcomes => self.outcomes.get(key).map(look),
-            _ => self.space(space).get(key).map(|value| look(value)),
+            Space::Outcomes => self.outcomes.get(key).map(inspect),
+            _ => self.space(space).get(key).map(|value| inspect(value)),
         }
     }
 
-    fn peek_first<T>(&self, space: Space, look: impl FnOnce(&[u8]) -> T) -> Option<T> {
+    fn peek_first<T>(&self, space: Space, inspect: impl FnOnce(&[u8]) -> T) -> Option<T> {
         match space {
-            Space::Outcomes => self.outcomes.range(Bound::Unbounded).next().map(|row| look(row.0)),
-            _ => self.space(space).first_key().map(|key| key.with_whole(look)),
+            Space::Outcomes => {
+                self.outcomes.range(Bound::Unbounded).next().map(|row| inspect(row.0))
+            }
+            _ => self.space(space).first_key().map(|key| key.with_whole(inspect)),
         }
     }
 
-    fn peek_from<T>(&self, space: Space, from: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
+    fn peek_from<T>(
+        &self,
+        space: Space,
+        from: &[u8],
+        inspect: impl FnOnce(&[u8]) -> T,
+    ) -> Option<T> {
         match space {
-            Space::Outcomes => self.outcomes.first_from(from).map(look),
+            Space::Outcomes => self.outcomes.first_from(from).map(inspect),
             _ => self
                 .space(space)
                 .range(Bound::Included(from))
                 .next()
-                .map(|(key, _)| key.with_whole(look)),
+                .map(|(key, _)| key.with_whole(inspect)),
         }
     }
 

@@ -36,15 +36,15 @@ impl<'a> TreeKey<'a> {
         }
     }
 
-    /// Calls `look` with the contiguous key. This does not allocate for short keys.
-    pub(super) fn with_whole<T>(self, look: impl FnOnce(&[u8]) -> T) -> T {
+    /// Calls `inspect` with the contiguous key. This does not allocate for short keys.
+    pub(super) fn with_whole<T>(self, inspect: impl FnOnce(&[u8]) -> T) -> T {
         let (TreeKey(prefix, suffix), mut buffer) = (self, [0; 32]);
         let Some(key) = buffer.get_mut(..prefix.len() + suffix.len()) else {
-            return look(&self.whole());
+            return inspect(&self.whole());
         };
         key[..prefix.len()].copy_from_slice(prefix);
         key[prefix.len()..].copy_from_slice(suffix);
-        look(key)
+        inspect(key)
     }
 }
 

@@ -42,7 +42,7 @@ const PEERS_WAITING_MAX: usize = 64;
 const END_MAX: Duration = Duration::from_secs(1);
 
 /// How often an idle reader checks whether a scrub is due.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The queue of read requests from peers.
 #[derive(Default)]
@@ -165,7 +165,7 @@ impl Reader {
     fn run(&mut self, beat: &Beat, on_event: impl Fn(LogEvent)) {
         let (clock, mut pace) = (Instant::now(), ReaderPace::default());
         let mut is_scrubbing = false;
-        while self.requests.wait(if is_scrubbing { STEP_PAUSE } else { LOOK_EVERY }) {
+        while self.requests.wait(if is_scrubbing { STEP_PAUSE } else { POLL_INTERVAL }) {
             while self.is_wanted() && !self.requests.state().stopping {
                 beat.busy(Work::Reading);
                 let begun = clock.elapsed();

@@ -31,7 +31,7 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct ReaderPace {
     /// The time of the last sample, and the bytes written to the log by then.
-    looked: (Duration, u64),
+    last_sample: (Duration, u64),
     is_fast: bool,
 }
 
@@ -39,12 +39,12 @@ impl ReaderPace {
     /// Returns whether to throttle the next chunk. `written` is the total number of bytes written
     /// to the log.
     pub(super) fn is_slow(&mut self, written: u64, now: Duration) -> bool {
-        let (since, before) = self.looked;
+        let (since, before) = self.last_sample;
         let elapsed = now.saturating_sub(since);
         if elapsed >= MEASURED_OVER {
             let growth = written.saturating_sub(before) as f64 / elapsed.as_secs_f64();
             self.is_fast = elapsed <= FORGOTTEN_AFTER && !SPARED_GROWTH.contains(&growth);
-            self.looked = (now, written);
+            self.last_sample = (now, written);
         }
         !self.is_fast
     }

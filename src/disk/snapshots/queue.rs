@@ -18,7 +18,7 @@ const CHUNKS_MAX: usize = 16;
 
 /// How often the idle thread wakes up. It then deletes old snapshots that peers have finished
 /// reading, and checks whether the newest snapshot is due for verification.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 struct SnapshotQueueState {
@@ -190,10 +190,10 @@ impl Requests {
         self.state().is_idle()
     }
 
-    /// Waits for work, for at most [`LOOK_EVERY`]. Returns `false` if the thread must stop.
+    /// Waits for work, for at most [`POLL_INTERVAL`]. Returns `false` if the thread must stop.
     pub(crate) fn wait(&self) -> bool {
         let idle = |state: &mut SnapshotQueueState| state.is_idle();
-        let waited = self.wake.wait_timeout_while(self.state(), LOOK_EVERY, idle);
+        let waited = self.wake.wait_timeout_while(self.state(), POLL_INTERVAL, idle);
         !waited.expect("see state()").0.is_ending
     }
 

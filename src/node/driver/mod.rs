@@ -284,9 +284,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let Some(event) = self.unless_refused(event, now) else { return };
         let is_request = matches!(event, Event::Write(_) | Event::Read(_));
         // A query for recorded protocol events is diagnostic, so it must not trigger effects.
-        let only_looks = matches!(event, Event::Recall(_));
+        let is_diagnostic = matches!(event, Event::Recall(_));
         self.on_event(event, now);
-        if !(only_looks || is_request && self.node.effects.is_empty()) {
+        if !(is_diagnostic || is_request && self.node.effects.is_empty()) {
             self.execute();
         }
     }

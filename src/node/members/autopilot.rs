@@ -30,11 +30,11 @@ use tracing::info;
 /// How often the leader evaluates the rules. A replacement takes two membership changes, and
 /// restores fault tolerance only after the second. A short interval lets the second change follow
 /// quickly.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// If more than this time passes between two evaluations, this process is assumed to have been
 /// paused. The pause is not added to the time for which members have been unresponsive.
-const LOOK_GAP_MAX: Duration = Duration::from_millis(500);
+const POLL_GAP_MAX: Duration = Duration::from_millis(500);
 
 /// If the cluster has had no leader for this long, the autopilot forgets how long members have been
 /// unresponsive. Such a long period means that the quorum was lost, perhaps because several nodes
@@ -46,7 +46,7 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct Autopilot {
     settings: AutopilotSettings,
     numbers: AutopilotMetrics,
-    looked: Duration,
+    evaluated_at: Duration,
     /// When this node was last the leader.
     led: Duration,
     /// When each unresponsive member stopped responding to this leader.
@@ -67,7 +67,7 @@ impl Autopilot {
         Autopilot {
             settings: AutopilotSettings::default(),
             numbers,
-            looked: Duration::ZERO,
+            evaluated_at: Duration::ZERO,
             led: Duration::ZERO,
             silent_since: BTreeMap::new(),
             decision: String::new(),
@@ -107,12 +107,12 @@ impl Autopilot {
         recorder: &mut Recorder,
     ) {
         let now = node.now();
-        let since = now.saturating_sub(self.looked);
-        if self.settings.mode == AutopilotMode::Off || since < LOOK_EVERY {
+        let since = now.saturating_sub(self.evaluated_at);
+        if self.settings.mode == AutopilotMode::Off || since < POLL_INTERVAL {
             return;
         }
-        self.looked = now;
-        if since > LOOK_GAP_MAX {
+        self.evaluated_at = now;
+        if since > POLL_GAP_MAX {
             self.silent_since.values_mut().for_each(|when| *when += since);
         }
         let Some(replica) = node.replica() else { return };
@@ -135,7 +135,7 @@ impl Autopilot {
         if !replica.is_leading() {
             self.decision = "no leader is known".to_owned();
         } else if members.may_change(node) == Some(true) {
-            match self.look(replica, node, network) {
+            match self.evaluate(replica, node, network) {
                 Ok(replacement) => self.replace(replacement, members, node, network, recorder),
                 Err(why) => {
                     self.decision = why.to_string();
@@ -167,7 +167,7 @@ impl Autopilot {
     }
 
     /// Evaluates the rules on this leader's view.
-    fn look(
+    fn evaluate(
         &self,
         replica: &Replica<Bytes>,
         node: &Node<impl World>,

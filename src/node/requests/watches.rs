@@ -36,7 +36,7 @@ const KEY_BYTES_MAX: usize = 32 << 20;
 const NEAR_CHANGES_MAX: usize = 256;
 
 /// How often polls and cursors are checked for expiry.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a cursor is kept after its last response if the client does not poll again.
 const CURSOR_KEPT: Duration = Duration::from_secs(15);
@@ -258,7 +258,7 @@ pub(crate) struct Watches {
     /// moved back to `ready`.
     early_after: u64,
     pace: Pace,
-    next_look: Duration,
+    next_expiry: Duration,
     /// When this node last knew a leader.
     led: Duration,
     lagging: usize,
@@ -469,10 +469,10 @@ impl Watches {
         if has_leader {
             self.led = now;
         }
-        if now < self.next_look {
+        if now < self.next_expiry {
             return;
         }
-        self.next_look = now + LOOK_EVERY;
+        self.next_expiry = now + EXPIRY_INTERVAL;
         self.follow(store);
         if now > self.led + LEADERLESS_MAX {
             self.refuse(no_leader, now);

@@ -61,7 +61,7 @@ pub(crate) struct Placement {
     better: BTreeMap<NodeId, Duration>,
     /// The previous leader, if the transfer to this node made latency worse and should be undone.
     returns_to: Option<NodeId>,
-    looked: Duration,
+    evaluated_at: Duration,
     /// The highest chosen slot at each of the last evaluations, oldest first.
     chosen: [Slot; CAUGHT_UP_SURVEYS],
 }
@@ -81,10 +81,10 @@ impl Placement {
     ) -> Option<(NodeId, Reason)> {
         let node = evidence.node;
         let (from, now) = (node.id(), node.now());
-        if now < self.looked + SURVEY_EVERY {
+        if now < self.evaluated_at + SURVEY_EVERY {
             return None;
         }
-        self.looked = now;
+        self.evaluated_at = now;
         self.costs.clear();
         self.returns_to = None;
         let was_better = std::mem::take(&mut self.better);

@@ -72,7 +72,7 @@ pub(crate) struct Survey {
     pub(super) last_clients: BTreeMap<NodeId, Load>,
     tails: Tails,
     experience: Experience,
-    looked: Duration,
+    ticked_at: Duration,
     /// When the latest survey took place, if it found that the leader needs high-latency links to
     /// reach a quorum. Otherwise `None`.
     high_latency_at: Option<Duration>,
@@ -146,10 +146,10 @@ impl Survey {
         network: &mut Network<impl Peers>,
     ) {
         let (me, now) = (node.id(), node.now());
-        if now < self.looked + SURVEY_EVERY {
+        if now < self.ticked_at + SURVEY_EVERY {
             return;
         }
-        self.looked = now;
+        self.ticked_at = now;
         self.sites.retain(|_, site| is_recent(Some(site.responded), now));
         self.requesters.retain(|_, surveyed| now < *surveyed + REQUESTER_COUNTS);
         let is_understood = node.applied.cluster_version() >= SITES_VERSION;

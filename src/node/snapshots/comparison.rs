@@ -176,13 +176,13 @@ impl Comparison {
         let Some(newest) = node.newest() else { return };
         if self.members.replace(newest.number) != Some(newest.number) {
             self.held.set_stores(newest.learners().collect());
-            self.look_for_dispute(node, disk);
+            self.update_dispute(node, disk);
         }
     }
 
     /// Re-evaluates the dispute after the digests have changed, and persists the result.
-    pub(super) fn look_for_dispute(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
-        self.dispute.look(&self.held, self.has_flags, node.now());
+    pub(super) fn update_dispute(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
+        self.dispute.update(&self.held, self.has_flags, node.now());
         self.keep_notes(disk);
     }
 
@@ -210,7 +210,7 @@ impl Comparison {
             differing.copied().filter(|id| network.lacks_store(*id)).collect();
         discarded.iter().for_each(|peer| self.held.forget(*peer));
         if self.dispute.is_open() || !discarded.is_empty() {
-            self.look_for_dispute(node, disk);
+            self.update_dispute(node, disk);
         }
         if node.applied.compared_at() > self.requested.0 {
             self.requested = (node.applied.compared_at(), node.now());

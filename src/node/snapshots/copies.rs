@@ -35,7 +35,7 @@ const RELEASE_EVERY: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(super) struct Release {
     /// When the last check ran.
-    looked: Duration,
+    checked_at: Duration,
     /// The slot of the last proposed truncation, and the time of the proposal.
     proposed: (Slot, Duration),
     /// The slot of the last *forced* truncation. If a node without a store runs out of disk space,
@@ -61,10 +61,10 @@ impl Release {
         node: &mut Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
-        if node.now().saturating_sub(self.looked) < RELEASE_EVERY {
+        if node.now().saturating_sub(self.checked_at) < RELEASE_EVERY {
             return;
         }
-        self.looked = node.now();
+        self.checked_at = node.now();
         let (me, droppable) = (node.id(), node.applied.droppable());
         let Some(replica) = node.replica().filter(|replica| replica.is_leading()) else {
             numbers.single_store.set(0);

@@ -63,7 +63,7 @@ impl Dispute {
 
     /// Re-evaluates the dispute. If `lasts` is true, a peer's last digest stays valid even if the
     /// peer has not repeated it within `DIGEST_COUNTS`.
-    pub(crate) fn look(&mut self, held: &HeldSnapshots, lasts: bool, now: Duration) {
+    pub(crate) fn update(&mut self, held: &HeldSnapshots, lasts: bool, now: Duration) {
         self.heard.retain(|_, when| now < *when + DIGEST_COUNTS);
         self.parties = held.disputing(|id| lasts || self.heard.contains_key(&id));
         let stops_at = self.stops_at.unwrap_or(now + GRACE);

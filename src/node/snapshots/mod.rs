@@ -455,7 +455,7 @@ impl NodeSnapshots {
             self.changes.begin();
             self.clear(true);
         }
-        self.comparison.look_for_dispute(node, &mut *self.disk);
+        self.comparison.update_dispute(node, &mut *self.disk);
     }
 
     fn follow_role(&mut self, node: &mut Node<impl World>) {
@@ -470,7 +470,7 @@ impl NodeSnapshots {
                     self.clear(true);
                 }
                 self.comparison.forget_own();
-                self.comparison.look_for_dispute(node, &mut *self.disk);
+                self.comparison.update_dispute(node, &mut *self.disk);
                 self.disk.rebuild(RebuildStep::Cancel);
             }
         }

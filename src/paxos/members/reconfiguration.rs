@@ -183,7 +183,7 @@ impl<V: Value> Replica<V> {
     /// Updates this node's roles after a configuration was chosen or took effect. Creates, replaces
     /// or removes the proposer to match the node's proposer ID.
     pub(crate) fn take_up_roles(&mut self, effects: &mut Effects<V>) {
-        self.look_for_role();
+        self.update_is_client();
         let first = self.learner.chosen().next();
         let wanted = self.configurations.from(first).find_map(|open| proposer_id(open, self.id));
         if self.proposer.as_ref().map(|proposer| proposer.id) == wanted {

@@ -9,7 +9,7 @@ use super::bodies::{Input, ResponseBody, Sink};
 use super::memory::{Account, CALL_BYTES, Charge};
 use super::server::{Connection, InUse};
 use super::share::{DISPLACED, Share};
-use super::{Etcd, LOOK_EVERY, TIMEOUT, gate, watch};
+use super::{Etcd, POLL_INTERVAL, TIMEOUT, gate, watch};
 use crate::api::http::framing;
 use crate::etcd::frames::{Format, Message};
 use crate::etcd::messages::{AuthStatusResponse, Done};
@@ -249,7 +249,7 @@ async fn until_served(etcd: &Etcd, method: Method, needs_leader: bool) -> Result
         {
             return Err(Status::NOT_SERVED);
         }
-        tokio::time::sleep(LOOK_EVERY / 5).await;
+        tokio::time::sleep(POLL_INTERVAL / 5).await;
     }
     if needs_leader && !*etcd.has_leader.borrow() { Err(Status::NO_LEADER) } else { Ok(()) }
 }
@@ -313,7 +313,7 @@ async fn stream(
     let status = if is_passing { Status::NOT_SERVED } else { passing(status, method, sink.format) };
     if status == Status::NOT_SERVED {
         // Delay the error, because some clients retry without backoff.
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     etcd.series.count_call(method, &status);
     sink.end(status).await;

@@ -2,7 +2,7 @@
 
 use super::bodies::{Input, ResponseBody, Sink};
 use super::member::VERSION;
-use super::{Etcd, LOOK_EVERY};
+use super::{Etcd, POLL_INTERVAL};
 use crate::api::http::preferences::truth;
 use crate::etcd::messages::{HealthRequest, HealthResponse};
 use crate::etcd::status::{NOT_FOUND, Status};
@@ -106,7 +106,7 @@ impl Etcd {
             if sent.replace(status) != Some(status) {
                 sink.send(&HealthResponse { status })?;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

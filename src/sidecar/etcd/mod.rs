@@ -85,7 +85,7 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(3);
 
 /// How often the sidecar probes for a quorum. The probe is skipped if a recent client request
 /// reached a quorum.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The maximum number of watches per sidecar. They may all share one channel to a node, so this
 /// must be below the node's limit on watches per channel.
@@ -196,7 +196,7 @@ impl Etcd {
         let trying = async {
             loop {
                 let before = self.served.load(Ordering::Relaxed);
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 // Skip the probe while client requests succeed. Under load, the probe could exceed
                 // its short timeout. The sidecar would then wrongly conclude that the node is dead,
                 // and move all requests to another node.
@@ -223,10 +223,10 @@ impl Etcd {
         let counting = async {
             loop {
                 let before = self.served.load(Ordering::Relaxed);
-                tokio::time::sleep(LOOK_EVERY / 2).await;
+                tokio::time::sleep(POLL_INTERVAL / 2).await;
                 let was_served = self.served.load(Ordering::Relaxed) != before;
                 unserved = if was_served { 0 } else { unserved + 1 };
-                let has_leader = LOOK_EVERY / 2 * unserved < LEADERLESS_MAX + LOOK_EVERY;
+                let has_leader = POLL_INTERVAL / 2 * unserved < LEADERLESS_MAX + POLL_INTERVAL;
                 self.has_leader.send_if_modified(|had| std::mem::replace(had, has_leader) != *had);
             }
         };

@@ -41,7 +41,7 @@ pub(super) struct Series {
     handled: [[AtomicU64; CODES.len()]; Method::ALL.len()],
     failed_writes: AtomicU64,
     seen: Mutex<Seen>,
-    first_look: OnceCell<()>,
+    first_poll: OnceCell<()>,
     scraped: Notify,
 }
 
@@ -99,11 +99,11 @@ impl Series {
         self.scraped.notified().await;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            self.look(cluster).await;
+            self.refresh(cluster).await;
         }
     }
 
-    async fn look(&self, cluster: &Cluster) {
+    async fn refresh(&self, cluster: &Cluster) {
         let status = query(cluster, "paxos status --json").await;
         let mut store = store_in(&status);
         if store.is_none() && !status.is_null() {
@@ -126,7 +126,7 @@ impl Series {
 
     /// Renders the metrics in the Prometheus text format.
     pub(super) async fn render(&self, cluster: &Cluster, serves: bool) -> String {
-        self.first_look.get_or_init(|| self.look(cluster)).await;
+        self.first_poll.get_or_init(|| self.refresh(cluster)).await;
         self.scraped.notify_one();
         let Seen { leaders, store, .. } = *self.seen();
         let ((bytes, limit), failed) = (store.unzip(), self.failed_writes.load(Relaxed));

@@ -36,7 +36,7 @@ const READ_EVERY: Duration = Duration::from_secs(1);
 
 /// The delay before an invalid password file is read a second time, in case it was only partly
 /// written.
-const SECOND_LOOK_AFTER: Duration = Duration::from_millis(200);
+const REREAD_DELAY: Duration = Duration::from_millis(200);
 
 /// The entries of the users file by user name. Each has the permissions, the password file, and the
 /// line number.
@@ -173,7 +173,7 @@ impl Users {
             of_users(read(&self.file).await.map(|new| entries = new).err().map(|it| it.message));
             let (mut listed, mut fault) = with_passwords(&entries, &self.all.load_full()).await;
             if fault.is_some() {
-                tokio::time::sleep(SECOND_LOOK_AFTER).await;
+                tokio::time::sleep(REREAD_DELAY).await;
                 (listed, fault) = with_passwords(&entries, &self.all.load_full()).await;
             }
             self.take(listed);

@@ -100,8 +100,8 @@ pub(super) async fn serve(
         progress,
         is_requested_again,
     };
-    let (mut is_open, mut look) = (true, tokio::time::interval(PROGRESS_PAUSE));
-    look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let (mut is_open, mut timer) = (true, tokio::time::interval(PROGRESS_PAUSE));
+    timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let may_retry = !stream.starved.is_empty() && stream.retrying.len() < RETRIES_MAX;
         tokio::select! {
@@ -111,7 +111,7 @@ pub(super) async fn serve(
                 }
             }
             () = sink.account.wait_for_capacity(), if may_retry => stream.retry(),
-            _ = look.tick(), if matches!(stream.progress, Progress::Requested) => stream.aim(),
+            _ = timer.tick(), if matches!(stream.progress, Progress::Requested) => stream.aim(),
             next = async { sink.account.wait_for_capacity().await; input.next().await }, if is_open => {
                 match next? {
                     Some(request) => Box::pin(stream.request(request, input)).await?,

@@ -20,7 +20,7 @@ use std::ops::Range;
 const BLOCK_CHANGES: usize = 32 * 1024;
 
 /// The cost of one binary search in a block, in work units.
-const SEARCH_LOOKS: usize = BLOCK_CHANGES.ilog2() as usize + 1;
+const SEARCH_WORK: usize = BLOCK_CHANGES.ilog2() as usize + 1;
 
 /// A watch scans the history linearly, and consults the index after every `MISSES_MIN` misses.
 const MISSES_MIN: usize = 64;
@@ -88,7 +88,7 @@ impl Block {
         if self.misses <= BLOCK_CHANGES {
             return 0;
         }
-        for offset in (self.covered.end..BLOCK_CHANGES).take(MISSES_MIN / SEARCH_LOOKS) {
+        for offset in (self.covered.end..BLOCK_CHANGES).take(MISSES_MIN / SEARCH_WORK) {
             let key @ Some(_) = key_at(offset as u16) else { break };
             let at = self.sorted.partition_point(|other| key_at(*other) <= key);
             self.sorted.insert(at, offset as u16);
@@ -126,18 +126,18 @@ impl<'a> Search<'a> {
     pub(in crate::store) fn after_miss(&mut self, index: usize) -> (usize, usize) {
         self.misses += 1;
         let is_due = !self.searched.contains(&index) && self.misses.is_multiple_of(MISSES_MIN);
-        let looks = if is_due { self.search(index) } else { 0 };
+        let work = if is_due { self.search(index) } else { 0 };
         if !self.searched.contains(&index) {
-            return (index + 1, looks);
+            return (index + 1, work);
         }
         let mut bit = index + 1 - self.searched.start;
         while let Some(word) = self.found.get(bit / WORD_BITS) {
             match word >> (bit % WORD_BITS) {
                 0 => bit = (bit + 1).next_multiple_of(WORD_BITS),
-                rest => return (self.searched.start + bit + rest.trailing_zeros() as usize, looks),
+                rest => return (self.searched.start + bit + rest.trailing_zeros() as usize, work),
             }
         }
-        (self.searched.end, looks)
+        (self.searched.end, work)
     }
 
     /// Finds the matching changes from history position `index` to the end of the block's indexed
@@ -162,6 +162,6 @@ impl<'a> Search<'a> {
         for bit in rest[..count].iter().filter_map(|it| usize::from(*it).checked_sub(offset)) {
             self.found[bit / WORD_BITS] |= 1 << (bit % WORD_BITS);
         }
-        2 * SEARCH_LOOKS + (count + self.found.len()) / ENTRIES_PER_UNIT
+        2 * SEARCH_WORK + (count + self.found.len()) / ENTRIES_PER_UNIT
     }
 }

@@ -18,7 +18,7 @@ const PAGE_BYTES: usize = 256 << 10;
 /// The maximum number of changes examined for one page, including those that do not match the
 /// request. Examining this many takes about a millisecond. If the requested key is long, each
 /// comparison counts more than once.
-const PAGE_LOOKS: usize = 64 * 1024;
+const PAGE_WORK_MAX: usize = 64 * 1024;
 
 /// The cost of adding a [`Change`] to a page, where examining one change costs 1.
 const CHANGE_WORK: usize = 8;
@@ -55,7 +55,7 @@ impl History {
     /// Returns one page of changes. `revision` is the store's current revision. `allows` is called
     /// with the cost of each step, and returns false to cancel the read. The caller must discard
     /// the page of a cancelled read.
-    pub(crate) fn look_back(
+    pub(crate) fn read_page(
         &self,
         query: &Lookback,
         (revision, present): (u64, Present),
@@ -71,11 +71,11 @@ impl History {
         let is_old =
             |change: &KeyChange| query.since_millis.is_some_and(|it| age(change, now) > it);
         let start = self.index_at(from).max(self.partition(|_, change| is_old(change)));
-        let (mut changes, mut bytes, mut looks, mut next) = (Vec::new(), 0, 0, None);
-        let look = key_work(query.keys.start());
+        let (mut changes, mut bytes, mut work, mut next) = (Vec::new(), 0, 0, None);
+        let key_cost = key_work(query.keys.start());
         for (index, change) in (start..).zip(self.from(start).take_while(|it| it.revision <= last))
         {
-            if changes.len() >= PAGE_CHANGES || bytes >= PAGE_BYTES || looks >= PAGE_LOOKS {
+            if changes.len() >= PAGE_CHANGES || bytes >= PAGE_BYTES || work >= PAGE_WORK_MAX {
                 let offset = (index - self.index_of(change.revision)) as u64;
                 next = Some(Position { revision: change.revision, offset });
                 break;
@@ -84,10 +84,10 @@ impl History {
                 && query.user.as_deref().is_none_or(|user| {
                     Tenant::of(&change.user, change.login.as_ref()).is_found_by(user)
                 });
-            if !allows((look + CHANGE_WORK * usize::from(is_wanted)) as u64) {
+            if !allows((key_cost + CHANGE_WORK * usize::from(is_wanted)) as u64) {
                 break;
             }
-            looks += look;
+            work += key_cost;
             if is_wanted {
                 changes.push(Change::of(change, query, now));
                 bytes += changes.last().map_or(0, Change::bytes);

@@ -191,13 +191,13 @@ pub(crate) fn memory_of(holder: &Requester) -> u64 {
     ROW_MEMORY + (holder.user.len() + login + bytes.sum::<usize>()) as u64
 }
 
-/// Calls `look` with the lease's holder row. Returns `None` if no holder is recorded.
-fn look_at<T>(
+/// Calls `read` with the lease's holder row. Returns `None` if no holder is recorded.
+fn with_holder<T>(
     rows: &impl ReadEngine,
     id: LeaseId,
-    look: impl FnOnce(HolderRow<'_>) -> T,
+    read: impl FnOnce(HolderRow<'_>) -> T,
 ) -> Option<T> {
-    rows.peek(Space::Meta, &row_key(HOLDER, id, &[]), |row| HolderRow::decode(row).map(look))?
+    rows.peek(Space::Meta, &row_key(HOLDER, id, &[]), |row| HolderRow::decode(row).map(read))?
 }
 
 /// Returns whether this lease was created to keep a lock held after its holder exits.
@@ -206,12 +206,12 @@ fn look_at<T>(
 /// which inherits the old lease's note. No other put creates a lease with a note, so the note
 /// identifies this case.
 pub(crate) fn is_carried_over(rows: &impl ReadEngine, id: LeaseId) -> bool {
-    look_at(rows, id, |holder| holder.ends_when_empty) == Some(true)
+    with_holder(rows, id, |holder| holder.ends_when_empty) == Some(true)
         && rows.peek(Space::Meta, &row_key(NOTE, id, &[]), |_| ()).is_some()
 }
 
 pub(super) fn ends_when_empty(rows: &impl ReadEngine, id: LeaseId) -> bool {
-    look_at(rows, id, |holder| holder.ends_when_empty) == Some(true)
+    with_holder(rows, id, |holder| holder.ends_when_empty) == Some(true)
 }
 
 pub(super) fn note(rows: &impl ReadEngine, id: LeaseId) -> Option<Bytes> {
@@ -219,12 +219,12 @@ pub(super) fn note(rows: &impl ReadEngine, id: LeaseId) -> Option<Bytes> {
 }
 
 pub(super) fn tenant_of(rows: &impl ReadEngine, id: LeaseId) -> Option<Tenant> {
-    look_at(rows, id, |it| Tenant::from_names(&String::from_utf8_lossy(it.user), it.login))
+    with_holder(rows, id, |it| Tenant::from_names(&String::from_utf8_lossy(it.user), it.login))
 }
 
 /// Returns when the lease was granted, provided that `user` is its holder.
 pub(super) fn granted_to(rows: &impl ReadEngine, id: LeaseId, user: &str) -> Option<ClusterTime> {
-    look_at(rows, id, |holder| (holder.user == user.as_bytes()).then_some(holder.granted))?
+    with_holder(rows, id, |holder| (holder.user == user.as_bytes()).then_some(holder.granted))?
 }
 
 /// Returns the lease's holder, with only the details that `visibility` allows the client to see.
@@ -244,7 +244,7 @@ pub(in crate::store) fn shown(
     };
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let (granted, user, login) =
-        look_at(rows, id, |it| (it.granted, text(it.user), it.login.map(str::to_owned)))?;
+        with_holder(rows, id, |it| (it.granted, text(it.user), it.login.map(str::to_owned)))?;
     Some(LeaseHolder {
         age_seconds: now.0.saturating_sub(granted.0) / SECOND,
         user: is_named.then_some(user),
@@ -270,7 +270,7 @@ pub(crate) fn may_use(rows: &impl ReadEngine, id: LeaseId, client: &Requester, t
     // All users of a sidecar have the same `user`, so that name alone does not identify the holder.
     // A sidecar's user counts as the holder only if it also has all of the holder's write
     // permissions.
-    let is_holder = look_at(rows, id, |holder| {
+    let is_holder = with_holder(rows, id, |holder| {
         holder.user == client.user.as_bytes() && (client.login.is_none() || holder.is_within(scope))
     }) == Some(true);
     if is_holder && to == Use::Renew {
@@ -278,7 +278,7 @@ pub(crate) fn may_use(rows: &impl ReadEngine, id: LeaseId, client: &Requester, t
     }
     let keys = key_count(rows, id);
     if keys == 0 {
-        let is_open = look_at(rows, id, |holder| holder.is_within(scope)) != Some(false);
+        let is_open = with_holder(rows, id, |holder| holder.is_within(scope)) != Some(false);
         return is_holder || is_open || planted!(EmptyLeaseIsAnybodys);
     }
     has_all(rows, id, keys, scope)

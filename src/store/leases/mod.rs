@@ -230,8 +230,8 @@ pub(super) fn memory(engine: &impl ReadEngine, continues: impl Fn(usize) -> bool
 pub(super) fn common_empty_ttl(engine: &impl ReadEngine) -> Option<u64> {
     // Keep the sample small, because this function runs for each rejected write, to build the error
     // message.
-    const LOOKED_AT_MAX: usize = 64;
-    let (mut counts, mut left) = (BTreeMap::<u64, usize>::new(), LOOKED_AT_MAX);
+    const SAMPLE_SIZE: usize = 64;
+    let (mut counts, mut left) = (BTreeMap::<u64, usize>::new(), SAMPLE_SIZE);
     each_after(engine, None, |id, seconds| {
         if key_count(engine, id) == 0 {
             *counts.entry(seconds).or_default() += 1;

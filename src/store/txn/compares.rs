@@ -18,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 /// The state of the keys against which comparisons are evaluated.
 pub(in crate::store) trait Keys {
-    /// Calls `look` with the row of `key`, and returns the result.
-    fn row<T>(&self, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T>;
+    /// Calls `read` with the row of `key`, and returns the result.
+    fn row<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Option<T>;
 
     /// Calls `visit` with each key and its row (the stored value and metadata), in order from
     /// `start`, until `visit` returns false. The implementation may also pass keys that do not
@@ -259,8 +259,8 @@ mod tests {
     struct Model(BTreeMap<Vec<u8>, Option<Arc<[u8]>>>);
 
     impl Keys for Model {
-        fn row<T>(&self, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
-            self.0.get(key)?.as_deref().map(look)
+        fn row<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Option<T> {
+            self.0.get(key)?.as_deref().map(read)
         }
 
         fn rows_from(&self, start: &[u8], mut visit: impl FnMut(&[u8], Option<&[u8]>) -> bool) {

@@ -128,7 +128,7 @@ pub(crate) struct Visitor {
 
 /// How often to check the wall clock while waiting for an expiry. A single sleep would be wrong if
 /// the clock were adjusted or the machine suspended.
-const LOOK_AT_CLOCK_EVERY: Duration = Duration::from_secs(10);
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Visitor {
     /// Waits until the client's certificate from an external CA expires, and returns a message. For
@@ -144,7 +144,7 @@ impl Visitor {
         };
         let Some(end) = end else { return std::future::pending().await };
         while let Ok(left) = end.duration_since(SystemTime::now()) {
-            tokio::time::sleep(left.min(LOOK_AT_CLOCK_EVERY)).await;
+            tokio::time::sleep(left.min(CLOCK_POLL_INTERVAL)).await;
         }
         "its certificate has expired".to_owned()
     }

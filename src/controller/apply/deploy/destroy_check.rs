@@ -78,7 +78,7 @@ fn must_have_same_identities(
         if is_same(member) || remembered.iter().any(is_same) {
             return None;
         }
-        let found = cluster.look_at(node).ok()?;
+        let found = cluster.inspect(node).ok()?;
         (found.log || found.running.is_some()).then(|| {
             let KnownMember { name, id, address, .. } = member;
             let (other_id, other_address) = (node.id.0, node.address());

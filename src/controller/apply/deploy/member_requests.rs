@@ -136,14 +136,14 @@ impl NodeManager<'_> {
     pub(crate) fn change(&self, change: MemberChange) -> Result<Option<String>, Failure> {
         let begun = Instant::now();
         let mut last = None;
-        let look = || match self.request(&change) {
+        let poll = || match self.request(&change) {
             Err(failure) if may_pass(&failure, begun.elapsed()) => {
                 last = Some(failure);
                 Ok(None)
             }
             response => response.map(Some),
         };
-        let changed = poll_unless_stopped(STOP_GRACE, CHANGE_LIMIT, POLL_INTERVAL, look)?;
+        let changed = poll_unless_stopped(STOP_GRACE, CHANGE_LIMIT, POLL_INTERVAL, poll)?;
         changed.ok_or_else(|| {
             let why = last.map_or_else(String::new, |failure| format!(": {}", failure.message));
             let message = format!("the members were not changed within {CHANGE_LIMIT:?}{why}");
@@ -307,7 +307,7 @@ impl NodeManager<'_> {
         let mut reached = None;
         loop {
             let before = reached;
-            let look = || -> Result<Option<bool>, Failure> {
+            let poll = || -> Result<Option<bool>, Failure> {
                 let responses = self.client.query(&[node], QUERY_TIMEOUT);
                 let Some(status) = responses.values().flatten().next() else { return Ok(None) };
                 let received =
@@ -316,7 +316,7 @@ impl NodeManager<'_> {
                 let is_done = is_done(status);
                 Ok((is_done || (before.is_some() && reached != before)).then_some(is_done))
             };
-            match poll_unless_stopped(STOP_GRACE, STANDSTILL_LIMIT, POLL_INTERVAL, look)? {
+            match poll_unless_stopped(STOP_GRACE, STANDSTILL_LIMIT, POLL_INTERVAL, poll)? {
                 Some(true) => return Ok(()),
                 Some(false) => {}
                 None if before.is_none() && reached.is_some() => {}

@@ -120,7 +120,7 @@ impl Deployer<'_> {
     /// create an empty log for this cluster.
     fn start_new(&mut self, node: &NodeSpec) -> Result<(), Failure> {
         let (cluster, paths) = (self.cluster, NodePaths::of(node));
-        let found = cluster.look_at(node)?;
+        let found = cluster.inspect(node)?;
         if !found.log && !found.genesis {
             if found.running.is_some() {
                 // The node is running although its log was deleted, so the process is still writing

@@ -25,7 +25,7 @@ use std::time::Duration;
 /// enough for a few attempts to reconnect.
 const FIND_LIMIT: Duration = Duration::from_secs(10);
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Writes a file with all node addresses from the inventory to the hosts of `nodes`, and returns
 /// the errors. A caller may ignore the error for an unreachable host, because any later deployment
@@ -50,7 +50,7 @@ impl NodeManager<'_> {
     /// another node.
     pub(crate) fn comes_to_serve(&self) -> bool {
         let mut serves = false;
-        comes_true(FIND_LIMIT, LOOK_EVERY, || {
+        comes_true(FIND_LIMIT, POLL_INTERVAL, || {
             let responses = self.query_all();
             serves = responses.values().flatten().any(takes_part);
             serves && responses.values().flatten().all(takes_part)

@@ -65,7 +65,7 @@ impl Deployer<'_> {
 
     /// Checks a node's access lists, just before a step overwrites them.
     pub(super) fn check_lists(&self, node: &NodeSpec) -> Result<(), Failure> {
-        let now = Lists::of(&KeyManager::of(self.cluster).look_at(node)?);
+        let now = Lists::of(&KeyManager::of(self.cluster).inspect(node)?);
         compare_lists(&node.name, &self.facts.nodes[&node.name].lists, &now)
     }
 
@@ -81,10 +81,10 @@ impl Deployer<'_> {
         let facts = self.facts.sidecars.iter().flatten().find(|one| one.sidecar.name() == name);
         let Some(SidecarFacts { found: Ok(planned), .. }) = facts else { return Ok(()) };
         let host = format!("sidecar {name}");
-        let look = || sidecar.read_installed(self.cluster, self.issuer.keys());
+        let read = || sidecar.read_installed(self.cluster, self.issuer.keys());
         match action {
             SidecarAction::Certify(_) | SidecarAction::Install { .. } if !planned.lacks_program => {
-                compare_certificate(&host, planned, &look()?)
+                compare_certificate(&host, planned, &read()?)
             }
             // Skip the comparison if the planner could not read the sidecar's settings. In that
             // case the plan showed every user as new, so the operator has approved the complete
@@ -92,7 +92,7 @@ impl Deployer<'_> {
             SidecarAction::SetUsers(_) | SidecarAction::Start { .. }
                 if planned.settings.is_some() =>
             {
-                let (mut expected, now) = (planned.clone(), look()?);
+                let (mut expected, now) = (planned.clone(), read()?);
                 // Accept a changed list of users if a step of this plan writes exactly that list,
                 // because the step may have run already.
                 let written = SidecarAction::SetUsers(now.users.clone().unwrap_or_default());

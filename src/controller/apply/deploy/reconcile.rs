@@ -24,7 +24,7 @@ use std::time::{Duration, SystemTime};
 const PODS_LIMIT: Duration = Duration::from_secs(600);
 
 /// Interval for polling the pods. Each poll runs `kubectl`.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Lifetime of an application's certificate, the same as for node certificates.
 const LIFETIME: Duration = DAY.saturating_mul(90);
@@ -36,7 +36,7 @@ pub(crate) fn wait_for_pods(
 ) -> Result<(), Failure> {
     let mut waiting = Workload::of(&cluster.topology)?.nodes;
     let mut last = String::new();
-    let look = || -> Result<Option<()>, Failure> {
+    let poll = || -> Result<Option<()>, Failure> {
         while let Some(node) = waiting.last() {
             if let Some(why) = node.connection.pod().and_then(why_not_running) {
                 let line = format!("waiting for pod {}: {why}", node.name);
@@ -50,7 +50,7 @@ pub(crate) fn wait_for_pods(
         }
         Ok(Some(()))
     };
-    let found = poll_until(PODS_LIMIT, LOOK_EVERY, look)?;
+    let found = poll_until(PODS_LIMIT, POLL_INTERVAL, poll)?;
     found.ok_or_else(|| {
         let pod = waiting.last().and_then(|node| node.connection.pod());
         let hint = pod.map(|pod| pod.to_command("describe pod")).unwrap_or_default();

@@ -88,7 +88,7 @@ impl Exclusive {
 
     fn claim(cluster: &Cluster, what: &str, wanted: fn(&HostState) -> bool) -> Exclusive {
         let nodes = &cluster.topology.nodes;
-        let reached = in_parallel(nodes, |node| cluster.look_at(node).is_ok_and(|f| wanted(&f)));
+        let reached = in_parallel(nodes, |node| cluster.inspect(node).is_ok_and(|f| wanted(&f)));
         let reached = nodes.iter().zip(reached).filter(|(_, reached)| *reached);
         let run = format!("{:016x}", rand::rng().random::<u64>());
         let who = format!("{}: {what}", whoever_it_is());

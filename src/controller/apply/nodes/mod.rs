@@ -38,7 +38,7 @@ const LEADER_LIMIT: Duration = Duration::from_secs(30);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 
 /// Interval for polling a node.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How many log lines to include in the error when a node exits unexpectedly.
 const LOG_TAIL_LINES: usize = 10;
@@ -172,7 +172,7 @@ impl<'a> NodeManager<'a> {
         let target =
             self.client.query(&everybody, QUERY_TIMEOUT).values().flatten().map(chosen).max();
         // There is no overall timeout, because transferring a large store takes minutes.
-        let caught_up = poll_while_advancing(CATCH_UP_LIMIT, LOOK_EVERY, || {
+        let caught_up = poll_while_advancing(CATCH_UP_LIMIT, POLL_INTERVAL, || {
             let responses = self.client.query(&[node], QUERY_TIMEOUT);
             let status = responses.values().flatten().next();
             let applied = status.map(|status| status.applied_slot);
@@ -278,7 +278,7 @@ impl<'a> NodeManager<'a> {
         let mut missing: Vec<&NodeSpec> = Vec::new();
         let mut progress = Vec::new();
         loop {
-            let look = || -> Result<Option<()>, Failure> {
+            let poll = || -> Result<Option<()>, Failure> {
                 let responses = self.client.query(&waiting, QUERY_TIMEOUT);
                 waiting.retain(|node| !responses.get(&node.name).is_some_and(Result::is_ok));
                 let before = std::mem::take(&mut missing);
@@ -293,7 +293,7 @@ impl<'a> NodeManager<'a> {
                 last = waiting.first().map(|node| (*node, responses.get(&node.name).cloned()));
                 Ok(waiting.is_empty().then_some(()))
             };
-            if poll_unless_stopped(grace, STARTUP_TIMEOUT, LOOK_EVERY, look)?.is_some() {
+            if poll_unless_stopped(grace, STARTUP_TIMEOUT, POLL_INTERVAL, poll)?.is_some() {
                 return Ok(());
             }
             let now: Vec<String> =
@@ -348,11 +348,11 @@ impl<'a> NodeManager<'a> {
     /// `grace`.
     pub(crate) fn wait_leader(&self, nodes: &[&NodeSpec], grace: Duration) -> Result<(), Failure> {
         let mut responses = BTreeMap::new();
-        let look = || -> Result<Option<()>, Failure> {
+        let poll = || -> Result<Option<()>, Failure> {
             responses = self.client.query(nodes, QUERY_TIMEOUT);
             Ok(responses.values().flatten().any(takes_part).then_some(()))
         };
-        if poll_unless_stopped(grace, LEADER_LIMIT, LOOK_EVERY, look)?.is_some() {
+        if poll_unless_stopped(grace, LEADER_LIMIT, POLL_INTERVAL, poll)?.is_some() {
             return Ok(());
         }
         let why = responses.iter().map(|(name, response)| match response {

@@ -3,7 +3,7 @@
 //!
 //! As many checks as possible run before any survivor is stopped.
 
-use super::look::{Survivors, decide};
+use super::inspect::{Survivors, decide};
 use super::roles::{Extent, Grants, with_store};
 use super::survivors::{Decision, as_logged, by_progress, newest_logged};
 use super::{Begun, Recovery};

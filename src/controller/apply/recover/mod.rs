@@ -15,11 +15,11 @@
 //! recovery is interrupted, any operator with the cluster's keys can finish it by repeating the
 //! command. The repeated command must continue from the same survivor's log.
 //!
-//! `look` inspects the survivors, [`survivors`] chooses the log to continue from, `roles` assigns
-//! missing roles, and `decision` builds the recovery file.
+//! `inspect` inspects the survivors, [`survivors`] chooses the log to continue from, `roles`
+//! assigns missing roles, and `decision` builds the recovery file.
 
 mod decision;
-mod look;
+mod inspect;
 mod roles;
 pub mod survivors;
 
@@ -43,7 +43,7 @@ use crate::wire::build::COORDINATION_VERSION;
 use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use crate::wire::log::recovery_file::{decode_recovery, encode_recovery};
 use decision::Decided;
-pub(crate) use look::look_at_survivors;
+pub(crate) use inspect::inspect_survivors;
 use serde::Serialize;
 use std::fs;
 use std::time::SystemTime;
@@ -128,7 +128,7 @@ pub(crate) struct Recovery<'a> {
 /// Recovers the cluster from the log of the survivor `from`, and removes the `lost` nodes. This is
 /// safe to repeat.
 ///
-/// Fails in the same cases as [`look_at_survivors`]. Also fails if that survivor's log is
+/// Fails in the same cases as [`inspect_survivors`]. Also fails if that survivor's log is
 /// unsuitable, or if another survivor could not catch up.
 pub(crate) fn recover(
     cluster: &Cluster,
@@ -390,8 +390,8 @@ fn give_up(
 }
 
 fn undecided(why: String) -> Failure {
-    let look = ctl_hint!("{} without --confirm shows what each survivor holds", "recover");
-    let hint = ctl_hint!("{look}; {} starts the stopped survivors unchanged", "deploy");
+    let preview = ctl_hint!("{} without --confirm shows what each survivor holds", "recover");
+    let hint = ctl_hint!("{preview}; {} starts the stopped survivors unchanged", "deploy");
     Failure::new(Code::BadSettings, why, hint)
 }
 

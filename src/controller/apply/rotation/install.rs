@@ -25,14 +25,14 @@ const RELOAD_LIMIT: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
 impl KeyManager<'_> {
-    pub(crate) fn look_at(&self, node: &NodeSpec) -> Result<HostState, HostError> {
+    pub(crate) fn inspect(&self, node: &NodeSpec) -> Result<HostState, HostError> {
         let files: Vec<String> = names::delivered().map(in_keys).collect();
         self.cluster.host.find(&NodePaths::of(node), &Wanted { executable: None, files: &files })
     }
 
     /// Returns a node's public key in OpenSSH format, or `None` if the node is not installed.
     pub(crate) fn key_of(&self, node: &NodeSpec) -> Result<Option<String>, HostError> {
-        key_in(&self.look_at(node)?, node)
+        key_in(&self.inspect(node)?, node)
     }
 
     /// Delivers the node's certificates and the newest trust bundle (the signed list of CAs and
@@ -45,7 +45,7 @@ impl KeyManager<'_> {
         next_key: Option<&str>,
         reload: bool,
     ) -> Result<Reached, HostError> {
-        let found = self.look_at(node)?;
+        let found = self.inspect(node)?;
         let Some(own_key) = key_in(&found, node)? else { return Ok(Reached::NotInstalled) };
         let paths = NodePaths::of(node);
         let unreadable = |error: KeysError| {
@@ -77,7 +77,7 @@ impl KeyManager<'_> {
 
     /// Writes key files to a node's host without triggering a reload.
     pub(crate) fn install(&self, node: &NodeSpec, files: &[KeyFile]) -> Result<(), Failure> {
-        Ok(self.write_files(node, files, &self.look_at(node)?).map(drop)?)
+        Ok(self.write_files(node, files, &self.inspect(node)?).map(drop)?)
     }
 
     /// Writes the files that are missing or different on the host. Returns whether anything was
@@ -128,8 +128,8 @@ impl KeyManager<'_> {
         if host.reload(&paths)?.is_none() {
             return Ok(Reached::AtItsStart);
         }
-        let look = || is_active().map(|is_active| is_active.then_some(()));
-        match poll_until(RELOAD_LIMIT, POLL_EVERY, look)? {
+        let poll = || is_active().map(|is_active| is_active.then_some(()));
+        match poll_until(RELOAD_LIMIT, POLL_EVERY, poll)? {
             Some(()) => Ok(Reached::Active),
             None => {
                 let reason = format!("not within {RELOAD_LIMIT:?}: {last}");

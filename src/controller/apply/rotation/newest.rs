@@ -29,14 +29,14 @@ pub(super) const NEWEST_COPY: &str = "use the newest copy of the keys directory 
 /// The result of checking one host, which is `Some` if the host claims to have newer keys than the
 /// keys directory. The flag is true if the host proves its claim with a bundle signed by a known
 /// root key. An unproven claim could come from a compromised node.
-type Look = Option<(Newer, bool)>;
+type NewerClaim = Option<(Newer, bool)>;
 
 /// Decides whether the keys directory is outdated, and if so returns a host with newer keys and its
 /// claim. One proven claim is enough. Unproven claims must come from a majority of the reachable
 /// hosts.
-fn judge<T>(looks: Vec<(T, Look)>) -> Option<(T, Newer)> {
-    let is_agreed = looks.iter().filter(|(_, look)| look.is_some()).count() * 2 > looks.len();
-    let mut found = looks.into_iter().filter_map(|(of, look)| Some((of, look?)));
+fn judge<T>(claims: Vec<(T, NewerClaim)>) -> Option<(T, Newer)> {
+    let is_agreed = claims.iter().filter(|(_, claim)| claim.is_some()).count() * 2 > claims.len();
+    let mut found = claims.into_iter().filter_map(|(of, claim)| Some((of, claim?)));
     let (of, (newer, _)) = found.find(|(_, (_, is_proven))| *is_proven || is_agreed)?;
     Some((of, newer))
 }
@@ -75,8 +75,8 @@ impl KeyManager<'_> {
     pub(crate) fn must_be_newest(&self, keys: &ClusterKeys) -> Result<Compared, Failure> {
         let nodes = &self.cluster.topology.nodes;
         let here = keys.trust_bundle().epoch;
-        let looks = in_parallel(nodes, |node| {
-            let found = self.look_at(node).ok()?;
+        let claims = in_parallel(nodes, |node| {
+            let found = self.inspect(node).ok()?;
             if let Some(newer) = newer(keys, &found) {
                 return Some((Some((newer, newer != Newer::Root)), None));
             }
@@ -86,14 +86,14 @@ impl KeyManager<'_> {
             let there = bundle.map_or(0, |bundle| bundle.epoch);
             Some(((there > here).then_some((Newer::Bundle { there, here }, false)), status))
         });
-        let (mut looked, mut statuses) = (Vec::new(), Vec::new());
-        for (node, reply) in nodes.iter().zip(looks) {
-            let Some((look, status)) = reply else { continue };
-            looked.push((node, look));
+        let (mut inspected, mut statuses) = (Vec::new(), Vec::new());
+        for (node, reply) in nodes.iter().zip(claims) {
+            let Some((claim, status)) = reply else { continue };
+            inspected.push((node, claim));
             statuses.extend(status);
         }
-        let compared = Compared { reached_any_host: !looked.is_empty(), statuses };
-        let Some((node, newer)) = judge(looked) else { return Ok(compared) };
+        let compared = Compared { reached_any_host: !inspected.is_empty(), statuses };
+        let Some((node, newer)) = judge(inspected) else { return Ok(compared) };
         let message = format!("{}: {newer}; nothing was signed", node.name);
         Err(Failure::new(Code::BadSettings, message, NEWEST_COPY))
     }
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn newer_keys_need_one_proof_or_claims_from_a_majority() {
         let proven = Newer::Bundle { there: 3, here: 2 };
-        let judged = |looks: Vec<Look>| judge((1..).zip(looks).collect()).map(|(of, _)| of);
+        let judged = |claims: Vec<NewerClaim>| judge((1..).zip(claims).collect()).map(|(of, _)| of);
         assert_eq!(judged(vec![None, Some((proven, true)), None]), Some(2));
         // An unproven claim from a minority is ignored, because it may come from a compromised
         // node.

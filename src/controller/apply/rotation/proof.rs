@@ -93,11 +93,11 @@ impl KeyManager<'_> {
         since: Instant,
     ) -> Result<(), Failure> {
         let mut missing = None;
-        let look = || {
+        let poll = || {
             missing = missing_since(since, &node.name, || node_client.query(nodes, QUERY_TIMEOUT));
             Ok::<_, Failure>(missing.is_none().then_some(()))
         };
-        if poll_unless_stopped(STOP_GRACE, CONNECT_LIMIT, POLL_EVERY, look)?.is_some() {
+        if poll_unless_stopped(STOP_GRACE, CONNECT_LIMIT, POLL_EVERY, poll)?.is_some() {
             return Ok(());
         }
         let message = format!(

@@ -80,7 +80,7 @@ fn must_be_found(
 ) -> Result<(), Failure> {
     let mut local = nodes.to_vec();
     local.retain(|node| node.connection == Connection::Local);
-    let found = in_parallel(&local, |node| cluster.look_at(node).ok().filter(counts));
+    let found = in_parallel(&local, |node| cluster.inspect(node).ok().filter(counts));
     let seen = local.iter().zip(&found);
     let seen: Vec<_> = seen.filter_map(|(node, found)| Some((*node, found.as_ref()?))).collect();
     elsewhere(cluster, &seen).first().map_or(Ok(()), |elsewhere| Err(elsewhere.failure()))

@@ -14,7 +14,7 @@ impl DirectoryState {
     /// Checks whether a deployment could use the node's data directory. The argument `nearest` is
     /// that directory or its nearest existing ancestor, as returned by the function [`nearest`].
     pub(crate) fn of(paths: &NodePaths, nearest: &Path) -> DirectoryState {
-        look(paths, nearest).unwrap_or_else(DirectoryState::Unusable)
+        inspect(paths, nearest).unwrap_or_else(DirectoryState::Unusable)
     }
 }
 
@@ -25,7 +25,7 @@ pub(super) fn nearest(directory: &Path) -> PathBuf {
 }
 
 /// Returns the state of the data directory, or an error that explains why it is unusable.
-fn look(paths: &NodePaths, nearest: &Path) -> Result<DirectoryState, String> {
+fn inspect(paths: &NodePaths, nearest: &Path) -> Result<DirectoryState, String> {
     if let Some(why) = hindrance(paths, nearest) {
         return Err(why);
     }

@@ -40,7 +40,7 @@ const KILL_LIMIT: Duration = Duration::from_secs(10);
 const HANGUP_LIMIT: Duration = Duration::from_secs(2);
 
 /// The polling interval while waiting for the SIGHUP handler.
-const HANGUP_LOOK_EVERY: Duration = Duration::from_millis(10);
+const HANGUP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Service for NodePaths {
     fn identity(&self) -> Identity {
@@ -163,7 +163,7 @@ pub(crate) fn reload(paths: &NodePaths) -> Result<Option<u32>, HostError> {
         let caught = process::catches_hangup(pid);
         Ok::<_, Infallible>((caught || !there).then_some(caught))
     };
-    match poll_until(HANGUP_LIMIT, HANGUP_LOOK_EVERY, ready) {
+    match poll_until(HANGUP_LIMIT, HANGUP_POLL_INTERVAL, ready) {
         Ok(Some(true)) => {
             let sent = identity.signal(pid, Signal::HUP);
             let sent = failed(paths, format!("signal process {pid}"), sent)?;

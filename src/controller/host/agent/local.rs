@@ -3,13 +3,13 @@
 //! The controller uses this module directly for local nodes. On a remote host it is used by the
 //! agent, a helper process that the controller starts over SSH.
 //!
-//! [`look`] inspects a node, [`install`] writes its files, and [`lifecycle`] starts and stops it.
-//! They touch only the node's own files and processes. See
+//! [`inspect`] inspects a node, [`install`] writes its files, and [`lifecycle`] starts and stops
+//! it. They touch only the node's own files and processes. See
 //! [`process`](crate::controller::host::process) for how those processes are identified.
 
 use super::ownership::{self, give_back};
 use super::remains::{SURVEY, survey};
-use super::{install, lifecycle, look, probe, test_listener, trial_login};
+use super::{inspect, install, lifecycle, probe, test_listener, trial_login};
 use crate::controller::host::error::HostError;
 use crate::controller::host::interface::{FETCH, Host};
 use crate::controller::host::lock::{Busy, LockOwner, Locks};
@@ -35,10 +35,10 @@ impl Host for LocalHost {
     fn call(&self, call: Call) -> Result<Answer, HostError> {
         Ok(match call {
             Call::Find { paths, executable, files } => {
-                Answer::Found(Box::new(look::find(&paths, &files, executable.as_ref())?))
+                Answer::Found(Box::new(inspect::find(&paths, &files, executable.as_ref())?))
             }
-            Call::LogTail(paths, lines) => Answer::Lines(look::log_tail(&paths, lines)?),
-            Call::Status(paths) => Answer::Line(look::status(&paths)?),
+            Call::LogTail(paths, lines) => Answer::Lines(inspect::log_tail(&paths, lines)?),
+            Call::Status(paths) => Answer::Line(inspect::status(&paths)?),
             Call::Survey(paths) => Answer::Surveyed(Box::new(survey(&paths, SURVEY)?)),
             Call::EnsureNodeKey { paths, comment } => {
                 Answer::Line(install::ensure_node_key(&paths, &comment)?)
@@ -99,7 +99,7 @@ impl Host for LocalHost {
     }
 
     fn missing_addresses(&self, paths: &NodePaths) -> Result<Vec<String>, HostError> {
-        Ok(look::missing_addresses(paths))
+        Ok(inspect::missing_addresses(paths))
     }
 }
 
@@ -243,7 +243,7 @@ mod tests {
     }
 
     /// Runs the host operations that need no node process, and returns the name and result of each.
-    fn looks_and_works(paths: &NodePaths) -> Vec<(&'static str, Result<String, HostError>)> {
+    fn run_operations(paths: &NodePaths) -> Vec<(&'static str, Result<String, HostError>)> {
         let host = host();
         let files = ["keys/bundle".to_owned()];
         let wanted = Wanted { executable: None, files: &files };
@@ -285,7 +285,7 @@ mod tests {
             let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
             let fifo = rustix::fs::FileType::Fifo;
             rustix::fs::mknodat(rustix::fs::CWD, paths.path(name), fifo, mode, 0).unwrap();
-            soon(move || looks_and_works(&paths));
+            soon(move || run_operations(&paths));
         }
     }
 
@@ -298,7 +298,7 @@ mod tests {
             fs::write(&secret, "root:x:0:0\n").unwrap();
             fs::set_permissions(&secret, fs::Permissions::from_mode(0o640)).unwrap();
             std::os::unix::fs::symlink(&secret, paths.path(name)).unwrap();
-            for (what, came) in looks_and_works(&paths) {
+            for (what, came) in run_operations(&paths) {
                 let text = came.unwrap_or_else(|error| error.to_string());
                 // The secret could appear as text or as the `Debug` output of its bytes.
                 for form in ["root:x", "114, 111, 111, 116"] {
@@ -322,7 +322,7 @@ mod tests {
         let received = host.receive(&paths, "keys/bundle", 0o600, b"x");
         let error = received.unwrap_err().to_string();
         assert!(error.contains("is a link"), "{error}");
-        looks_and_works(&paths);
+        run_operations(&paths);
         assert_eq!(fs::read_dir(&elsewhere).unwrap().count(), 0);
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! * [`local`] executes each call on this machine. The controller also uses it directly for local
 //!   nodes.
-//! * `look` inspects a node's files and process.
+//! * `inspect` inspects a node's files and process.
 //! * `ports` finds the process that holds a port.
 //! * [`remains`] summarises the write-ahead log of a stopped node.
 //! * `install` writes files, and `ownership` corrects the owner of files that root created.
@@ -20,10 +20,10 @@
 pub mod background;
 pub(crate) mod directory;
 pub(crate) mod disk;
+pub(crate) mod inspect;
 pub(crate) mod install;
 pub mod lifecycle;
 pub mod local;
-pub(crate) mod look;
 pub(crate) mod ownership;
 pub(crate) mod ports;
 pub(crate) mod probe;
@@ -67,7 +67,7 @@ pub fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
             };
             agent.works.store(true, Ordering::Relaxed);
             let missing_addresses =
-                Reply::queries_addresses(&call).map_or_else(Vec::new, look::missing_addresses);
+                Reply::queries_addresses(&call).map_or_else(Vec::new, inspect::missing_addresses);
             let response = agent.execute(call).unwrap_or_else(Answer::from);
             agent.works.store(false, Ordering::Relaxed);
             write_frame(&mut output, &Reply { response, missing_addresses }.encode())?;

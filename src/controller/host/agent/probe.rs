@@ -8,8 +8,8 @@
 //! fsync hangs, `paxos-ctl` gives up after the timeout that it uses for every call to a host.
 
 use super::directory::nearest;
+use super::inspect::find;
 use super::lifecycle::is_unit;
-use super::look::find;
 use super::trial_login;
 use crate::config::Environment;
 use crate::controller::host::error::HostError;

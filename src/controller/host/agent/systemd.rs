@@ -36,7 +36,7 @@ const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long systemd may take to spawn a process. This excludes the process's own initialisation.
 const START_LIMIT: Duration = Duration::from_secs(15);
 
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// An exit status of this value or higher means that systemd could not execute the binary. See
 /// systemd.exec(5).
@@ -149,7 +149,7 @@ impl Systemd {
             self.run(&["enable", "--quiet", name])?;
         }
         self.run(&["start", "--no-block", name])?;
-        let look = || -> io::Result<Option<u32>> {
+        let poll = || -> io::Result<Option<u32>> {
             let state = self.show(name)?;
             if state.pid != 0 && identity.is_process(state.pid) {
                 return Ok(Some(state.pid));
@@ -158,7 +158,7 @@ impl Systemd {
             let ended = state.invocation != before.invocation && state.has_ended();
             ended.then(|| state.last_pid()).transpose()
         };
-        poll_until(START_LIMIT, LOOK_EVERY, look)?.ok_or_else(|| {
+        poll_until(START_LIMIT, POLL_INTERVAL, poll)?.ok_or_else(|| {
             let message = format!("systemd started no process of {name} within {START_LIMIT:?}");
             io::Error::other(message)
         })
@@ -176,7 +176,7 @@ impl Systemd {
     fn stop_and_wait(&self, name: &str) -> io::Result<UnitState> {
         self.begin_stop(name)?;
         let over = || Ok::<_, io::Error>(Some(self.show(name)?).filter(UnitState::is_over));
-        poll_until(STOP_LIMIT, LOOK_EVERY, over)?.ok_or_else(|| {
+        poll_until(STOP_LIMIT, POLL_INTERVAL, over)?.ok_or_else(|| {
             let message = format!("{name} did not stop within {STOP_LIMIT:?}");
             io::Error::new(io::ErrorKind::TimedOut, message)
         })
@@ -252,7 +252,7 @@ impl Systemd {
         })?;
         // The output is short enough to fit in the pipe buffer, so it can be read after the command
         // exits.
-        if poll_until(SYSTEMCTL_TIMEOUT, LOOK_EVERY, || child.try_wait())?.is_none() {
+        if poll_until(SYSTEMCTL_TIMEOUT, POLL_INTERVAL, || child.try_wait())?.is_none() {
             let _ended_already = child.kill();
             let _status = child.wait();
             let message = format!("{command_line} did not end within {SYSTEMCTL_TIMEOUT:?}");

@@ -9,8 +9,8 @@
 use super::connect_error::ConnectError;
 use super::remote::RemoteHost;
 use super::remote_process::{Destination, RemoteProcess};
+use crate::controller::host::agent::inspect::last_lines;
 use crate::controller::host::agent::lifecycle::STOP_LIMIT;
-use crate::controller::host::agent::look::last_lines;
 use crate::controller::host::error::HostError;
 use crate::controller::host::examine::{Examined, Unexamined};
 use crate::controller::host::interface::{Host, unexpected};
@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 const NEXT_LIMIT: Duration = Duration::from_secs(330);
 
 /// The interval for polling a pod. It is fairly long because each poll may start `kubectl`.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The timeout for `kubectl logs`.
 const LOGS_LIMIT: Duration = Duration::from_secs(30);
@@ -84,7 +84,7 @@ impl PodHost {
         PodHost { agent: RemoteHost::new(Destination::Pod(pod.clone()), watched), pod }
     }
 
-    fn look(&self, paths: &NodePaths) -> Result<HostState, HostError> {
+    fn inspect(&self, paths: &NodePaths) -> Result<HostState, HostError> {
         let call = Call::Find { paths: paths.clone(), executable: None, files: Vec::new() };
         match self.agent.call(call)? {
             Answer::Found(found) => Ok(*found),
@@ -94,7 +94,7 @@ impl PodHost {
 
     /// Stops the node, and waits until the kubelet has restarted it.
     fn replace(&self, paths: &NodePaths) -> Result<Halted, HostError> {
-        let before = self.look(paths)?;
+        let before = self.inspect(paths)?;
         let Some(pid) = before.running.or(before.waiting) else { return Ok(Halted::WasNotRunning) };
         // Ignore errors, because the agent is usually killed with the node before it can respond.
         // The wait below checks whether the node has really restarted.
@@ -114,10 +114,10 @@ impl PodHost {
             HostError::new(paths, what, reason, hint)
         };
         let (mut last, mut unchanged_since) = (String::new(), None);
-        let look = || -> Result<Option<u32>, HostError> {
+        let poll = || -> Result<Option<u32>, HostError> {
             heed_stop(STOP_GRACE).map_err(|stopped| failed(&stopped.message))?;
             self.agent.try_again();
-            let found = match self.look(paths) {
+            let found = match self.inspect(paths) {
                 Ok(found) => found,
                 // The container is stopping or has not started yet.
                 Err(error) => {
@@ -138,7 +138,7 @@ impl PodHost {
                 Ok(None)
             }
         };
-        let next = poll_until(NEXT_LIMIT, LOOK_EVERY, look)?;
+        let next = poll_until(NEXT_LIMIT, POLL_INTERVAL, poll)?;
         next.ok_or_else(|| {
             failed(&format!("no node runs in the pod after {} s: {last}", NEXT_LIMIT.as_secs()))
         })

@@ -41,7 +41,7 @@ const TRY_AGAIN_AFTER: Duration = Duration::from_secs(5);
 const RELEASE_LIMIT: Duration = Duration::from_secs(2);
 
 /// The polling interval while waiting for the connection to become free.
-const RELEASE_LOOK_EVERY: Duration = Duration::from_millis(10);
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A host that is reached over SSH or through `kubectl`.
 pub struct RemoteHost {
@@ -208,8 +208,8 @@ impl RemoteHost {
                     return Ok(response);
                 }
                 (None, Some(Session::Bare(shell)), Task::Look(_) | Task::Remove) => {
-                    let looked = shell.look(&about.paths.settings_directory());
-                    looked.map(|it| SidecarState { lacks_program: it.0, ..Default::default() })
+                    let inspected = shell.look(&about.paths.settings_directory());
+                    inspected.map(|it| SidecarState { lacks_program: it.0, ..Default::default() })
                 }
                 _ => Err(ConnectError::new("its program is not installed", "deploy again")),
             };
@@ -238,8 +238,8 @@ impl RemoteHost {
                 Some(Answer::Held(Some(busy))) => {
                     *session = None;
                     let reason = format!("lost the lock on this host to {}", busy.who);
-                    let look = ctl_hint!("see what the other run did ({})", "audit");
-                    let hint = ctl_hint!("{look}, then continue: {}", "resume");
+                    let audit = ctl_hint!("see what the other run did ({})", "audit");
+                    let hint = ctl_hint!("{audit}, then continue: {}", "resume");
                     return Err(HostError::new(paths, what, reason, hint));
                 }
                 Some(Answer::Held(None)) => self.note_held(&at, &holder, true),
@@ -288,7 +288,7 @@ impl RemoteHost {
         // Wait only briefly for the connection, because another call may be hanging. It is safe to
         // give up, because the lock is released anyway when the connection closes.
         let free = || Ok::<_, Infallible>(self.session.try_lock().ok());
-        if let Ok(Some(mut session)) = poll_until(RELEASE_LIMIT, RELEASE_LOOK_EVERY, free) {
+        if let Ok(Some(mut session)) = poll_until(RELEASE_LIMIT, RELEASE_POLL_INTERVAL, free) {
             Session::request(&mut session, call)?;
         }
         Ok(Answer::Done)
@@ -299,7 +299,8 @@ impl RemoteHost {
         let (ref paths, what) = call.subject();
         let none = match call {
             Call::Find { files, .. } => {
-                let found = HostState { files: vec![None; files.len()], ..self.look_bare(paths)? };
+                let found =
+                    HostState { files: vec![None; files.len()], ..self.inspect_by_shell(paths)? };
                 return Ok(Answer::Found(Box::new(found)));
             }
             Call::LogTail(..) => return Ok(Answer::Lines(Vec::new())),
@@ -311,7 +312,7 @@ impl RemoteHost {
                 return Err(HostError::new(paths, what, reason, "deploy again"));
             }
         };
-        if self.look_bare(paths)?.directory {
+        if self.inspect_by_shell(paths)?.directory {
             let (executable, directory) = (paths.executable(), paths.directory.display());
             let reason = format!("{} is gone, though {directory} is there", executable.display());
             let hint = "deploy again: it puts the program back; then do this again";
@@ -321,13 +322,13 @@ impl RemoteHost {
     }
 
     /// Inspects a host without an agent, through the shell.
-    fn look_bare(&self, paths: &NodePaths) -> Result<HostState, HostError> {
+    fn inspect_by_shell(&self, paths: &NodePaths) -> Result<HostState, HostError> {
         let mut session = self.session();
         let Some(Session::Bare(bootstrap)) = session.as_mut() else {
             return Ok(HostState::default());
         };
-        let looked = bootstrap.look(&paths.directory);
-        let (directory, log) = looked.map_err(|error| {
+        let inspected = bootstrap.look(&paths.directory);
+        let (directory, log) = inspected.map_err(|error| {
             *session = None;
             error.on_host(paths, "look at the host")
         })?;

@@ -29,7 +29,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(60);
 /// lock. The slowest such call computes an executable's checksum. The timeout is short because a
 /// key revocation makes these calls on every host, and one hung host must not delay the revocation
 /// for long.
-const LOOK_LIMIT: Duration = Duration::from_secs(15);
+const QUICK_CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long to retry a login that the sshd rejected because too many logins were in progress.
 const CROWD_LIMIT: Duration = Duration::from_secs(5);
@@ -170,8 +170,8 @@ impl Session {
             | Call::Renew(_)
             | Call::Release(_)
             | Call::Reload(_)
-            | Call::Status(_) => LOOK_LIMIT,
-            Call::Sidecar(call) if matches!(call.action, Task::Look(_)) => LOOK_LIMIT,
+            | Call::Status(_) => QUICK_CALL_TIMEOUT,
+            Call::Sidecar(call) if matches!(call.action, Task::Look(_)) => QUICK_CALL_TIMEOUT,
             // Restarting a sidecar takes longer: it must stop, be started by systemd, and connect
             // to a node.
             Call::Sidecar(_) => 2 * CALL_LIMIT,
@@ -216,7 +216,7 @@ pub(super) fn log_in(
 fn greet(
     mut agent: RemoteProcess,
 ) -> Result<Result<Box<RemoteProcess>, ConnectError>, ConnectError> {
-    let deadline = Instant::now() + LOOK_LIMIT;
+    let deadline = Instant::now() + QUICK_CALL_TIMEOUT;
     match read_frame(|into| agent.output.read_exact(into, deadline)) {
         Ok(Hello { protocol: PROTOCOL, .. }) => Ok(Ok(Box::new(agent))),
         Ok(Hello { protocol, version }) => {

@@ -23,7 +23,7 @@ use std::{fs, io};
 /// key files every two seconds, and waits up to five seconds for each node.
 const WAIT_LIMIT: Duration = Duration::from_secs(20);
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The files that the controller sends, in the order in which they are written. The certificate is
 /// last, so once a sidecar reports the new certificate, it has also loaded the other files.
@@ -35,7 +35,7 @@ pub(crate) fn execute(
     must_be_ours(paths, owners)?;
     let unable = |what: &'static str| move |error| failure(paths, what, &error);
     match action {
-        Task::Look(setup) => look(paths, setup.as_ref()).map_err(unable("inspect it")),
+        Task::Look(setup) => inspect(paths, setup.as_ref()).map_err(unable("inspect it")),
         Task::Prepare { owner } => prepare(paths, owner).map_err(unable("make its key")),
         Task::Install { files, reload, refresh } => {
             let before = Report::of(paths).filter(|_| *reload);
@@ -63,7 +63,7 @@ pub(crate) fn execute(
             service::stop(paths).map_err(unable("stop it")).map(|()| SidecarState::default())
         }
         Task::Restart => {
-            let found = look(paths, None).map_err(unable("inspect it"))?;
+            let found = inspect(paths, None).map_err(unable("inspect it"))?;
             service::restart_as_installed(paths, found.group()).map_err(unable("start it"))?;
             wait_for_node(paths).map(|()| SidecarState::default())
         }
@@ -108,7 +108,7 @@ fn public_key(paths: &SidecarPaths) -> io::Result<Option<String>> {
     Ok(Some(certify::public_line(key.public_key())))
 }
 
-fn look(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarState> {
+fn inspect(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarState> {
     let pid = paths.identity().find();
     let report = pid.and_then(|_| Report::of(paths));
     let mut found =
@@ -225,7 +225,7 @@ fn wait_for_reload(paths: &SidecarPaths, expected: &Expected) -> Result<(), Fail
         return Ok(());
     }
     let mut missing = None;
-    poll_until(WAIT_LIMIT, LOOK_EVERY, || {
+    poll_until(WAIT_LIMIT, POLL_INTERVAL, || {
         missing = expected.missing_in(Report::of(paths));
         Ok::<_, Failure>(missing.is_none().then_some(()))
     })?;
@@ -236,7 +236,7 @@ fn wait_for_reload(paths: &SidecarPaths, expected: &Expected) -> Result<(), Fail
 /// cluster outage does not mean that the sidecar was installed incorrectly.
 fn wait_for_node(paths: &SidecarPaths) -> Result<(), Failure> {
     let mut trouble = None;
-    let look = || match Report::of(paths) {
+    let poll = || match Report::of(paths) {
         Some(report) => {
             trouble = report.trouble;
             Ok(report.is_connected.then_some(()))
@@ -246,7 +246,7 @@ fn wait_for_node(paths: &SidecarPaths) -> Result<(), Failure> {
         }
         None => Ok(None),
     };
-    poll_until(WAIT_LIMIT, LOOK_EVERY, look)?.ok_or_else(|| {
+    poll_until(WAIT_LIMIT, POLL_INTERVAL, poll)?.ok_or_else(|| {
         let why = trouble.as_deref().unwrap_or("it does not answer");
         not_working(paths, &format!("it reached no node within {WAIT_LIMIT:?}: {why}"))
     })
@@ -286,7 +286,7 @@ mod tests {
             directory: Some(directory.clone()),
             supervised: false,
         };
-        let group = || look(&paths, None).unwrap().group().map(str::to_owned);
+        let group = || inspect(&paths, None).unwrap().group().map(str::to_owned);
         let older_agent_writes = |text| fs::write(paths.file(paths::SETTINGS), text).unwrap();
 
         older_agent_writes("# The sockets belong to the group ops.\n");
@@ -301,11 +301,11 @@ mod tests {
         };
         service::write_settings(&Confined::open_own(&directory).unwrap(), &setup).unwrap();
         assert_eq!(group().as_deref(), Some("web"));
-        assert!(!look(&paths, None).unwrap().changes_group(&setup));
+        assert!(!inspect(&paths, None).unwrap().changes_group(&setup));
 
         older_agent_writes("# The sockets belong to the group db.\n");
         assert_eq!(group().as_deref(), Some("db"));
-        assert!(look(&paths, None).unwrap().changes_group(&setup));
+        assert!(inspect(&paths, None).unwrap().changes_group(&setup));
         older_agent_writes("");
         assert_eq!(group(), None);
 

@@ -26,7 +26,7 @@ const UNDER_WAY_MAX: usize = 1024;
 const DUE_MAX: usize = 1024;
 
 /// How often an open loop checks whether it should stop.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What a request does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -205,7 +205,7 @@ fn keep_time(clients: &[mpsc::Sender<Instant>], rate: u32, load: Load) -> u64 {
             if left.is_zero() {
                 break;
             }
-            std::thread::sleep(left.min(LOOK_EVERY));
+            std::thread::sleep(left.min(POLL_INTERVAL));
         }
         if due == load.end() {
             break;

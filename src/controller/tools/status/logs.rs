@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 const HOLD: Duration = Duration::from_millis(300);
 
 /// How often the reorder buffer is checked for lines to print.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Capacity of the reorder buffer. Beyond it, the oldest lines are printed early.
 const HELD_MAX: usize = 65_536;
@@ -251,7 +251,7 @@ impl Source {
                 format!("{}: {trouble}", self.node)
             };
             if !std::mem::replace(&mut self.is_away, true) {
-                let _nobody_looks = self.queue.send(Shown::ConnectError(trouble.clone())).await;
+                let _receiver_gone = self.queue.send(Shown::ConnectError(trouble.clone())).await;
             }
             if !self.request.follow || self.queue.is_closed() {
                 return Some(trouble);
@@ -388,7 +388,7 @@ async fn merge(
     show: &mut dyn FnMut(Shown) -> bool,
 ) -> LogsEnd {
     let mut held = ReorderBuffer::default();
-    let mut look = tokio::time::interval(LOOK_EVERY);
+    let mut ticker = tokio::time::interval(POLL_INTERVAL);
     loop {
         tokio::select! {
             next = queue.recv() => match next {
@@ -401,7 +401,7 @@ async fn merge(
                     return if go_on { LogsEnd::Done } else { LogsEnd::Unread };
                 }
             },
-            _ = look.tick(), if follow => {
+            _ = ticker.tick(), if follow => {
                 let mut ripe = held.ripe(Instant::now()).into_iter();
                 if !ripe.all(|line| show(Shown::Line(line))) {
                     return LogsEnd::Unread;

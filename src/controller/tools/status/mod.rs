@@ -50,7 +50,7 @@ pub(crate) struct Status {
 /// health cannot be queried.
 pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     let nodes = cluster.named_nodes(&[])?;
-    let mut seen = Observed { found: look(cluster), ..Observed::default() };
+    let mut seen = Observed { found: inspect_hosts(cluster), ..Observed::default() };
     let client = cluster.node_client();
     let mut notes = ClusterNotes::default();
     if let Ok(client) = &client {
@@ -132,16 +132,16 @@ fn has_moved(cluster: &Cluster, seen: &Observed) -> bool {
         && remembered_members(cluster).iter().any(moves)
 }
 
-fn look(cluster: &Cluster) -> HostStates {
+fn inspect_hosts(cluster: &Cluster) -> HostStates {
     let found = in_parallel(&cluster.topology.nodes, |node| {
-        cluster.look_at(node).map_err(|error| error.to_string())
+        cluster.inspect(node).map_err(|error| error.to_string())
     });
     cluster.node_names().into_iter().zip(found).collect()
 }
 
 /// Returns whether any trace of the cluster exists, locally or on its hosts.
 pub(crate) fn is_known(cluster: &Cluster) -> bool {
-    exists(cluster, &look(cluster))
+    exists(cluster, &inspect_hosts(cluster))
 }
 
 /// Returns whether the cluster may exist. If a host cannot be inspected, the result is true,

@@ -39,7 +39,7 @@ const TRANSFERS_MAX: usize = 8;
 /// Request timeout, long enough for a request to wait through a few elections.
 const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The time limits of the checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -217,9 +217,9 @@ impl Checks<'_> {
         }
     }
 
-    /// Polls `look` until it returns true, `limit` passes, or the user interrupts.
-    fn settle(&self, limit: Duration, mut look: impl FnMut() -> bool) {
-        comes_true(limit, LOOK_EVERY, || look() || self.nodes.interrupted());
+    /// Polls `poll` until it returns true, `limit` passes, or the user interrupts.
+    fn settle(&self, limit: Duration, mut poll: impl FnMut() -> bool) {
+        comes_true(limit, POLL_INTERVAL, || poll() || self.nodes.interrupted());
     }
 
     fn everybody(&self) -> Vec<&str> {
@@ -355,8 +355,8 @@ impl Checks<'_> {
     /// Waits until a node reports a leader, and returns the leader's name.
     fn leader(&self) -> Option<String> {
         let names = self.proposers();
-        let look = || Ok::<_, std::convert::Infallible>(leader(&self.statuses(&names)));
-        poll_until(self.pace.leader, LOOK_EVERY, look).unwrap_or_default()
+        let poll = || Ok::<_, std::convert::Infallible>(leader(&self.statuses(&names)));
+        poll_until(self.pace.leader, POLL_INTERVAL, poll).unwrap_or_default()
     }
 
     /// Transfers leadership while other nodes are handling requests. Repeats the transfer if it was

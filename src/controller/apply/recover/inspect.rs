@@ -54,7 +54,7 @@ pub(crate) struct Survivors<'a> {
 /// * A node in `lost` is still running or still has its log.
 /// * A node that is not lost is unreachable or has no log.
 /// * A recovery is unnecessary or cannot help.
-pub(crate) fn look_at_survivors(
+pub(crate) fn inspect_survivors(
     cluster: &Cluster,
     lost: &[String],
 ) -> Result<SurvivorReport, Failure> {
@@ -126,7 +126,7 @@ fn missing(cluster: &Cluster, state: &ClusterState) -> Vec<String> {
     let nodes: Vec<&NodeSpec> =
         members.iter().filter_map(|m| cluster.topology.node(&m.name)).collect();
     let there =
-        in_parallel(&nodes, |node| cluster.look_at(node).is_ok_and(|found| is_there(&found)));
+        in_parallel(&nodes, |node| cluster.inspect(node).is_ok_and(|found| is_there(&found)));
     nodes.iter().zip(there).filter(|(_, there)| !there).map(|(node, _)| node.name.clone()).collect()
 }
 
@@ -276,21 +276,21 @@ impl<'a> Recovery<'a> {
             let hint = from_backup(&self.state.cluster, false);
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
-        let looked = in_parallel(&survivors, |node| self.cluster.look_at(node));
+        let inspected = in_parallel(&survivors, |node| self.cluster.inspect(node));
         let mut found = Vec::new();
-        for (node, looked) in survivors.iter().zip(looked) {
-            let looked = looked.map_err(|error| {
+        for (node, inspected) in survivors.iter().zip(inspected) {
+            let inspected = inspected.map_err(|error| {
                 let hint = format!("{}; or name {} among the lost", error.hint, error.node);
                 Failure { hint, ..Failure::from(error) }
             })?;
-            if !looked.log {
+            if !inspected.log {
                 let name = &node.name;
                 let message = format!("{name} has no log to continue from");
                 let lost = [self.lost, std::slice::from_ref(&node.name)].concat().join(",");
                 let hint = ctl_hint!("name {name} among the lost: {}", "recover --lost {lost}");
                 return Err(Failure::new(Code::BadSettings, message, hint));
             }
-            found.push(looked);
+            found.push(inspected);
         }
         Ok((survivors, found))
     }
@@ -308,7 +308,7 @@ impl<'a> Recovery<'a> {
                 Failure::new(Code::BadSettings, message, hint)
             })?);
         }
-        let found = in_parallel(&named, |node| self.cluster.look_at(node));
+        let found = in_parallel(&named, |node| self.cluster.inspect(node));
         let names: Vec<String> = named.iter().map(|node| node.name.clone()).collect();
         let strays = found_elsewhere(self.cluster, &names);
         if !strays.is_empty() {
@@ -317,8 +317,8 @@ impl<'a> Recovery<'a> {
             let hint = "use the inventory that the cluster was deployed with";
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
-        let mut looked = named.iter().zip(found);
-        let there = looked.find(|(_, found)| found.as_ref().is_ok_and(is_there));
+        let mut inspected = named.iter().zip(found);
+        let there = inspected.find(|(_, found)| found.as_ref().is_ok_and(is_there));
         let Some((node, _)) = there else { return Ok(()) };
         let message = format!("{} is not lost: its host answers and has its log", node.name);
         let remove = format!("stop it and remove {} on its host first", node.data_dir.display());

@@ -166,8 +166,8 @@ impl<B: Backend> Executor<B> {
             Verb::Trace { slot } => self.trace(access, slot, deadline).await,
             Verb::TraceKey(key) => self.trace_key(access, key, deadline).await,
             Verb::Config(verb) => {
-                let (live, turn) = (self.backend().settings(), &self.settings_turn);
-                settings::run(live, turn, access, verb, deadline).await
+                let (live, lock) = (self.backend().settings(), &self.settings_lock);
+                settings::run(live, lock, access, verb, deadline).await
             }
             Verb::Snapshot(verb) => snapshot::run(&self.backend().status(), &verb),
             Verb::Version => Ok(version()),

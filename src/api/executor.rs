@@ -45,7 +45,7 @@ pub(super) struct Executor<B> {
     backend: B,
     pub(super) log_path: PathBuf,
     /// Ensures that only one request reads the settings file at a time.
-    pub(super) settings_turn: Arc<Mutex<()>>,
+    pub(super) settings_lock: Arc<Mutex<()>>,
     /// The permits for backups in progress.
     pub(super) copies: Arc<Loans>,
     /// The threads that parse large requests and encode large responses.
@@ -67,14 +67,14 @@ impl<B: Backend> Executor<B> {
         samples: Samples,
     ) -> Executor<B> {
         let (verbs, coordination) = (numbers(&metrics.api), metrics.coordination.clone());
-        let (settings_turn, copies) = (Arc::default(), Loans::new(Resource::Copies, COPIES_MAX));
+        let (settings_lock, copies) = (Arc::default(), Loans::new(Resource::Copies, COPIES_MAX));
         let data_dir = log_path.parent().unwrap_or(&log_path);
         let last_backup = LastBackup::load(data_dir, metrics.api.last_backup.clone());
         let (samples, views) = (Arc::new(samples), Views::default());
         Executor {
             backend,
             log_path,
-            settings_turn,
+            settings_lock,
             copies,
             workers: Workers::default(),
             imports: Pool::new(Resource::Imports, IMPORTS_MAX),

@@ -95,9 +95,9 @@ struct Session<'a> {
 }
 
 /// Limits the memory of an import. The memory of a small import is counted against its client's
-/// memory budget. A large import must acquire a permit from `turns`.
+/// memory budget. A large import must acquire a permit from `permits`.
 struct Import<'a> {
-    turns: &'a Arc<Pool>,
+    permits: &'a Arc<Pool>,
     user: &'a Tenant,
     held: Mutex<(Reservation, Option<Permit>)>,
     /// Notified if the wait for a permit times out.
@@ -106,14 +106,14 @@ struct Import<'a> {
 
 impl Import<'_> {
     async fn take_in(&self, bytes: usize) {
-        let (held, turn) = &mut *self.held.lock().await;
-        if turn.is_some() {
+        let (held, permit) = &mut *self.held.lock().await;
+        if permit.is_some() {
             return;
         }
         held.set(held.bytes() + bytes * IMPORT_GROWTH);
         if held.bytes() > SMALL_IMPORT_BYTES * IMPORT_GROWTH {
-            *turn = self.turns.wait_for(self.user, IMPORT_WAIT_MAX).await;
-            if turn.is_none() {
+            *permit = self.permits.wait_for(self.user, IMPORT_WAIT_MAX).await;
+            if permit.is_none() {
                 self.refused.notify_one();
                 std::future::pending::<()>().await;
             }
@@ -168,7 +168,7 @@ pub(super) async fn serve<B: Backend>(
 ) -> Result<u8, Failure> {
     let node = ForClient { executor, access, timeout, output: Some(output) };
     let import = matches!(recipe, Recipe::Import { .. } | Recipe::Undo(_)).then(|| Import {
-        turns: &executor.imports,
+        permits: &executor.imports,
         user: access.tenant(),
         held: Mutex::new((output.holder().hold(0), None)),
         refused: Notify::new(),

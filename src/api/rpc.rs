@@ -118,7 +118,7 @@ struct Deferred {
 }
 
 /// A frame that is ready to be decoded and started.
-struct Turn {
+struct ReadyFrame {
     body: Bytes,
     is_repeated: bool,
     /// How long the frame was queued.
@@ -187,7 +187,7 @@ impl State {
     }
 
     /// Dequeues the next frame if the channel has capacity for it.
-    fn next_turn(&mut self, output: &Output) -> Option<Turn> {
+    fn next_frame(&mut self, output: &Output) -> Option<ReadyFrame> {
         if self.waiting_bytes == 0 || self.is_decoding || !self.has_space(output) {
             return None;
         }
@@ -201,7 +201,7 @@ impl State {
         self.held.set(self.held.bytes() - bytes);
         // Hold later frames back until this one has started.
         self.is_decoding = true;
-        Some(Turn { body, is_repeated, waited: since.elapsed() })
+        Some(ReadyFrame { body, is_repeated, waited: since.elapsed() })
     }
 }
 
@@ -266,7 +266,7 @@ impl<B: Backend> Calls<B> {
             || is_renewal(&body) && self.lock().in_flight() < IN_FLIGHT_MAX + RENEWALS_MAX;
         if (may_start && !is_large(&body)) || may_pass() {
             return self.start_small(
-                Turn { body, is_repeated: false, waited: Duration::ZERO },
+                ReadyFrame { body, is_repeated: false, waited: Duration::ZERO },
                 has_more,
                 now,
             );
@@ -278,14 +278,14 @@ impl<B: Backend> Calls<B> {
 
     fn start_small(
         self: &Arc<Self>,
-        turn: Turn,
+        frame: ReadyFrame,
         has_more: bool,
         now: Instant,
     ) -> Result<(), Failure> {
-        let request = rpc::decode_framed(&turn.body).map_err(|error| corrupt(&error))?;
+        let request = rpc::decode_framed(&frame.body).map_err(|error| corrupt(&error))?;
         let admitted = self.executor.admit(&self.access, &request.client_request);
-        let bytes = turn.body.len() + size::of_parts(&request.client_request.request);
-        self.start(request, turn, bytes, admitted, has_more, now);
+        let bytes = frame.body.len() + size::of_parts(&request.client_request.request);
+        self.start(request, frame, bytes, admitted, has_more, now);
         Ok(())
     }
 
@@ -295,11 +295,11 @@ impl<B: Backend> Calls<B> {
         // Limit the frames started per call, because the driver may be waiting to run on this
         // thread. The capacity check is not enough, because watch polls never fill the channel.
         for _ in 0..IN_FLIGHT_MAX {
-            let turn = self.lock().next_turn(&self.output)?;
-            if is_large(&turn.body) {
-                return Some(Box::pin(Arc::clone(self).start_large(turn)));
+            let frame = self.lock().next_frame(&self.output)?;
+            if is_large(&frame.body) {
+                return Some(Box::pin(Arc::clone(self).start_large(frame)));
             }
-            let started = self.start_small(turn, false, Instant::now());
+            let started = self.start_small(frame, false, Instant::now());
             self.lock().is_decoding = false;
             started.map_err(|failure| self.give_up(failure)).ok()?;
         }
@@ -307,10 +307,10 @@ impl<B: Backend> Calls<B> {
         None
     }
 
-    async fn start_large(self: Arc<Self>, turn: Turn) {
-        let _held = self.output.holder().hold(turn.body.len());
+    async fn start_large(self: Arc<Self>, frame: ReadyFrame) {
+        let _held = self.output.holder().hold(frame.body.len());
         let (executor, access) = (Arc::clone(&self.executor), self.access.clone());
-        let body = turn.body.clone();
+        let body = frame.body.clone();
         let decode = move || {
             if let Some((id, failure)) = rpc_size::refusal(&body)? {
                 return Ok(Decoded::Refused(id, failure));
@@ -322,7 +322,7 @@ impl<B: Backend> Calls<B> {
         };
         match self.executor.workers.run(self.access.tenant(), decode).await {
             Ok(Decoded::Request(request, bytes, admitted)) => {
-                self.start(*request, turn, bytes, admitted, false, Instant::now());
+                self.start(*request, frame, bytes, admitted, false, Instant::now());
             }
             Ok(Decoded::Refused(id, failure)) => {
                 let (started, role, size) = (Instant::now(), Role::Plain, Size::default());
@@ -338,7 +338,7 @@ impl<B: Backend> Calls<B> {
     fn start(
         self: &Arc<Self>,
         Framed { id, timeout, client_request: request }: Framed,
-        turn: Turn,
+        frame: ReadyFrame,
         bytes: usize,
         admitted: Result<(), Failure>,
         has_more: bool,
@@ -350,8 +350,8 @@ impl<B: Backend> Calls<B> {
             Effect::Write { .. } => Role::Plain,
             Effect::Watch(poll) => Role::Poll(poll.from),
             Effect::Renew(_) => Role::Renewal,
-            _ if turn.is_repeated => Role::Repeated,
-            _ => Role::Read(turn.body),
+            _ if frame.is_repeated => Role::Repeated,
+            _ => Role::Read(frame.body),
         };
         let (name, writes, is_poll) =
             (data::name(&request), facts.writes(), matches!(role, Role::Poll(_)));
@@ -365,7 +365,7 @@ impl<B: Backend> Calls<B> {
         if let Err(failure) = admitted {
             return self.end(ticket, Err(failure));
         }
-        if turn.waited > timeout && !is_poll {
+        if frame.waited > timeout && !is_poll {
             let message = "the request's time went by behind earlier ones of its connection";
             let hint = "nothing was changed; send fewer at a time, and read their answers";
             self.access.caller().activity().refused(Resource::Buffers);

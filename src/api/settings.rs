@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Mutex;
 
-/// Runs a `config` subcommand. The lock `turn` allows only one read of the settings file at a time,
+/// Runs a `config` subcommand. The lock `lock` allows only one read of the settings file at a time,
 /// so that a hung disk cannot block many threads.
 pub(super) async fn run(
     live: Option<Arc<LiveSettings>>,
-    turn: &Arc<Mutex<()>>,
+    lock: &Arc<Mutex<()>>,
     access: &Access,
     verb: ConfigVerb,
     deadline: Instant,
@@ -49,7 +49,7 @@ pub(super) async fn run(
     // A timeout does not cancel a reload, which still takes effect if the disk responds later. So
     // report a reload that timed out as having an unknown outcome.
     let overdue = if taken_up { Code::UnknownOutcome } else { Code::Busy };
-    let changes = alone(turn, deadline, overdue, read).await?;
+    let changes = alone(lock, deadline, overdue, read).await?;
     let changes = changes.map_err(|error| match error.without_tenants() {
         Some(hidden) if !is_admin => Failure::from(&hidden),
         _ => Failure::from(&error),
@@ -61,17 +61,17 @@ pub(super) async fn run(
 type Read = Result<Vec<Change>, SettingsError>;
 
 async fn alone(
-    turn: &Arc<Mutex<()>>,
+    lock: &Arc<Mutex<()>>,
     deadline: Instant,
     overdue: Code,
     read: impl FnOnce() -> Read + Send + 'static,
 ) -> Result<Read, Failure> {
-    let turn = Arc::clone(turn);
+    let lock = Arc::clone(lock);
     let reading = async move {
-        let turn = turn.lock_owned().await;
+        let lock = lock.lock_owned().await;
         let read = move || {
             let changes = read();
-            drop(turn);
+            drop(lock);
             changes
         };
         tokio::task::spawn_blocking(read).await
@@ -101,10 +101,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_that_is_not_polled_holds_up_no_other() {
-        let turn = Arc::new(Mutex::new(()));
+        let lock = Arc::new(Mutex::new(()));
         let deadline = Instant::now() + Duration::from_secs(20);
-        let request = || Box::pin(alone(&turn, deadline, Code::Busy, || Ok(Vec::new())));
-        let (busy, mut parked) = (turn.lock().await, request());
+        let request = || Box::pin(alone(&lock, deadline, Code::Busy, || Ok(Vec::new())));
+        let (busy, mut parked) = (lock.lock().await, request());
         assert!(futures::poll!(&mut parked).is_pending());
         drop(busy);
         assert!(request().await.is_ok());

@@ -71,11 +71,11 @@ pub(super) async fn save<B: Backend>(
     deadline: Instant,
     output: &Output,
 ) -> Result<Result<(), Failure>, Gone> {
-    let (stream, turn) = match begin(executor, access, consistency, deadline).await {
+    let (stream, permit) = match begin(executor, access, consistency, deadline).await {
         Ok(begun) => begun,
         Err(failure) => return Ok(Err(failure)),
     };
-    let lost = turn.lost.clone();
+    let lost = permit.lost.clone();
     let (parts, mut made) = mpsc::channel(PARTS_WAITING);
     // Use a blocking thread, for two reasons. Encoding a chunk takes a millisecond. Also, the
     // snapshot retains the old values of keys that are overwritten during the backup, and freeing
@@ -83,10 +83,10 @@ pub(super) async fn save<B: Backend>(
     let making = tokio::task::spawn_blocking(move || {
         while let Some(part) = stream.with(Iterator::next) {
             if part.is_none_or(|part| parts.blocking_send(part).is_err()) {
-                return (true, turn);
+                return (true, permit);
             }
         }
-        (false, turn)
+        (false, permit)
     });
     let sending = async move {
         while let Some(part) = made.recv().await {
@@ -100,7 +100,7 @@ pub(super) async fn save<B: Backend>(
         return Ok(Err(Failure::new(Code::Busy, message, hint)));
     };
     sent?;
-    if making.await.is_ok_and(|(is_whole, _turn)| is_whole) {
+    if making.await.is_ok_and(|(is_whole, _permit)| is_whole) {
         return Ok(Ok(()));
     }
     let hint = "delete the incomplete file, and save again over a faster connection";
@@ -114,7 +114,7 @@ async fn begin<B: Backend>(
     deadline: Instant,
 ) -> Result<(OldView<SnapshotStream>, Loan), Failure> {
     access.back_up()?;
-    let turn =
+    let permit =
         executor.copies.take(access.tenant(), CancellationToken::new()).ok_or_else(|| {
             let message = format!("{COPIES_MAX} clients copy the store of this node already");
             Failure::new(Code::Busy, message, "try again later, or ask another node")
@@ -133,5 +133,5 @@ async fn begin<B: Backend>(
     // history at which the snapshot was taken. The snapshot was taken only a moment ago, so the
     // store's current point is a good approximation.
     let origin = executor.view(Consistency::Local, deadline).await?.origin();
-    Ok((OldView::new(stream.taken_at(SystemTime::now()), origin), turn))
+    Ok((OldView::new(stream.taken_at(SystemTime::now()), origin), permit))
 }

@@ -87,8 +87,8 @@ impl Nodes {
 
     async fn open_from(&self, index: usize) -> Result<(usize, OpenEndpoint), Failure> {
         let at = |offset: usize| (index + offset) % self.endpoints.len();
-        let in_turn = (0..self.endpoints.len()).map(|offset| &self.endpoints[at(offset)]);
-        let ways: Vec<_> = in_turn.map(|it| it.open(it.with_start_time(DIAL_LIMIT))).collect();
+        let rotated = (0..self.endpoints.len()).map(|offset| &self.endpoints[at(offset)]);
+        let ways: Vec<_> = rotated.map(|it| it.open(it.with_start_time(DIAL_LIMIT))).collect();
         let First { opened, closed } = Box::pin(first(ways)).await;
         opened.map(|(offset, open)| (at(offset), open)).ok_or_else(|| {
             let why: Vec<String> = closed.iter().map(|(_, error)| error.to_string()).collect();

@@ -141,14 +141,15 @@ pub struct Cluster<N> {
 
 /// The connection that all requests share.
 ///
-/// The future that is returned to the application must never hold the `current` lock or the `turn`
-/// lock across an await. The application may stop polling that future without dropping it, as can
-/// happen to a watch in a `select!`. The lock would then stay held and block all other requests.
+/// The future that is returned to the application must never hold the `current` lock or the
+/// `connecting` lock across an await. The application may stop polling that future without dropping
+/// it, as can happen to a watch in a `select!`. The lock would then stay held and block all other
+/// requests.
 #[derive(Default)]
 struct Link {
     current: Mutex<Current>,
     /// Ensures that only one task connects at a time.
-    turn: tokio::sync::Mutex<()>,
+    connecting: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -212,7 +213,8 @@ impl Link {
         deadline: Instant,
         least: Duration,
     ) -> Result<Channel, NoChannel> {
-        let Ok(_turn) = tokio::time::timeout_at(deadline.into(), self.turn.lock()).await else {
+        let Ok(_guard) = tokio::time::timeout_at(deadline.into(), self.connecting.lock()).await
+        else {
             let reason = "other calls were connecting all that time".to_owned();
             return Err(NoChannel::Failed(reason));
         };
@@ -223,14 +225,14 @@ impl Link {
         if left < least {
             return Err(NoChannel::NoTime);
         }
-        let in_turn: Vec<usize> = {
+        let order: Vec<usize> = {
             let mut current = self.current();
             current.generation += 1;
             (current.open, current.renewals) = (None, None);
             (0..count).map(|at| (current.index + at) % count).collect()
         };
-        let ways: Vec<_> = in_turn.iter().map(|at| nodes[*at].open(left)).collect();
-        // On a reconnect, the last node in `in_turn` is the node that just failed, so prefer all
+        let ways: Vec<_> = order.iter().map(|at| nodes[*at].open(left)).collect();
+        // On a reconnect, the last node in `order` is the node that just failed, so prefer all
         // the others.
         let preferred = count - usize::from(self.current().generation > 1);
         let First { opened, closed } = Box::pin(first_preferring(ways, preferred)).await;
@@ -238,12 +240,12 @@ impl Link {
         let Some((position, open)) = opened else {
             current.index = (current.index + 1) % count;
             let why = |(position, why): (usize, String)| {
-                format!("{}: {why}", nodes[in_turn[position]].name())
+                format!("{}: {why}", nodes[order[position]].name())
             };
             let why: Vec<String> = closed.into_iter().map(why).collect();
             return Err(NoChannel::Failed(why.join("; ")));
         };
-        current.index = in_turn[position];
+        current.index = order[position];
         let (client, connection) = (open.client.clone(), open.connection.clone());
         current.open = Some(open);
         Ok((client, connection, current.generation))

@@ -63,7 +63,7 @@ impl<N: Opens> Cluster<N> {
     }
 
     /// Fails over from the node that ran `command`, unless another caller has already done so.
-    pub(super) fn turn_from(&self, command: &Command) {
+    pub(super) fn fail_over_from(&self, command: &Command) {
         self.leave(command.generation);
     }
 }

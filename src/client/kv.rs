@@ -303,8 +303,8 @@ impl Client {
     }
 
     /// Fails over from the node that ran `command` to the next node.
-    pub(crate) fn turn_from(&self, command: &Command) {
-        self.cluster.turn_from(command);
+    pub(crate) fn fail_over_from(&self, command: &Command) {
+        self.cluster.fail_over_from(command);
     }
 
     /// Validates a request and sends it to the cluster. A write without a request id is given one,

@@ -72,7 +72,7 @@ struct Node {
 type Content = Result<Vec<u8>, String>;
 
 /// The reload state. Its mutex is held throughout a reload, so that reloads run one at a time.
-struct Turn {
+struct ReloadState {
     /// `None` until `LiveSettings::connect` is called during startup.
     node: Option<Node>,
     /// The file content that was last applied or rejected.
@@ -86,7 +86,7 @@ pub struct LiveSettings {
     path: PathBuf,
     environment: Environment,
     standing: ArcSwap<Standing>,
-    turn: Mutex<Turn>,
+    state: Mutex<ReloadState>,
 }
 
 impl LiveSettings {
@@ -99,7 +99,7 @@ impl LiveSettings {
             .map_err(|source| SettingsError::Read { path: path.to_owned(), source })?;
         let loaded = Loaded::parse(&bytes, &environment)
             .map_err(|problems| SettingsError::Mistakes { path: path.to_owned(), problems })?;
-        let turn = Turn { node: None, judged: Ok(bytes), unsettled: None };
+        let state = ReloadState { node: None, judged: Ok(bytes), unsettled: None };
         Ok(LiveSettings {
             path: path.to_owned(),
             environment,
@@ -108,7 +108,7 @@ impl LiveSettings {
                 waiting: Vec::new(),
                 refused: None,
             }),
-            turn: Mutex::new(turn),
+            state: Mutex::new(state),
         })
     }
 
@@ -125,13 +125,13 @@ impl LiveSettings {
     /// Registers `apply`, which is called with the settings now and after each change. Reloads are
     /// counted in `metrics`.
     pub fn connect(&self, metrics: ConfigMetrics, apply: impl Fn(&Settings) + Send + 'static) {
-        let mut turn = self.turn();
+        let mut state = self.state();
         apply(&self.standing.load().loaded.settings);
-        turn.node = Some(Node { apply: Box::new(apply), metrics });
+        state.node = Some(Node { apply: Box::new(apply), metrics });
     }
 
-    fn turn(&self) -> MutexGuard<'_, Turn> {
-        self.turn.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, ReloadState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reloads the file and returns the changes. Blocks on disk I/O, and waits until the file has
@@ -146,14 +146,14 @@ impl LiveSettings {
 
     /// Like [`LiveSettings::reload`], but calls `pause` to wait between two reads.
     fn reload_after(&self, mut pause: impl FnMut()) -> Result<Vec<Change>, SettingsError> {
-        let mut turn = self.turn();
+        let mut state = self.state();
         // Two reads with the same result show that the file is stable only if there was a pause
         // between them. The watcher thread may have read the file a moment ago, so discard its
         // result and start with a new read.
-        turn.unsettled = None;
+        state.unsettled = None;
         for _ in 0..RELOAD_READS_MAX {
-            if let Some(read) = self.read_settled(&mut turn) {
-                return self.take_up(&mut turn, read);
+            if let Some(read) = self.read_settled(&mut state) {
+                return self.take_up(&mut state, read);
             }
             pause();
         }
@@ -189,41 +189,41 @@ impl LiveSettings {
 
     /// Polls the file once, and applies it if it has changed and is now stable.
     fn poll(&self) {
-        let mut turn = self.turn();
-        match self.read_settled(&mut turn) {
-            Some(read) if content(&read) == turn.judged => turn.unsettled = None,
+        let mut state = self.state();
+        match self.read_settled(&mut state) {
+            Some(read) if content(&read) == state.judged => state.unsettled = None,
             // `take_up` already reports the result in the log, the status and the metrics.
-            Some(read) => _ = self.take_up(&mut turn, read),
+            Some(read) => _ = self.take_up(&mut state, read),
             None => {}
         }
     }
 
     /// Reads the file. Returns `None` if the content has changed since the previous read, because
     /// the file may then be half-written.
-    fn read_settled(&self, turn: &mut Turn) -> Option<io::Result<Vec<u8>>> {
+    fn read_settled(&self, state: &mut ReloadState) -> Option<io::Result<Vec<u8>>> {
         let read = read_file(&self.path);
         let content = content(&read);
-        if content == turn.judged || turn.unsettled.as_ref() == Some(&content) {
+        if content == state.judged || state.unsettled.as_ref() == Some(&content) {
             return Some(read);
         }
-        turn.unsettled = Some(content);
+        state.unsettled = Some(content);
         None
     }
 
     fn take_up(
         &self,
-        turn: &mut Turn,
+        state: &mut ReloadState,
         read: io::Result<Vec<u8>>,
     ) -> Result<Vec<Change>, SettingsError> {
-        turn.judged = content(&read);
-        turn.unsettled = None;
+        state.judged = content(&read);
+        state.unsettled = None;
         let path = || self.path.clone();
         let parsed = match read {
             Ok(bytes) => Loaded::parse(&bytes, &self.environment)
                 .map_err(|problems| SettingsError::Mistakes { path: path(), problems }),
             Err(source) => Err(SettingsError::Read { path: path(), source }),
         };
-        if let Some(node) = &turn.node {
+        if let Some(node) = &state.node {
             node.metrics.reloaded(parsed.is_ok());
         }
         let before = self.standing.load_full();
@@ -241,7 +241,7 @@ impl LiveSettings {
         let changes = changes(&before.loaded, &new);
         let loaded = merge(&before.loaded, new);
         if loaded.settings != before.loaded.settings
-            && let Some(node) = &turn.node
+            && let Some(node) = &state.node
         {
             (node.apply)(&loaded.settings);
         }

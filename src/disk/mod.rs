@@ -54,7 +54,7 @@ pub const LAZY_SYNC: Duration = Duration::from_secs(1);
 /// The watchdog reports the log's writer as stalled if one iteration of its loop takes longer than
 /// this. A sync on a healthy disk takes less time. An idle writer does not reach the limit either,
 /// because it wakes at least once per [`LAZY_SYNC`].
-const WRITER_TURN_MAX: Duration = Duration::from_secs(2);
+const WRITER_STEP_MAX: Duration = Duration::from_secs(2);
 
 /// The name of the log's writer in the watchdog.
 pub const LOG_WRITER_LOOP: &str = "log-writer";
@@ -63,7 +63,7 @@ pub const LOG_WRITER_LOOP: &str = "log-writer";
 pub fn watched() -> Watched {
     Watched {
         name: LOG_WRITER_LOOP.to_owned(),
-        limit: WRITER_TURN_MAX,
+        limit: WRITER_STEP_MAX,
         next: "check the disk of the data directory (dmesg, iostat); the node continues by itself \
                once the disk works",
     }
@@ -71,13 +71,13 @@ pub fn watched() -> Watched {
 
 /// The watchdog limit for one step of the log's reader. A step reads 1 MiB, which takes a tenth of
 /// a second on a slow disk.
-const READER_TURN_MAX: Duration = Duration::from_secs(2);
+const READER_STEP_MAX: Duration = Duration::from_secs(2);
 
 /// Returns the watchdog settings for the log's reader.
 pub fn watched_reader() -> Watched {
     Watched {
         name: "log-reader".to_owned(),
-        limit: READER_TURN_MAX,
+        limit: READER_STEP_MAX,
         next: "look at the disk of the data directory (dmesg, iostat); peers that lag ask other \
                nodes meanwhile",
     }

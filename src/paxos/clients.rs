@@ -44,10 +44,10 @@ impl<V: Value> Replica<V> {
         let every = u64::from(self.election.timing().heartbeats_per_client());
         let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) else { return };
         (leading.quiet, leading.regular) = (0, leading.regular.wrapping_add(1));
-        let turn = u64::from(leading.regular) % every;
+        let index = u64::from(leading.regular) % every;
         let is_due = |id: &NodeId| {
-            let has_turn = !leading.following_clients.contains(id) || id.0 % every == turn;
-            has_turn && !self.unreachable.contains(id)
+            let is_scheduled = !leading.following_clients.contains(id) || id.0 % every == index;
+            is_scheduled && !self.unreachable.contains(id)
         };
         let clients = self.configurations.clients().iter().copied().filter(is_due);
         let to = self.configurations.participants().iter().copied().chain(clients).collect();
@@ -91,7 +91,7 @@ impl<V: Value> Replica<V> {
             return reported;
         }
         let others: Vec<NodeId> = self.holders().filter(|id| *id != reported).collect();
-        let turn = usize::try_from(self.id.0).unwrap_or(0) % others.len().max(1);
-        others.get(turn).copied().unwrap_or(reported)
+        let index = usize::try_from(self.id.0).unwrap_or(0) % others.len().max(1);
+        others.get(index).copied().unwrap_or(reported)
     }
 }

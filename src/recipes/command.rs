@@ -181,7 +181,7 @@ pub(crate) async fn take(
     match taken {
         Some(Ok(())) => Ok(Some(entry.shown())),
         Some(Err(failure)) => Err(explained(cluster, plan, failure).await),
-        None => entry.leave(cluster).await.map(|_has_its_turn| None),
+        None => entry.leave(cluster).await.map(|_acquired| None),
     }
 }
 

@@ -195,7 +195,7 @@ impl QueueEntry {
                 cluster.notify(NO_LIMIT).await;
             }
             let reread = async {
-                before.turn_to(keys);
+                before.set_keys(keys);
                 let in_sight = in_sight(&result);
                 let intrusion = in_sight.iter().find_map(|item| intrusion(&plan.name, item));
                 if let Some(text) = intrusion.filter(|_| may_warn) {

@@ -52,7 +52,7 @@ impl Follower {
 
     /// Switches to another key range. The watcher ID stays the same, so the node reuses the state
     /// that it keeps for this watch.
-    pub(crate) fn turn_to(&mut self, keys: KeyRange) {
+    pub(crate) fn set_keys(&mut self, keys: KeyRange) {
         self.poll.keys = keys;
     }
 

@@ -82,10 +82,11 @@ pub(super) async fn serve(
     if let Some(greeting) = dialect.greeting(announced) {
         let _gone = send_all(output, unread.hold_in_chunks(&greeting)).await;
     }
-    // The mutex `turn` ensures that responses are written one at a time. A response already counts
-    // against `unread` while it waits for the mutex. The mutex holds the cluster ID that was last
-    // sent to the client. If the ID changes, the client is sent a new greeting with the new ID.
-    let (turn, budget) = (&Mutex::new(announced), &limiter.budget);
+    // The mutex `writer` ensures that responses are written one at a time. A response already
+    // counts against `unread` while it waits for the mutex. The mutex holds the cluster ID that was
+    // last sent to the client. If the ID changes, the client is sent a new greeting with the new
+    // ID.
+    let (writer, budget) = (&Mutex::new(announced), &limiter.budget);
     let refusal = permit.as_ref().err();
     let respond = |(Framed { id, timeout, client_request: mut call }, body): (
         Framed,
@@ -112,7 +113,7 @@ pub(super) async fn serve(
         rpc::put_response(id, result.as_ref().map(|(response, _)| response), dialect, &mut out);
         let chunks = unread.hold_in_chunks(&out.into());
         drop((result, call, body));
-        let mut announced = turn.lock().await;
+        let mut announced = writer.lock().await;
         if std::mem::replace(&mut *announced, origin) != origin
             && let Some(greeting) = dialect.greeting(origin)
         {

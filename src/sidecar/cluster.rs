@@ -357,7 +357,7 @@ impl Cluster {
         timeout: Duration,
     ) -> Result<Told, Failure> {
         let started = Instant::now();
-        let _turn = self.queries.wait_for(tenant, timeout / 2).await.ok_or_else(|| {
+        let _permit = self.queries.wait_for(tenant, timeout / 2).await.ok_or_else(|| {
             let message = "too many questions about the cluster wait at this sidecar";
             Failure::new(Code::Busy, message, "ask again in a second, and less often")
         })?;
@@ -547,7 +547,7 @@ pub(crate) async fn query_json(
         let mut command = client.command(line, timeout).await.map_err(not_taken)?;
         let reply = read_response(&mut command).await?;
         if reply.json["health"] == "no_quorum" {
-            client.turn_from(&command);
+            client.fail_over_from(&command);
         }
         Ok::<Told, Failure>(reply)
     };

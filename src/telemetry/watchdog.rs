@@ -36,7 +36,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// among old log lines.
 pub const STUCK_LONG: Duration = Duration::from_secs(60);
 
-/// The number of bits in `Loop::turn` that hold the `Work`. The remaining bits hold a time in
+/// The number of bits in `Loop::iteration` that hold the `Work`. The remaining bits hold a time in
 /// microseconds, with a range of two thousand years.
 const WORK_BITS: u32 = 8;
 
@@ -167,19 +167,19 @@ struct Loop {
     watched: Watched,
     /// The start time of the current iteration in microseconds, and the current `Work`. They are
     /// packed into one integer so that they can be read together atomically.
-    turn: AtomicU64,
+    iteration: AtomicU64,
 }
 
 impl Loop {
-    fn turn(&self) -> (Duration, Work) {
-        let turn = self.turn.load(Ordering::Relaxed);
-        let work = usize::try_from(turn & ((1 << WORK_BITS) - 1)).unwrap_or(0);
-        (Duration::from_micros(turn >> WORK_BITS), Work::ALL[work])
+    fn iteration(&self) -> (Duration, Work) {
+        let iteration = self.iteration.load(Ordering::Relaxed);
+        let work = usize::try_from(iteration & ((1 << WORK_BITS) - 1)).unwrap_or(0);
+        (Duration::from_micros(iteration >> WORK_BITS), Work::ALL[work])
     }
 
     fn set(&self, now: Duration, work: Work) {
         let micros = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
-        self.turn.store((micros << WORK_BITS) | work as u64, Ordering::Relaxed);
+        self.iteration.store((micros << WORK_BITS) | work as u64, Ordering::Relaxed);
     }
 }
 
@@ -203,7 +203,7 @@ enum Change {
     /// A loop has remained stalled for another [`STUCK_LONG`].
     Stuck(Stall),
     /// A stalled loop has recovered or exited.
-    Turns { name: String, stood: Duration },
+    Recovered { name: String, stood: Duration },
 }
 
 #[derive(Default)]
@@ -261,7 +261,7 @@ impl Watchdog {
     /// dropped.
     pub fn watch(&self, watched: Watched) -> Beat {
         self.shared.metrics.know(&watched.name);
-        let looped = Arc::new(Loop { watched, turn: AtomicU64::new(0) });
+        let looped = Arc::new(Loop { watched, iteration: AtomicU64::new(0) });
         looped.set(self.now(), Work::Idle);
         self.state().loops.push(Arc::clone(&looped));
         Beat { looped, watchdog: self.clone() }
@@ -325,18 +325,18 @@ impl Watchdog {
             changes.push(Change::Paused(slept));
         }
         state.stalled.retain_mut(|stalled| {
-            let (since, work) = stalled.looped.turn();
+            let (since, work) = stalled.looped.iteration();
             stalled.work = work;
             if work == Work::Panicked || (since == stalled.since && work != Work::Idle) {
                 return true;
             }
             let name = stalled.looped.watched.name.clone();
-            changes.push(Change::Turns { name, stood: now.saturating_sub(stalled.since) });
+            changes.push(Change::Recovered { name, stood: now.saturating_sub(stalled.since) });
             false
         });
         let WatchdogState { loops, stalled, awake_since, .. } = &mut *state;
         for looped in loops {
-            let (since, work) = looped.turn();
+            let (since, work) = looped.iteration();
             let known = stalled.iter().any(|stalled| Arc::ptr_eq(&stalled.looped, looped));
             let took = now.saturating_sub(since.max(*awake_since));
             let is_late = took > looped.watched.limit || work == Work::Panicked;
@@ -393,7 +393,7 @@ fn log(change: &Change) {
                 "a loop is still blocked; the process keeps running in case it recovers"
             );
         }
-        Change::Turns { name, stood } => {
+        Change::Recovered { name, stood } => {
             warn!(loop_name = name, ?stood, "a loop that stood still turns again");
         }
     }
@@ -445,7 +445,7 @@ impl Beat {
     /// Changes the activity within the current iteration. This is cheaper than [`Beat::busy`]
     /// because it does not read the clock. Only the loop itself may call this method.
     pub fn goes_on(&self, work: Work) {
-        let (since, _) = self.looped.turn();
+        let (since, _) = self.looped.iteration();
         self.looped.set(since, work);
     }
 
@@ -535,7 +535,7 @@ mod tests {
         assert_eq!(f.counted("disk"), (1, 1));
         f.beat.busy(Work::Writing);
         let stood = Duration::from_millis(5_250);
-        assert_eq!(f.run(5_250), [Change::Turns { name: "disk".into(), stood }]);
+        assert_eq!(f.run(5_250), [Change::Recovered { name: "disk".into(), stood }]);
         assert_eq!(f.watchdog.stalls(), []);
         assert_eq!(f.counted("disk"), (1, 0));
         f.run(9_000);
@@ -555,7 +555,7 @@ mod tests {
         assert_eq!(f.run(602_000), [], "what counts is the turn, not the wait before it");
         assert_eq!(f.run(602_250).len(), 1, "but it took work and does not come back");
         f.beat.idle();
-        assert!(matches!(f.run(602_500)[..], [Change::Turns { .. }]));
+        assert!(matches!(f.run(602_500)[..], [Change::Recovered { .. }]));
     }
 
     #[test]
@@ -582,7 +582,7 @@ mod tests {
         let names: Vec<String> = f.watchdog.stalls().into_iter().map(|stall| stall.name).collect();
         assert_eq!(names, ["disk", "other"]);
         drop(other);
-        assert!(matches!(&f.run(5_250)[..], [Change::Turns { name, .. }] if name == "other"));
+        assert!(matches!(&f.run(5_250)[..], [Change::Recovered { name, .. }] if name == "other"));
         assert_eq!(f.run(60_750), []);
         assert_eq!(f.run(61_000), [Change::Stuck(stall(60_000, Work::Syncing))]);
         assert_eq!(f.run(120_750), []);
@@ -632,7 +632,7 @@ mod tests {
         let f = fixture();
         for work in Work::ALL {
             f.beat.busy(work);
-            assert_eq!(f.beat.looped.turn().1, work);
+            assert_eq!(f.beat.looped.iteration().1, work);
         }
     }
 

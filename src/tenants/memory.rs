@@ -55,7 +55,7 @@ pub(crate) struct Account {
     released: AtomicUsize,
     capacity_freed: Notify,
     /// A fair mutex that serves waiting reservations in arrival order.
-    turn: Mutex<()>,
+    queue: Mutex<()>,
 }
 
 /// A guard that charges bytes to an account until it is dropped.
@@ -141,7 +141,7 @@ impl Account {
 
     /// Charges `bytes` if the account has free capacity and no earlier reservation is waiting.
     pub(crate) fn try_reserve(self: &Arc<Account>, bytes: usize) -> Option<Charge> {
-        let _turn = self.turn.try_lock().ok()?;
+        let _guard = self.queue.try_lock().ok()?;
         self.has_capacity().then(|| self.charge(bytes))
     }
 
@@ -153,7 +153,7 @@ impl Account {
         wait_max: Duration,
     ) -> Result<Charge, Failure> {
         let waiting = async {
-            let _turn = self.turn.lock().await;
+            let _guard = self.queue.lock().await;
             self.wait_for_capacity().await;
             self.charge(bytes)
         };
@@ -166,7 +166,7 @@ impl Account {
 
     /// Returns whether a reservation is waiting for free capacity.
     pub(crate) fn is_waited_for(&self) -> bool {
-        !self.has_capacity() && self.turn.try_lock().is_err()
+        !self.has_capacity() && self.queue.try_lock().is_err()
     }
 
     /// Waits until this account's client is stalled and `is_needed` returns true. A client is

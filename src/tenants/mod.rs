@@ -7,7 +7,7 @@
 //!
 //! * [`shares`] tracks each tenant's usage, and decides which tenant has to give up capacity when a
 //!   resource is exhausted.
-//! * [`turns`] is a queue that serves tenants in round-robin order.
+//! * [`fair_queue`] is a queue that serves tenants in round-robin order.
 //! * [`pool`] provides permits that cannot be revoked, for example for requests. A single tenant
 //!   can never take all of them.
 //! * [`loans`] provides permits for long-lived resources, such as streams. A permit can be revoked
@@ -19,12 +19,12 @@
 //! Invariant: no tenant can use so much of a resource that another tenant is starved.
 
 pub(crate) mod activity;
+pub(crate) mod fair_queue;
 pub(crate) mod holdings;
 pub(crate) mod loans;
 pub(crate) mod memory;
 pub(crate) mod pool;
 pub(crate) mod shares;
-pub(crate) mod turns;
 
 pub(crate) use crate::store::tenant::{Tenant, person_name};
 pub(crate) use crate::telemetry::resources::Resource;

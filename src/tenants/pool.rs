@@ -12,8 +12,8 @@
 //! still get 50 from the reserve, and a third tenant 25.
 
 use super::activity::Activity;
+use super::fair_queue::FairQueue;
 use super::shares::Shares;
-use super::turns::Turns;
 use super::{Resource, Tenant, lock};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
@@ -38,7 +38,7 @@ pub(crate) struct Pool {
 #[derive(Debug, Default)]
 struct State {
     reserve: Shares,
-    waiters: Turns<(Tenant, oneshot::Sender<Permit>)>,
+    waiters: FairQueue<(Tenant, oneshot::Sender<Permit>)>,
     last_waiter: u64,
 }
 

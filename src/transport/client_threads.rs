@@ -28,8 +28,8 @@ const VERSION_LINE_WAIT: Duration = Duration::from_millis(50);
 thread_local! {
     /// This thread's mailbox. It is only set on client threads.
     static MAILBOX: OnceCell<Arc<Mailbox>> = const { OnceCell::new() };
-    /// This thread's deferred wake-ups. It is only set while [`end_turns`] runs on the thread.
-    static TURN: RefCell<Option<Turn>> = const { RefCell::new(None) };
+    /// This thread's deferred wake-ups. It is only set while [`flush_wakes`] runs on the thread.
+    static DEFERRED: RefCell<Option<DeferredWakes>> = const { RefCell::new(None) };
 }
 
 /// The threads that serve client connections. They exit when this value is dropped.
@@ -50,14 +50,14 @@ impl ClientThreads {
             let (handle, stop) = (runtime.handle().clone(), stop.clone());
             std::thread::Builder::new().name(format!("clients-{number}")).spawn(move || {
                 let mailbox = MAILBOX.with(|own| Arc::clone(own.get_or_init(Arc::default)));
-                runtime.spawn(end_turns());
+                runtime.spawn(flush_wakes());
                 runtime.spawn(async move { mailbox.serve().await });
                 runtime.block_on(stop.cancelled());
             })?;
             Ok(handle)
         };
         let runtimes = (1..=count.max(1)).map(start).collect::<io::Result<_>>()?;
-        node.spawn(end_turns());
+        node.spawn(flush_wakes());
         let (node, connections) = (node.clone(), AtomicUsize::new(0));
         Ok(ClientThreads { node, runtimes, connections, _running: running })
     }
@@ -82,19 +82,19 @@ impl ClientThreads {
 }
 
 /// This thread's deferred wake-ups, and the waker of the task that performs them.
-struct Turn {
+struct DeferredWakes {
     wakers: Vec<Waker>,
     ender: Waker,
 }
 
 /// Defers waking `waker` until all tasks that are ready on this thread have run. Returns `false` if
 /// this thread does not defer wake-ups. The caller must then wake `waker` itself.
-pub(crate) fn wake_after_turn(waker: &Waker) -> bool {
-    TURN.with_borrow_mut(|turn| {
-        let Some(turn) = turn else { return false };
-        if !turn.wakers.iter().any(|known| known.will_wake(waker)) {
-            turn.wakers.push(waker.clone());
-            turn.ender.wake_by_ref();
+pub(crate) fn defer_wake(waker: &Waker) -> bool {
+    DEFERRED.with_borrow_mut(|deferred| {
+        let Some(deferred) = deferred else { return false };
+        if !deferred.wakers.iter().any(|known| known.will_wake(waker)) {
+            deferred.wakers.push(waker.clone());
+            deferred.ender.wake_by_ref();
         }
         true
     })
@@ -102,9 +102,13 @@ pub(crate) fn wake_after_turn(waker: &Waker) -> bool {
 
 /// Performs the deferred wake-ups. A single-threaded runtime polls tasks in the order in which they
 /// were woken, so this task runs after all tasks that were already ready.
-async fn end_turns() {
-    fn replace(next: Option<Turn>) {
-        TURN.replace(next).into_iter().flat_map(|turn| turn.wakers).for_each(Waker::wake);
+async fn flush_wakes() {
+    fn replace(next: Option<DeferredWakes>) {
+        DEFERRED
+            .replace(next)
+            .into_iter()
+            .flat_map(|deferred| deferred.wakers)
+            .for_each(Waker::wake);
     }
     struct Last;
     impl Drop for Last {
@@ -114,7 +118,7 @@ async fn end_turns() {
     }
     let _last = Last;
     poll_fn(|context| {
-        replace(Some(Turn { wakers: Vec::new(), ender: context.waker().clone() }));
+        replace(Some(DeferredWakes { wakers: Vec::new(), ender: context.waker().clone() }));
         Poll::Pending
     })
     .await
@@ -148,7 +152,7 @@ impl Mailbox {
             jobs.push(job);
             reader.take()
         };
-        reader.filter(|reader| !wake_after_turn(reader)).into_iter().for_each(Waker::wake);
+        reader.filter(|reader| !defer_wake(reader)).into_iter().for_each(Waker::wake);
     }
 
     async fn serve(&self) {

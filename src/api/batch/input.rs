@@ -17,13 +17,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// How many requests the reader starts before it yields to other tasks. The node's event loop may
 /// run on the same thread, and a long input must not starve that loop.
-const TURN_LINES_MAX: usize = 128;
+const BURST_LINES_MAX: usize = 128;
 
 struct Input<B> {
     batch: Arc<Batch<B>>,
     lines: Lines,
     /// The number of lines processed since the reader last yielded.
-    turn_lines: usize,
+    burst_lines: usize,
     /// A large line that must be parsed on a worker thread. The following lines are not processed
     /// until this line's request has started.
     large: Option<InputLine>,
@@ -61,11 +61,11 @@ impl<B: Backend> Input<B> {
 
     fn begin_lines(&mut self) {
         while !self.is_parsing && self.lines.has_line() && self.batch.may_begin() {
-            if self.turn_lines == TURN_LINES_MAX {
+            if self.burst_lines == BURST_LINES_MAX {
                 self.batch.to_reader.notify_one();
                 break;
             }
-            self.turn_lines += 1;
+            self.burst_lines += 1;
             let line = self.lines.next().expect("it has one");
             if line.bytes.len() > INLINE_REQUEST_BYTES_MAX {
                 (self.large, self.is_parsing) = (Some(line), true);
@@ -105,7 +105,7 @@ pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Inf
     let input = Input {
         batch: Arc::clone(batch),
         lines,
-        turn_lines: 0,
+        burst_lines: 0,
         large,
         is_parsing: false,
         reserved,
@@ -132,7 +132,7 @@ pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Inf
             }
             Next::Wait => {
                 tokio::task::yield_now().await;
-                lock(&input).turn_lines = 0;
+                lock(&input).burst_lines = 0;
                 // There is no timeout, because a client may pause indefinitely between lines.
                 tokio::select! {
                     () = stdin.changed() => {}

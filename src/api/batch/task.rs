@@ -95,7 +95,7 @@ impl<B: Backend> Batch<B> {
     async fn list(&self, args: DataCommand, timeout: Duration) -> Result<CommandResult, Failure> {
         let (executor, request) = (&self.executor, &args.client_request);
         executor.admit_counted(&self.access, request)?;
-        let _turn = self.lists.acquire().await;
+        let _permit = self.lists.acquire().await;
         let (started, deadline) = (Instant::now(), Instant::now() + timeout);
         if request.request.facts().scan().is_none() {
             return executor.run_admitted(&self.access, args, deadline).await;

@@ -34,16 +34,16 @@ impl Workers {
         let (pool, tenant) = (Arc::clone(&self.0), tenant.clone());
         let (mut done, result) = oneshot::channel();
         tokio::spawn(async move {
-            let turn = tokio::select! {
+            let permit = tokio::select! {
                 biased;
                 () = done.closed() => return,
-                turn = pool.wait(&tenant) => turn,
+                permit = pool.wait(&tenant) => permit,
             };
             spawn_gently("large-request", move || {
                 // If the caller has dropped its future, `send` fails and returns the result, which
                 // is then freed on this worker thread.
                 drop(done.send(catch_unwind(AssertUnwindSafe(work))));
-                drop(turn);
+                drop(permit);
             });
         });
         async move {
@@ -62,7 +62,7 @@ mod tests {
     use futures::FutureExt;
 
     #[tokio::test]
-    async fn a_user_has_one_turn_and_others_pass_its_further_work() {
+    async fn a_busy_tenant_does_not_block_other_tenants() {
         let (workers, [greedy, other]) =
             (Workers::default(), ["greedy", "other"].map(Tenant::named));
         let first = workers.0.wait(&greedy).await;

@@ -53,13 +53,13 @@ const WRITE_WAIT_MAX: Duration = super::OUTPUT_STALL_MAX;
 
 /// The watchdog reports a stall if the accept loop takes this long to accept one client, or waits
 /// this long because the connection limit is reached.
-const TURN_MAX: Duration = Duration::from_secs(5);
+const ITERATION_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the watchdog configuration for the accept loop.
 pub fn watched() -> Watched {
     Watched {
         name: "local-socket".to_owned(),
-        limit: TURN_MAX,
+        limit: ITERATION_MAX,
         next: "end some of the programs that use the node's socket (`lsof paxos.sock` names them), \
                or come in over ssh",
     }

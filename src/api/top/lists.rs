@@ -167,14 +167,14 @@ pub(super) async fn locks<B: Backend>(
         Failure::new(Code::NotFound, message, "connect to a learner")
     })?;
     let (access, prefix) = (access.clone(), prefix.to_vec());
-    let turns = Arc::clone(&executor.views.scan);
+    let mutex = Arc::clone(&executor.views.scan);
     // Acquire the mutex in a separate task, which always makes progress. The current future may be
     // paused, because a `top` session stops polling it while the client is not reading output. If a
     // paused future held the mutex, it would block all other sessions.
     let scan = tokio::spawn(tokio::time::timeout_at(deadline.into(), async {
-        let turn = turns.lock_owned().await;
+        let guard = mutex.lock_owned().await;
         let work = move || {
-            let _held = turn;
+            let _held = guard;
             locks_in(&store, &access, &prefix)
         };
         in_background(work).await

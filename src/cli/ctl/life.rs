@@ -128,7 +128,7 @@ pub(crate) fn restart(
     names: &[String],
     format: Format,
 ) -> Result<Reply, Failure> {
-    let restart = |on_step: Say<'_>| nodes::restart_in_turn(cluster, names, on_step);
+    let restart = |on_step: Say<'_>| nodes::rolling_restart(cluster, names, on_step);
     let operation = Operation::Restart(names.to_vec());
     let (verb, args) = (operation.verb(), operation.args());
     let done = journaled(cluster, verb, &args, &mut speaker(format), restart)?;

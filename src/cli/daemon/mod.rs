@@ -62,12 +62,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
 /// How often each async runtime sends a heartbeat to the watchdog.
-const RUNTIME_TURN: Duration = Duration::from_millis(100);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a runtime may delay a ready task before the watchdog reports a stall. The limit is
 /// generous: even expensive work, such as a handshake or a large response, occupies a runtime for
 /// only milliseconds.
-const RUNTIME_TURN_MAX: Duration = Duration::from_secs(2);
+const RUNTIME_STALL_LIMIT: Duration = Duration::from_secs(2);
 
 /// Runs a node in the foreground and returns the exit status. A node normally fails to start if its
 /// keys or its genesis file are missing. With `waits_for_keys`, it waits for them instead.
@@ -247,30 +247,30 @@ async fn serve(
 /// Gives the SSH server the threads on which to serve clients, and registers each async runtime
 /// with the watchdog.
 fn spread_and_watch(server: &Server, threads: &Threads, watchdog: &Watchdog) {
-    let turn = |name| turn_with_the_runtime(watchdog.watch(watched_runtime(name)));
-    threads.server().spawn(turn(RUNTIME_LOOP.to_owned()));
+    let heartbeat = |name| send_heartbeats(watchdog.watch(watched_runtime(name)));
+    threads.server().spawn(heartbeat(RUNTIME_LOOP.to_owned()));
     let Some(clients) = threads.clients() else { return };
     server.serve_on(Arc::clone(clients));
     for (number, runtime) in (1..).zip(clients.runtimes()) {
-        runtime.spawn(turn(format!("{RUNTIME_LOOP} of clients {number}")));
+        runtime.spawn(heartbeat(format!("{RUNTIME_LOOP} of clients {number}")));
     }
 }
 
 fn watched_runtime(name: String) -> Watched {
     Watched {
         name,
-        limit: RUNTIME_TURN_MAX,
+        limit: RUNTIME_STALL_LIMIT,
         next: "connections, clients and links wait; look at the machine's load, and restart this \
                node if it does not turn again",
     }
 }
 
 /// Sends heartbeats to the watchdog as long as the runtime makes progress.
-async fn turn_with_the_runtime(beat: Beat) {
-    let mut turn = tokio::time::interval(RUNTIME_TURN);
+async fn send_heartbeats(beat: Beat) {
+    let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
     loop {
         beat.busy(Work::Waiting);
-        turn.tick().await;
+        heartbeat.tick().await;
     }
 }
 

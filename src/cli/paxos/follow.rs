@@ -90,7 +90,7 @@ async fn follow(
     while left > 0 {
         let current = running.borrow().clone();
         let next_run = due.filter(|_| current.is_none()).map(|due| not_before.max(due));
-        let turn = OptionFuture::from(next_run.map(sleep_until));
+        let timer = OptionFuture::from(next_run.map(sleep_until));
         let status = tokio::select! {
             has_changed = mirror.next(cluster) => {
                 if has_changed? {
@@ -99,7 +99,7 @@ async fn follow(
                 continue;
             }
             Some(status) = OptionFuture::from(current.as_ref().map(Child::wait)) => status,
-            Some(()) = turn => {
+            Some(()) = timer => {
                 due = None;
                 let started = start(reaper, plan, &mirror);
                 match started.map_err(|it| child::cannot_run(&plan.command[0], &it)) {

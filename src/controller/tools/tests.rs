@@ -3,7 +3,7 @@
 //! `tests/clusters/`.
 
 use crate::controller::apply::deploy::destroy::destroy_and_report;
-use crate::controller::apply::nodes::{NodeManager, restart_in_turn};
+use crate::controller::apply::nodes::{NodeManager, rolling_restart};
 use crate::controller::desired::Topology;
 use crate::controller::desired::groups::Sources;
 use crate::controller::facts::cluster::Cluster;
@@ -231,7 +231,7 @@ fn nodes_that_cannot_be_asked_are_not_said_to_lack_a_quorum() {
 fn a_restart_is_refused_while_no_node_reports_the_members() {
     let folder = tempfile::tempdir().unwrap();
     let cluster = staged(folder.path(), Stage { running: Some(7), log_text: "" });
-    let failure = restart_in_turn(&cluster, &[], &mut |_| Ok(())).unwrap_err();
+    let failure = rolling_restart(&cluster, &[], &mut |_| Ok(())).unwrap_err();
     assert_eq!(failure.code, Code::NoQuorum);
     assert!(failure.message.contains("was not restarted"), "{}", failure.message);
     // The state file, which lists two members, takes precedence over the inventory, which lists
@@ -244,7 +244,7 @@ fn a_restart_is_refused_while_no_node_reports_the_members() {
     let text = serde_saphyr::to_string(&state).unwrap();
     let text = text.replace("phase1: 1", "phase1: 2").replace("phase2: 1", "phase2: 2");
     fs::write(cluster.keys_dir.join("state.yaml"), text).unwrap();
-    let failure = restart_in_turn(&cluster, &[], &mut |_| Ok(())).unwrap_err();
+    let failure = rolling_restart(&cluster, &[], &mut |_| Ok(())).unwrap_err();
     assert!(failure.message.contains("n2 has not confirmed"), "{}", failure.message);
 }
 

@@ -51,7 +51,7 @@ pub struct SnapshotWorker {
     folder: SnapshotFolder,
     held: SnapshotSender,
     /// The task that the last step served, as an index into the result of [`Requests::waiting`].
-    turn: usize,
+    task: usize,
     writing: Option<Writing>,
     /// The newest snapshot, if it could not be written, and the time of the failure.
     failed: Option<(Snapshot, Duration)>,
@@ -231,12 +231,12 @@ impl SnapshotWorker {
         folder.remove_unfinished(RECEIVED);
         let held = SnapshotSender::new(folder.clone())?;
         let (writing, failed, receiving, received) = (None, None, None, None);
-        let (turn, part_bytes) = (0, PIECE_BYTES);
+        let (task, part_bytes) = (0, PIECE_BYTES);
         Ok(SnapshotWorker {
             requests,
             folder,
             held,
-            turn,
+            task,
             writing,
             failed,
             receiving,
@@ -299,9 +299,9 @@ impl SnapshotWorker {
         // Postpone verification while a new snapshot is being written, because the new snapshot may
         // replace the file that is to be verified.
         has_work[1] |= self.held.is_checking() && !self.is_writing();
-        let turns = (1..=has_work.len()).map(|ahead| (self.turn + ahead) % has_work.len());
-        self.turn = turns.into_iter().find(|turn| has_work[*turn])?;
-        match self.turn {
+        let tasks = (1..=has_work.len()).map(|ahead| (self.task + ahead) % has_work.len());
+        self.task = tasks.into_iter().find(|task| has_work[*task])?;
+        match self.task {
             0 => self.write(now),
             1 => self.read(now),
             _ => self.receive(now),

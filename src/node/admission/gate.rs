@@ -24,8 +24,8 @@ use crate::store::range::KeyRange;
 use crate::store::request::{Part, Request};
 use crate::store::sessions::REQUEST_ID_PROPOSED_MAX;
 use crate::tenants::Resource;
+use crate::tenants::fair_queue::FairQueue;
 use crate::tenants::shares::Shares;
-use crate::tenants::turns::Turns;
 use crate::wire::error::RATE_EXCEEDED;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -58,7 +58,7 @@ pub(crate) struct Gate {
     ///   release. On a node with a store, releases are exempt from both limiters.
     spare: Rates,
     held: BTreeMap<Ticket, Held>,
-    turns: Turns<Ticket>,
+    order: FairQueue<Ticket>,
     counts: Shares,
     issued: u64,
 }
@@ -84,7 +84,7 @@ impl Gate {
         let Some(request) = write.operation.request() else { return true };
         let tenant = write.caller.tenant();
         if !self.rates.limit(tenant) {
-            return self.turns.first_of(write.caller.lane()).is_none();
+            return self.order.first_of(write.caller.lane()).is_none();
         }
         let is_release = self.is_release(request, &write.caller, store);
         if is_release && store.is_some() {
@@ -157,7 +157,7 @@ impl Gate {
         }
         self.issued += 1;
         let ticket = (write.caller.connection(), self.issued);
-        self.turns.push(write.caller.lane(), self.issued, ticket);
+        self.order.push(write.caller.lane(), self.issued, ticket);
         self.counts.add(write.caller.tenant(), 1);
         let until = write.deadline - write.deadline.saturating_sub(now) / LEFT_PART;
         Some((
@@ -168,7 +168,7 @@ impl Gate {
 
     fn take(&mut self, ticket: Ticket) -> Option<Write> {
         let Held { write, .. } = self.held.remove(&ticket)?;
-        self.turns.remove(write.caller.lane(), ticket.1);
+        self.order.remove(write.caller.lane(), ticket.1);
         self.counts.remove(write.caller.tenant(), 1);
         Some(write)
     }
@@ -188,7 +188,7 @@ impl Gate {
     pub(crate) fn release(&mut self, store: OwnStore<'_>, now: Duration) -> Option<Write> {
         let may_go =
             |held: &Held| !held.awaits_verdict && self.rates.allow(held.write.caller.tenant(), now);
-        let ticket = self.turns.pop_if(|ticket| self.held.get(ticket).is_some_and(may_go))?;
+        let ticket = self.order.pop_if(|ticket| self.held.get(ticket).is_some_and(may_go))?;
         self.take(ticket).inspect(|write| self.charge(write, store, now))
     }
 

@@ -399,7 +399,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.upstream.call(&self.node, &self.proposals, &mut self.network);
         self.transfers.complete(&self.node);
         self.log.learned(self.applied(), self.node.effects.end(), self.now());
-        self.end_turn();
+        self.end_iteration();
     }
 
     fn submit_and_serve(&mut self) {

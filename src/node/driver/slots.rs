@@ -23,8 +23,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// applies it.
     #[doc(hidden)]
     pub fn set_pacing(&mut self, turn_work_max: u64, large_every: Option<u64>) {
-        self.node.applied.backlog.pacing = Pacing { turn_work_max, large_every };
-        self.queries.reads.turn_work_max = Some(turn_work_max);
+        self.node.applied.backlog.pacing = Pacing { work_max: turn_work_max, large_every };
+        self.queries.reads.work_max = Some(turn_work_max);
     }
 
     /// Returns whether work is pending, so that the next turn should start without waiting for an
@@ -42,8 +42,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.turn_work
     }
 
-    pub(super) fn end_turn(&mut self) {
-        self.turn_work = self.node.applied.backlog.next_turn() + self.queries.reads.next_turn();
+    pub(super) fn end_iteration(&mut self) {
+        self.turn_work =
+            self.node.applied.backlog.next_iteration() + self.queries.reads.next_iteration();
     }
 
     /// Moves newly chosen entries into the backlog.
@@ -76,7 +77,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             // compact it. That could discard the changes of the slot just applied. End the turn
             // here, so that those changes are read from the history first.
             if self.store().is_some_and(Store::is_history_over_limit) {
-                self.node.applied.backlog.end_turn_early();
+                self.node.applied.backlog.yield_early();
             }
         }
         self.node.applied.publish();

@@ -24,7 +24,7 @@ use crate::paxos::depths::Depth;
 use crate::store::cost::Meter;
 use crate::store::request::Request;
 use crate::tenants::Resource;
-use crate::tenants::turns::Turns;
+use crate::tenants::fair_queue::FairQueue;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -34,7 +34,7 @@ use std::time::Duration;
 const SMALL_WORK_MAX: u64 = 2048;
 
 /// Once the reads of one turn have done this much work, further reads wait for a later turn.
-const TURN_WORK_MAX: u64 = 32 * 1024;
+const ITERATION_WORK_MAX: u64 = 32 * 1024;
 
 /// The maximum number of concurrent large reads. Each occupies a thread and pins a view of the
 /// store.
@@ -75,14 +75,14 @@ struct Control {
 #[derive(Default)]
 pub(crate) struct Reads {
     /// Reads that have not been tried yet, because the turn had reached its work limit.
-    untried: Turns<Job>,
-    large: Turns<Job>,
+    untried: FairQueue<Job>,
+    large: FairQueue<Job>,
     running: Vec<Running>,
     last_number: u64,
     /// The units of work done in the current turn.
     work: u64,
-    /// Overrides [`TURN_WORK_MAX`] in tests.
-    pub(crate) turn_work_max: Option<u64>,
+    /// Overrides [`ITERATION_WORK_MAX`] in tests.
+    pub(crate) work_max: Option<u64>,
 }
 
 impl Reads {
@@ -95,7 +95,7 @@ impl Reads {
     }
 
     fn has_time(&self) -> bool {
-        self.work < self.turn_work_max.unwrap_or(TURN_WORK_MAX)
+        self.work < self.work_max.unwrap_or(ITERATION_WORK_MAX)
     }
 
     pub(crate) fn has_work(&self) -> bool {
@@ -103,7 +103,7 @@ impl Reads {
     }
 
     /// Starts a new turn, and returns the work done in the previous turn.
-    pub(crate) fn next_turn(&mut self) -> u64 {
+    pub(crate) fn next_iteration(&mut self) -> u64 {
         std::mem::take(&mut self.work)
     }
 

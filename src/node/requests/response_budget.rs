@@ -10,7 +10,7 @@ use crate::wire::peer::store_call::StoreAnswer;
 use bytes::Bytes;
 
 /// The budget per iteration. Copying this much takes several milliseconds.
-const TURN_BYTES_MAX: usize = 32 << 20;
+const ITERATION_BYTES_MAX: usize = 32 << 20;
 
 /// Responses up to this size are sent even if the budget is spent. This covers all responses to
 /// lease renewals.
@@ -33,7 +33,7 @@ impl ResponseBudget {
             StoreAnswer::Answered { answer: Answer::Response(response), .. } => response.bytes(),
             _ => 0,
         };
-        let is_admitted = bytes <= SMALL_BYTES_MAX || self.spent < TURN_BYTES_MAX;
+        let is_admitted = bytes <= SMALL_BYTES_MAX || self.spent < ITERATION_BYTES_MAX;
         if is_admitted {
             self.spent += bytes;
         }

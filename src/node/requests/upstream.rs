@@ -424,14 +424,14 @@ impl Upstream {
             Some(upstream) => learners.iter().position(|id| *id == upstream).map_or(0, |at| at + 1),
             None => usize::try_from(node.id().0).unwrap_or(0),
         };
-        let in_turn = (0..learners.len())
+        let rotated = (0..learners.len())
             .map(|at| learners[(start + at) % learners.len()])
             .collect::<Vec<_>>();
         // Move on from a silent upstream even if no other learner appears connected, because the
         // connection states may be out of date.
         let is_apt = |id: NodeId| !silent || Some(id) != self.id;
-        let stands = in_turn.iter().find(|id| link(**id) == Some(true) && is_apt(**id));
-        let next = stands.or(in_turn.first()).copied();
+        let stands = rotated.iter().find(|id| link(**id) == Some(true) && is_apt(**id));
+        let next = stands.or(rotated.first()).copied();
         if silent {
             self.timeout = (timeout * 2).min(SILENCE_TIMEOUT_MAX);
         } else if is_stuck {

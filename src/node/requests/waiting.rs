@@ -23,8 +23,8 @@ use crate::paxos::lanes::BULK_BYTES;
 use crate::store::cost::LARGE_WORK;
 use crate::store::sessions::REQUEST_ID_PROPOSED_MAX;
 use crate::tenants::Resource;
+use crate::tenants::fair_queue::FairQueue;
 use crate::tenants::pool::with_reserve;
-use crate::tenants::turns::Turns;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -167,7 +167,7 @@ pub(crate) struct Requests {
     window: WriteWindow,
     /// The writes that are waiting for capacity in the window. Their tokens give the order of
     /// arrival.
-    held: Turns<QueuedWrite>,
+    held: FairQueue<QueuedWrite>,
     by_sequence: BTreeMap<u64, u64>,
     /// The reads that have arrived since the last read-index request.
     new_reads: Vec<Read>,

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 /// The number of work units that a `Budget` allows per turn. One unit is the cost of examining one
 /// change. A full budget takes about a millisecond.
-pub(super) const TURN_WORK: usize = 32 * 1024;
+pub(super) const ITERATION_WORK: usize = 32 * 1024;
 
 /// The number of work units charged for waking one watch or responding to it.
 pub(super) const WATCH_WORK: usize = 32;
@@ -35,13 +35,13 @@ const SEARCH_WORK: usize = 4;
 const BACKLOG_MAX: usize = 4;
 
 /// The work units spent on one activity, such as matching, in the current turn. The budget is
-/// checked before each step, so the last step may take the total above [`TURN_WORK`].
+/// checked before each step, so the last step may take the total above [`ITERATION_WORK`].
 #[derive(Default)]
 pub(super) struct Budget(pub(super) usize);
 
 impl Budget {
     pub(super) fn is_left(&self) -> bool {
-        self.0 < TURN_WORK
+        self.0 < ITERATION_WORK
     }
 
     pub(super) fn spend(&mut self, work: usize) {

@@ -12,7 +12,7 @@
 
 use super::pools::WATCHES_MAX;
 use super::watch_index::Span;
-use super::watch_matcher::{Budget, Hit, Matcher, TURN_WORK, WATCH_WORK};
+use super::watch_matcher::{Budget, Hit, ITERATION_WORK, Matcher, WATCH_WORK};
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::events::{CallResult, Reply, RequestError};
 use crate::paxos::depths::Depth;
@@ -20,8 +20,8 @@ use crate::store::Store;
 use crate::store::events::{Events, Poll, Position, Reading, key_work};
 use crate::store::history::History;
 use crate::store::request::Response;
+use crate::tenants::fair_queue::FairQueue;
 use crate::tenants::pool::{Permit, Pool, with_reserve};
-use crate::tenants::turns::Turns;
 use crate::tenants::{Resource, Tenant};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -80,7 +80,7 @@ impl Pace {
 /// A queue of watches to serve, with its work budget.
 #[derive(Default)]
 struct Queue {
-    ids: Turns<u64>,
+    ids: FairQueue<u64>,
     last_number: u64,
     budget: Budget,
 }
@@ -415,7 +415,8 @@ impl Watches {
     /// Drops the watches after this node has lost its store. Each call drops only as many as one
     /// turn's budget allows. The clients' next polls are forwarded to a node that has a store.
     fn give_up(&mut self, now: Duration) {
-        let ids: Vec<u64> = self.cursors.keys().copied().take(TURN_WORK / WATCH_WORK).collect();
+        let ids: Vec<u64> =
+            self.cursors.keys().copied().take(ITERATION_WORK / WATCH_WORK).collect();
         ids.into_iter().for_each(|id| self.remove(id, now));
         if self.cursors.is_empty() {
             *self = Watches { led: self.led, ..Watches::default() };
@@ -672,7 +673,7 @@ mod tests {
         }
 
         /// Runs one turn, and returns the number of events sent.
-        fn turn(&mut self) -> usize {
+        fn iterate(&mut self) -> usize {
             self.rig.now += COOLDOWN_MAX;
             self.rig.watches.serve(Some(&self.rig.store), self.rig.now);
             let responses = std::mem::take(&mut *self.rig.responses.lock().unwrap());
@@ -691,7 +692,7 @@ mod tests {
             let mut most = 0;
             loop {
                 let before = self.responses;
-                most = most.max(self.turn());
+                most = most.max(self.iterate());
                 if self.responses == before && !self.rig.watches.has_work() {
                     return most;
                 }
@@ -750,7 +751,7 @@ mod tests {
         let mut crowd = Crowd::new(1000, ranges);
         crowd.delete_all();
         crowd.put("lock");
-        crowd.turn();
+        crowd.iterate();
         assert!(crowd.got[100] == ["lock"] && crowd.got[..100].iter().any(Vec::is_empty));
     }
 
@@ -789,7 +790,7 @@ mod tests {
         crowd.put("a1");
         assert!(crowd.rig.watches.matcher.has_work());
         for key in ["a2", "a3", "a4"] {
-            assert!(crowd.turn() <= 3000);
+            assert!(crowd.iterate() <= 3000);
             crowd.put(key);
         }
         crowd.settle();
@@ -837,7 +838,7 @@ mod tests {
         (0..3000).for_each(|watcher| crowd.poll(watcher, Position::at(1)));
         crowd.rig.tenant = Tenant::via("sidecar", "quiet");
         crowd.poll(3000, Position::at(1));
-        (0..2).for_each(|_| _ = crowd.turn());
+        (0..2).for_each(|_| _ = crowd.iterate());
         assert_eq!(crowd.got[3000].len(), 1000);
     }
 

@@ -21,7 +21,7 @@
 
 use crate::node::state::events::{Asked, Event, RequestError};
 use crate::store::request::Request;
-use crate::transport::client_threads::wake_after_turn;
+use crate::transport::client_threads::defer_wake;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
@@ -136,7 +136,7 @@ impl Inbox {
             _ => &mut lanes.clients,
         };
         lane.push_back(request);
-        if !lanes.reader.as_ref().is_some_and(wake_after_turn) {
+        if !lanes.reader.as_ref().is_some_and(defer_wake) {
             wake(lanes);
         }
     }

@@ -13,14 +13,14 @@ pub use crate::released::v0_4::status::Runner;
 /// The watchdog reports the loop as stalled if one batch of events takes this long. Even a full
 /// inbox takes far less time on any machine. If a leader stalled for this long, its followers would
 /// already have started an election.
-const TURN_MAX: Duration = Duration::from_secs(2);
+const ITERATION_MAX: Duration = Duration::from_secs(2);
 
 /// Returns the watchdog settings for the event loop. The loop wakes up on every timer tick, even
 /// without requests, so the time limit applies at all times.
 pub fn watched() -> Watched {
     Watched {
         name: NODE_LOOP.to_owned(),
-        limit: TURN_MAX,
+        limit: ITERATION_MAX,
         next: "check the disk of the data directory and the machine's load; if the thread stays \
                blocked, restart this node; the others continue without it",
     }

@@ -306,8 +306,8 @@ impl SnapshotTransfer {
         let store = stores().find(|id| *id == hint).or_else(|| stores().next());
         let first = sources.iter().position(|id| *id == store.unwrap_or(hint)).unwrap_or(0);
         // Rotate through the sources after failures, because one peer's file may be damaged.
-        let turn = (first + self.failed.div_ceil(2) as usize) % sources.len().max(1);
-        let from = sources.get(turn).copied().unwrap_or(hint);
+        let index = (first + self.failed.div_ceil(2) as usize) % sources.len().max(1);
+        let from = sources.get(index).copied().unwrap_or(hint);
         if self.shuns(from, node) {
             return;
         }

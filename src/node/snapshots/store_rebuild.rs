@@ -129,7 +129,7 @@ impl StoreRebuild {
     /// Applies queued entries, up to the work limit of one iteration of the event loop.
     pub(crate) fn apply(&mut self, node: &Node<impl World>) {
         let StoreRebuild::Replaying(replay) = self else { return };
-        replay.applied.backlog.next_turn();
+        replay.applied.backlog.next_iteration();
         replay.applied.apply_backlog(node.now(), |apply| node.offload_slot(apply));
     }
 

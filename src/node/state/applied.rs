@@ -249,7 +249,7 @@ impl Applied {
             }
             Ok(())
         })?;
-        self.backlog.next_turn();
+        self.backlog.next_iteration();
         self.clock = ClusterClock::new(self.time, world.steady());
         self.publish();
         Ok(())

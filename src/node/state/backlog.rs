@@ -39,14 +39,14 @@ pub(crate) type Task = Box<dyn FnOnce() + Send>;
 /// limits with small stores.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pacing {
-    pub(crate) turn_work_max: u64,
+    pub(crate) work_max: u64,
     /// If this is `Some(n)`, every `n`th slot is treated as large, regardless of its cost.
     pub(crate) large_every: Option<u64>,
 }
 
 impl Default for Pacing {
     fn default() -> Pacing {
-        Pacing { turn_work_max: TURN_WORK_MAX, large_every: None }
+        Pacing { work_max: TURN_WORK_MAX, large_every: None }
     }
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct Backlog {
     bytes: usize,
     /// The units of work done in the current turn.
     work: u64,
-    has_turn_ended: bool,
+    has_yielded: bool,
 }
 
 impl Backlog {
@@ -89,8 +89,8 @@ impl Backlog {
 
     /// Returns the next entry, unless the current turn has reached its work limit.
     pub(crate) fn next(&self) -> Option<&Arc<Entry<Bytes>>> {
-        let has_time = (self.work < self.pacing.turn_work_max && !self.has_turn_ended)
-            || planted!(LargeSlotBlocks);
+        let has_time =
+            (self.work < self.pacing.work_max && !self.has_yielded) || planted!(LargeSlotBlocks);
         self.entries.front().filter(|_| has_time).map(|(_, entry)| entry)
     }
 
@@ -106,13 +106,13 @@ impl Backlog {
         self.work = self.work.saturating_add(work);
     }
 
-    pub(crate) fn end_turn_early(&mut self) {
-        self.has_turn_ended = true;
+    pub(crate) fn yield_early(&mut self) {
+        self.has_yielded = true;
     }
 
     /// Starts a new turn, and returns the work done in the previous turn.
-    pub(crate) fn next_turn(&mut self) -> u64 {
-        self.has_turn_ended = false;
+    pub(crate) fn next_iteration(&mut self) -> u64 {
+        self.has_yielded = false;
         std::mem::take(&mut self.work)
     }
 

@@ -7,7 +7,7 @@ use crate::store::leases::scope::{LoginName, Requester, Scope};
 use crate::store::range::KeyRange;
 use crate::tenants::Tenant;
 use crate::tenants::activity::Activity;
-use crate::tenants::turns::Lane;
+use crate::tenants::fair_queue::Lane;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 

@@ -254,7 +254,7 @@ pub mod nodes {
         on_step: Progress<'_>,
     ) -> Result<Vec<String>, Failure> {
         let cluster = current::facts::cluster::Cluster { force, ..cluster.current() };
-        Ok(current::apply::nodes::restart_in_turn(&cluster, names, &mut adapt_progress(on_step))?)
+        Ok(current::apply::nodes::rolling_restart(&cluster, names, &mut adapt_progress(on_step))?)
     }
 
     /// Waits until the running nodes respond and have a leader. Use this when resuming a deployment

@@ -66,11 +66,11 @@ impl Delays {
 
     async fn wait(&self, source: Option<IpAddr>, is_right: bool) -> Result<(), Status> {
         let deadline = Instant::now() + WAIT_MAX;
-        while let Err(turn) = self.try_pass(source, is_right, Instant::now()) {
-            if turn > deadline {
+        while let Err(retry_at) = self.try_pass(source, is_right, Instant::now()) {
+            if retry_at > deadline {
                 return Err(Status::TOO_MANY_REQUESTS);
             }
-            sleep_until(turn).await;
+            sleep_until(retry_at).await;
         }
         Ok(())
     }

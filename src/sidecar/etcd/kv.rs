@@ -109,11 +109,11 @@ impl Etcd {
         account: &Arc<Account>,
     ) -> Result<TxnResponse, Status> {
         let (may_write, txn) = (txn.may_write(), Arc::new(txn));
-        let (mut turn, mut needs_turn) = (None, false);
+        let (mut permit, mut needs_permit) = (None, false);
         loop {
             self.wait_for_space(account).await?;
-            if needs_turn && turn.is_none() {
-                turn = Some(self.turn().await?);
+            if needs_permit && permit.is_none() {
+                permit = Some(self.large_response_permit().await?);
             }
             let result = self.run(Arc::clone(&txn), consistency).await?;
             // After applying a transaction, the node computes its results from the store's history.
@@ -122,20 +122,20 @@ impl Etcd {
             let mut results = result.results.ok_or(Status::TIMED_OUT)?;
             let (bytes, last) = (bytes_of_results(&results), result.revision);
             let mut before = last - u64::from(wrote(&results));
-            needs_turn = bytes >= RESPONSE_BYTES_MAX;
+            needs_permit = bytes >= RESPONSE_BYTES_MAX;
             if !may_write && bytes > KEPT_BYTES_MAX {
-                if needs_turn && turn.is_none() && self.responses.has_capacity() {
-                    turn = self.large_responses.try_take(&self.tenant, 1);
+                if needs_permit && permit.is_none() && self.responses.has_capacity() {
+                    permit = self.large_responses.try_take(&self.tenant, 1);
                 }
-                if !account.has_capacity() || (needs_turn && turn.is_none()) {
-                    turn = None;
+                if !account.has_capacity() || (needs_permit && permit.is_none()) {
+                    permit = None;
                     continue;
                 }
             }
-            if needs_turn {
-                let _turn = match turn {
-                    Some(turn) => turn,
-                    None => self.turn().await.map_err(|_| Status::TIMED_OUT)?,
+            if needs_permit {
+                let _permit = match permit {
+                    Some(permit) => permit,
+                    None => self.large_response_permit().await.map_err(|_| Status::TIMED_OUT)?,
                 };
                 let branch = txn.branch(result.succeeded);
                 match Box::pin(self.complete(branch, &mut results, (before, last))).await {
@@ -151,10 +151,10 @@ impl Etcd {
 
     /// Waits for a permit to assemble a very large response, which a node sends in several pages.
     /// Then waits until there is free memory for responses.
-    pub(super) async fn turn(&self) -> Result<Permit, Status> {
-        let turn = self.large_responses.wait_for(&self.tenant, MEMORY_WAIT_MAX).await;
-        let turn = turn.ok_or(Status::TOO_MANY_REQUESTS)?;
-        self.wait_for_space(&self.responses).await.map(|()| turn)
+    pub(super) async fn large_response_permit(&self) -> Result<Permit, Status> {
+        let permit = self.large_responses.wait_for(&self.tenant, MEMORY_WAIT_MAX).await;
+        let permit = permit.ok_or(Status::TOO_MANY_REQUESTS)?;
+        self.wait_for_space(&self.responses).await.map(|()| permit)
     }
 
     async fn execute_one(

@@ -115,7 +115,7 @@ impl Etcd {
     /// Computes the CRC-32C of all keys at a revision. All sidecars return the same hash, but it
     /// differs from the hash that etcd would compute.
     pub(super) async fn hash(&self, request: AtRevision) -> Result<HashResponse, Status> {
-        let _turn = self.turn().await?;
+        let _permit = self.large_response_permit().await?;
         self.begin().await?;
         let mut pages = Pages::new(KeyRange::prefix(""), positive(request.revision));
         let (cluster, mut hash) = (self.cluster_handle(), crc32c::crc32c(b"keys"));

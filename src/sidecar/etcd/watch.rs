@@ -307,10 +307,10 @@ impl Stream<'_> {
         Ok(())
     }
 
-    async fn polled(&mut self, (id, page, turn): Polled) -> Result<(), Status> {
+    async fn polled(&mut self, (id, page, permit): Polled) -> Result<(), Status> {
         self.retrying.remove(&id);
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
-        let is_putting_together = watcher.turn.is_some();
+        let is_putting_together = watcher.permit.is_some();
         let has_space = is_putting_together || self.sink.account.has_capacity();
         let mut page = match page {
             Ok(page) if has_space || page.events.is_empty() => page,
@@ -320,14 +320,14 @@ impl Stream<'_> {
                 return Ok(());
             }
         };
-        watcher.turn = watcher.turn.take().or(turn);
+        watcher.permit = watcher.permit.take().or(permit);
         let is_held = match &self.progress {
             Progress::At { revision, .. } => cut(&mut page, watcher.position(), *revision),
             Progress::Idle | Progress::Requested => false,
         };
         let is_cut = page.events.last().is_some_and(|last| last.revision == page.next.revision);
-        if is_cut && watcher.turn.is_none() {
-            watcher.needs_turn = true;
+        if is_cut && watcher.permit.is_none() {
+            watcher.needs_permit = true;
             self.poll(id, Duration::ZERO);
             return Ok(());
         }

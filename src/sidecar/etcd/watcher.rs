@@ -58,8 +58,8 @@ pub(super) struct Watcher {
     /// The events collected so far for a revision that spans several pages.
     partial: Vec<Event>,
     /// The permit to collect a multi-page revision. Only a few watches may do so at the same time.
-    pub(super) turn: Option<Permit>,
-    pub(super) needs_turn: bool,
+    pub(super) permit: Option<Permit>,
+    pub(super) needs_permit: bool,
     polling: Option<AbortHandle>,
     last_message: Instant,
     _resources: (Loan, Charge),
@@ -90,8 +90,8 @@ impl Watcher {
             start,
             plan,
             partial: Vec::new(),
-            turn: None,
-            needs_turn: false,
+            permit: None,
+            needs_permit: false,
             polling: None,
             last_message: Instant::now(),
             _resources: resources,
@@ -122,21 +122,21 @@ impl Watcher {
         id: i64,
         wait: Duration,
         cluster: ClusterHandle,
-        turns: &Arc<Pool>,
+        permits: &Arc<Pool>,
     ) -> Abortable<BoxFuture<'static, Polled>> {
         let poll = Poll { wait_millis: wait.as_millis() as u64, ..self.poll.clone() };
-        let turns = (self.needs_turn && self.turn.is_none()).then(|| Arc::clone(turns));
+        let permits = (self.needs_permit && self.permit.is_none()).then(|| Arc::clone(permits));
         let origin = self.origin;
         let polling = async move {
-            let turn = match turns {
-                Some(turns) => Some(turns.wait(&cluster.tenant).await),
+            let permit = match permits {
+                Some(permits) => Some(permits.wait(&cluster.tenant).await),
                 None => None,
             };
             let page = match insist(&cluster, Request::Watch(poll), POLL_TIMEOUT).await {
                 Ok(Response::Events(page)) => Ok(page),
                 other => Err(other.err().unwrap_or_else(mismatch)),
             };
-            (id, origin.check(&cluster, page), turn)
+            (id, origin.check(&cluster, page), permit)
         };
         let (handle, registration) = AbortHandle::new_pair();
         self.stop_polling();
@@ -154,7 +154,7 @@ impl Watcher {
         let rest = self.partial.split_off(whole);
         let events = std::mem::replace(&mut self.partial, rest);
         if self.partial.is_empty() {
-            (self.turn, self.needs_turn) = (None, false);
+            (self.permit, self.needs_permit) = (None, false);
         }
         let is_wanted = |event: &Event| {
             !self.plan.filters.contains(if event.item.is_some() { &NO_PUT } else { &NO_DELETE })

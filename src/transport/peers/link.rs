@@ -60,7 +60,7 @@ const UNSTEADY_MAX: u32 = 3;
 /// The limit exceeds the timeouts of a dial and the hello exchange combined, so a slow dial is not
 /// reported. It is shorter than the write timeout, so the watchdog reports a peer that stops
 /// reading before that timeout closes the link.
-const LINK_TURN_MAX: Duration = Duration::from_secs(15);
+const LINK_STEP_MAX: Duration = Duration::from_secs(15);
 
 /// The minimum interval between call-back offers on a link. An offer lists the peers that this node
 /// has dialled, so it changes whenever such a link comes up. The pause combines many changes into
@@ -76,7 +76,7 @@ pub(crate) fn watched(peer: &str, lane: Lane) -> Watched {
     };
     Watched {
         name: format!("link {peer} {lane}"),
-        limit: LINK_TURN_MAX,
+        limit: LINK_STEP_MAX,
         next: "look at that peer (`paxos status` there) and at the network to it; the link is \
                dialled anew by itself",
     }

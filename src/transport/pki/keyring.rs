@@ -147,7 +147,7 @@ pub struct Keyring {
     problem: ArcSwapOption<String>,
     /// Serializes updates. Status queries do not take this lock, because it is held during disk
     /// I/O.
-    turn: Mutex<()>,
+    update_lock: Mutex<()>,
     reloads: AtomicU64,
     refused: AtomicU64,
     from_log: AtomicU64,
@@ -191,7 +191,7 @@ impl Keyring {
             keys: Arc::new(ArcSwap::from_pointee(keys)),
             refused: AtomicU64::new(u64::from(problem.is_some())),
             problem: ArcSwapOption::from_pointee(problem),
-            turn: Mutex::default(),
+            update_lock: Mutex::default(),
             reloads: AtomicU64::new(0),
             from_log: AtomicU64::new(0),
             seen: Arc::default(),
@@ -210,7 +210,7 @@ impl Keyring {
 
     /// Sets the IDs and names of the current members.
     pub fn set_members(&self, members: BTreeMap<NodeId, String>) {
-        let _turn = self.turn();
+        let _guard = self.update_lock();
         self.trust.replace(Trust::clone(&self.trust.load()).with_members(members));
     }
 
@@ -221,7 +221,7 @@ impl Keyring {
     /// Fails without changing anything if the files are rejected. A certificate that is not yet
     /// valid also causes an error, but the other files are then loaded.
     pub fn reload(&self) -> Result<(), ReloadError> {
-        let _turn = self.turn();
+        let _guard = self.update_lock();
         let outcome = self.take_up();
         match &outcome {
             Ok(()) => {
@@ -241,8 +241,8 @@ impl Keyring {
         outcome
     }
 
-    fn turn(&self) -> MutexGuard<'_, ()> {
-        self.turn.lock().expect("no holder of this lock panics")
+    fn update_lock(&self) -> MutexGuard<'_, ()> {
+        self.update_lock.lock().expect("no holder of this lock panics")
     }
 
     fn take_up(&self) -> Result<(), ReloadError> {
@@ -284,7 +284,7 @@ impl Keyring {
     /// not read, because `paxos-ctl` may be in the middle of writing to it. Like
     /// [`Keyring::reload`], this does blocking file I/O.
     pub fn take_published(&self, published: Published) {
-        let _turn = self.turn();
+        let _guard = self.update_lock();
         let Published { bundle, signed } = published;
         let active = self.trust.load();
         // The bundle was checked when it was read from the log. Check it again, because a reload

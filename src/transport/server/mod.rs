@@ -191,7 +191,7 @@ const WRITE_BEHIND_BYTES: usize = 4 << 20;
 const ACCEPT_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 
 /// The watchdog limit for one iteration of the accept loop. It exceeds the maximum backoff.
-const ACCEPT_TURN_MAX: Duration = Duration::from_secs(5);
+const ACCEPT_STEP_MAX: Duration = Duration::from_secs(5);
 
 /// How long connections have to close cleanly when the server stops.
 const STOP_GRACE: Duration = Duration::from_millis(500);
@@ -337,7 +337,7 @@ fn watched(listener: &TcpListener) -> Watched {
     let address = listener.local_addr().map_or_else(|_| "?".to_owned(), |a| a.to_string());
     Watched {
         name: format!("ssh-accept {address}"),
-        limit: ACCEPT_TURN_MAX,
+        limit: ACCEPT_STEP_MAX,
         next: "no new connections over ssh; use the socket on the node itself (`sudo paxos \
                status` there), and restart this node if the loop stays blocked",
     }

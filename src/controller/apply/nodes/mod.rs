@@ -65,7 +65,7 @@ struct Survey {
 
 /// Restarts the nodes one at a time, faulty nodes first and the leader last, and waits for each to
 /// rejoin. Stops at the first failure.
-pub(crate) fn restart_in_turn(
+pub(crate) fn rolling_restart(
     cluster: &Cluster,
     names: &[String],
     on_step: Say<'_>,

@@ -151,8 +151,8 @@ impl KeyManager<'_> {
     ) -> Result<Vec<Step<CaAction>>, Failure> {
         let keys = self.cluster.existing_keys()?;
         let part = |role, phase| {
-            let nodes = self.in_turn(&keys, phase);
-            // `in_turn` queries the nodes to find the leader, which fails without an operator
+            let nodes = self.drop_order(&keys, phase);
+            // `drop_order` queries the nodes to find the leader, which fails without an operator
             // certificate. In that case, list the nodes in inventory order.
             let nodes = nodes.unwrap_or_else(|_query_failed| self.cluster.node_names());
             steps(role, phase, goal, keys.trust_bundle().epoch, &nodes)
@@ -232,11 +232,11 @@ impl KeyManager<'_> {
             let phase = issuer.keys().phase(role)?;
             let mut nodes = Vec::new();
             if phase.cuts(role) {
-                // `in_turn` logs in to the nodes with the operator's certificate, so renew the
+                // `drop_order` logs in to the nodes with the operator's certificate, so renew the
                 // certificate if it has expired. An error can be ignored here, because the
                 // `Certify` step will report it.
                 let _unsigned = issuer.ensure_operator(SystemTime::now());
-                nodes = self.in_turn(issuer.keys(), phase)?;
+                nodes = self.drop_order(issuer.keys(), phase)?;
             }
             let epoch = issuer.keys().trust_bundle().epoch;
             let (steps, next) = stage(role, phase, goal, epoch, &nodes);
@@ -303,7 +303,7 @@ impl KeyManager<'_> {
     }
 
     /// Returns the nodes that have yet to drop the CA, faulty nodes first and the leader last.
-    fn in_turn(&self, keys: &ClusterKeys, phase: Phase) -> Result<Vec<String>, Failure> {
+    fn drop_order(&self, keys: &ClusterKeys, phase: Phase) -> Result<Vec<String>, Failure> {
         let mut nodes = self.nodes_not_left_out();
         let manager = NodeManager { cluster: self.cluster, client: self.strict_client(keys)? };
         let responses = manager.client.query(&nodes, QUERY_TIMEOUT);

@@ -213,9 +213,9 @@ async fn connect(
 ) -> Result<Vec<BenchClient>, Failure> {
     let (prefix, value) = (Arc::from(prefix), Bytes::from(vec![b'v'; value_bytes]));
     let client = |number: usize| {
-        let mut in_turn = nodes.to_vec();
-        in_turn.rotate_left(number % nodes.len());
-        let cluster = Arc::new(ClusterClient::new(in_turn));
+        let mut rotated = nodes.to_vec();
+        rotated.rotate_left(number % nodes.len());
+        let cluster = Arc::new(ClusterClient::new(rotated));
         let mut client = BenchClient { cluster, prefix: Arc::clone(&prefix), value: value.clone() };
         async move {
             // Send one read to open and test the connection. No key has been written yet, so

@@ -327,7 +327,7 @@ impl Flow {
     async fn send(&self, input: &mut StreamInput, key: &str, topped: mpsc::Sender<()>) {
         let (mut topped, mut left) = (Some(topped), TOPS);
         for number in 0..REQUESTS_MAX {
-            let stage = self.turn(left > 0).await;
+            let stage = self.wait_to_send(left > 0).await;
             let line = match number % 2 {
                 0 => format!("@{number} put {key} {number}\n"),
                 _ => format!("@{number} get {key}\n"),
@@ -356,7 +356,7 @@ impl Flow {
 
     /// Waits until the next request may be sent. `more` is true while part of the burst is still
     /// unsent. The burst and the final request do not wait.
-    async fn turn(&self, more: bool) -> CommandStage {
+    async fn wait_to_send(&self, more: bool) -> CommandStage {
         let mut stages = self.stages.clone();
         loop {
             let stage = *stages.borrow_and_update();

@@ -26,7 +26,7 @@ impl<K, V> Default for Ring<K, V> {
 
 impl<K: Ord + Clone, V: Default> Ring<K, V> {
     /// Iterates over all members, starting after the member that was served last.
-    fn in_turn(&self) -> impl Iterator<Item = (&K, &V)> {
+    fn round_robin(&self) -> impl Iterator<Item = (&K, &V)> {
         let later = self.members.range((self.last.as_ref().map_or(Unbounded, Excluded), Unbounded));
         later.chain(&self.members).take(self.members.len())
     }
@@ -60,18 +60,18 @@ type OfUser<T> = Ring<u64, BTreeMap<u64, T>>;
 /// The fair queue. A certificate, user or connection has an entry only while it has queued
 /// requests.
 #[derive(Debug)]
-pub(crate) struct Turns<T> {
+pub(crate) struct FairQueue<T> {
     certificates: Ring<Arc<str>, Ring<Option<LoginName>, OfUser<T>>>,
     length: usize,
 }
 
-impl<T> Default for Turns<T> {
-    fn default() -> Turns<T> {
-        Turns { certificates: Ring::default(), length: 0 }
+impl<T> Default for FairQueue<T> {
+    fn default() -> FairQueue<T> {
+        FairQueue { certificates: Ring::default(), length: 0 }
     }
 }
 
-impl<T> Turns<T> {
+impl<T> FairQueue<T> {
     pub(crate) fn len(&self) -> usize {
         self.length
     }
@@ -109,15 +109,15 @@ impl<T> Turns<T> {
     /// continues with the next connection.
     pub(crate) fn pop_if(&mut self, mut may_go: impl FnMut(&T) -> bool) -> Option<T> {
         let mut first_of = |connections: &OfUser<T>| {
-            connections.in_turn().find_map(|(connection, requests)| {
+            connections.round_robin().find_map(|(connection, requests)| {
                 let (number, request) = requests.first_key_value()?;
                 may_go(request).then_some((*connection, *number))
             })
         };
         let (tenant, (connection, number)) =
-            self.certificates.in_turn().find_map(|(certificate, users)| {
+            self.certificates.round_robin().find_map(|(certificate, users)| {
                 let (user, first) =
-                    users.in_turn().find_map(|(user, it)| Some((user, first_of(it)?)))?;
+                    users.round_robin().find_map(|(user, it)| Some((user, first_of(it)?)))?;
                 Some((Tenant { certificate: Arc::clone(certificate), user: user.clone() }, first))
             })?;
         self.certificates.served(&tenant.certificate).served(&tenant.user).served(&connection);
@@ -144,24 +144,24 @@ mod tests {
     #[test]
     fn users_take_turns_and_so_do_the_connections_of_each() {
         let [hog, other] = ["hog", "other"].map(Tenant::named);
-        let (a, b, c, mut turns) = ((&hog, 1), (&hog, 2), (&other, 3), Turns::default());
+        let (a, b, c, mut queue) = ((&hog, 1), (&hog, 2), (&other, 3), FairQueue::default());
         let all = [(a, "a1"), (a, "a2"), (a, "a3"), (b, "b1"), (c, "c1"), (c, "c2")];
-        (0..).zip(all).for_each(|(number, (lane, name))| turns.push(lane, number, name));
-        assert_eq!(turns.first_of(c), Some(&"c1"));
-        assert_eq!(turns.remove(a, 1), Some("a2"));
-        assert_eq!(turns.pop_if(|name| *name == "a3"), None, "a connection keeps its order");
-        let order: Vec<_> = std::iter::from_fn(|| turns.pop_if(|_| true)).collect();
-        assert_eq!((order, turns.len()), (vec!["a1", "c1", "b1", "c2", "a3"], 0));
+        (0..).zip(all).for_each(|(number, (lane, name))| queue.push(lane, number, name));
+        assert_eq!(queue.first_of(c), Some(&"c1"));
+        assert_eq!(queue.remove(a, 1), Some("a2"));
+        assert_eq!(queue.pop_if(|name| *name == "a3"), None, "a connection keeps its order");
+        let order: Vec<_> = std::iter::from_fn(|| queue.pop_if(|_| true)).collect();
+        assert_eq!((order, queue.len()), (vec!["a1", "c1", "b1", "c2", "a3"], 0));
     }
 
     #[test]
     fn many_names_give_a_certificate_no_more_turns() {
-        let mut turns = Turns::default();
+        let mut queue = FairQueue::default();
         for (number, name) in (0..).zip(["a", "a", "b"]) {
-            turns.push((&Tenant::via("hog", name), 0), number, name);
-            turns.push((&Tenant::named("other"), 0), number, "-");
+            queue.push((&Tenant::via("hog", name), 0), number, name);
+            queue.push((&Tenant::named("other"), 0), number, "-");
         }
-        assert_eq!(std::iter::from_fn(|| turns.pop_if(|_| true)).collect::<String>(), "a-b-a-");
-        assert!(turns.certificates.members.is_empty());
+        assert_eq!(std::iter::from_fn(|| queue.pop_if(|_| true)).collect::<String>(), "a-b-a-");
+        assert!(queue.certificates.members.is_empty());
     }
 }

@@ -33,20 +33,22 @@ fn verb(spec: &'static VerbSpec) -> Command {
 }
 
 fn paxos() -> Command {
-    let way = |name: &'static str, value, help| Arg::new(name).value_name(value).help(help);
+    let option = |name: &'static str, value, help| Arg::new(name).value_name(value).help(help);
     let file = ValueHint::FilePath;
-    let ways = [
-        way("ssh-config", "SSH_CONFIG", "reach nodes with this file").short('F').value_hint(file),
-        way("nodes", "NODE[,NODE]", "ask only these nodes").long("to"),
-        way("socket", "PATH", "ask the node on this machine").long("socket").value_hint(file),
+    let route_flags = [
+        option("ssh-config", "SSH_CONFIG", "reach nodes with this file")
+            .short('F')
+            .value_hint(file),
+        option("nodes", "NODE[,NODE]", "ask only these nodes").long("to"),
+        option("socket", "PATH", "ask the node on this machine").long("socket").value_hint(file),
     ];
-    let config = way("config", "FILE", "its settings").long("config").value_hint(file);
+    let config = option("config", "FILE", "its settings").long("config").value_hint(file);
     Command::new("paxos")
         .about("client, node and sidecar of a coordination service over SSH")
         .version(env!("CARGO_PKG_VERSION"))
         .disable_help_flag(true)
         .disable_help_subcommand(true)
-        .args(ways)
+        .args(route_flags)
         .args(COMMON_FLAGS.iter().map(|spec| flag(spec).global(true)))
         .subcommands(VERBS.iter().map(verb))
         .subcommand(Command::new("node").about("run a node").arg(config))

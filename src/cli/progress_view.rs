@@ -268,11 +268,12 @@ impl TermLike for Terminal {
 }
 
 impl Terminal {
-    /// Moves the cursor by `n` cells with an ECMA-48 escape sequence. `way` selects the direction.
-    fn moved(&self, n: usize, way: char) -> io::Result<()> {
+    /// Moves the cursor by `n` cells with an ECMA-48 escape sequence. `direction` selects the
+    /// direction.
+    fn moved(&self, n: usize, direction: char) -> io::Result<()> {
         match n {
             0 => Ok(()),
-            n => self.keep(format_args!("\x1b[{n}{way}")),
+            n => self.keep(format_args!("\x1b[{n}{direction}")),
         }
     }
 }

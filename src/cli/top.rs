@@ -88,8 +88,8 @@ impl Nodes {
     async fn open_from(&self, index: usize) -> Result<(usize, OpenEndpoint), Failure> {
         let at = |offset: usize| (index + offset) % self.endpoints.len();
         let rotated = (0..self.endpoints.len()).map(|offset| &self.endpoints[at(offset)]);
-        let ways: Vec<_> = rotated.map(|it| it.open(it.with_start_time(DIAL_LIMIT))).collect();
-        let First { opened, closed } = Box::pin(first(ways)).await;
+        let dials: Vec<_> = rotated.map(|it| it.open(it.with_start_time(DIAL_LIMIT))).collect();
+        let First { opened, closed } = Box::pin(first(dials)).await;
         opened.map(|(offset, open)| (at(offset), open)).ok_or_else(|| {
             let why: Vec<String> = closed.iter().map(|(_, error)| error.to_string()).collect();
             if closed.iter().all(|(_, error)| matches!(error, AskError::Denied(_))) {

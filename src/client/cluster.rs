@@ -231,11 +231,11 @@ impl Link {
             (current.open, current.renewals) = (None, None);
             (0..count).map(|at| (current.index + at) % count).collect()
         };
-        let ways: Vec<_> = order.iter().map(|at| nodes[*at].open(left)).collect();
+        let attempts: Vec<_> = order.iter().map(|at| nodes[*at].open(left)).collect();
         // On a reconnect, the last node in `order` is the node that just failed, so prefer all
         // the others.
         let preferred = count - usize::from(self.current().generation > 1);
-        let First { opened, closed } = Box::pin(first_preferring(ways, preferred)).await;
+        let First { opened, closed } = Box::pin(first_preferring(attempts, preferred)).await;
         let mut current = self.current();
         let Some((position, open)) = opened else {
             current.index = (current.index + 1) % count;

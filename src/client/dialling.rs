@@ -54,16 +54,16 @@ fn recent_refusals() -> MutexGuard<'static, Refusals> {
     refusals
 }
 
-fn record_refusal(way: &[String], reason: &str) {
+fn record_refusal(proxy: &[String], reason: &str) {
     let (mut refusals, now) = (recent_refusals(), Instant::now());
-    let until = refusals.get(way).map_or(now, |(until, _)| *until) + REFUSAL_KEPT;
-    refusals.insert(way.to_vec(), (until.min(now + REFUSAL_KEPT_MAX), reason.to_owned()));
+    let until = refusals.get(proxy).map_or(now, |(until, _)| *until) + REFUSAL_KEPT;
+    refusals.insert(proxy.to_vec(), (until.min(now + REFUSAL_KEPT_MAX), reason.to_owned()));
 }
 
 /// Connects and logs in.
 pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection, AskError> {
-    let way = node.endpoint.by_way_of.as_ref();
-    if let Some((_, reason)) = way.and_then(|way| recent_refusals().get(way).cloned()) {
+    let proxy = node.endpoint.by_way_of.as_ref();
+    if let Some((_, reason)) = proxy.and_then(|proxy| recent_refusals().get(proxy).cloned()) {
         return Err(AskError::Denied(reason));
     }
     node.revoked.reload();
@@ -85,10 +85,10 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
         Err(error) => error.to_string(),
     };
     let stderr = stderr.text().await;
-    Err(match way {
-        Some(way) if PERMANENT_ERRORS.iter().any(|text| stderr.contains(text)) => {
+    Err(match proxy {
+        Some(proxy) if PERMANENT_ERRORS.iter().any(|text| stderr.contains(text)) => {
             let reason = format!("{NO_LOGIN}: {stderr}");
-            record_refusal(way, &reason);
+            record_refusal(proxy, &reason);
             AskError::Denied(reason)
         }
         _ if stderr.is_empty() => AskError::Unreachable(error),

@@ -38,7 +38,7 @@ struct Open {
     last: u64,
     /// The sequence numbers of the writes in flight. The write with number 0 opens the session. No
     /// other number is assigned until that write has succeeded.
-    under_way: BTreeSet<u64>,
+    in_flight: BTreeSet<u64>,
     used: Instant,
 }
 
@@ -71,12 +71,12 @@ impl Session {
         }
         let numbers = match &mut state.open {
             Some(open) => {
-                let oldest = open.under_way.first().copied().unwrap_or(open.last + 1);
+                let oldest = open.in_flight.first().copied().unwrap_or(open.last + 1);
                 if oldest == 0 || open.last + 1 - oldest >= SPAN_MAX {
                     return None;
                 }
                 (open.last, open.used) = (open.last + 1, now);
-                open.under_way.insert(open.last);
+                open.in_flight.insert(open.last);
                 ClientSequence {
                     nonce: open.nonce,
                     sequence: open.last,
@@ -89,7 +89,7 @@ impl Session {
             }
             None => {
                 let nonce = rand::random();
-                state.open = Some(Open { nonce, last: 0, under_way: [0].into(), used: now });
+                state.open = Some(Open { nonce, last: 0, in_flight: [0].into(), used: now });
                 ClientSequence { nonce, sequence: 0, acknowledged_below: 0 }
             }
         };
@@ -126,7 +126,7 @@ impl Drop for Numbered<'_> {
         }
         let state = &mut *self.session.lock();
         if let Some(open) = state.open.as_mut().filter(|open| open.nonce == self.numbers.nonce) {
-            open.under_way.remove(&self.numbers.sequence);
+            open.in_flight.remove(&self.numbers.sequence);
         }
     }
 }

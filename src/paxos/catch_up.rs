@@ -136,7 +136,7 @@ impl<V: Value> Replica<V> {
         if goes_on {
             self.catch_up.overtaken = (self.catch_up.overtaken.0.max(self.learner.chosen()), 0);
         }
-        if goes_on || self.is_on_its_way() {
+        if goes_on || self.is_in_transit() {
             self.catch_up.left = self.fetch_timeout();
             return;
         }
@@ -168,7 +168,7 @@ impl<V: Value> Replica<V> {
     }
 
     /// Returns whether the first missing slot is probably in transit or queued at its sender.
-    fn is_on_its_way(&self) -> bool {
+    fn is_in_transit(&self) -> bool {
         let CatchUp { requested, from, ended, was_level, overtaken: (_, batches), .. } =
             self.catch_up;
         let sends = |peer: Option<NodeId>| peer.is_some_and(|it| self.lanes.is_arriving(it));

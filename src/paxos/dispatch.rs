@@ -540,7 +540,7 @@ impl<V: Value> Replica<V> {
         self.check_voter(from, generation)?;
         self.see(promised, effects)?;
         if let Some(proposer) = &mut self.proposer {
-            proposer.on_promise_under_way(from, promised);
+            proposer.on_promise_syncing(from, promised);
         }
         let idle = self.proposer.as_ref().is_some_and(|p| matches!(p.phase, Phase::Idle));
         let governing = self.configurations.governing(self.learner.chosen().next());

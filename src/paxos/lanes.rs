@@ -72,7 +72,7 @@ pub(crate) const FASTER_TIMES: u64 = 4;
 const STUCK_DOUBLINGS_MAX: u32 = 4;
 
 /// How long a node remembers that it stepped down because of its lanes, in ticks (one minute).
-const GIVING_WAY_COUNTS: u32 = 6_000;
+const STEP_DOWN_MEMORY_TICKS: u32 = 6_000;
 
 /// How long a node avoids campaigning after it stepped down because of its lanes, in ticks (ten
 /// seconds). If its lanes are still stalled after that, it waits longer.
@@ -176,7 +176,7 @@ pub(super) struct Lanes {
     peers: BTreeMap<NodeId, Progress>,
     /// How often this node recently stepped down because of its lanes, and the ticks since it last
     /// did.
-    gave_way: Option<(u32, u32)>,
+    step_downs: Option<(u32, u32)>,
     /// The transfer rate of the last batch that the network delayed, and the ticks since then.
     slow_batch: Option<(u64, u32)>,
     /// The relay that this node uses when heartbeats arrive but a lane to the leader is stalled.
@@ -195,7 +195,7 @@ impl Lanes {
     /// factor doubles with each recent step-down, so that a re-elected leader is slower to step
     /// down again.
     fn reluctance(&self) -> u32 {
-        1 << self.gave_way.map_or(0, |(times, _)| times.min(STUCK_DOUBLINGS_MAX))
+        1 << self.step_downs.map_or(0, |(times, _)| times.min(STUCK_DOUBLINGS_MAX))
     }
 
     /// Returns whether a large Paxos message is arriving from `peer`.
@@ -219,8 +219,8 @@ impl Lanes {
 impl<V: Value> Replica<V> {
     /// Updates the progress of each lane. Called once per tick.
     pub(crate) fn observe_lanes(&mut self, lane_of: impl Fn(NodeId) -> Option<BulkLane>) {
-        let older = self.lanes.gave_way.map(|(times, since)| (times, since + 1));
-        self.lanes.gave_way = older.filter(|(_, since)| *since < GIVING_WAY_COUNTS);
+        let older = self.lanes.step_downs.map(|(times, since)| (times, since + 1));
+        self.lanes.step_downs = older.filter(|(_, since)| *since < STEP_DOWN_MEMORY_TICKS);
         let election = self.election.timing().election;
         let peers = self.configurations.participants();
         self.lanes.peers.retain(|peer, _| peers.contains(peer));
@@ -314,7 +314,7 @@ impl<V: Value> Replica<V> {
         self.lanes.slow_batch.is_some()
             && !self.lacks_quorum(|id| self.lanes.waited(id) < MOVING_TICKS)
             && self.slow_rate() > Some(0)
-            && !self.is_in_the_way()
+            && !self.should_hand_over()
     }
 
     pub(crate) fn set_reported(&mut self, reported: Reported) {
@@ -372,24 +372,26 @@ impl<V: Value> Replica<V> {
 
     /// Returns whether this node is the leader and should step down because it is stuck, blocked
     /// or outpaced.
-    pub(super) fn is_in_the_way(&self) -> bool {
+    pub(super) fn should_hand_over(&self) -> bool {
         let is_outpaced = || self.successor().is_some_and(|peer| self.is_outpaced_by(peer));
         let may_be_outpaced = !self.lanes.reported.rates.is_empty() && !planted!(StuckLeaderStays);
         self.is_stuck() || self.is_blocked_by_disk_and_links() || (may_be_outpaced && is_outpaced())
     }
 
     /// Records the step-down that is about to happen, if this node's lanes are the reason for it.
-    pub(super) fn note_giving_way(&mut self) {
-        if self.is_in_the_way() || self.proposer.as_ref().is_some_and(Proposer::is_giving_way) {
-            let times = self.lanes.gave_way.map_or(0, |(times, _)| times);
-            self.lanes.gave_way = Some((times.saturating_add(1), 0));
+    pub(super) fn record_step_down(&mut self) {
+        if self.should_hand_over()
+            || self.proposer.as_ref().is_some_and(Proposer::is_transferring_for_lanes)
+        {
+            let times = self.lanes.step_downs.map_or(0, |(times, _)| times);
+            self.lanes.step_downs = Some((times.saturating_add(1), 0));
         }
     }
 
     /// Returns whether this node has just stepped down because of its lanes, and so avoids
     /// campaigning.
-    pub(crate) fn has_given_way(&self) -> bool {
-        self.lanes.gave_way.is_some_and(|(_, since)| since < HOLDS_BACK_FOR)
+    pub(crate) fn recently_stepped_down(&self) -> bool {
+        self.lanes.step_downs.is_some_and(|(_, since)| since < HOLDS_BACK_FOR)
     }
 
     /// Returns whether this node would probably fail to replicate large values, and so should let
@@ -406,7 +408,7 @@ impl<V: Value> Replica<V> {
         let wait_max = self.election.timing().election.saturating_mul(PACKET_ELECTIONS);
         let reached = governing.acceptors().filter(|id| self.lanes.waited(*id) < wait_max).count();
         let is_cut_off = reached < governing.quorums().phase2() && self.election.leader().is_none();
-        (self.has_given_way() || is_cut_off) && !planted!(StuckNodeLeadsAgain)
+        (self.recently_stepped_down() || is_cut_off) && !planted!(StuckNodeLeadsAgain)
     }
 
     /// Returns a lane to `peer` that the status should report as stalled, together with the

@@ -157,22 +157,22 @@ impl<V: Value> Replica<V> {
     }
 
     /// Starts a leadership transfer if this node's disk or lanes are not working.
-    pub(super) fn give_way(&mut self, effects: &mut Effects<V>) {
-        let is_in_the_way = self.is_in_the_way();
-        if self.disk == DiskHealth::Healthy && !is_in_the_way {
+    pub(super) fn transfer_if_unhealthy(&mut self, effects: &mut Effects<V>) {
+        let should_hand_over = self.should_hand_over();
+        if self.disk == DiskHealth::Healthy && !should_hand_over {
             self.relief.tick_without_reason();
             return;
         }
         let hang = self.election.timing().election.saturating_mul(HANG_ELECTIONS);
-        if self.disk == DiskHealth::Stalled && self.stalled < hang && !is_in_the_way {
+        if self.disk == DiskHealth::Stalled && self.stalled < hang && !should_hand_over {
             return;
         }
         if self.relief.left > 0 && !planted!(TransfersInVain) {
             self.relief.left -= 1;
             return;
         }
-        let is_under_way = self.proposer.as_ref().is_some_and(Proposer::is_transferring);
-        let Some(successor) = self.successor().filter(|_| !is_under_way) else { return };
+        let is_in_progress = self.proposer.as_ref().is_some_and(Proposer::is_transferring);
+        let Some(successor) = self.successor().filter(|_| !is_in_progress) else { return };
         // If the transfer is refused, keep leading: a leader with a slow disk is better than none.
         if self.transfer_leadership(successor, effects).is_ok() {
             let wait = self.election.timing().election * RELIEF_WAIT_ELECTIONS;
@@ -184,8 +184,8 @@ impl<V: Value> Replica<V> {
             let idle_election = self.idle_waits().election;
             let leading = self.proposer.as_mut().and_then(Proposer::leading_mut);
             if let Some(transfer) = leading.and_then(|leading| leading.transfer.as_mut()) {
-                transfer.is_for_lanes = is_in_the_way;
-                transfer.repeat_after = is_in_the_way.then_some(idle_election);
+                transfer.is_for_lanes = should_hand_over;
+                transfer.repeat_after = should_hand_over.then_some(idle_election);
                 if is_outpaced {
                     (transfer.round, transfer.left) =
                         (0, transfer.left.max(OUTPACED_TRANSFER_TICKS));
@@ -326,7 +326,7 @@ impl<V: Value> Proposer<V> {
 
     /// Returns whether this node is transferring leadership because its lanes are stalled or too
     /// slow.
-    pub(super) fn is_giving_way(&self) -> bool {
+    pub(super) fn is_transferring_for_lanes(&self) -> bool {
         let Phase::Leading(leading) = &self.phase else { return false };
         leading.transfer.as_ref().is_some_and(|transfer| transfer.is_for_lanes)
     }

@@ -251,8 +251,8 @@ impl<V: Value> Replica<V> {
         self.send_forwards(effects);
         let chosen = self.learner.chosen();
         let flight_ticks = flight_ticks(self.idle_waits());
-        let is_held_up =
-            self.proposer.as_ref().is_some_and(Proposer::is_transferring) && self.is_in_the_way();
+        let is_held_up = self.proposer.as_ref().is_some_and(Proposer::is_transferring)
+            && self.should_hand_over();
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects };
         if let Some(proposer) = &mut self.proposer {
             let clock = (self.stamps, self.election.timing());
@@ -313,7 +313,7 @@ impl<V: Value> Replica<V> {
         if speak {
             self.regular_heartbeat(effects);
         }
-        self.give_way(effects);
+        self.transfer_if_unhealthy(effects);
     }
 
     fn tick_following(&mut self, effects: &mut Effects<V>) {
@@ -403,7 +403,7 @@ impl<V: Value> Replica<V> {
     }
 
     pub(super) fn step_down(&mut self, why: StepDown, effects: &mut Effects<V>) {
-        self.note_giving_way();
+        self.record_step_down();
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects: &mut *effects };
         if let Some(proposer) = &mut self.proposer {
             proposer.stop(Some(why), &mut out);

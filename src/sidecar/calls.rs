@@ -28,7 +28,7 @@ use tokio::sync::Mutex;
 
 /// The maximum number of concurrent requests from one client; a lock needs only a few. At the
 /// limit, the sidecar stops reading from the client.
-const UNDER_WAY_MAX: usize = 64;
+const IN_FLIGHT_MAX: usize = 64;
 
 /// Decodes the requests of one client.
 struct Requests<'a> {
@@ -128,5 +128,5 @@ pub(super) async fn serve(
         Ok::<_, u8>(Some((next, requests)))
     });
     let requests = requests.take(if permit.is_ok() { usize::MAX } else { 1 });
-    requests.try_for_each_concurrent(UNDER_WAY_MAX, respond).await.err().unwrap_or(0)
+    requests.try_for_each_concurrent(IN_FLIGHT_MAX, respond).await.err().unwrap_or(0)
 }

@@ -64,9 +64,9 @@ impl CallBacks {
 
     /// Returns the queue for sending tickets to `peer`, or `None` if the peer does not offer
     /// call-backs.
-    pub(super) fn way_to(&self, peer: NodeId) -> Option<Replies> {
+    pub(super) fn ticket_queue(&self, peer: NodeId) -> Option<Replies> {
         let offers = self.offers.borrow();
-        offers.get(&peer).filter(|(offer, _)| offer.calls_back).map(|(_, way)| way.clone())
+        offers.get(&peer).filter(|(offer, _)| offer.calls_back).map(|(_, queue)| queue.clone())
     }
 
     /// Creates a ticket for one dial. Returns `None` if `peer` has too many outstanding tickets.
@@ -118,8 +118,8 @@ impl OfferIntake {
     /// a clone of the peer's machine connects with the same node ID. The real peer would not send
     /// its offer again, because it does so only when the offer changes.
     pub(super) fn restore(&self, offer: &Offer) {
-        let is_held = |way: Replies| way.same_channel(&self.replies);
-        if offer.calls_back && !self.call_backs.way_to(self.peer).is_some_and(is_held) {
+        let is_held = |queue: Replies| queue.same_channel(&self.replies);
+        if offer.calls_back && !self.call_backs.ticket_queue(self.peer).is_some_and(is_held) {
             self.take(offer.clone());
         }
     }
@@ -137,7 +137,7 @@ impl Drop for OfferIntake {
         // time out long after the peer has reconnected.
         self.call_backs.offers.send_if_modified(|offers| {
             let newest = offers.get(&self.peer);
-            newest.is_some_and(|(_, way)| way.same_channel(&self.replies))
+            newest.is_some_and(|(_, queue)| queue.same_channel(&self.replies))
                 && offers.remove(&self.peer).is_some()
         });
     }

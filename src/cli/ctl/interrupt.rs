@@ -41,14 +41,14 @@ const FINAL_MESSAGE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The state of the run in progress. It holds the hint that tells the user how to resume the run,
 /// and the name of the first signal, if one has arrived.
-struct RunUnderWay {
+struct ActiveRun {
     go_on: String,
     stop_signal: Option<&'static str>,
 }
 
-static WORK: Mutex<Option<RunUnderWay>> = Mutex::new(None);
+static WORK: Mutex<Option<ActiveRun>> = Mutex::new(None);
 
-fn work() -> MutexGuard<'static, Option<RunUnderWay>> {
+fn work() -> MutexGuard<'static, Option<ActiveRun>> {
     WORK.lock().expect("no holder of this lock panics")
 }
 
@@ -69,7 +69,7 @@ impl Working {
     /// Begins a run; `go_on` is the hint on how to continue it.
     pub(crate) fn begin(go_on: String) -> Working {
         wait::set_stop(None);
-        *work() = Some(RunUnderWay { go_on, stop_signal: None });
+        *work() = Some(ActiveRun { go_on, stop_signal: None });
         Working { step: None }
     }
 
@@ -148,12 +148,12 @@ async fn next(signals: &mut [(&'static str, Signal)]) -> &'static str {
 }
 
 fn heed(signal: &'static str, format: Format) {
-    let mut under_way = work();
-    let failure = match under_way.as_mut() {
+    let mut active = work();
+    let failure = match active.as_mut() {
         Some(work) if work.stop_signal.is_none() && signal != "SIGQUIT" => {
             work.stop_signal = Some(signal);
             wait::set_stop(Some(signal));
-            drop(under_way);
+            drop(active);
             // Print on another thread, so that a blocked terminal cannot delay the handling of a
             // second signal.
             std::thread::spawn(move || acknowledge(signal));
@@ -168,7 +168,7 @@ fn heed(signal: &'static str, format: Format) {
             Failure::new(Code::Interrupted, message, "give the same command again")
         }
     };
-    drop(under_way);
+    drop(active);
     end_at_once(failure, format);
 }
 

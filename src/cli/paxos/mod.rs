@@ -125,7 +125,7 @@ fn prepare(args: Vec<Vec<u8>>) -> Result<Plan, Failure> {
     if args.first().is_some_and(|arg| arg == b"--version" || arg == b"-V") {
         return Ok(Plan::Print(version()));
     }
-    let (route, typed, args) = split_way(args)?;
+    let (route, typed, args) = split_route(args)?;
     with_invocation(|invocation| invocation.connection_flags = typed);
     let mut request = line::parse_args(&args)?;
     if let Some(response) = run_locally(&request.verb)? {
@@ -178,7 +178,7 @@ fn version() -> CommandResult {
 
 /// Extracts the connection flags that precede the subcommand, using environment variables as
 /// defaults. Returns the route, the flags quoted for use in hints, and the remaining arguments.
-fn split_way(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Failure> {
+fn split_route(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Failure> {
     let mut route = Route::default();
     let (mut rest, mut typed) = (Vec::new(), String::new());
     let mut args = args.into_iter();
@@ -355,7 +355,7 @@ mod tests {
 
     fn split(line: &str) -> (Route, Vec<String>) {
         let words = crate::wire::words::split(line.as_bytes()).unwrap();
-        let (route, _, rest) = split_way(words).unwrap();
+        let (route, _, rest) = split_route(words).unwrap();
         (route, rest.into_iter().map(|arg| String::from_utf8(arg).unwrap()).collect())
     }
 
@@ -373,7 +373,7 @@ mod tests {
     #[test]
     fn a_flag_of_ours_without_its_value_is_a_usage_error() {
         for arg in ["-F", "--to", "--socket", "--to="] {
-            let failure = split_way(vec![arg.as_bytes().to_vec()]).unwrap_err();
+            let failure = split_route(vec![arg.as_bytes().to_vec()]).unwrap_err();
             assert_eq!(failure.code, Code::Usage, "{arg}");
         }
     }

@@ -204,8 +204,8 @@ impl<'a> Search<'a> {
             if left.is_zero() {
                 return Ok(None);
             }
-            let ways = self.waiting.iter().map(|it| it.open(left));
-            let Some(First { opened, closed }) = unless_interrupted(first(ways)).await else {
+            let dials = self.waiting.iter().map(|it| it.open(left));
+            let Some(First { opened, closed }) = unless_interrupted(first(dials)).await else {
                 self.is_interrupted = true;
                 return Ok(None);
             };

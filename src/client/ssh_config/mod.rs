@@ -311,7 +311,7 @@ impl SshConfig {
             nodes = std::mem::take(&mut others);
         }
         let block = |name: &String| {
-            check_way(name, &sections)?;
+            check_jump_loop(name, &sections)?;
             HostBlock::of(name, &sections)
         };
         let hosts: Result<Vec<_>, Fault> = nodes.into_iter().map(block).collect();
@@ -425,7 +425,7 @@ fn has_alias_of_node(name: &str, sections: &[Section<'_>]) -> bool {
 
 /// Checks that a host's `ProxyJump` chain has no loop. A loop is possible because `ssh` looks up
 /// the first jump host in the same file, where a `ProxyJump` may apply to that host too.
-fn check_way(name: &str, sections: &[Section<'_>]) -> Result<(), Fault> {
+fn check_jump_loop(name: &str, sections: &[Section<'_>]) -> Result<(), Fault> {
     let (mut name, mut line) = (name.to_owned(), 0);
     for _ in 0..JUMPS_MAX {
         let host = HostBlock::of(&name, sections)?;

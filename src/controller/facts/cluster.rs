@@ -159,9 +159,9 @@ impl Cluster {
         for member in state.into_iter().flat_map(|state| state.known().members) {
             let Some(node) = self.topology.node(&member.name) else { continue };
             let before = Contact::at(&member.name, &member.address);
-            let by_way_of = Contact::of(node).by_way_of;
+            let proxy = Contact::of(node).proxy;
             let before = before.filter(|_| node.address() != member.address);
-            contacts.extend(before.map(|before| Contact { by_way_of, ..before }));
+            contacts.extend(before.map(|before| Contact { proxy, ..before }));
         }
         contacts
     }

@@ -182,10 +182,10 @@ fn must_be_accepted(node: &NodeSpec, settings: &str) -> Result<(), Failure> {
 /// HTTP server could take that port while the other node restarts.
 fn must_leave_ports(node: &NodeSpec, all: &[NodeSpec]) -> Result<(), Failure> {
     let Some(http) = node.http.as_ref().and_then(|http| http.parse().ok()) else { return Ok(()) };
-    let is_in_the_way = |other: &&NodeSpec| {
+    let conflicts = |other: &&NodeSpec| {
         other.host == node.host && other.listen.iter().any(|listen| overlaps(http, listen))
     };
-    let Some(other) = all.iter().find(is_in_the_way) else { return Ok(()) };
+    let Some(other) = all.iter().find(conflicts) else { return Ok(()) };
     let message = format!("paxos_http of {} has the SSH port of {}", node.name, other.name);
     Err(Failure::new(Code::BadSettings, message, "give it another port in the inventory"))
 }

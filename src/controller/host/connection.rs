@@ -40,16 +40,16 @@ impl Connection {
     /// or `None` if the port can be reached directly. A pod always needs a proxy, because its
     /// address works only inside Kubernetes.
     pub fn proxy_command(&self) -> Option<Vec<String>> {
-        self.way(Login::proxy_command)
+        self.proxy_with(Login::proxy_command)
     }
 
     /// Like [`Connection::proxy_command`], but the command reuses this process's existing SSH
     /// connection to the host.
     pub fn shared_proxy_command(&self) -> Option<Vec<String>> {
-        self.way(Login::shared_proxy_command)
+        self.proxy_with(Login::shared_proxy_command)
     }
 
-    fn way(&self, of_login: fn(&Login) -> Vec<String>) -> Option<Vec<String>> {
+    fn proxy_with(&self, of_login: fn(&Login) -> Vec<String>) -> Option<Vec<String>> {
         match self {
             Connection::Local => None,
             // If the ssh configuration cannot be queried, assume that no proxy is needed. The error

@@ -115,16 +115,16 @@ impl<'a> IdBudget<'a> {
         self.ids > self.limit / OWN_PART / 2
     }
 
-    /// Returns how many more ids fit, after reserving one for each of the `under_way` pending
+    /// Returns how many more ids fit, after reserving one for each of the `pending` pending
     /// writes.
-    fn free(&self, under_way: usize) -> u64 {
+    fn free(&self, pending: usize) -> u64 {
         let by_number = REQUEST_IDS_FULL.saturating_sub(self.store.request_ids().0);
         let by_bytes = if planted!(IdsWithoutBudget) {
             by_number
         } else {
             self.capacity().saturating_sub(self.ids) / ID_BYTES
         };
-        by_number.min(by_bytes).saturating_sub(under_way as u64)
+        by_number.min(by_bytes).saturating_sub(pending as u64)
     }
 
     fn capacity(&self) -> u64 {
@@ -132,17 +132,17 @@ impl<'a> IdBudget<'a> {
     }
 
     /// Returns whether the budget is so tight that [`IdBudget::lacks`] might refuse some tenant.
-    pub(super) fn is_short(&self, under_way: usize) -> bool {
+    pub(super) fn is_short(&self, pending: usize) -> bool {
         let all = Stake::alone(self.store.request_ids().0);
-        !all.is_below(Stake::USUAL_TIMES, self.free(under_way)) || self.has_too_many_outcomes()
+        !all.is_below(Stake::USUAL_TIMES, self.free(pending)) || self.has_too_many_outcomes()
     }
 
-    /// Returns the exhausted resource that prevents this write, if any. `under_way` is the number
+    /// Returns the exhausted resource that prevents this write, if any. `pending` is the number
     /// of writes pending on this node, or `None` if another node forwarded the write.
     pub(super) fn lacks(
         &self,
         (tenant, request, id): (&Tenant, &Request, &str),
-        under_way: Option<usize>,
+        pending: Option<usize>,
         ledger: &Ledger,
         now: ClusterTime,
     ) -> Option<Resource> {
@@ -155,7 +155,7 @@ impl<'a> IdBudget<'a> {
                 self.has_far_too_many_outcomes() || (self.has_too_many_outcomes() && has_many);
             return (is_full && self.runs_ahead(id)).then_some(Resource::Outcomes);
         }
-        let has_space = match under_way {
+        let has_space = match pending {
             _ if self.can_drop_all() => {
                 let stake = ledger.ids(tenant, self.store);
                 let times = match stake.own {
@@ -163,7 +163,7 @@ impl<'a> IdBudget<'a> {
                     _ if request.is_release() => RELEASE_TIMES,
                     _ => Stake::USUAL_TIMES,
                 };
-                stake.is_below(times, self.free(under_way.unwrap_or(0)))
+                stake.is_below(times, self.free(pending.unwrap_or(0)))
             }
             Some(writes) => self.admits(self.ids + (writes as u64 + 1) * ID_BYTES, now),
             None => self.admits(self.ids.saturating_sub(self.limit / EXCESS_PART), now),
@@ -184,7 +184,7 @@ impl<'a> IdBudget<'a> {
     }
 
     /// Returns whether `growth` more bytes of data would fit if ids had not borrowed any memory.
-    pub(super) fn is_in_the_way_of(&self, growth: u64) -> bool {
+    pub(super) fn blocks_growth(&self, growth: u64) -> bool {
         self.data + growth <= self.limit
     }
 

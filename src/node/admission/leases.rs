@@ -102,12 +102,12 @@ fn refusal(tenant: &Tenant, tightest: Tightest) -> RequestError {
 
 impl Admission {
     /// Checks the new leases of a request against the limits. `growth` is the most memory that the
-    /// request can add, and `under_way` is the most that all pending writes can add. To be safe,
+    /// request can add, and `in_flight` is the most that all pending writes can add. To be safe,
     /// the check assumes that all pending writes grant leases to the same tenant.
     pub(super) fn check_leases(
         &self,
         (request, client): (&Request, &Requester),
-        (growth, under_way): (u64, u64),
+        (growth, in_flight): (u64, u64),
         tightest: Tightest,
         store: Option<&Store<MemoryEngine>>,
     ) -> Result<(), RequestError> {
@@ -129,7 +129,7 @@ impl Admission {
         if let Some(holder) = over_limit(0) {
             return Err(refusal(&holder, tightest));
         }
-        if over_limit(under_way).is_some() {
+        if over_limit(in_flight).is_some() {
             let why = "pending writes may use up the memory that is left for this user's leases; \
                        nothing was written: try again shortly";
             return Err(RequestError::Busy(why.to_owned()));

@@ -338,13 +338,13 @@ impl Admission {
         if write.request_id.is_some()
             && let Some(tightest) = self.tightest(node, outlook)
         {
-            let (budget, under_way) =
+            let (budget, pending) =
                 (IdBudget::new(store, tightest.bytes_max), waiting.writes.len());
-            if (budget.is_short(under_way) || store.is_short_of_sessions())
+            if (budget.is_short(pending) || store.is_short_of_sessions())
                 && let Some(id) = write.scoped_id()
             {
                 let candidate = (caller.tenant(), request, &*id);
-                let lacking = budget.lacks(candidate, Some(under_way), &self.ledger, node.time());
+                let lacking = budget.lacks(candidate, Some(pending), &self.ledger, node.time());
                 match lacking.inspect(|it| caller.activity().refused(*it)) {
                     Some(Resource::Outcomes) => return Err(IdBudget::too_far_ahead()),
                     Some(_) => return Err(budget.refusal()),
@@ -367,7 +367,7 @@ impl Admission {
         &self,
         request: &Request,
         client: &Requester,
-        under_way: u64,
+        pending: u64,
         node: &Node<impl World>,
         outlook: &PeerTable,
     ) -> Result<u64, (Resource, RequestError)> {
@@ -386,19 +386,19 @@ impl Admission {
         }
         let Some(tightest) = self.tightest(node, outlook) else { return Ok(whole) };
         let free = tightest.free();
-        if whole + under_way + tightest.bytes_max / AMPLE_PART <= free {
+        if whole + pending + tightest.bytes_max / AMPLE_PART <= free {
             // The common case, which needs no lookup in the store.
             return Ok(whole);
         }
         let store = node.applied.store();
-        self.check_leases((request, client), (whole, under_way), tightest, store)
+        self.check_leases((request, client), (whole, pending), tightest, store)
             .map_err(|error| (Resource::Leases, error))?;
-        if whole + under_way <= free {
+        if whole + pending <= free {
             return Ok(whole);
         }
         let checked = match growth(request, client, store) {
             0 => Ok(0),
-            growth if self.lock_fits(request, client, growth + 2 * under_way, tightest, store) => {
+            growth if self.lock_fits(request, client, growth + 2 * pending, tightest, store) => {
                 Ok(growth)
             }
             growth if growth > free && self.lock_fits(request, client, growth, tightest, store) => {
@@ -407,14 +407,14 @@ impl Admission {
                 Err(RequestError::Busy(why.to_owned()))
             }
             growth if growth > free => match store.map(|s| IdBudget::new(s, tightest.bytes_max)) {
-                Some(ids) if ids.is_in_the_way_of(growth) => Err(ids.refusal()),
+                Some(ids) if ids.blocks_growth(growth) => Err(ids.refusal()),
                 _ => refused(Shortage::Memory(tightest)),
             },
-            growth if growth + under_way > free => Err(RequestError::Busy(format!(
+            growth if growth + pending > free => Err(RequestError::Busy(format!(
                 "{} are free in the store, and this node has {} of writes under way; nothing was \
                  written: try again shortly",
                 mebibytes(free),
-                mebibytes(under_way)
+                mebibytes(pending)
             ))),
             growth => Ok(growth),
         };

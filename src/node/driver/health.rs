@@ -112,7 +112,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.network.refresh_findings(&self.node);
         self.judge_readiness();
         self.condition.is_log_damaged = self.snapshots.is_log_damaged();
-        let may_return = self.survey.is_under_way(self.now());
+        let may_return = self.survey.is_active(self.now());
         let link_rate =
             self.link_test.tick(may_return, &self.service, &self.node, &mut self.network);
         self.condition.tick(link_rate, &self.lag, &self.service, &self.node, &mut self.network);

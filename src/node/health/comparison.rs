@@ -66,7 +66,7 @@ pub(crate) fn reported<'a>(
     let (mut reported, mut unreached) = (Reported::default(), Vec::new());
     for (id, it) in conditions {
         let is_slow = it.held_up_percent.is_some() || it.lag_seconds.is_some();
-        let is_unhealthy = is_slow || it.has_given_way;
+        let is_unhealthy = is_slow || it.has_stepped_down;
         reported.cut_off.extend(it.stalled_lanes.contains(&me).then_some(id));
         reported.unhealthy.extend((is_unhealthy || !it.stalled_lanes.is_empty()).then_some(id));
         let broken = || it.stalled_lanes.iter().chain(&it.unreachable_peers);

@@ -206,7 +206,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     /// seconds to detect the problem again. Without this report, the node would appear healthy
     /// meanwhile.
     fn stepped_down(&self, id: NodeId, name: &str) -> Option<(String, String)> {
-        let rate = self.condition(id).filter(|it| it.has_given_way)?.receiving_rate;
+        let rate = self.condition(id).filter(|it| it.has_stepped_down)?.receiving_rate;
         let rate = rate.map(|rate| format!(", and now receives {} KB/s", rate / 1_000));
         let why = format!(
             "{name} stepped down as leader because its links were slow or stalled{}",

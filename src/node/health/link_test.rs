@@ -82,7 +82,7 @@ impl LinkTest {
         network: &mut Network<impl Peers>,
     ) -> Option<u64> {
         let (replica, now) = (node.replica()?, node.now());
-        self.has_slow_links |= replica.has_given_way();
+        self.has_slow_links |= replica.recently_stepped_down();
         let leader = replica.status().leader?;
         if leader == node.id() {
             let rate = replica.slow_rate().map(|it| it.saturating_mul(ticks_in_a_second()));
@@ -103,7 +103,7 @@ impl LinkTest {
         // even the smallest round was slow, because the test then overloads this node's links.
         let every = if is_leader_slow && !self.was_long { RESULT_COUNTS } else { TEST_EVERY };
         let may_lead = replica.governing().member(node.id())?.roles.proposer.is_some();
-        let retests = may_return && self.has_slow_links && !replica.has_given_way();
+        let retests = may_return && self.has_slow_links && !replica.recently_stepped_down();
         let is_due = |every| self.last.is_none_or(|(_, when)| now >= when + every);
         if may_lead && ((is_needed && is_due(every)) || (retests && is_due(RETEST_EVERY))) {
             self.round = begin(BULK_BYTES, is_needed.then_some(leader), node, network);

@@ -84,14 +84,14 @@ impl OwnCondition {
             held_up_percent: self.vitals.shortage(),
             lag_seconds: lags_by.map(|age| age.as_secs()),
             is_log_behind: lags_by.is_some() && lag.is_log_behind(status.chosen, now),
-            receiving_rate: (lags_by.is_some() || replica.has_given_way())
+            receiving_rate: (lags_by.is_some() || replica.recently_stepped_down())
                 .then(|| self.vitals.receiving_rate()),
             stalled_lanes: stalled_peers(node, network).take(STALLED_LANES_MAX).collect(),
             unreachable_peers: unreachable_peers(node, network).take(STALLED_LANES_MAX).collect(),
             is_log_damaged: self.is_log_damaged,
             has_expired_certificate: network.has_expired_certificate(),
             is_stuck: replica.is_stuck(),
-            has_given_way: replica.has_given_way(),
+            has_stepped_down: replica.recently_stepped_down(),
             link_rate,
             slow_read_millis: service.slow_read(now).map(millis),
             slow_write_millis: service.slow_write(now).map(millis),

@@ -45,8 +45,8 @@ impl Seen<'_> {
     }
 
     fn can_link(&self, other: &Seen<'_>) -> bool {
-        let has_way = self.id == other.id || self.can_dial(other) || other.can_dial(self);
-        self.is_present() && other.is_present() && has_way
+        let has_route = self.id == other.id || self.can_dial(other) || other.can_dial(self);
+        self.is_present() && other.is_present() && has_route
     }
 }
 

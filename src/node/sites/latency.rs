@@ -88,23 +88,23 @@ pub(super) fn mean_latency(
     let votes = |id: NodeId| configuration.acceptors().any(|acceptor| acceptor == id);
     // The latency of a write and of a read at a node with a direct link to the leader.
     let direct = |id: NodeId| {
-        let way = to_leader(id)?;
+        let trip = to_leader(id)?;
         let is_pair = id != leader && configuration.keeps_store(id) && votes(id) && votes(leader);
         let time = |needed: usize, pair: usize| {
-            way + if is_pair && needed <= pair { Duration::ZERO } else { acceptors[needed - 1] }
+            trip + if is_pair && needed <= pair { Duration::ZERO } else { acceptors[needed - 1] }
         };
         // A non-voting node receives the votes directly from the acceptors, so its write travels
         // from the node to the leader, then to an acceptor, and back to the node. Each of these
         // three hops takes half a round trip.
-        let by_way_of = |acceptor: NodeId| {
+        let via = |acceptor: NodeId| {
             let onward = to_leader(acceptor)?;
-            Some((way + onward + between(acceptor, id).unwrap_or(onward + way)) / 2)
+            Some((trip + onward + between(acceptor, id).unwrap_or(onward + trip)) / 2)
         };
         let write = if votes(id) {
             time(quorums.phase2(), SHARED_VOTES)
         } else {
-            let mut ways: Vec<Duration> = configuration.acceptors().filter_map(by_way_of).collect();
-            *ways.select_nth_unstable(quorums.phase2() - 1).1
+            let mut routes: Vec<Duration> = configuration.acceptors().filter_map(via).collect();
+            *routes.select_nth_unstable(quorums.phase2() - 1).1
         };
         Some((write, time(quorums.confirmation(), CONFIRMERS)))
     };

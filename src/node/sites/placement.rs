@@ -88,7 +88,7 @@ impl Placement {
         self.costs.clear();
         self.returns_to = None;
         let was_better = std::mem::take(&mut self.better);
-        let replica = node.replica().filter(|it| it.is_leading() && survey.is_under_way(now))?;
+        let replica = node.replica().filter(|it| it.is_leading() && survey.is_active(now))?;
         let caught_up = std::mem::replace(&mut self.chosen[0], replica.status().chosen);
         self.chosen.rotate_left(1);
         let (sites, governing) = (&survey.sites, replica.governing());

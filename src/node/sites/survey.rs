@@ -121,7 +121,7 @@ impl Survey {
     }
 
     /// Returns whether this node has recently taken part in a survey.
-    pub(crate) fn is_under_way(&self, now: Duration) -> bool {
+    pub(crate) fn is_active(&self, now: Duration) -> bool {
         is_recent(self.counted, now)
     }
 

@@ -69,10 +69,10 @@ impl LogRepair {
         let Some(target) = damaged.target(node) else { return false };
         let store = node.applied.store();
         let has_failed = has_problem && now >= tried.1 + TRY_AGAIN_AFTER;
-        let is_under_way = target <= tried.0 || own.is_writing_from(target);
+        let is_pending = target <= tried.0 || own.is_writing_from(target);
         let is_due = store.is_some_and(|store| store.cluster_version() >= SNAPSHOTS_VERSION)
             && own.newest().is_none_or(|newest| newest.slot < target)
-            && (!is_under_way || has_failed)
+            && (!is_pending || has_failed)
             && !planted!(DamagedEntryStays);
         if is_due {
             damaged.tried = (node.applied.slot(), now);

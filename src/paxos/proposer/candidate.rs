@@ -48,7 +48,7 @@ pub(crate) struct Preparing<V> {
     /// slots are chosen, and can be fetched from that acceptor.
     first_unchosen: (Slot, Option<NodeId>),
     /// The acceptors that report having promised, but are still writing the promise to disk.
-    under_way: BTreeSet<NodeId>,
+    syncing: BTreeSet<NodeId>,
     /// Ticks since the last sign of progress.
     ticks: u32,
     /// Ticks since the campaign began.
@@ -87,7 +87,7 @@ impl<V: Value> Proposer<V> {
             promises: BTreeMap::new(),
             found: BTreeMap::new(),
             first_unchosen: (Slot(0), None),
-            under_way: BTreeSet::new(),
+            syncing: BTreeSet::new(),
             ticks: 0,
             age: 0,
         });
@@ -100,7 +100,7 @@ impl<V: Value> Proposer<V> {
     pub(crate) fn prepare(&self, configurations: &Configurations, out: &mut Outbox<'_, V>) {
         let Phase::Preparing(preparing) = &self.phase else { return };
         let mut acceptors = preparing.missing(configurations);
-        acceptors.retain(|acceptor| !preparing.under_way.contains(acceptor));
+        acceptors.retain(|acceptor| !preparing.syncing.contains(acceptor));
         let statement = Statement::Prepare {
             ballot: preparing.ballot,
             configuration: preparing.configuration,
@@ -123,11 +123,11 @@ impl<V: Value> Proposer<V> {
     }
 
     /// Handles an acceptor's report of its latest promise, which may not be durable yet.
-    pub(crate) fn on_promise_under_way(&mut self, from: NodeId, promised: Ballot) {
+    pub(crate) fn on_promise_syncing(&mut self, from: NodeId, promised: Ballot) {
         if let Phase::Preparing(preparing) = &mut self.phase
             && preparing.ballot == promised
         {
-            preparing.under_way.insert(from);
+            preparing.syncing.insert(from);
         }
     }
 
@@ -242,17 +242,17 @@ impl<V: Value> Proposer<V> {
         }
         let governing = configurations.governing(preparing.first);
         let responds = |acceptor: &(NodeId, VoterGeneration)| {
-            preparing.has_promised(acceptor) || preparing.under_way.contains(&acceptor.0)
+            preparing.has_promised(acceptor) || preparing.syncing.contains(&acceptor.0)
         };
         if !is_quorum(governing, responds) || planted!(SlowPromiseGivenUp) {
             return Some(GivenUp::NoResponse);
         }
-        // An acceptor in `under_way` may have sent its promise by now, and the message may have
+        // An acceptor in `syncing` may have sent its promise by now, and the message may have
         // been lost. Remove the acceptor from the set, so that it must confirm again that it is
         // still writing. Keep only the acceptors whose promises are arriving right now.
         let missing = preparing.missing(configurations);
-        preparing.under_way.retain(|id| missing.contains(id) && is_arriving(*id));
-        if !preparing.under_way.is_empty() {
+        preparing.syncing.retain(|id| missing.contains(id) && is_arriving(*id));
+        if !preparing.syncing.is_empty() {
             preparing.age = 0;
         }
         if preparing.age > disk_wait {

@@ -85,7 +85,7 @@ struct PendingVote {
     ///
     /// The retransmission timer normally pauses while messages to the acceptor are queued. It keeps
     /// running if this field is false and the acceptor is needed for a quorum.
-    is_under_way: bool,
+    in_transit: bool,
     /// Ticks until the batch is resent.
     left: u32,
     /// The current retransmission timeout, in ticks.
@@ -122,8 +122,8 @@ impl<V> Batch<V> {
     }
 
     /// Schedules the batch to be sent to `acceptor` unless it votes within `wait` ticks.
-    pub(super) fn await_vote(&mut self, acceptor: NodeId, wait: u32, is_under_way: bool) {
-        let pending = PendingVote { age: 0, is_repeated: false, is_under_way, left: wait, wait };
+    pub(super) fn await_vote(&mut self, acceptor: NodeId, wait: u32, in_transit: bool) {
+        let pending = PendingVote { age: 0, is_repeated: false, in_transit, left: wait, wait };
         self.pending.insert(acceptor, pending);
     }
 
@@ -138,7 +138,7 @@ impl<V> Batch<V> {
         let mut due = Vec::new();
         for (acceptor, pending) in &mut self.pending {
             pending.age = pending.age.saturating_add(1);
-            let may_wait = pending.is_under_way || spared.contains(acceptor);
+            let may_wait = pending.in_transit || spared.contains(acceptor);
             if may_wait && backlogged.contains(acceptor) && !planted!(SentTwiceAtOnce) {
                 continue;
             }
@@ -149,7 +149,7 @@ impl<V> Batch<V> {
                 if planted!(SentTwiceAtOnce) {
                     pending.wait = request;
                 }
-                (pending.left, pending.is_under_way) = (pending.wait, true);
+                (pending.left, pending.in_transit) = (pending.wait, true);
                 if !planted!(LossesTakenForSlowness) {
                     (pending.age, pending.is_repeated) = (0, true);
                 }
@@ -260,7 +260,7 @@ impl<V: Value> Proposer<V> {
         let Phase::Leading(leading) = &mut self.phase else { return };
         for batch in &mut leading.batches {
             if let Some(pending) = batch.pending.get_mut(&peer) {
-                (pending.left, pending.is_under_way) = (1, false);
+                (pending.left, pending.in_transit) = (1, false);
             }
         }
     }

@@ -41,7 +41,7 @@ struct Round {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(crate) struct Reads {
     waiting: Vec<Reader>,
-    under_way: Option<Round>,
+    in_progress: Option<Round>,
 }
 
 impl Reads {
@@ -49,7 +49,7 @@ impl Reads {
     /// round's read index may miss writes that completed before the read arrived.
     pub(crate) fn push(&mut self, reader: Reader) {
         if planted!(ReadJoinsRound)
-            && let Some(round) = &mut self.under_way
+            && let Some(round) = &mut self.in_progress
         {
             round.readers.push(reader);
         } else if self.waiting.len() < READERS_MAX {
@@ -60,34 +60,34 @@ impl Reads {
     /// Returns the current number of readers, and the maximum possible number. The maximum is twice
     /// `READERS_MAX`, because the readers of an aborted round rejoin the queue even if it is full.
     pub(crate) fn depth(&self) -> Depth {
-        let under_way = self.under_way.as_ref().map_or(0, |round| round.readers.len());
-        Depth::new("readers waiting", self.waiting.len() + under_way, 2 * READERS_MAX)
+        let in_progress = self.in_progress.as_ref().map_or(0, |round| round.readers.len());
+        Depth::new("readers waiting", self.waiting.len() + in_progress, 2 * READERS_MAX)
     }
 
     /// Returns whether a round should start.
     pub(crate) fn wants_round(&self) -> bool {
-        self.under_way.is_none() && !self.waiting.is_empty()
+        self.in_progress.is_none() && !self.waiting.is_empty()
     }
 
     /// Starts a round for all waiting readers.
     pub(crate) fn start(&mut self, round: u64, index: Slot) {
         let readers = std::mem::take(&mut self.waiting);
-        self.under_way = Some(Round { round, index, readers });
+        self.in_progress = Some(Round { round, index, readers });
     }
 
     /// Returns the number of the round in progress.
     pub(crate) fn awaited(&self) -> Option<u64> {
-        self.under_way.as_ref().map(|round| round.round)
+        self.in_progress.as_ref().map(|round| round.round)
     }
 
     /// Completes the round in progress, and returns its read index and readers.
     pub(crate) fn confirmed(&mut self) -> (Slot, Vec<Reader>) {
-        self.under_way.take().map_or((Slot(0), Vec::new()), |round| (round.index, round.readers))
+        self.in_progress.take().map_or((Slot(0), Vec::new()), |round| (round.index, round.readers))
     }
 
     /// Aborts the round in progress when the ballot changes. Its readers wait for the next round.
     pub(crate) fn restart(&mut self) {
-        if let Some(round) = self.under_way.take() {
+        if let Some(round) = self.in_progress.take() {
             self.waiting.splice(0..0, round.readers);
         }
     }

@@ -202,13 +202,13 @@ mod tests {
     #[tokio::test]
     async fn a_program_is_a_connection() {
         let args = ["sh", "-c", "echo $0 $1; exec cat", "%h", "%p"].map(str::to_owned);
-        let mut way = Stream::Proxy(Box::new(ProxyProcess::start(&args, "db1", 7022).unwrap()));
+        let mut stream = Stream::Proxy(Box::new(ProxyProcess::start(&args, "db1", 7022).unwrap()));
         let mut output = [0; 9];
-        way.read_exact(&mut output).await.unwrap();
+        stream.read_exact(&mut output).await.unwrap();
         assert_eq!(output, *b"db1 7022\n");
-        way.write_all(b"back").await.unwrap();
+        stream.write_all(b"back").await.unwrap();
         let mut output = [0; 4];
-        way.read_exact(&mut output).await.unwrap();
+        stream.read_exact(&mut output).await.unwrap();
         assert_eq!(output, *b"back");
     }
 }

@@ -29,11 +29,11 @@ use tracing::debug;
 
 /// How long to wait for the preferred route (direct dial or call-back) before the other route is
 /// tried in parallel.
-const OTHER_WAY_AFTER: Duration = Duration::from_millis(250);
+const OTHER_ROUTE_AFTER: Duration = Duration::from_millis(250);
 
 /// The routes that a dial may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ways {
+pub(crate) enum DialMode {
     /// Only dial the peer's address. This is used to test whether the address is correct.
     Direct,
     /// Dial the peer's address, and also request a call-back if the peer offers them.
@@ -48,7 +48,7 @@ pub(super) async fn race<T, A, B>(
 ) -> Result<T, (A, B)> {
     let (mut first, mut second) = (pin!(first), pin!(second));
     let delayed = async {
-        tokio::time::sleep(OTHER_WAY_AFTER).await;
+        tokio::time::sleep(OTHER_ROUTE_AFTER).await;
         second.as_mut().await
     };
     tokio::select! {
@@ -67,7 +67,7 @@ pub(super) async fn race<T, A, B>(
 /// does not offer them.
 pub(super) async fn until_offer(call_backs: &CallBacks, peer: NodeId, stands: bool) {
     let mut offers = call_backs.offers.subscribe();
-    while call_backs.way_to(peer).is_some() != stands && offers.changed().await.is_ok() {}
+    while call_backs.ticket_queue(peer).is_some() != stands && offers.changed().await.is_ok() {}
 }
 
 /// Sends a ticket to `peer` and waits for its call-back. The caller must apply a timeout.
@@ -79,11 +79,11 @@ pub(super) async fn request(call_backs: &CallBacks, peer: NodeId) -> io::Result<
     loop {
         // Send the ticket again whenever the peer opens a new link. The previous link may have been
         // broken already when the ticket was sent over it.
-        if let Some(way) = call_backs.way_to(peer)
-            && used.as_ref().is_none_or(|used| !used.same_channel(&way))
+        if let Some(queue) = call_backs.ticket_queue(peer)
+            && used.as_ref().is_none_or(|used| !used.same_channel(&queue))
         {
-            let _full_or_closed = way.try_send(open.ticket.line().into());
-            used = Some(way);
+            let _full_or_closed = queue.try_send(open.ticket.line().into());
+            used = Some(queue);
         }
         tokio::select! {
             stream = &mut open.stream => {

@@ -6,7 +6,7 @@
 //! the TCP connection, and this node logs in over it.
 
 use super::PeerAddress;
-use super::call_back::{Ways, race, request, until_offer};
+use super::call_back::{DialMode, race, request, until_offer};
 use super::inbound::{check_hello, our_hello};
 use super::routes::Routes;
 use crate::paxos::ballot::NodeId;
@@ -122,7 +122,7 @@ impl LinkContext {
     pub(super) async fn log_in(
         &self,
         address: &PeerAddress,
-        ways: Ways,
+        mode: DialMode,
         settings: &Settings,
     ) -> Result<(Connection, Endpoint), Failure> {
         let (host, port) =
@@ -147,9 +147,11 @@ impl LinkContext {
                 certificate: Box::new(keys.peer_certificate.clone()),
             }
         };
-        let connection = match ways {
-            Ways::Direct => dial(&endpoint, &identity, settings).await?,
-            Ways::Both => self.by_either_way(address.id, &endpoint, &identity, settings).await?,
+        let connection = match mode {
+            DialMode::Direct => dial(&endpoint, &identity, settings).await?,
+            DialMode::Both => {
+                self.by_either_route(address.id, &endpoint, &identity, settings).await?
+            }
         };
         Ok((connection, endpoint))
     }
@@ -160,7 +162,7 @@ impl LinkContext {
     /// An established TCP connection is not enough to decide. A peer behind NAT has a private
     /// address, so the direct dial may connect to an unrelated host that has the same address on
     /// this node's network.
-    async fn by_either_way(
+    async fn by_either_route(
         &self,
         peer: NodeId,
         endpoint: &Endpoint,
@@ -191,11 +193,12 @@ impl LinkContext {
                 }
             }
         };
-        let outcome = if self.routes.was_called_back(peer) && call_backs.way_to(peer).is_some() {
-            Box::pin(race(called_back, direct)).await.map_err(|(why, failure)| (failure, why))
-        } else {
-            Box::pin(race(direct, called_back)).await
-        };
+        let outcome =
+            if self.routes.was_called_back(peer) && call_backs.ticket_queue(peer).is_some() {
+                Box::pin(race(called_back, direct)).await.map_err(|(why, failure)| (failure, why))
+            } else {
+                Box::pin(race(direct, called_back)).await
+            };
         let connection = outcome.map_err(|(failure, why)| match why {
             Some(why) => {
                 let text = format!("{}; its call-back failed: {why}", failure.text);
@@ -220,12 +223,12 @@ impl LinkContext {
     pub(crate) async fn open(
         &self,
         address: &PeerAddress,
-        ways: Ways,
+        mode: DialMode,
         subsystem: &'static str,
         settings: &Settings,
     ) -> Result<OpenLink, Failure> {
         let changes = self.trust.changes();
-        let (connection, endpoint) = self.log_in(address, ways, settings).await?;
+        let (connection, endpoint) = self.log_in(address, mode, settings).await?;
         connection.count(&self.counters, &address.name);
         let greeting = self.greet(&connection, address.id, subsystem);
         match tokio::time::timeout(settings.dial_timeout, greeting).await {

@@ -8,7 +8,7 @@
 //! its queue is full, and reads from a peer that exceeds the rate limit are throttled.
 
 use super::PeerAddress;
-use super::call_back::Ways;
+use super::call_back::DialMode;
 use super::dial::{LinkContext, OpenLink, disowned};
 use crate::paxos::ballot::NodeId;
 use crate::transport::client::ChannelEvent;
@@ -213,7 +213,7 @@ impl GossipLink {
         let settings = context.settings.load_full();
         let settings = Settings { peer_keepalive: KEEPALIVE, ..Settings::clone(&settings) };
         let peer = self.to.name.clone();
-        let opened = context.open(&self.to, Ways::Both, GOSSIP_SUBSYSTEM, &settings).await;
+        let opened = context.open(&self.to, DialMode::Both, GOSSIP_SUBSYSTEM, &settings).await;
         let OpenLink { connection, channel, changes, .. } = match opened {
             Ok(link) => link,
             // The failure is harmless, because gossip will pick another partner.

@@ -18,7 +18,7 @@
 //! has died, because the peer's address may never have been reachable from this node.
 
 use super::PeerAddress;
-use super::call_back::{Caller, Ways};
+use super::call_back::{Caller, DialMode};
 use super::dial::{Failure, LinkContext, OpenLink, disowned};
 use super::outbox::Outbox;
 use super::presence::{Exchange, find_replacement};
@@ -350,7 +350,7 @@ impl LinkTask {
             biased;
             outcome = known => match outcome {
                 Err(failure) if dial == Dial::First => {
-                    Box::pin(at_source(&context, &peer, lane, Ways::Both)).await.ok_or(failure)?
+                    Box::pin(at_source(&context, &peer, lane, DialMode::Both)).await.ok_or(failure)?
                 }
                 outcome => return outcome,
             },
@@ -420,7 +420,8 @@ impl LinkTask {
         let mut peer = self.address.borrow().clone();
         let own = std::mem::replace(&mut peer.address, address.to_owned());
         let settings = self.context.settings.load_full();
-        let link = self.context.open(&peer, Ways::Both, self.lane.subsystem(), &settings).await?;
+        let link =
+            self.context.open(&peer, DialMode::Both, self.lane.subsystem(), &settings).await?;
         if link.is_call_back() {
             self.last = None;
             return Ok(link);

@@ -8,7 +8,7 @@
 //! reconnects to the real peer as soon as the real peer is reachable.
 
 use super::PeerAddress;
-use super::call_back::Ways;
+use super::call_back::DialMode;
 use super::dial::{LinkContext, OpenLink};
 use super::outbox::Outbox;
 use crate::paxos::ballot::NodeId;
@@ -78,10 +78,10 @@ pub(super) async fn find_replacement(
         // If the real node is behind a NAT, it can only be reached by asking it to open the TCP
         // connection (a call-back).
         let may_call_back =
-            processes.has_unfenced(peer.id) && context.call_backs.way_to(peer.id).is_some();
-        for ways in [Ways::Direct].into_iter().chain(may_call_back.then_some(Ways::Both)) {
+            processes.has_unfenced(peer.id) && context.call_backs.ticket_queue(peer.id).is_some();
+        for mode in [DialMode::Direct].into_iter().chain(may_call_back.then_some(DialMode::Both)) {
             let settings = context.settings.load_full();
-            match Box::pin(context.open(peer, ways, lane.subsystem(), &settings)).await {
+            match Box::pin(context.open(peer, mode, lane.subsystem(), &settings)).await {
                 Ok(link) if link.incarnation() != current => return link,
                 Ok(same) => same.connection.cut(),
                 Err(_retried_later) => {}

@@ -13,7 +13,7 @@
 //! Any address is safe to try, because the host certificate identifies the node that responds.
 
 use super::PeerAddress;
-use super::call_back::Ways;
+use super::call_back::DialMode;
 use super::dial::{LinkContext, OpenLink};
 use super::last_addresses::LastAddresses;
 use crate::paxos::ballot::NodeId;
@@ -188,7 +188,7 @@ pub(super) async fn at_source(
     context: &LinkContext,
     peer: &PeerAddress,
     lane: Lane,
-    ways: Ways,
+    mode: DialMode,
 ) -> Option<(OpenLink, String)> {
     let sources = &context.routes.sources;
     let source = locked(sources).get(&peer.id)?[lane as usize]?;
@@ -197,7 +197,7 @@ pub(super) async fn at_source(
         return None;
     }
     let there = PeerAddress { address, ..peer.clone() };
-    let link = context.open(&there, ways, lane.subsystem(), &context.settings.load_full()).await;
+    let link = context.open(&there, mode, lane.subsystem(), &context.settings.load_full()).await;
     // Clear the address only after the dial has finished. If this future is cancelled during the
     // dial, the address is then still available for the next attempt.
     if let Some(lanes) = locked(sources).get_mut(&peer.id) {
@@ -215,7 +215,7 @@ pub(super) async fn until_at_source(
 ) -> (OpenLink, String) {
     loop {
         tokio::time::sleep(SOURCE_AFTER).await;
-        if let Some(found) = at_source(context, peer, lane, Ways::Direct).await {
+        if let Some(found) = at_source(context, peer, lane, DialMode::Direct).await {
             return found;
         }
     }
@@ -239,7 +239,7 @@ pub(crate) fn reach(context: &Arc<LinkContext>, runtime: &Handle, peer: &PeerAdd
     let (context, peer) = (Arc::clone(context), peer.clone());
     runtime.spawn(async move {
         let settings = context.settings.load_full();
-        let login = context.log_in(&peer, Ways::Direct, &settings);
+        let login = context.log_in(&peer, DialMode::Direct, &settings);
         let login = tokio::time::timeout(TRIAL_LIMIT, login).await;
         let is_reached = login.is_ok_and(|login| login.map(|(link, _)| link.cut()).is_ok());
         locked(&context.routes.trials).insert(key, Some((Instant::now(), is_reached)));

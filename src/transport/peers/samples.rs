@@ -5,7 +5,7 @@
 //! with one JSON object.
 
 use super::PeerAddress;
-use super::call_back::Ways;
+use super::call_back::DialMode;
 use super::dial::LinkContext;
 use crate::paxos::ballot::NodeId;
 use crate::transport::SAMPLE_SUBSYSTEM;
@@ -115,7 +115,8 @@ async fn fetch(
     let connection = match connection {
         Some(connection) => connection,
         None => {
-            let logged_in = context.log_in(peer, Ways::Both, &context.settings.load_full()).await;
+            let logged_in =
+                context.log_in(peer, DialMode::Both, &context.settings.load_full()).await;
             connection.insert(logged_in.map_err(|_| SampleError::Broken)?.0)
         }
     };

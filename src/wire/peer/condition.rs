@@ -54,7 +54,7 @@ pub struct Condition {
     /// Whether the node is the leader and has a batch of entries that is not reaching a quorum.
     pub(crate) is_stuck: bool,
     /// Whether the node has just stepped down as leader.
-    pub(crate) has_given_way: bool,
+    pub(crate) has_stepped_down: bool,
     /// The rate at which the node can send data to a quorum, in bytes per second. It is used to
     /// find a faster leader.
     ///
@@ -132,7 +132,7 @@ pub(super) fn encode_condition(it: &Condition, protocol: u16, out: &mut Vec<u8>)
         it.stalled_lanes.iter().map(|id| id.0).collect(),
         it.has_expired_certificate,
         it.is_stuck,
-        it.has_given_way,
+        it.has_stepped_down,
         it.link_rate,
     );
     if protocol < HEALTH_PROTOCOL {
@@ -190,7 +190,7 @@ impl WireCondition {
             stalled_lanes: self.6.into_iter().map(NodeId).collect(),
             has_expired_certificate: self.7,
             is_stuck: self.8,
-            has_given_way: self.9,
+            has_stepped_down: self.9,
             link_rate: self.10,
             is_log_damaged: extension.is_log_damaged,
             unreachable_peers: extension.unreachable_peers.into_iter().map(NodeId).collect(),
@@ -237,7 +237,7 @@ mod tests {
             stalled_lanes: vec![NodeId(3)],
             has_expired_certificate: false,
             is_stuck: true,
-            has_given_way: false,
+            has_stepped_down: false,
             link_rate: Some(5),
             ..Condition::default()
         };

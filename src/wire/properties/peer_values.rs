@@ -140,7 +140,7 @@ generators! {
 
     struct Condition {
         disk, sync_millis, held_up_percent, lag_seconds, is_log_behind, receiving_rate,
-        stalled_lanes, has_expired_certificate, is_stuck, has_given_way, link_rate,
+        stalled_lanes, has_expired_certificate, is_stuck, has_stepped_down, link_rate,
         is_log_damaged, unreachable_peers, slow_read_millis, slow_write_millis, relay,
         applies_large_slot, has_moving_batches, has_queued_writes,
     }

@@ -225,8 +225,8 @@ impl<'a> NodeManager<'a> {
                 && let Some(paths) = noted_paths(self.cluster, &member.name)
                 && let Some(login) = paths.connection.login()
             {
-                let by_way_of = Some(login.way_to_own_port(&paths.listen));
-                contacts.push(Contact { by_way_of, ..direct.clone() });
+                let by_way_of = Some(login.loopback_proxy_command(&paths.listen));
+                contacts.push(Contact { proxy: by_way_of, ..direct.clone() });
             }
             contacts.extend((!node.is_some_and(NodeSpec::dials_out)).then_some(direct));
         }

@@ -187,7 +187,7 @@ impl<'a> Recovery<'a> {
                 node.name
             );
             let stopped = Survivors { running: Vec::new(), ..seen.clone() };
-            return Err(Failure::new(Code::BadSettings, message, stopped.way_by_backup()));
+            return Err(Failure::new(Code::BadSettings, message, stopped.restore_hint()));
         }
         let wanted = Wanted { executable: Some(&program), files: &[] };
         if cluster.host.find(&paths, &wanted)?.executable != FileState::Same {

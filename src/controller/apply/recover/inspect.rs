@@ -161,11 +161,11 @@ impl Survivors<'_> {
             "the cluster cannot serve, and a recovery cannot help: {left}, and the logs no longer \
              hold the entries that are missing"
         );
-        Err(Failure::new(Code::BadSettings, message, self.way_by_backup()))
+        Err(Failure::new(Code::BadSettings, message, self.restore_hint()))
     }
 
     /// Returns a hint on rebuilding the cluster from a backup of the most advanced store.
-    pub(super) fn way_by_backup(&self) -> String {
+    pub(super) fn restore_hint(&self) -> String {
         let best = with_store(&self.state, &self.extents).max_by_key(|(_, extent)| extent.chosen);
         let stopped = best.map(|(name, _)| name).filter(|name| !self.running.contains(name));
         let start = stopped.map(|name| {

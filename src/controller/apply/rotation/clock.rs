@@ -32,11 +32,11 @@ impl KeyManager<'_> {
     /// `BACKDATE`. Certificates are backdated by that amount, so a smaller difference is harmless.
     pub(crate) fn must_agree_on_time(&self) -> Result<(), Failure> {
         let Some(Disagreement { nodes, ahead }) = self.disagreement() else { return Ok(()) };
-        let (way, nodes) = (if ahead < 0 { "ahead of" } else { "behind" }, nodes.join(", "));
+        let (direction, nodes) = (if ahead < 0 { "ahead of" } else { "behind" }, nodes.join(", "));
         let time = |time| humantime::format_rfc3339_seconds(UNIX_EPOCH.max(time));
         let now = SystemTime::now();
         let message = format!(
-            "the clock of this machine ({}) is {way} the clocks of {nodes} ({}), so what it dates \
+            "the clock of this machine ({}) is {direction} the clocks of {nodes} ({}), so what it dates \
              would be wrong there",
             time(now),
             time(shifted(now, ahead))

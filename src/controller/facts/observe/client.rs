@@ -40,17 +40,17 @@ pub struct Contact {
     pub host: String,
     pub port: u16,
     /// The proxy command, if the node is not reached directly.
-    pub by_way_of: Option<Vec<String>>,
+    pub proxy: Option<Vec<String>>,
 }
 
 impl Contact {
     pub fn of(node: &NodeSpec) -> Contact {
         let login = node.connection.login().filter(|_| node.dials_out());
-        let by_way_of = match login.filter(|login| !login.forbids_forwarding(node.port)) {
-            Some(login) => Some(login.way_to_own_port(&node.listen)),
+        let proxy = match login.filter(|login| !login.forbids_forwarding(node.port)) {
+            Some(login) => Some(login.loopback_proxy_command(&node.listen)),
             None => node.connection.shared_proxy_command(),
         };
-        Contact { name: node.name.clone(), host: node.host.clone(), port: node.port, by_way_of }
+        Contact { name: node.name.clone(), host: node.host.clone(), port: node.port, proxy }
     }
 
     /// Creates a contact from `host:port`, where an IPv6 address is in brackets. Returns `None` if
@@ -59,7 +59,7 @@ impl Contact {
         let (host, port) = address.rsplit_once(':')?;
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         let (name, host, port) = (name.to_owned(), bare.to_owned(), port.parse().ok()?);
-        Some(Contact { name, host, port, by_way_of: None })
+        Some(Contact { name, host, port, proxy: None })
     }
 }
 
@@ -145,7 +145,7 @@ impl NodeClient {
             port: node.port,
             host_principal: host_principal(&node.name, &self.cluster),
             check: self.check.clone(),
-            by_way_of: node.by_way_of.clone(),
+            by_way_of: node.proxy.clone(),
         };
         Node::new(node.name.clone(), endpoint, self.identity.clone())
     }

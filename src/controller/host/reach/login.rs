@@ -138,7 +138,7 @@ impl Login {
     /// Like [`Login::shared_proxy_command`], but connects to the loopback address if the node
     /// listens on `0.0.0.0`. The node's advertised address may belong to a NAT router and be
     /// unreachable from the host itself.
-    pub(crate) fn way_to_own_port(&self, listen: &[String]) -> Vec<String> {
+    pub(crate) fn loopback_proxy_command(&self, listen: &[String]) -> Vec<String> {
         let mut args = self.shared_proxy_command();
         if listen.iter().any(|address| address.starts_with("0.0.0.0:"))
             && let Some(target) = args.iter_mut().find(|arg| *arg == "%h:%p")

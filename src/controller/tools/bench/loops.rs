@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 /// Maximum in-flight requests per client in an open loop. Matches the node's per-connection limit.
-const UNDER_WAY_MAX: usize = 1024;
+const IN_FLIGHT_MAX: usize = 1024;
 
 /// Maximum requests per client that may be queued for sending in an open loop.
 const DUE_MAX: usize = 1024;
@@ -224,19 +224,19 @@ async fn send_when_due<C: Client + Clone>(
     mut requests: Requests,
 ) -> Measured {
     let (load, mut measured) = (requests.load, Measured::default());
-    let mut under_way = FuturesUnordered::new();
+    let mut in_flight = FuturesUnordered::new();
     loop {
         tokio::select! {
-            Some(ended) = under_way.next() => measured.add(&load, ended),
-            next = due.recv(), if under_way.len() < UNDER_WAY_MAX => match next {
+            Some(ended) = in_flight.next() => measured.add(&load, ended),
+            next = due.recv(), if in_flight.len() < IN_FLIGHT_MAX => match next {
                 Some(due) if !(load.is_stopped)() => {
-                    under_way.push(send(client.clone(), requests.draw(), due));
+                    in_flight.push(send(client.clone(), requests.draw(), due));
                 }
                 _ => break,
             }
         }
     }
-    while let Some(ended) = under_way.next().await {
+    while let Some(ended) = in_flight.next().await {
         measured.add(&load, ended);
     }
     measured

@@ -32,8 +32,8 @@ impl Offset {
         let ahead =
             probed.came.saturating_sub(*asked) / 2 + probed.left.saturating_sub(*answered) / 2;
         let there = probed.left.saturating_sub(probed.came);
-        let way = answered.saturating_sub(*asked).saturating_sub(there);
-        Offset { micros: ahead, uncertain: (way / 2).max(0) }
+        let transit = answered.saturating_sub(*asked).saturating_sub(there);
+        Offset { micros: ahead, uncertain: (transit / 2).max(0) }
     }
 }
 
@@ -62,9 +62,9 @@ pub fn judge_clocks(offsets: &[(&str, Offset)]) -> Vec<Row> {
         // Subtract the error bound, so that a slow network does not look like clock skew.
         let off = micros.unsigned_abs().saturating_sub(uncertain.unsigned_abs());
         let verdict = Grade::at_most(Duration::from_micros(off), CLOCK_WARN, CLOCK_FAIL);
-        let way = if micros < 0 { "behind" } else { "ahead of" };
+        let direction = if micros < 0 { "behind" } else { "ahead of" };
         let (off, uncertain) = (span(micros.unsigned_abs()), span(uncertain.unsigned_abs()));
-        let detail = format!("{off} {way} {whom} (within {uncertain})");
+        let detail = format!("{off} {direction} {whom} (within {uncertain})");
         Row::new(verdict, node, "clock", detail, remedy)
     };
     let mut rows = Vec::new();

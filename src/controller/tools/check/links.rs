@@ -34,7 +34,7 @@ pub fn judge_links(nodes: &[&NodeSpec], tried: &[(&str, Tried)]) -> Vec<Row> {
                 }
                 Outcome::Recognised => recognised.push(from),
                 _ => rows.push(match nodes.iter().find(|peer| peer.name == from) {
-                    Some(peer) if has_no_way(&dialled.outcome) => {
+                    Some(peer) if is_unreachable(&dialled.outcome) => {
                         judge_pair(node, peer, dialled, tried)
                     }
                     _ => judge_link(node, from, dialled),
@@ -80,7 +80,7 @@ fn of<'a>(
 }
 
 /// Returns whether the attempt failed to reach the intended node at all.
-fn has_no_way(outcome: &Outcome) -> bool {
+fn is_unreachable(outcome: &Outcome) -> bool {
     use Outcome::{Refused, Silent, Stranger, Unreachable, Unresolved};
     matches!(outcome, Refused | Silent | Unresolved(_) | Unreachable(_) | Stranger(_))
 }
@@ -95,7 +95,7 @@ fn judge_pair(node: &NodeSpec, peer: &NodeSpec, dialled: &Dialled, tried: &[(&st
     }
     let back = of(peer, tried).find(|(caller, _)| caller == name);
     let mut row = judge_link(node, from, dialled);
-    match (back.map(|(_, back)| !has_no_way(&back.outcome)), node.dials_out()) {
+    match (back.map(|(_, back)| !is_unreachable(&back.outcome)), node.dials_out()) {
         // The opposite direction works: `node` reaches `peer`. If `peer` rejected the login, a row
         // under `peer` reports that.
         (Some(true), true) => {
@@ -117,7 +117,7 @@ fn judge_pair(node: &NodeSpec, peer: &NodeSpec, dialled: &Dialled, tried: &[(&st
         }
         (Some(false), _) => {
             row.detail = format!("neither {from} nor {name} can dial the other: {}", row.detail);
-            row.remedy = row.remedy.map(|direct| no_way_remedy(node, peer, direct));
+            row.remedy = row.remedy.map(|direct| unreachable_remedy(node, peer, direct));
         }
         (None, false) => {}
     }
@@ -151,7 +151,7 @@ fn one_way_remedy(node: &NodeSpec, direct: &str) -> String {
 ///
 /// `direct` is the usual remedy, such as opening a port. If `node` has a private address, the two
 /// nodes may be at different sites, so the result also suggests a VPN or port forwarding.
-fn no_way_remedy(node: &NodeSpec, peer: &NodeSpec, direct: String) -> String {
+fn unreachable_remedy(node: &NodeSpec, peer: &NodeSpec, direct: String) -> String {
     let (name, host, from) = (&node.name, &node.host, &peer.name);
     let is_host_name = host.parse::<IpAddr>().is_err();
     if !(is_private(host) || (is_host_name && node.dials_out())) {

@@ -16,8 +16,8 @@ use crate::wire::show::report::JsonId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns whether the event has this direction and type.
-pub(super) fn is(event: &ProtocolEvent, way: Direction, what: What) -> bool {
-    event.event == way && event.what == what
+pub(super) fn is(event: &ProtocolEvent, direction: Direction, what: What) -> bool {
+    event.event == direction && event.what == what
 }
 
 /// Returns whether the event involves `peer`.
@@ -255,8 +255,10 @@ impl RecordedMessage<'_> {
     fn missing(&self, about: impl Fn(&ProtocolEvent) -> bool) -> Option<String> {
         let ((from, sent), (to, received)) = (self.from, self.to);
         let (this, what) = (self.what, self.what.word());
-        let seen = |events: &[ProtocolEvent], way, peer: &str| {
-            events.iter().any(|event| is(event, way, this) && with(event, peer) && about(event))
+        let seen = |events: &[ProtocolEvent], direction, peer: &str| {
+            events
+                .iter()
+                .any(|event| is(event, direction, this) && with(event, peer) && about(event))
         };
         match (seen(sent, Direction::Sent, to), seen(received, Direction::Received, from)) {
             (true, true) => None,

@@ -351,8 +351,9 @@ impl<N: Opens> Cluster<N> {
                     match result {
                         Ok(reply) => return Ok(reply),
                         Err(error) => {
-                            let judged = self.judge(call, error, generation, &mut may_be_applied);
-                            last = Some(judged?);
+                            let retry =
+                                self.classify_error(call, error, generation, &mut may_be_applied);
+                            last = Some(retry?);
                         }
                     }
                 }
@@ -388,7 +389,7 @@ impl<N: Opens> Cluster<N> {
 
     /// Classifies a failed attempt, and fails over if necessary. Returns `Ok` with the reason if
     /// the request can be retried, or `Err` with the final error.
-    fn judge(
+    fn classify_error(
         &self,
         call: &ClientRequest,
         error: RpcError,

@@ -76,7 +76,7 @@ struct ReloadState {
     /// `None` until `LiveSettings::connect` is called during startup.
     node: Option<Node>,
     /// The file content that was last applied or rejected.
-    judged: Content,
+    last_processed: Content,
     /// Changed content that has been read once, and still needs a second read to confirm it.
     unsettled: Option<Content>,
 }
@@ -99,7 +99,7 @@ impl LiveSettings {
             .map_err(|source| SettingsError::Read { path: path.to_owned(), source })?;
         let loaded = Loaded::parse(&bytes, &environment)
             .map_err(|problems| SettingsError::Mistakes { path: path.to_owned(), problems })?;
-        let state = ReloadState { node: None, judged: Ok(bytes), unsettled: None };
+        let state = ReloadState { node: None, last_processed: Ok(bytes), unsettled: None };
         Ok(LiveSettings {
             path: path.to_owned(),
             environment,
@@ -191,7 +191,7 @@ impl LiveSettings {
     fn poll(&self) {
         let mut state = self.state();
         match self.read_settled(&mut state) {
-            Some(read) if content(&read) == state.judged => state.unsettled = None,
+            Some(read) if content(&read) == state.last_processed => state.unsettled = None,
             // `take_up` already reports the result in the log, the status and the metrics.
             Some(read) => _ = self.take_up(&mut state, read),
             None => {}
@@ -203,7 +203,7 @@ impl LiveSettings {
     fn read_settled(&self, state: &mut ReloadState) -> Option<io::Result<Vec<u8>>> {
         let read = read_file(&self.path);
         let content = content(&read);
-        if content == state.judged || state.unsettled.as_ref() == Some(&content) {
+        if content == state.last_processed || state.unsettled.as_ref() == Some(&content) {
             return Some(read);
         }
         state.unsettled = Some(content);
@@ -215,7 +215,7 @@ impl LiveSettings {
         state: &mut ReloadState,
         read: io::Result<Vec<u8>>,
     ) -> Result<Vec<Change>, SettingsError> {
-        state.judged = content(&read);
+        state.last_processed = content(&read);
         state.unsettled = None;
         let path = || self.path.clone();
         let parsed = match read {

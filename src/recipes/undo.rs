@@ -33,8 +33,8 @@ struct Tally {
 }
 
 impl Tally {
-    fn count(&mut self, verdict: Verdict) {
-        *match verdict {
+    fn count(&mut self, outcome: Verdict) {
+        *match outcome {
             Verdict::Restore => &mut self.restored,
             Verdict::Delete => &mut self.deleted,
             Verdict::Done => &mut self.done,
@@ -60,14 +60,14 @@ pub(super) async fn run(
 ) -> Result<CommandResult, Failure> {
     let cluster = &Paced::new(cluster);
     let undo = read(cluster, plan, console).await?;
-    let with = |verdict| undo.steps().iter().filter(move |(_, step)| step.verdict == verdict);
+    let with = |outcome| undo.steps().iter().filter(move |(_, step)| step.verdict == outcome);
     let changed: Vec<Bytes> = with(Verdict::Changed).map(|(key, _)| key.clone()).collect();
     if !changed.is_empty() && !plan.skips_changed {
         return Err(conflict(&changed));
     }
     let (parts, mut tally) = (undo.parts(), Tally::default());
-    for verdict in [Verdict::Done, Verdict::Leased, Verdict::Changed] {
-        with(verdict).for_each(|_| tally.count(verdict));
+    for outcome in [Verdict::Done, Verdict::Leased, Verdict::Changed] {
+        with(outcome).for_each(|_| tally.count(outcome));
     }
     let must_save = parts.len() > 1 && plan.save.is_none() && undo.may_compact_its_source();
     if !plan.is_confirmed {

@@ -369,7 +369,7 @@ impl<'a, S: ReadEngine> Replay<'a, S> {
 
     fn run(&mut self, txn: &Txn) -> Result<(bool, Vec<OpResult>), Refusal> {
         let ranges = txn.all_compares().into_iter().map(|compare| &compare.keys);
-        let path = txn.judge(&self.before.within(ranges), self.meter);
+        let path = txn.evaluate(&self.before.within(ranges), self.meter);
         Ok((path.succeeded, self.results(txn, &path)?))
     }
 

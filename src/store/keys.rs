@@ -283,7 +283,7 @@ impl<E: Engine> Writer<'_, E> {
     /// writes.
     fn txn(&mut self, txn: &Txn) -> Result<TxnOutcome, Refusal> {
         let (meter, mut path) = (Meter::endless(), Vec::new());
-        let taken = txn.judge(self, &meter);
+        let taken = txn.evaluate(self, &meter);
         self.read_work += meter.work();
         add_operations(txn, &taken, &mut path);
         path.iter().try_for_each(|operation| self.check_operation(operation))?;
@@ -357,5 +357,5 @@ pub(super) fn would_succeed(rows: &impl ReadEngine, request: &Request) -> bool {
         return rows.peek(Space::Keys, key, |row| holds(condition, Some(split_key_value(row))))
             == Some(true);
     }
-    matches!(request, Request::Txn { txn, .. } if txn.judge(rows, &Meter::endless()).succeeded)
+    matches!(request, Request::Txn { txn, .. } if txn.evaluate(rows, &Meter::endless()).succeeded)
 }

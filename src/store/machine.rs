@@ -11,7 +11,7 @@ use super::leases::scope::Requester;
 use super::leases::shares::LeaseShares;
 use super::leases::{self, LeaseInfo, LeaseTotals, Renewal};
 use super::operation::{Command, Operation};
-use super::order::{Order, Verdict};
+use super::order::{EntryValidity, Order};
 use super::outcome::Outcome;
 use super::outcome::code::OutcomeCode;
 use super::prefixes::{self, PrefixTotals, Prefixes};
@@ -491,7 +491,7 @@ impl<E: Engine> Store<E> {
         );
         writer.requester = command.and_then(|command| command.requester.as_ref());
         let before = self.order.latest();
-        let counts = self.order.judge(mark, upkeep) == Verdict::Counts;
+        let counts = self.order.observe(mark, upkeep) == EntryValidity::Counts;
         if counts {
             writer.pass_time(stamp);
         }

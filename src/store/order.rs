@@ -21,7 +21,7 @@ use crate::paxos::proposer::mark::{Leadership, Mark};
 
 /// Whether an entry takes effect, given the entries before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum EntryValidity {
     Counts,
     Void,
     /// The result depends on slots that this node has not seen.
@@ -59,17 +59,17 @@ impl Order {
     }
 
     /// Records the next entry, and returns whether it takes effect.
-    pub(crate) fn judge(&mut self, mark: Option<Mark>, upkeep: Option<Upkeep>) -> Verdict {
+    pub(crate) fn observe(&mut self, mark: Option<Mark>, upkeep: Option<Upkeep>) -> EntryValidity {
         if matches!(upkeep, Some(Upkeep::RevisionJump(_))) {
             *self = Order::default();
         }
         let leadership = mark.map(|mark| mark.leadership);
         if leadership < self.latest && !planted!(OldEntriesCount) {
-            return Verdict::Void;
+            return EntryValidity::Void;
         }
         self.latest = self.latest.max(leadership);
         self.unseen.take_if(|unseen| mark.is_some_and(|mark| mark.applied >= *unseen));
-        if self.unseen.is_some() { Verdict::Unknown } else { Verdict::Counts }
+        if self.unseen.is_some() { EntryValidity::Unknown } else { EntryValidity::Counts }
     }
 }
 
@@ -88,12 +88,12 @@ mod tests {
 
     #[test]
     fn entries_of_earlier_leaders_are_void_behind_a_later_one() {
-        use Verdict::{Counts, Void};
+        use EntryValidity::{Counts, Void};
         let mut order = Order::default();
         let marks =
             [None, mark(1, 101, 0), mark(1, 202, 0), mark(1, 101, 0), None, mark(1, 202, 0)];
         assert_eq!(
-            marks.map(|mark| order.judge(mark, None)),
+            marks.map(|mark| order.observe(mark, None)),
             [Counts, Counts, Counts, Void, Void, Counts]
         );
     }
@@ -101,25 +101,25 @@ mod tests {
     #[test]
     fn the_next_configuration_may_begin_with_a_lower_ballot() {
         let mut order = Order::default();
-        let verdicts = [mark(1, 901, 0), mark(2, 4, 0)].map(|mark| order.judge(mark, None));
-        assert_eq!(verdicts, [Verdict::Counts; 2]);
+        let results = [mark(1, 901, 0), mark(2, 4, 0)].map(|mark| order.observe(mark, None));
+        assert_eq!(results, [EntryValidity::Counts; 2]);
     }
 
     #[test]
     fn a_recovery_may_continue_in_a_lower_configuration_than_a_vote_named() {
         let mut order = Order::default();
-        order.judge(mark(3, 901, 0), None);
-        order.judge(None, Some(Upkeep::RevisionJump(7)));
-        assert_eq!(order.judge(mark(2, 4, 0), None), Verdict::Counts);
+        order.observe(mark(3, 901, 0), None);
+        order.observe(None, Some(Upkeep::RevisionJump(7)));
+        assert_eq!(order.observe(mark(2, 4, 0), None), EntryValidity::Counts);
     }
 
     #[test]
     fn after_the_head_of_a_snapshot_a_leader_that_applied_it_ends_the_doubt() {
-        use Verdict::{Counts, Unknown, Void};
+        use EntryValidity::{Counts, Unknown, Void};
         let mut order = Order::after_unseen(Slot(50));
         let marks = [mark(1, 101, 49), None, mark(1, 202, 0), mark(1, 202, 50), mark(1, 202, 0)];
         assert_eq!(
-            marks.map(|mark| order.judge(mark, None)),
+            marks.map(|mark| order.observe(mark, None)),
             [Unknown, Void, Unknown, Counts, Counts]
         );
     }

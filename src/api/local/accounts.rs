@@ -76,7 +76,7 @@ impl Login for Guest {
         SystemTime::UNIX_EPOCH
     }
 
-    fn judge(&self, trust: &Trust, _: SystemTime) -> Result<(), String> {
+    fn verify(&self, trust: &Trust, _: SystemTime) -> Result<(), String> {
         let now = trust.accounts().allowance(self.credentials.user, &self.credentials.groups);
         if now.covers(&self.allowance) { Ok(()) } else { Err("it has lost a right".to_owned()) }
     }

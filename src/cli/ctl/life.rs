@@ -57,13 +57,10 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Reply, Failure> {
 }
 
 pub(super) fn verify(cluster: &Cluster, passive: bool) -> Result<Reply, Failure> {
-    let verdicts = verify_running(cluster, passive)?;
-    let exit = if verdicts.iter().all(|verdict| verdict.pass) {
-        exit::DONE
-    } else {
-        Code::Internal.exit()
-    };
-    Ok(Reply { exit, text: report(&verdicts), json: json!(verdicts) })
+    let results = verify_running(cluster, passive)?;
+    let exit =
+        if results.iter().all(|result| result.pass) { exit::DONE } else { Code::Internal.exit() };
+    Ok(Reply { exit, text: report(&results), json: json!(results) })
 }
 
 fn halted_line(name: &str, verb: &str, pid: Option<u32>) -> String {

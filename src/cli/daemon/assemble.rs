@@ -83,7 +83,7 @@ pub(super) fn follow_members(
 }
 
 /// Returns a validator for the trust bundles (trusted CAs and revocations) published in the log.
-fn judge(keyring: &Keyring) -> Judge {
+fn bundle_validator(keyring: &Keyring) -> Judge {
     let mut succession = keyring.succession();
     Box::new(move |epoch, signed| succession.judge(epoch, signed))
 }
@@ -169,7 +169,7 @@ pub(super) async fn assemble(
         world,
         bounds: settings.election_timeout,
         metrics: metrics.consensus.clone(),
-        judge: judge(&keyring),
+        judge: bundle_validator(&keyring),
         snapshots,
         loaded,
         snapshot_after: SNAPSHOT_AFTER,

@@ -84,7 +84,7 @@ pub(super) struct Guard {
     /// The name of the socket on which the guard accepts connections from inner guards.
     pub(super) name: String,
     /// Whether the guard confirmed that all groups have exited. `None` while the guard is running.
-    pub(super) verdict: Option<bool>,
+    pub(super) all_exited: Option<bool>,
 }
 
 impl Guard {
@@ -93,7 +93,7 @@ impl Guard {
         let name = format!("paxos-lock-{:032x}", rand::random::<u128>());
         let mut command = spawn::command(GUARD)?;
         command.arg(&name);
-        Ok(Guard { link: spawn::start(command).await?, name, verdict: None })
+        Ok(Guard { link: spawn::start(command).await?, name, all_exited: None })
     }
 
     pub(super) fn send_orders(&self, orders: Orders) -> io::Result<()> {
@@ -114,10 +114,10 @@ impl Guard {
     /// Waits for the guard to exit. If an earlier call has already seen the exit, this call never
     /// completes. Cancel safe.
     pub(super) async fn ended(&mut self) {
-        if self.verdict.is_some() {
+        if self.all_exited.is_some() {
             return std::future::pending().await;
         }
-        self.verdict = Some(spawn::read_ack(&mut self.link).await);
+        self.all_exited = Some(spawn::read_ack(&mut self.link).await);
     }
 }
 

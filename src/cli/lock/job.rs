@@ -170,7 +170,7 @@ impl Job {
     /// `paxos lock`, the guard exits only after that lock's command has exited too.
     fn is_over(&mut self) -> bool {
         self.reap();
-        self.has_group_gone && self.guard.verdict.is_some()
+        self.has_group_gone && self.guard.all_exited.is_some()
     }
 
     /// Waits for the command to exit, and then up to `LINGER` for the rest of its group.
@@ -274,7 +274,7 @@ impl Job {
             }
         }
         self.take_terminal_back();
-        self.has_group_gone && self.guard.verdict == Some(true)
+        self.has_group_gone && self.guard.all_exited == Some(true)
     }
 
     async fn is_over_by(&mut self, until: Moment) -> bool {

@@ -324,7 +324,7 @@ pub(crate) fn inspect(
     });
     // Cache the binaries' descriptions, so that each file is read only once.
     let mut programs = BTreeMap::new();
-    let judge = |(sidecar, found): (Sidecar, Result<SidecarState, Failure>)| {
+    let to_facts = |(sidecar, found): (Sidecar, Result<SidecarState, Failure>)| {
         let there = found.clone().unwrap_or_default();
         let file = program(cluster, &sidecar, there.architecture)?;
         let program = programs.entry(file.clone()).or_insert_with(|| Program::of(&file)).clone();
@@ -361,5 +361,5 @@ pub(crate) fn inspect(
             found,
         })
     };
-    all.into_iter().zip(states).map(judge).collect()
+    all.into_iter().zip(states).map(to_facts).collect()
 }

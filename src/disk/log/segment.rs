@@ -445,7 +445,7 @@ pub(crate) enum Tail {
 
 /// Classifies the bytes after the last valid block. `tail` extends from `offset` to the end of the
 /// segment.
-pub(super) fn judge(seed: u64, offset: u64, tail: &[u8]) -> Tail {
+pub(super) fn classify_tail(seed: u64, offset: u64, tail: &[u8]) -> Tail {
     let written = written_bytes(seed, offset, tail);
     if written == 0 {
         return Tail::Clean;

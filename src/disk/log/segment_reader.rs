@@ -11,7 +11,7 @@
 
 use super::segment::{
     BLOCK_HEADER_BYTES, BlockHeader, FORMAT_VERSION, Frame, HEADER_BYTES, HeaderError,
-    SegmentHeader, Tail, fill_with_pattern, frames, is_pattern, judge, segment_path,
+    SegmentHeader, Tail, classify_tail, fill_with_pattern, frames, is_pattern, segment_path,
 };
 use super::sparse::{self, MARK_BYTES};
 use crate::disk::files::{Handle, Storage};
@@ -264,11 +264,11 @@ impl SegmentReader {
         })?;
         let (seed, offset) = (self.header.seed, self.offset);
         let tail = match self.header.is_sparse {
-            false => judge(seed, offset, &tail),
+            false => classify_tail(seed, offset, &tail),
             true if sparse::needs_mark(&self.header, self.horizon, offset) => {
                 Tail::Damaged("the block before it lacks its mark")
             }
-            true => sparse::judge(seed, offset, &tail, (self.horizon - offset) as usize),
+            true => sparse::classify_tail(seed, offset, &tail, (self.horizon - offset) as usize),
         };
         match tail {
             Tail::Clean => Ok(None),

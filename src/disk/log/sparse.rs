@@ -101,16 +101,16 @@ pub(super) fn is_part_of(mark: [u8; MARK_BYTES], found: [u8; MARK_BYTES]) -> boo
 }
 
 /// Decides whether `tail`, the bytes after the last valid block, is unused, torn or corrupt. This
-/// is the counterpart of [`super::segment::judge`] for sparse segments. `tail` must not start with
-/// a mark. `patterned` is the number of bytes in `tail` that lie before the horizon.
-pub(super) fn judge(seed: u64, offset: u64, tail: &[u8], patterned: usize) -> Tail {
+/// is the counterpart of [`super::segment::classify_tail`] for sparse segments. `tail` must not
+/// start with a mark. `patterned` is the number of bytes in `tail` that lie before the horizon.
+pub(super) fn classify_tail(seed: u64, offset: u64, tail: &[u8], patterned: usize) -> Tail {
     let later = tail.get(MARGIN_BYTES..).unwrap_or_default();
     if has_block(seed, offset + MARGIN_BYTES as u64, later) {
         return Tail::Damaged("a bad or missing block is followed by others");
     }
     let tail = &tail[..patterned];
     if !is_pattern(seed, offset, &tail[..MARK_BYTES]) {
-        return super::segment::judge(seed, offset, tail);
+        return super::segment::classify_tail(seed, offset, tail);
     }
     match written_bytes(seed, offset, tail) {
         0 => Tail::Clean,

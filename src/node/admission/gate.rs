@@ -44,7 +44,7 @@ type OwnStore<'a> = Option<&'a Store<MemoryEngine>>;
 struct Held {
     write: Write,
     until: Duration,
-    awaits_verdict: bool,
+    awaits_check: bool,
 }
 
 #[derive(Default)]
@@ -144,7 +144,7 @@ impl Gate {
     pub(crate) fn hold(
         &mut self,
         mut write: Write,
-        awaits_verdict: bool,
+        awaits_check: bool,
         now: Duration,
     ) -> Option<(Ticket, &Write)> {
         if self.held.len() >= WRITES_WAITING_MAX {
@@ -162,7 +162,7 @@ impl Gate {
         let until = write.deadline - write.deadline.saturating_sub(now) / LEFT_PART;
         Some((
             ticket,
-            &self.held.entry(ticket).or_insert(Held { write, until, awaits_verdict }).write,
+            &self.held.entry(ticket).or_insert(Held { write, until, awaits_check }).write,
         ))
     }
 
@@ -173,11 +173,11 @@ impl Gate {
         Some(write)
     }
 
-    pub(crate) fn judged(&mut self, ticket: Ticket, verdict: Result<(), RequestError>) {
+    pub(crate) fn on_check_result(&mut self, ticket: Ticket, result: Result<(), RequestError>) {
         if let Some(held) = self.held.get_mut(&ticket) {
-            held.awaits_verdict = false;
+            held.awaits_check = false;
         }
-        if let Err(error) = verdict
+        if let Err(error) = result
             && let Some(write) = self.take(ticket)
         {
             (write.reply)(Err(error));
@@ -187,7 +187,7 @@ impl Gate {
     /// Dequeues the next write that may proceed, and charges it to its tenant.
     pub(crate) fn release(&mut self, store: OwnStore<'_>, now: Duration) -> Option<Write> {
         let may_go =
-            |held: &Held| !held.awaits_verdict && self.rates.allow(held.write.caller.tenant(), now);
+            |held: &Held| !held.awaits_check && self.rates.allow(held.write.caller.tenant(), now);
         let ticket = self.order.pop_if(|ticket| self.held.get(ticket).is_some_and(may_go))?;
         self.take(ticket).inspect(|write| self.charge(write, store, now))
     }
@@ -195,7 +195,7 @@ impl Gate {
     /// Refuses the writes that are too close to their deadline. Skips writes that a peer is still
     /// checking, because the request to that peer has its own timeout.
     pub(crate) fn expire(&mut self, now: Duration) {
-        let late = self.held.iter().filter(|(_, held)| held.until <= now && !held.awaits_verdict);
+        let late = self.held.iter().filter(|(_, held)| held.until <= now && !held.awaits_check);
         for ticket in late.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
             let Some(Write { caller, reply, .. }) = self.take(ticket) else { continue };
             if !self.rates.limit(caller.tenant()) {

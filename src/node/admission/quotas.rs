@@ -136,8 +136,8 @@ impl Quotas {
                 (*all, *new) = (*all + size - has, *new + size.saturating_sub(counted));
             }
         }
-        let judged = added.iter().try_for_each(|(at, bytes)| self.judge(*at, *bytes, store));
-        judged.inspect_err(|_| caller.activity().refused(Resource::Quota))?;
+        let checked = added.iter().try_for_each(|(at, bytes)| self.check(*at, *bytes, store));
+        checked.inspect_err(|_| caller.activity().refused(Resource::Quota))?;
         self.promise(request, deadline);
         Ok(())
     }
@@ -171,7 +171,7 @@ impl Quotas {
 
     /// Checks added bytes against the quota at index `at`. The error does not reveal the current
     /// total, because the client may lack permission for some keys under the prefix.
-    fn judge(
+    fn check(
         &self,
         at: usize,
         (all, new): (u64, u64),

@@ -166,7 +166,7 @@ impl Admission {
 
     /// On a node that has no store, returns whether the request must first be sent to a node with a
     /// store, which checks it against the quotas and per-tenant limits.
-    pub(crate) fn needs_verdict(
+    pub(crate) fn needs_peer_check(
         &self,
         request: &Request,
         node: &Node<impl World>,
@@ -178,7 +178,7 @@ impl Admission {
     }
 
     /// Checks a write on behalf of a node without a store. Returns `Ok` for any other kind of job.
-    pub(crate) fn verdict(
+    pub(crate) fn check_for_peer(
         &mut self,
         job: &Job,
         node: &Node<impl World>,

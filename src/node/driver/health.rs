@@ -29,7 +29,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         self.evidence().report_slow_service(&mut status);
         let (durable, autopilot) = (self.log.durable_slot(), self.autopilot.status(self.now()));
-        let (unready, placement) = (self.readiness.verdict(), self.reasons.report.clone());
+        let (unready, placement) = (self.readiness.unready(), self.reasons.report.clone());
         NodeStatus { durable, autopilot, unready, placement, ..status }
     }
 
@@ -43,18 +43,18 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// change on such a node.
     pub(crate) fn is_shown_by(&self, status: &NodeStatus) -> bool {
         status.applied == self.applied()
-            && status.unready == self.readiness.verdict()
+            && status.unready == self.readiness.unready()
             && status.placement == self.reasons.report
     }
 
     /// Returns whether this node could serve reads, provided that a leader is known.
     #[doc(hidden)]
     pub fn keeps_up(&self) -> bool {
-        self.readiness.verdict().is_none()
+        self.readiness.unready().is_none()
     }
 
     /// Updates this node's replication lag and readiness.
-    pub(crate) fn judge_readiness(&mut self) {
+    pub(crate) fn update_readiness(&mut self) {
         self.lag.tick(&self.node, &self.network);
         self.readiness.tick(&self.node, &self.network, &self.lag, &self.service);
     }
@@ -110,7 +110,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let Driver { service, node, proposals, upstream, queries, .. } = self;
         service.tick(queries.renewals.waited(node.now()), node, &mut proposals.requests, upstream);
         self.network.refresh_findings(&self.node);
-        self.judge_readiness();
+        self.update_readiness();
         self.condition.is_log_damaged = self.snapshots.is_log_damaged();
         let may_return = self.survey.is_active(self.now());
         let link_rate =

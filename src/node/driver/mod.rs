@@ -130,7 +130,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let loaded = loaded.filter(|loaded| loaded.head.point.slot <= chosen);
         let numbers = metrics.snapshots.clone();
         let mut snapshots = NodeSnapshots::new(id, snapshots, loaded.as_ref(), end, numbers);
-        let foundation = Foundation { judge, loaded, snapshot_after };
+        let foundation = Foundation { validator: judge, loaded, snapshot_after };
         let removed = RemovedIds::new(recovered.genesis.as_ref());
         let network = Network::new(peers, bounds.into());
         let mut node = Node::start(id, world, recovered, network.timing(), foundation, &mut log)?;

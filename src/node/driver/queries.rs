@@ -64,8 +64,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 Next::Serve(job) => self.queries.serve(job, &self.node, &mut self.upstream),
                 Next::Version(version) => self.node.applied.learn_version(version),
                 Next::Write(write) => self.enter_gate(write, self.now()),
-                Next::Verdict(ticket, verdict) => {
-                    self.gate.judged(ticket, verdict);
+                Next::SpaceChecked(ticket, result) => {
+                    self.gate.on_check_result(ticket, result);
                     self.leave_gate(self.now());
                 }
                 Next::Cleared { has_response } => {

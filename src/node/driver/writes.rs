@@ -58,15 +58,15 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub(super) fn enter_gate(&mut self, write: Write, now: Duration) {
         let Driver { node, gate, admission, network, .. } = self;
         let store = node.applied.store();
-        let needs_verdict = store.is_none()
+        let needs_peer_check = store.is_none()
             && write
                 .operation
                 .request()
-                .is_some_and(|it| admission.needs_verdict(it, node, &network.outlook));
-        if !needs_verdict && (gate.is_open() || gate.lets_pass(&write, store, now)) {
+                .is_some_and(|it| admission.needs_peer_check(it, node, &network.outlook));
+        if !needs_peer_check && (gate.is_open() || gate.lets_pass(&write, store, now)) {
             self.admit(write, now);
-        } else if let Some((ticket, write)) = gate.hold(write, needs_verdict, now)
-            && needs_verdict
+        } else if let Some((ticket, write)) = gate.hold(write, needs_peer_check, now)
+            && needs_peer_check
         {
             self.queries.check_space(ticket, write);
         }
@@ -82,7 +82,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// space for a write, that check is made here.
     pub(super) fn on_peer_query(&mut self, job: Job) {
         let is_understood = self.node.applied.cluster_version() >= TENANTS_VERSION;
-        match self.admission.verdict(&job, &self.node, &self.network.outlook) {
+        match self.admission.check_for_peer(&job, &self.node, &self.network.outlook) {
             Ok(()) => self.query_store(job),
             Err(error @ RequestError::NoSpace { .. }) if is_understood => {
                 (job.reply)(Ok(Answer::NoSpace(error.to_string())))

@@ -21,7 +21,7 @@ use crate::wire::peer::envelope::PeerMessage;
 use std::time::Duration;
 
 /// How often the condition is evaluated. A change is reported at once.
-const JUDGE_EVERY: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How often an unchanged fault is reported again.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ pub(crate) struct OwnCondition {
     /// Whether a file of the log is damaged or missing. The driver sets this on each tick.
     pub(crate) is_log_damaged: bool,
     condition: Condition,
-    judged: Duration,
+    checked_at: Duration,
     reported_at: Duration,
 }
 
@@ -72,7 +72,7 @@ impl OwnCondition {
         };
         let lanes = || peers().filter_map(|peer| network.bulk_lane(peer));
         self.vitals.tick(now, || lanes().map(|lane| lane.socket_bytes).sum());
-        if now < self.judged + JUDGE_EVERY {
+        if now < self.checked_at + CHECK_INTERVAL {
             return;
         }
         let (status, sync, lags_by) = (replica.status(), self.vitals.sync(now), lag.own(node));
@@ -120,7 +120,7 @@ impl OwnCondition {
             network.send(&to, PeerMessage::Condition(condition.clone()));
             self.reported_at = now;
         }
-        (self.condition, self.judged) = (condition, now);
+        (self.condition, self.checked_at) = (condition, now);
     }
 }
 

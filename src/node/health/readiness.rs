@@ -69,7 +69,7 @@ pub(crate) struct Readiness {
     has_caught_up: bool,
     /// When the lag reached [`LAGS_AFTER`], if it is still that high.
     late_since: Option<Duration>,
-    verdict: Option<Unready>,
+    unready: Option<Unready>,
 }
 
 impl Readiness {
@@ -79,12 +79,12 @@ impl Readiness {
             first_target: None,
             has_caught_up: false,
             late_since: None,
-            verdict: Some(Unready::Starting),
+            unready: Some(Unready::Starting),
         }
     }
 
-    pub(crate) fn verdict(&self) -> Option<Unready> {
-        self.verdict
+    pub(crate) fn unready(&self) -> Option<Unready> {
+        self.unready
     }
 
     pub(crate) fn tick(
@@ -111,13 +111,13 @@ impl Readiness {
             newest,
             status.leader.is_some() || service.is_served_by_relay(now),
         );
-        let was_failing = matches!(self.verdict, Some(Unready::ReadsFail(_)));
+        let was_failing = matches!(self.unready, Some(Unready::ReadsFail(_)));
         let outage = service
             .outage(now)
             .or(service.late_read(was_failing, now))
             .filter(|_| service.awaits_leader() || !waits_for_load(node, network));
         let reads_fail = outage.map(|length| Unready::ReadsFail(length.as_secs()));
-        self.verdict = obstacle(node, network).or_else(|| self.judge(now)).or(reads_fail);
+        self.unready = obstacle(node, network).or_else(|| self.evaluate(now)).or(reads_fail);
     }
 
     fn follow(&mut self, now: Duration, reached: Slot, newest: Slot, has_leader: bool) {
@@ -128,7 +128,7 @@ impl Readiness {
         self.late_since = self.late_since.or(Some(now)).filter(|_| is_late);
     }
 
-    fn judge(&self, now: Duration) -> Option<Unready> {
+    fn evaluate(&self, now: Duration) -> Option<Unready> {
         if self.late_since.is_some_and(|since| since + LATE_FOR <= now) {
             return Some(Unready::Behind(self.behind.as_secs()));
         }
@@ -143,7 +143,7 @@ impl Readiness {
     /// node may be lagging, or may be a leader that cannot deliver a batch.
     pub(crate) fn cause_of_delay(&self) -> Option<Unready> {
         let seconds = self.behind.as_secs();
-        let stuck = self.verdict.filter(|verdict| *verdict == Unready::Stuck);
+        let stuck = self.unready.filter(|unready| *unready == Unready::Stuck);
         stuck.or((seconds > 0).then_some(Unready::Behind(seconds)))
     }
 }
@@ -190,30 +190,30 @@ mod tests {
     use super::*;
 
     /// Returns the readiness after each of 20 seconds, with one slot chosen per second.
-    fn verdicts(reached_at: impl Fn(u64) -> u64) -> Vec<Option<Unready>> {
+    fn results(reached_at: impl Fn(u64) -> u64) -> Vec<Option<Unready>> {
         let (mut readiness, mut lag) = (Readiness::new(), Lag::default());
         let after = |second| {
             let now = Duration::from_secs(second);
             lag.note(now, Slot(100 + second));
             readiness.behind = lag.age(Slot(reached_at(second)), now);
             readiness.follow(now, Slot(reached_at(second)), Slot(100 + second), true);
-            readiness.judge(now)
+            readiness.evaluate(now)
         };
         (0..20).map(after).collect()
     }
 
     #[test]
     fn a_node_is_unready_until_it_has_what_was_chosen_before_its_start() {
-        let verdicts = verdicts(|second| 97 + second);
-        assert_eq!(verdicts[..3], [Some(Unready::Starting); 3]);
-        assert_eq!(verdicts[3..], [None; 17], "reads take 3 s, and succeed");
+        let results = results(|second| 97 + second);
+        assert_eq!(results[..3], [Some(Unready::Starting); 3]);
+        assert_eq!(results[3..], [None; 17], "reads take 3 s, and succeed");
     }
 
     #[test]
     fn a_few_slots_make_a_node_unready_if_they_are_seconds_old() {
-        let verdicts = verdicts(|second| if second < 15 { 100.max(93 + second) } else { 200 });
-        assert_eq!(verdicts[..8], [None; 8]);
-        assert_eq!(verdicts[8..15], [Some(Unready::Behind(6)); 7]);
-        assert_eq!(verdicts[15..], [None; 5]);
+        let results = results(|second| if second < 15 { 100.max(93 + second) } else { 200 });
+        assert_eq!(results[..8], [None; 8]);
+        assert_eq!(results[8..15], [Some(Unready::Behind(6)); 7]);
+        assert_eq!(results[15..], [None; 5]);
     }
 }

@@ -64,7 +64,7 @@ pub(crate) enum Next {
     Write(Write),
     /// The result of `check_space`: whether the store has space for the queued write with this
     /// ticket.
-    Verdict(Ticket, Result<(), RequestError>),
+    SpaceChecked(Ticket, Result<(), RequestError>),
     /// The read started by `clear_window` has finished.
     Cleared {
         has_response: bool,
@@ -95,7 +95,7 @@ enum Subject {
 /// The response that a check is waiting for.
 enum Stage {
     /// The result of a store's check.
-    Verdict,
+    Check,
     /// The list of keys attached to lease `id`. If the peer is too old to run checks, this node
     /// fetches each lease's keys, and checks for itself that the caller may write them. The leases
     /// in `others` are queried next.
@@ -140,7 +140,7 @@ impl Subject {
 impl Check {
     fn request_check(self, request_id: Option<String>) {
         let Some(request) = self.subject.request().cloned() else { return self.pass() };
-        self.query(request, Purpose::Check { request_id }, Stage::Verdict);
+        self.query(request, Purpose::Check { request_id }, Stage::Check);
     }
 
     fn query_lease_keys(self, mut leases: BTreeSet<LeaseId>) {
@@ -161,13 +161,13 @@ impl Check {
         match (stage, response) {
             (_, Err(error)) => self.fail(error),
             (_, Ok(Answer::NoSpace(why))) => self.fail(RequestError::parse_no_space(&why)),
-            (Stage::Verdict, Ok(Answer::Passed { cluster_version })) => {
+            (Stage::Check, Ok(Answer::Passed { cluster_version })) => {
                 self.mailbox.push(Next::Version(cluster_version));
                 self.pass();
             }
-            (Stage::Verdict, Ok(Answer::Refused(refusal))) => self.refuse(refusal),
+            (Stage::Check, Ok(Answer::Refused(refusal))) => self.refuse(refusal),
             // The peer's version does not support checks.
-            (Stage::Verdict, Ok(Answer::Response(_))) => {
+            (Stage::Check, Ok(Answer::Response(_))) => {
                 self.mailbox.push(Next::Version(HISTORY_VERSION));
                 let leases = self.subject.request().map(holders::used_by).unwrap_or_default();
                 self.query_lease_keys(leases);
@@ -291,11 +291,11 @@ impl Queries {
         let Some(request) = write.operation.request().cloned() else { return };
         let mailbox = self.mailbox.clone();
         let reply = Box::new(move |response: Result<Answer, RequestError>| {
-            let verdict = match response {
+            let result = match response {
                 Ok(Answer::NoSpace(why)) => Err(RequestError::parse_no_space(&why)),
                 other => other.map(drop),
             };
-            mailbox.push(Next::Verdict(ticket, verdict));
+            mailbox.push(Next::SpaceChecked(ticket, result));
         });
         let (purpose, caller) =
             (Purpose::Check { request_id: write.scoped_id() }, write.caller.clone());

@@ -34,12 +34,12 @@ use std::time::Duration;
 /// cluster version does not support are omitted.
 fn requester_in_log(write: &Write, node: &Node<impl World>) -> Requester {
     let Requester { user, scope, login } = write.caller.requester();
-    let is_judged = |_: &&Scope| {
+    let is_checked = |_: &&Scope| {
         (node.applied.writable_version() >= BUDGET_VERSION || planted!(ScopeLoggedEarly))
             && write.operation.request().is_some_and(Request::is_about_leases)
     };
     let login = login.clone().filter(|_| node.applied.writable_version() >= BUDGET_VERSION);
-    Requester { user: user.clone(), scope: scope.as_ref().filter(is_judged).cloned(), login }
+    Requester { user: user.clone(), scope: scope.as_ref().filter(is_checked).cloned(), login }
 }
 
 /// Returns the operation to record in the log entry.

@@ -188,7 +188,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
 
     #[inline(never)]
     fn publish(&mut self, gauges: &mut Gauges) {
-        self.driver.judge_readiness();
+        self.driver.update_readiness();
         let status = self.driver.node_status(&self.identity);
         gauges.set(&self.driver, &status);
         self.status.publish(status);

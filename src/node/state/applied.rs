@@ -29,7 +29,7 @@ use crate::store::Store;
 use crate::store::engine::Engine;
 use crate::store::machine::Contents;
 use crate::store::operation::Operation;
-use crate::store::order::{Order, Verdict};
+use crate::store::order::{EntryValidity, Order};
 use crate::store::outcome::Outcome;
 use crate::store::prefixes::Prefixes;
 use crate::store::upkeep::Upkeep;
@@ -76,7 +76,7 @@ pub type Judge = Box<dyn FnMut(u64, &[u8]) -> Option<Published> + Send>;
 
 /// The inputs from which `Applied` is built at startup.
 pub(crate) struct Foundation {
-    pub(crate) judge: Judge,
+    pub(crate) validator: Judge,
     /// The newest snapshot, if there is one.
     pub(crate) loaded: Option<Loaded>,
     /// The minimum number of entry bytes between two snapshots.
@@ -103,7 +103,7 @@ pub(crate) struct Applied {
     order: Order,
     /// The known cluster version. A node without a store can detect only versions 4 and later.
     cluster_version: u16,
-    judge: Judge,
+    validator: Judge,
     views: Arc<ArcSwapOption<StoreView>>,
     /// True from the adoption of a rebuilt store until the node's status shows that store. During
     /// that time, the published view is the only sign to readers that this node has a store, so
@@ -123,7 +123,7 @@ impl Applied {
         genesis: Option<&Genesis>,
         foundation: Foundation,
     ) -> Applied {
-        let Foundation { judge, loaded, snapshot_after } = foundation;
+        let Foundation { validator, loaded, snapshot_after } = foundation;
         let mut applied = Applied {
             backlog: Backlog::default(),
             revision_slots: RevisionSlots::default(),
@@ -136,7 +136,7 @@ impl Applied {
             clock: ClusterClock::new(ClusterTime(0), Duration::ZERO),
             order: Order::default(),
             cluster_version: 1,
-            judge,
+            validator,
             views: Arc::default(),
             is_store_new: false,
             bundles: watch::Sender::new(None),
@@ -155,7 +155,7 @@ impl Applied {
     pub(crate) fn anew(&self, loaded: Option<Loaded>) -> Applied {
         // `self` has already validated the trust bundles.
         let foundation =
-            Foundation { judge: Box::new(|_, _| None), loaded: None, snapshot_after: 0 };
+            Foundation { validator: Box::new(|_, _| None), loaded: None, snapshot_after: 0 };
         let mut anew = Applied::new(true, None, foundation);
         anew.backlog.pacing = self.backlog.pacing;
         anew.snapshots = self.snapshots.as_ref().map(DueSnapshots::anew);
@@ -193,7 +193,7 @@ impl Applied {
         }
         // Validate in order: a bundle may be signed by a key that only its predecessor lists.
         for (epoch, signed) in &head.bundles {
-            self.judge_bundle(*epoch, signed);
+            self.validate_bundle(*epoch, signed);
         }
         self.time = head.time;
         self.clock.set(head.time, now);
@@ -331,11 +331,12 @@ impl Applied {
     pub(super) fn apply(&mut self, prepared: Prepared, now: Option<Duration>) -> Executed {
         let Prepared { contents, applied } = prepared;
         let (slot, entry) = self.backlog.pop().expect("a prepared slot is in the backlog");
-        let (verdict, outcome) = self.take_in(slot, &entry, &contents, applied);
+        let (effect, outcome) = self.take_in(slot, &entry, &contents, applied);
         if let Some(version) = self.too_new() {
             panic!("the cluster was raised to version {version}, which this program does not know");
         }
-        if let Some(now) = now.filter(|_| entry.stamp != ClusterTime(0) && verdict != Verdict::Void)
+        if let Some(now) =
+            now.filter(|_| entry.stamp != ClusterTime(0) && effect != EntryValidity::Void)
         {
             self.clock.set(self.time, now);
         }
@@ -352,16 +353,16 @@ impl Applied {
         entry: &Entry<Bytes>,
         contents: &Contents,
         applied: Option<Box<(Store<MemoryEngine>, Option<Outcome>)>>,
-    ) -> (Verdict, Option<Outcome>) {
+    ) -> (EntryValidity, Option<Outcome>) {
         assert_eq!(slot, self.slot.next(), "slots are applied in order and without gaps");
         self.slot = slot;
-        let verdict = self.order.judge(contents.mark, contents.upkeep);
-        let command = contents.command.as_ref().filter(|_| verdict != Verdict::Void);
-        let renewal = contents.renewal.as_ref().filter(|_| verdict == Verdict::Counts);
+        let effect = self.order.observe(contents.mark, contents.upkeep);
+        let command = contents.command.as_ref().filter(|_| effect != EntryValidity::Void);
+        let renewal = contents.renewal.as_ref().filter(|_| effect == EntryValidity::Counts);
         self.renewed = renewal.map(|renewal| renewal.batch);
         let operation = command.map(|command| &command.operation);
         if let Some(Operation::PublishBundle { epoch, signed }) = operation {
-            self.judge_bundle(*epoch, signed);
+            self.validate_bundle(*epoch, signed);
             if let Some(snapshots) = self.snapshots.as_mut().filter(|_| self.store.is_none()) {
                 snapshots.published(*epoch, signed);
             }
@@ -388,7 +389,7 @@ impl Applied {
             self.reported_version = self.reported_version.max(version);
         }
 
-        if verdict == Verdict::Counts {
+        if effect == EntryValidity::Counts {
             self.time = self.time.max(entry.stamp);
         }
         let shown = match (&self.store, contents.upkeep) {
@@ -401,11 +402,11 @@ impl Applied {
             snapshots.reached(self.time, self.cluster_version);
             snapshots.applied(slot, entry, self.store.as_ref(), before);
         }
-        (verdict, outcome)
+        (effect, outcome)
     }
 
-    fn judge_bundle(&mut self, epoch: u64, signed: &[u8]) {
-        if let Some(believed) = (self.judge)(epoch, signed) {
+    fn validate_bundle(&mut self, epoch: u64, signed: &[u8]) {
+        if let Some(believed) = (self.validator)(epoch, signed) {
             self.bundles.send_replace(Some(believed));
         }
     }
@@ -591,14 +592,14 @@ mod tests {
     }
 
     #[test]
-    fn bundles_are_judged_in_their_order_whether_or_not_there_is_a_store() {
+    fn bundles_are_validated_in_order_with_or_without_a_store() {
         for with_store in [true, false] {
-            let (sender, judged) = std::sync::mpsc::sync_channel(8);
-            let judge: Judge = Box::new(move |epoch, signed: &[u8]| {
+            let (sender, validated) = std::sync::mpsc::sync_channel(8);
+            let validator: Judge = Box::new(move |epoch, signed: &[u8]| {
                 sender.try_send((epoch, signed.to_vec())).unwrap();
                 None
             });
-            let foundation = Foundation { judge, loaded: None, snapshot_after: 0 };
+            let foundation = Foundation { validator, loaded: None, snapshot_after: 0 };
             let mut applied = Applied::new(with_store, None, foundation);
             for (slot, epoch) in (1..).zip([4, u64::MAX, 5]) {
                 let signed = Bytes::from_static(b"signed");
@@ -608,7 +609,7 @@ mod tests {
                 applied.apply_backlog(Duration::ZERO, |apply| (apply().deliver)());
             }
             assert!(applied.bundles().borrow().is_none(), "none was believed");
-            let epochs: Vec<u64> = judged.try_iter().map(|(epoch, _)| epoch).collect();
+            let epochs: Vec<u64> = validated.try_iter().map(|(epoch, _)| epoch).collect();
             assert_eq!(epochs, [4, u64::MAX, 5]);
         }
     }

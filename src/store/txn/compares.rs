@@ -48,15 +48,15 @@ impl Txn {
         all
     }
 
-    pub(in crate::store) fn judge(&self, keys: &impl Keys, meter: &Meter<'_>) -> Path {
-        self.path(&mut verdicts(&self.all_compares(), keys, meter).into_iter())
+    pub(in crate::store) fn evaluate(&self, keys: &impl Keys, meter: &Meter<'_>) -> Path {
+        self.path(&mut results(&self.all_compares(), keys, meter).into_iter())
     }
 
-    fn path(&self, verdicts: &mut impl Iterator<Item = bool>) -> Path {
-        let own = verdicts.take(self.compares.len()).skip(planted!(FirstCompareIgnored).into());
+    fn path(&self, results: &mut impl Iterator<Item = bool>) -> Path {
+        let own = results.take(self.compares.len()).skip(planted!(FirstCompareIgnored).into());
         let succeeded = own.filter(|holds| !holds).count() == 0;
         let [then, otherwise] = [&self.then, &self.otherwise]
-            .map(|branch| nested(branch).map(|txn| txn.path(verdicts)).collect());
+            .map(|branch| nested(branch).map(|txn| txn.path(results)).collect());
         Path { succeeded, nested: if succeeded { then } else { otherwise } }
     }
 }
@@ -127,17 +127,17 @@ impl Compare {
 }
 
 /// Returns the result of each comparison.
-fn verdicts(compares: &[&Compare], keys: &impl Keys, meter: &Meter<'_>) -> Vec<bool> {
+fn results(compares: &[&Compare], keys: &impl Keys, meter: &Meter<'_>) -> Vec<bool> {
     let mut pass = Pass {
         compares,
-        verdicts: compares.iter().map(|compare| compare.holds_of_no_key()).collect(),
+        results: compares.iter().map(|compare| compare.holds_of_no_key()).collect(),
         ahead: Vec::new(),
         open: BTreeMap::new(),
         ends: BinaryHeap::new(),
         value_bytes: 0,
     };
     if !meter.allows(compares.len() as u64) {
-        return pass.verdicts;
+        return pass.results;
     }
     for (at, compare) in compares.iter().enumerate() {
         let KeyRange::Key(key) = &compare.keys else {
@@ -145,7 +145,7 @@ fn verdicts(compares: &[&Compare], keys: &impl Keys, meter: &Meter<'_>) -> Vec<b
             continue;
         };
         if let Some(holds) = keys.row(key, |row| compare.holds_of(compare.target.field_of(row))) {
-            pass.verdicts[at] = holds;
+            pass.results[at] = holds;
         }
     }
     pass.ahead.sort_by_key(|at| Reverse(compares[*at].keys.start()));
@@ -162,13 +162,13 @@ fn verdicts(compares: &[&Compare], keys: &impl Keys, meter: &Meter<'_>) -> Vec<b
             break;
         }
     }
-    pass.verdicts
+    pass.results
 }
 
 /// The state of the scan that evaluates range compares. Each `usize` is an index into `compares`.
 struct Pass<'a> {
     compares: &'a [&'a Compare],
-    verdicts: Vec<bool>,
+    results: Vec<bool>,
     /// The comparisons that the scan has not reached yet, in descending order of their start keys.
     ahead: Vec<usize>,
     /// The comparisons that cover the current key and have not failed. There is one set for each
@@ -204,7 +204,7 @@ impl Pass<'_> {
             }
         }
         while let Some(at) = self.open.values().find_map(|group| self.failing(group, row)) {
-            self.verdicts[at] = false;
+            self.results[at] = false;
             self.close(at);
         }
         !self.open.is_empty()
@@ -215,7 +215,7 @@ impl Pass<'_> {
         if let Target::Value(value) = &compare.target {
             self.value_bytes = self.value_bytes.max(value.len());
         }
-        self.verdicts[at] = true;
+        self.results[at] = true;
         self.open.entry(compare.group()).or_default().insert((compare.target.measure(), at));
         self.ends.extend(compare.keys.end().map(|end| Reverse((end, at))));
     }
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn one_pass_gives_the_verdict_of_each_compare_by_itself() {
+    fn one_scan_matches_evaluating_each_compare_alone() {
         for seed in 0..2_000 {
             let random = &mut StdRng::seed_from_u64(seed);
             let rows = (0..random.random_range(0..20)).map(|_| {
@@ -315,7 +315,7 @@ mod tests {
                 let each = rows.map(|row| compare.holds_of(compare.target.field_of(row)));
                 each.reduce(|all, next| all && next).unwrap_or(compare.holds_of_no_key())
             };
-            let together = verdicts(&all.iter().collect::<Vec<_>>(), &model, &Meter::endless());
+            let together = results(&all.iter().collect::<Vec<_>>(), &model, &Meter::endless());
             assert_eq!(together, all.iter().map(alone).collect::<Vec<_>>(), "seed {seed}");
         }
     }
@@ -331,7 +331,7 @@ mod tests {
             target: Target::Revision(number),
         };
         let (all, meter): (Vec<_>, _) = ((0..5_000).map(differs).collect(), Meter::endless());
-        let found = verdicts(&all.iter().collect::<Vec<_>>(), &model, &meter);
+        let found = results(&all.iter().collect::<Vec<_>>(), &model, &meter);
         assert_eq!(found.iter().position(|holds| !holds), Some(2));
         assert_eq!((found.iter().filter(|holds| **holds).count(), meter.work()), (4_999, 8_000));
     }

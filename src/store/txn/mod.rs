@@ -366,7 +366,7 @@ mod tests {
     /// The set of transactions that `check` accepts must never change. `check` runs when log
     /// entries are decoded, so a change would make releases disagree about which entries are valid.
     #[test]
-    fn merged_ranges_give_the_verdict_of_each_pair() {
+    fn merged_ranges_match_pairwise_checks() {
         let keys = ["a", "b", "b/", "b/x", "c", "d"];
         let mut ranges: Vec<KeyRange> = Vec::new();
         for start in keys {

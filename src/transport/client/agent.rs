@@ -6,7 +6,7 @@
 //! the agent lists the certificate but not the plain key.
 
 use super::callbacks::Callbacks;
-use super::{DialError, USER, judge_outcome};
+use super::{DialError, USER, auth_result};
 use crate::transport::pki::checks::FORCE_COMMAND;
 use russh::client::Handle;
 use russh::keys::agent::AgentIdentity;
@@ -109,7 +109,7 @@ pub(crate) async fn authenticate(
             }
         };
         let outcome = outcome.map_err(|e| trouble(e.to_string()));
-        match outcome.and_then(|outcome| judge_outcome(outcome, target, presented)) {
+        match outcome.and_then(|outcome| auth_result(outcome, target, presented)) {
             Ok(()) => return Ok(()),
             Err(error) => _ = first.get_or_insert(error),
         }

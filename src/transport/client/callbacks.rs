@@ -106,7 +106,7 @@ impl Drop for Callbacks {
 }
 
 impl Callbacks {
-    fn judge(&self, proof: &PublicKeyOrCertificate) -> Result<(), String> {
+    fn verify_host(&self, proof: &PublicKeyOrCertificate) -> Result<(), String> {
         let PublicKeyOrCertificate::Certificate(certificate) = proof else {
             return Err("it shows a bare key where a host certificate is needed".to_string());
         };
@@ -114,7 +114,7 @@ impl Callbacks {
             return Err(format!("its host key is revoked by RevokedHostKeys {}", path.display()));
         }
         let now = SystemTime::now();
-        let judged = match &self.check {
+        let verified = match &self.check {
             HostCheck::Trust(trust) => trust.load().accept_host(certificate, &self.expected, now),
             HostCheck::Authorities { believed, revoked } => {
                 if revoked.iter().any(|key| key.key_data() == certificate.public_key()) {
@@ -123,7 +123,7 @@ impl Callbacks {
                 identity::accept_host(certificate, believed, &self.expected, now)
             }
         };
-        judged.map_err(|refusal| refusal.to_string())?;
+        verified.map_err(|refusal| refusal.to_string())?;
         let (certificate, expected) = (certificate.clone(), self.expected.clone());
         // Recording the first certificate is enough: russh requires the same certificate at each
         // re-key.
@@ -154,7 +154,7 @@ impl Handler for Callbacks {
         &mut self,
         proof: &PublicKeyOrCertificate,
     ) -> Result<bool, russh::Error> {
-        let Err(reason) = self.judge(proof) else { return Ok(true) };
+        let Err(reason) = self.verify_host(proof) else { return Ok(true) };
         *self.shared.distrust.lock().expect("no holder of this lock panics") = Some(reason);
         Ok(false)
     }

@@ -367,13 +367,13 @@ async fn authenticate(
             return agent::authenticate(handle, socket, key, certificate, true, target).await;
         }
     };
-    judge_outcome(outcome, target, presented)
+    auth_result(outcome, target, presented)
 }
 
 /// Converts russh's authentication result. russh returns `Failure` both when the host rejects the
 /// key and when the connection closes. The only difference is that `remaining_methods` is empty for
 /// a closed connection.
-pub(super) fn judge_outcome(
+pub(super) fn auth_result(
     outcome: AuthResult,
     target: &str,
     presented: String,

@@ -115,13 +115,13 @@ pub fn diagnose(
                 certificate: Some(facts(trust, certificate)),
                 revoked_by: revoked_by(trust, certificate),
                 source,
-                verdict: judge(trust, certificate, source, now),
+                verdict: verify(trust, certificate, source, now),
             }
         }
     }
 }
 
-fn judge(
+fn verify(
     trust: &Trust,
     certificate: &Certificate,
     source: IpAddr,
@@ -251,10 +251,10 @@ mod tests {
     fn each_refusal_is_reported_with_the_certificates_contents() {
         let operator = certify::new_key("").unwrap();
         let trust = Trust::from_bundle(bundle(&operator), Vec::new());
-        let judge = |presented: &Presented, time| diagnose(&trust, presented, None, time);
+        let verify = |presented: &Presented, time| diagnose(&trust, presented, None, time);
 
         let alice = certificate(&operator, "alice", 8, Some("10.1.0.0/16"));
-        let good = judge(&alice, now());
+        let good = verify(&alice, now());
         assert_eq!(good.verdict.as_deref(), Ok("alice, with write:/app1/"));
         assert_eq!(good.source, "10.1.0.0".parse::<IpAddr>().unwrap());
         let facts = good.certificate.unwrap();
@@ -263,22 +263,22 @@ mod tests {
         assert_eq!(facts.options, [("source-address".to_owned(), "10.1.0.0/16".to_owned())]);
         let elsewhere = diagnose(&trust, &alice, Some(Ipv4Addr::LOCALHOST.into()), now());
         assert!(matches!(elsewhere.verdict, Err(Refusal::WrongSource { .. })));
-        assert!(matches!(judge(&alice, now() + HOUR).verdict, Err(Refusal::Expired { .. })));
-        let early = judge(&alice, now() - HOUR).verdict;
+        assert!(matches!(verify(&alice, now() + HOUR).verdict, Err(Refusal::Expired { .. })));
+        let early = verify(&alice, now() - HOUR).verdict;
         assert!(matches!(early, Err(Refusal::NotYetValid { .. })));
 
-        let bob = judge(&certificate(&operator, "bob", 9, None), now());
+        let bob = verify(&certificate(&operator, "bob", 9, None), now());
         assert_eq!(bob.revoked_by.as_deref(), Some("key-id bob@local/9"));
         assert!(matches!(bob.verdict, Err(Refusal::Revoked(_))));
 
         let stranger = certify::new_key("").unwrap();
-        let eve = judge(&certificate(&stranger, "eve", 1, None), now());
+        let eve = verify(&certificate(&stranger, "eve", 1, None), now());
         assert!(matches!(eve.verdict, Err(Refusal::UnknownCa { .. })));
         let facts = eve.certificate.unwrap();
         assert_eq!((facts.ca, facts.signer), (None, fingerprint(stranger.public_key())));
 
         let key = Presented::Key(stranger.public_key().clone());
-        assert!(matches!(judge(&key, now()).verdict, Err(Refusal::UnknownKey(_))));
+        assert!(matches!(verify(&key, now()).verdict, Err(Refusal::UnknownKey(_))));
     }
 
     #[test]

@@ -488,7 +488,7 @@ impl Trust {
                     .any(|name| host_principal(name, self.cluster()) == expected_principal);
                 self.check_member_dates(certificate, is_member, now)
             }
-            judged => judged,
+            result => result,
         }
     }
 
@@ -529,7 +529,7 @@ impl Trust {
             Err(Refusal::Expired { .. }) if is_member && self.peer_expiry == PeerExpiry::Warn => {
                 Ok(())
             }
-            judged => judged,
+            result => result,
         }
     }
 }

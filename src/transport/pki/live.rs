@@ -89,11 +89,11 @@ pub(crate) trait Login {
     fn at(&self) -> SystemTime;
 
     /// Checks whether `trust` would accept the same login at `time`. The error gives the reason.
-    fn judge(&self, trust: &Trust, time: SystemTime) -> Result<(), String>;
+    fn verify(&self, trust: &Trust, time: SystemTime) -> Result<(), String>;
 }
 
 fn stands(login: &impl Login, trust: &Trust, now: SystemTime) -> Result<(), String> {
-    login.judge(trust, now).or_else(|_| login.judge(trust, login.at()))
+    login.verify(trust, now).or_else(|_| login.verify(trust, login.at()))
 }
 
 /// The certificate or key that a client logged in with.
@@ -104,7 +104,7 @@ pub(crate) enum Proof {
 }
 
 impl Proof {
-    pub(crate) fn judge(
+    pub(crate) fn verify(
         &self,
         trust: &Trust,
         source: IpAddr,
@@ -155,8 +155,8 @@ impl Login for Visitor {
         self.at
     }
 
-    fn judge(&self, trust: &Trust, time: SystemTime) -> Result<(), String> {
-        match self.proof.judge(trust, self.source, time) {
+    fn verify(&self, trust: &Trust, time: SystemTime) -> Result<(), String> {
+        match self.proof.verify(trust, self.source, time) {
             Ok(principal) if principal == self.principal => Ok(()),
             Ok(_) => Err("its certificate now has another name or other rights".to_owned()),
             Err(refusal) => Err(refusal.to_string()),
@@ -178,8 +178,8 @@ impl Login for DialledHost {
         self.at
     }
 
-    fn judge(&self, trust: &Trust, time: SystemTime) -> Result<(), String> {
-        let judged = trust.accept_host(&self.certificate, &self.expected, time);
-        judged.map_err(|refusal| refusal.to_string())
+    fn verify(&self, trust: &Trust, time: SystemTime) -> Result<(), String> {
+        let result = trust.accept_host(&self.certificate, &self.expected, time);
+        result.map_err(|refusal| refusal.to_string())
     }
 }

@@ -274,7 +274,7 @@ impl Handler for Guest {
     ) -> Result<Auth, russh::Error> {
         let (trust, now) = (self.context.trust.load(), SystemTime::now());
         let proof = Proof::Key(key.public_key.clone());
-        let decision = proof.judge(&trust, self.source.ip(), now);
+        let decision = proof.verify(&trust, self.source.ip(), now);
         if let Ok(Principal::Node { id }) = decision {
             self.warn_if_overdue(&trust, id, now);
         }
@@ -290,7 +290,7 @@ impl Handler for Guest {
         let trust = self.context.trust.load();
         let now = SystemTime::now();
         let proof = Proof::Certificate(Box::new(certificate.clone()));
-        let decision = proof.judge(&trust, self.source.ip(), now);
+        let decision = proof.verify(&trust, self.source.ip(), now);
         let presented = format!(
             "certificate {:?} serial {} for key {} by CA {}",
             shown(certificate.key_id()),

@@ -112,10 +112,10 @@ impl Exclusive {
     /// the lock.
     fn take(&self) -> Vec<Result<Result<(), Failure>, HostError>> {
         let taken = in_parallel(&self.all_paths, |paths| self.host.acquire(paths, &self.holder));
-        let judge = |(paths, taken): (&NodePaths, Result<Option<Busy>, HostError>)| {
+        let check = |(paths, taken): (&NodePaths, Result<Option<Busy>, HostError>)| {
             taken.map(|busy| busy.map_or(Ok(()), |busy| Err(at_work(paths, &busy))))
         };
-        self.all_paths.iter().zip(taken).map(judge).collect()
+        self.all_paths.iter().zip(taken).map(check).collect()
     }
 
     fn keep_renewing(&mut self) {

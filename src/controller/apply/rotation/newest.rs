@@ -34,7 +34,7 @@ type NewerClaim = Option<(Newer, bool)>;
 /// Decides whether the keys directory is outdated, and if so returns a host with newer keys and its
 /// claim. One proven claim is enough. Unproven claims must come from a majority of the reachable
 /// hosts.
-fn judge<T>(claims: Vec<(T, NewerClaim)>) -> Option<(T, Newer)> {
+fn credible_claim<T>(claims: Vec<(T, NewerClaim)>) -> Option<(T, Newer)> {
     let is_agreed = claims.iter().filter(|(_, claim)| claim.is_some()).count() * 2 > claims.len();
     let mut found = claims.into_iter().filter_map(|(of, claim)| Some((of, claim?)));
     let (of, (newer, _)) = found.find(|(_, (_, is_proven))| *is_proven || is_agreed)?;
@@ -93,7 +93,7 @@ impl KeyManager<'_> {
             statuses.extend(status);
         }
         let compared = Compared { reached_any_host: !inspected.is_empty(), statuses };
-        let Some((node, newer)) = judge(inspected) else { return Ok(compared) };
+        let Some((node, newer)) = credible_claim(inspected) else { return Ok(compared) };
         let message = format!("{}: {newer}; nothing was signed", node.name);
         Err(Failure::new(Code::BadSettings, message, NEWEST_COPY))
     }
@@ -107,17 +107,18 @@ mod tests {
     #[test]
     fn newer_keys_need_one_proof_or_claims_from_a_majority() {
         let proven = Newer::Bundle { there: 3, here: 2 };
-        let judged = |claims: Vec<NewerClaim>| judge((1..).zip(claims).collect()).map(|(of, _)| of);
-        assert_eq!(judged(vec![None, Some((proven, true)), None]), Some(2));
+        let credible =
+            |claims: Vec<NewerClaim>| credible_claim((1..).zip(claims).collect()).map(|(of, _)| of);
+        assert_eq!(credible(vec![None, Some((proven, true)), None]), Some(2));
         // An unproven claim from a minority is ignored, because it may come from a compromised
         // node.
         let root = Some((Newer::Root, false));
-        assert_eq!(judged(vec![None, root, None]), None);
-        assert_eq!(judged(vec![None, Some((proven, false))]), None);
+        assert_eq!(credible(vec![None, root, None]), None);
+        assert_eq!(credible(vec![None, Some((proven, false))]), None);
         // Unproven claims from a majority mean that our keys are outdated.
-        assert_eq!(judged(vec![None, root, Some((proven, false))]), Some(2));
-        assert_eq!(judged(vec![root]), Some(1));
-        assert_eq!(judged(Vec::new()), None);
+        assert_eq!(credible(vec![None, root, Some((proven, false))]), Some(2));
+        assert_eq!(credible(vec![root]), Some(1));
+        assert_eq!(credible(Vec::new()), None);
         let mut facts = [Some(Newer::Root), None, Some(proven)];
         discount(facts.iter_mut());
         assert_eq!(facts, [None, None, Some(proven)]);

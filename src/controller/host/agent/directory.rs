@@ -114,34 +114,34 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let deep = folder.path().join("a/b/n1");
         assert_eq!(nearest(&deep), folder.path());
-        let judge = |path: &Path, layout| {
+        let state_of = |path: &Path, layout| {
             DirectoryState::of(&NodePaths { layout, ..NodePaths::in_test(path) }, &nearest(path))
         };
-        assert_eq!(judge(&deep, Layout::Own), DirectoryState::Free);
+        assert_eq!(state_of(&deep, Layout::Own), DirectoryState::Free);
         fs::create_dir_all(&deep).unwrap();
-        assert_eq!(judge(&deep, system_layout()), DirectoryState::Free, "an empty one is taken");
+        assert_eq!(state_of(&deep, system_layout()), DirectoryState::Free, "an empty one is taken");
         fs::write(deep.join("thesis.tex"), "x").unwrap();
-        assert_eq!(judge(&deep, Layout::Own), DirectoryState::Held);
+        assert_eq!(state_of(&deep, Layout::Own), DirectoryState::Held);
         let me = fs::metadata(&deep).unwrap().uid();
         if system::account().is_none_or(|account| account.user != me) {
-            let DirectoryState::Unusable(why) = judge(&deep, system_layout()) else {
+            let DirectoryState::Unusable(why) = state_of(&deep, system_layout()) else {
                 panic!("taken")
             };
             assert!(why.contains("another user"), "{why}");
         }
         let file = folder.path().join("file");
         fs::write(&file, "x").unwrap();
-        assert!(matches!(judge(&file, Layout::Own), DirectoryState::Unusable(_)));
+        assert!(matches!(state_of(&file, Layout::Own), DirectoryState::Unusable(_)));
         let link = folder.path().join("link");
         symlink(&deep, &link).unwrap();
         assert!(
-            matches!(judge(&link, system_layout()), DirectoryState::Unusable(_)),
+            matches!(state_of(&link, system_layout()), DirectoryState::Unusable(_)),
             "a link leads somewhere"
         );
-        assert_eq!(judge(&link, Layout::Own), DirectoryState::Held);
+        assert_eq!(state_of(&link, Layout::Own), DirectoryState::Held);
         if !rustix::process::geteuid().is_root() {
             fs::set_permissions(&deep, fs::Permissions::from_mode(0o500)).unwrap();
-            assert!(matches!(judge(&deep.join("n2"), Layout::Own), DirectoryState::Unusable(_)));
+            assert!(matches!(state_of(&deep.join("n2"), Layout::Own), DirectoryState::Unusable(_)));
         }
     }
 }

@@ -115,7 +115,7 @@ async fn try_one(
                 }
             }
         }
-        Err(error) => judge(&error, known, may_log_in),
+        Err(error) => classify_error(&error, known, may_log_in),
     };
     let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
     let from = match outcome {
@@ -127,7 +127,7 @@ async fn try_one(
 
 /// Classifies a connection error. `known` is true if a CA was available to verify the host, and
 /// `may_log_in` is true if the host was expected to accept the login.
-fn judge(error: &DialError, known: bool, may_log_in: bool) -> Outcome {
+fn classify_error(error: &DialError, known: bool, may_log_in: bool) -> Outcome {
     match error {
         DialError::Resolve { source, .. } => Outcome::Unresolved(source.to_string()),
         DialError::Connect { .. } if error.is_refused() => Outcome::Refused,

@@ -54,31 +54,31 @@ fn consensus(offsets: &[i64]) -> i64 {
 }
 
 /// Compares each host's clock, and the controller's clock, with the median.
-pub fn judge_clocks(offsets: &[(&str, Offset)]) -> Vec<Row> {
+pub fn grade_clocks(offsets: &[(&str, Offset)]) -> Vec<Row> {
     let all: Vec<i64> = offsets.iter().map(|(_, offset)| offset.micros).collect();
     let common = consensus(&all);
     let whom = if all.len() == 1 { "this machine's" } else { "the median" };
-    let judge = |node: &str, micros: i64, uncertain: i64, remedy: String| {
+    let row_for = |node: &str, micros: i64, uncertain: i64, remedy: String| {
         // Subtract the error bound, so that a slow network does not look like clock skew.
         let off = micros.unsigned_abs().saturating_sub(uncertain.unsigned_abs());
-        let verdict = Grade::at_most(Duration::from_micros(off), CLOCK_WARN, CLOCK_FAIL);
+        let grade = Grade::at_most(Duration::from_micros(off), CLOCK_WARN, CLOCK_FAIL);
         let direction = if micros < 0 { "behind" } else { "ahead of" };
         let (off, uncertain) = (span(micros.unsigned_abs()), span(uncertain.unsigned_abs()));
         let detail = format!("{off} {direction} {whom} (within {uncertain})");
-        Row::new(verdict, node, "clock", detail, remedy)
+        Row::new(grade, node, "clock", detail, remedy)
     };
     let mut rows = Vec::new();
     for (node, offset) in offsets {
         let remedy =
             format!("have chrony or systemd-timesyncd set the clock of the host of {node}");
-        rows.push(judge(node, offset.micros.saturating_sub(common), offset.uncertain, remedy));
+        rows.push(row_for(node, offset.micros.saturating_sub(common), offset.uncertain, remedy));
     }
     if offsets.len() > 1 {
         // The controller's clock has no measurement of its own, so use the smallest error bound
         // among the hosts.
         let uncertain = offsets.iter().map(|(_, offset)| offset.uncertain).min().unwrap_or(0);
         let remedy = "set the clock of this machine: it dates the certificates";
-        rows.push(judge(CONTROLLER, common.saturating_neg(), uncertain, remedy.to_owned()));
+        rows.push(row_for(CONTROLLER, common.saturating_neg(), uncertain, remedy.to_owned()));
     }
     rows
 }
@@ -105,30 +105,30 @@ mod tests {
         let behind = Probed { came: i64::MIN, left: i64::MIN, ..probed() };
         let absurd = Examined { probed: behind, asked: i64::MAX, answered: i64::MAX };
         assert!(Offset::of(&absurd).micros < 0, "whatever a host says, nothing overflows");
-        assert_eq!(judge_clocks(&[("n1", Offset::of(&absurd))])[0].verdict, Grade::Fail);
+        assert_eq!(grade_clocks(&[("n1", Offset::of(&absurd))])[0].verdict, Grade::Fail);
     }
 
     #[test]
     fn the_clock_that_differs_from_most_is_the_wrong_one() {
-        let verdicts = |offsets: &[i64]| -> Vec<Grade> {
+        let grades = |offsets: &[i64]| -> Vec<Grade> {
             let named: Vec<(&str, Offset)> = offsets.iter().map(|m| ("n", offset(*m))).collect();
-            judge_clocks(&named).iter().map(|row| row.verdict).collect()
+            grade_clocks(&named).iter().map(|row| row.verdict).collect()
         };
         use Grade::{Fail, Pass, Warn};
-        assert_eq!(verdicts(&[0, 0, 2 * SECOND]), [Pass, Pass, Warn, Pass]);
-        assert_eq!(verdicts(&[0, -301 * SECOND, 0]), [Pass, Fail, Pass, Pass]);
+        assert_eq!(grades(&[0, 0, 2 * SECOND]), [Pass, Pass, Warn, Pass]);
+        assert_eq!(grades(&[0, -301 * SECOND, 0]), [Pass, Fail, Pass, Pass]);
         let all = [600 * SECOND; 3];
-        assert_eq!(verdicts(&all), [Pass, Pass, Pass, Fail], "it is the controller's that is off");
-        assert_eq!(verdicts(&[0, 600 * SECOND]), [Pass, Fail, Pass], "the controller's decides");
-        assert_eq!(verdicts(&[600 * SECOND]), [Fail]);
-        assert_eq!(verdicts(&[0, 0, 0, 600 * SECOND]), [Pass, Pass, Pass, Fail, Pass]);
-        assert!(verdicts(&[]).is_empty());
+        assert_eq!(grades(&all), [Pass, Pass, Pass, Fail], "it is the controller's that is off");
+        assert_eq!(grades(&[0, 600 * SECOND]), [Pass, Fail, Pass], "the controller's decides");
+        assert_eq!(grades(&[600 * SECOND]), [Fail]);
+        assert_eq!(grades(&[0, 0, 0, 600 * SECOND]), [Pass, Pass, Pass, Fail, Pass]);
+        assert!(grades(&[]).is_empty());
     }
 
     #[test]
     fn a_slow_connection_does_not_fail_a_clock() {
         let far = Offset { micros: 2 * SECOND, uncertain: 1_600_000 };
-        let rows = judge_clocks(&[("n1", offset(0)), ("n2", far), ("n3", offset(0))]);
+        let rows = grade_clocks(&[("n1", offset(0)), ("n2", far), ("n3", offset(0))]);
         assert_eq!(rows[1].verdict, Grade::Pass);
         assert!(rows[1].detail.contains("2.0 s ahead of") && rows[1].detail.contains("1.6 s"));
     }

@@ -22,7 +22,7 @@ pub enum Tried {
 }
 
 /// Builds the report rows from each host's connection attempts.
-pub fn judge_links(nodes: &[&NodeSpec], tried: &[(&str, Tried)]) -> Vec<Row> {
+pub fn grade_links(nodes: &[&NodeSpec], tried: &[(&str, Tried)]) -> Vec<Row> {
     let mut rows = Vec::new();
     for node in nodes {
         let (mut logged_in, mut recognised, mut slowest) = (Vec::new(), Vec::new(), 0);
@@ -35,9 +35,9 @@ pub fn judge_links(nodes: &[&NodeSpec], tried: &[(&str, Tried)]) -> Vec<Row> {
                 Outcome::Recognised => recognised.push(from),
                 _ => rows.push(match nodes.iter().find(|peer| peer.name == from) {
                     Some(peer) if is_unreachable(&dialled.outcome) => {
-                        judge_pair(node, peer, dialled, tried)
+                        grade_pair(node, peer, dialled, tried)
                     }
-                    _ => judge_link(node, from, dialled),
+                    _ => grade_link(node, from, dialled),
                 }),
             }
         }
@@ -88,13 +88,13 @@ fn is_unreachable(outcome: &Outcome) -> bool {
 /// Returns the report row for a failed attempt by `peer` to connect to `node`. The check still
 /// passes if `node` is configured as outbound-only (`paxos_dials_out`) and can itself connect to
 /// `peer`.
-fn judge_pair(node: &NodeSpec, peer: &NodeSpec, dialled: &Dialled, tried: &[(&str, Tried)]) -> Row {
+fn grade_pair(node: &NodeSpec, peer: &NodeSpec, dialled: &Dialled, tried: &[(&str, Tried)]) -> Row {
     let (name, from) = (&node.name, &peer.name);
     if node.dials_out() && node.roles().is_empty() && peer.roles().is_empty() {
         return Row::pass(name, "link", format!("{from} cannot dial it, and needs no link to it"));
     }
     let back = of(peer, tried).find(|(caller, _)| caller == name);
-    let mut row = judge_link(node, from, dialled);
+    let mut row = grade_link(node, from, dialled);
     match (back.map(|(_, back)| !is_unreachable(&back.outcome)), node.dials_out()) {
         // The opposite direction works: `node` reaches `peer`. If `peer` rejected the login, a row
         // under `peer` reports that.
@@ -172,11 +172,11 @@ fn unreachable_remedy(node: &NodeSpec, peer: &NodeSpec, direct: String) -> Strin
     }
 }
 
-fn judge_link(node: &NodeSpec, from: &str, dialled: &Dialled) -> Row {
+fn grade_link(node: &NodeSpec, from: &str, dialled: &Dialled) -> Row {
     let (name, address) = (&node.name, node.address());
     let whence = dialled.from.map_or_else(|| from.to_owned(), |from| from.to_string());
     let open = format!("open TCP {} on {name} for {whence}", node.port);
-    let verdict = if dialled.outcome == Outcome::Answered { Grade::Warn } else { Grade::Fail };
+    let grade = if dialled.outcome == Outcome::Answered { Grade::Warn } else { Grade::Fail };
     let (detail, remedy) = match &dialled.outcome {
         Outcome::LoggedIn | Outcome::Recognised => {
             return Row::pass(name, "link", format!("{from} reaches {name} at {address}"));
@@ -229,7 +229,7 @@ fn judge_link(node: &NodeSpec, from: &str, dialled: &Dialled) -> Row {
             ),
         ),
     };
-    Row::new(verdict, name, "link", detail, remedy)
+    Row::new(grade, name, "link", detail, remedy)
 }
 
 #[cfg(test)]
@@ -253,7 +253,7 @@ mod tests {
             ("n2", beside_n3(dialled("n1", Outcome::Recognised))),
             ("n3", Tried::TooLate),
         ];
-        let rows = judge_links(&nodes, &tried);
+        let rows = grade_links(&nodes, &tried);
         let seen: Vec<(&str, Grade)> =
             rows.iter().map(|row| (row.node.as_str(), row.verdict)).collect();
         use Grade::{Fail, Pass, Warn};
@@ -279,7 +279,7 @@ mod tests {
                 nodes[1].tuning.extend(dials_out.then(|| ("dials_out", "true".to_owned())));
                 let back = if reaches_back { Outcome::LoggedIn } else { outcome.clone() };
                 let tried = [("n2", Tried::Dialled(vec![dialled("n1", back)]))];
-                let row = judge_pair(&nodes[1], &nodes[0], &dialled("n2", outcome.clone()), &tried);
+                let row = grade_pair(&nodes[1], &nodes[0], &dialled("n2", outcome.clone()), &tried);
                 let remedy = row.remedy.unwrap();
                 assert_eq!(remedy.contains("paxos_dials_out"), reaches_back, "{remedy}");
                 assert_eq!(remedy.contains("VPN"), is_private && !reaches_back, "{remedy}");
@@ -302,9 +302,9 @@ mod tests {
             (Outcome::Broken(why()), Grade::Fail, "between n1 and n2"),
             (Outcome::Answered, Grade::Warn, "--keys-dir"),
         ];
-        for (outcome, verdict, remedy) in cases {
-            let row = judge_link(&topology.nodes[1], "n1", &dialled("n2", outcome));
-            assert_eq!(row.verdict, verdict, "{row:?}");
+        for (outcome, grade, remedy) in cases {
+            let row = grade_link(&topology.nodes[1], "n1", &dialled("n2", outcome));
+            assert_eq!(row.verdict, grade, "{row:?}");
             assert!(row.remedy.as_deref().is_some_and(|text| text.contains(remedy)), "{row:?}");
         }
     }
@@ -313,7 +313,7 @@ mod tests {
     fn a_host_that_cannot_dial_is_reported() {
         let paths = NodePaths::in_test("/n1".as_ref());
         let error = HostError::new(&paths, "dial the others", "no threads", "raise the limit");
-        let rows = judge_links(&[], &[("n1", Tried::Failed(error))]);
+        let rows = grade_links(&[], &[("n1", Tried::Failed(error))]);
         assert_eq!(rows.len(), 1);
         assert_eq!(
             (rows[0].verdict, rows[0].remedy.as_deref()),
@@ -325,7 +325,7 @@ mod tests {
     fn lost_large_packets_have_their_own_remedy() {
         let broken = dialled("n2", Outcome::Broken(String::new()));
         let lossy = Dialled { loses_large_packets: true, ..broken };
-        let row = judge_link(&three_nodes().nodes[1], "n1", &lossy);
+        let row = grade_link(&three_nodes().nodes[1], "n1", &lossy);
         assert_eq!(row.verdict, Grade::Fail);
         assert!(row.remedy.is_some_and(|it| it.starts_with("correct the MTU")));
     }

@@ -46,7 +46,7 @@ pub const OPEN_FILES_WARN: u64 = 4096;
 pub const MEMORY_WARN_BYTES: u64 = 512 << 20;
 
 /// Returns the rows of a host that could not be examined.
-pub fn judge_unexamined(node: &NodeSpec, unexamined: &Unexamined) -> Vec<Row> {
+pub fn grade_unexamined(node: &NodeSpec, unexamined: &Unexamined) -> Vec<Row> {
     let (name, error) = (node.name.as_str(), &unexamined.error);
     let reached = || Row::pass(name, "reach", reached(node));
     match unexamined.failed_at {
@@ -69,28 +69,28 @@ fn reached(node: &NodeSpec) -> String {
 
 /// Returns the report rows for a host that was examined. The host's clock and its network
 /// connections to other hosts are checked elsewhere.
-pub fn judge_host(node: &NodeSpec, probed: &Probed) -> Vec<Row> {
+pub fn grade_host(node: &NodeSpec, probed: &Probed) -> Vec<Row> {
     let name = node.name.as_str();
     let libc = probed.libc.as_ref().map_or(String::new(), |libc| format!(", {libc}"));
     let mut rows = vec![
         Row::pass(name, "reach", reached(node)),
         Row::pass(name, "program", format!("runs there: {}{libc}", probed.architecture)),
-        judge_directory(node, &probed.directory),
-        judge_space(name, &probed.disk),
+        grade_directory(node, &probed.directory),
+        grade_space(name, &probed.disk),
     ];
-    rows.extend(probed.mount.as_ref().and_then(|mount| judge_mount(node, mount)));
-    rows.extend(judge_syncs(name, &probed.disk));
-    rows.push(judge_open_files(name, probed.open_files));
+    rows.extend(probed.mount.as_ref().and_then(|mount| grade_mount(node, mount)));
+    rows.extend(grade_syncs(name, &probed.disk));
+    rows.push(grade_open_files(name, probed.open_files));
     if let Some(memory) = probed.memory {
-        let verdict = Grade::at_least(memory, MEMORY_WARN_BYTES, 0);
+        let result = Grade::at_least(memory, MEMORY_WARN_BYTES, 0);
         let detail = format!("{} can be had", size(memory));
         let remedy = "a store is kept in memory as a whole; give the host more, or end something";
-        rows.push(Row::new(verdict, name, "memory", detail, remedy));
+        rows.push(Row::new(result, name, "memory", detail, remedy));
     }
     rows
 }
 
-fn judge_directory(node: &NodeSpec, directory: &DirectoryState) -> Row {
+fn grade_directory(node: &NodeSpec, directory: &DirectoryState) -> Row {
     let (name, path) = (node.name.as_str(), node.data_dir.display());
     match directory {
         DirectoryState::Held => Row::pass(name, "directory", format!("{path} is the node's")),
@@ -105,7 +105,7 @@ fn judge_directory(node: &NodeSpec, directory: &DirectoryState) -> Row {
 }
 
 /// Returns a warning if the file system is unsuitable for a node's data.
-fn judge_mount(node: &NodeSpec, mount: &Mount) -> Option<Row> {
+fn grade_mount(node: &NodeSpec, mount: &Mount) -> Option<Row> {
     let (name, path) = (&mount.name, node.data_dir.display());
     let (detail, remedy) = match mount.kind {
         MountKind::Disk if name.is_empty() => return None,
@@ -141,31 +141,31 @@ fn judge_mount(node: &NodeSpec, mount: &Mount) -> Option<Row> {
     Some(Row::new(Grade::Warn, &node.name, "mount", detail, remedy))
 }
 
-fn judge_space(name: &str, disk: &Disk) -> Row {
-    let mut verdict = Grade::at_least(disk.free_bytes, SPACE_WARN_BYTES, SPACE_FAIL_BYTES);
+fn grade_space(name: &str, disk: &Disk) -> Row {
+    let mut result = Grade::at_least(disk.free_bytes, SPACE_WARN_BYTES, SPACE_FAIL_BYTES);
     let mut detail = format!("{} free under {}", size(disk.free_bytes), disk.at.display());
     if let Some(files) = disk.free_files {
         let grade = Grade::at_least(files, FILES_WARN, FILES_FAIL);
         if grade > Grade::Pass {
             detail.push_str(&format!(", in {files} more files at most"));
         }
-        verdict = verdict.max(grade);
+        result = result.max(grade);
     }
     let remedy = "make room on that disk, or give the node a paxos_data_dir on another";
-    Row::new(verdict, name, "space", detail, remedy)
+    Row::new(result, name, "space", detail, remedy)
 }
 
-fn judge_syncs(name: &str, disk: &Disk) -> Option<Row> {
+fn grade_syncs(name: &str, disk: &Disk) -> Option<Row> {
     let remedy = "give the node a paxos_data_dir on a faster disk, or one of its own";
     // `syncs` is `None` if the data directory is unusable. Omit this row in that case, because the
     // `directory` row already reports the problem.
     match disk.syncs.as_ref()? {
         Ok(syncs) => {
-            let verdict =
+            let result =
                 Grade::at_most(Duration::from_micros(syncs.p99_micros), SYNC_WARN, SYNC_FAIL);
             let (p99, max) = (span(syncs.p99_micros), span(syncs.max_micros));
             let detail = format!("99 of 100 within {p99}, the slowest of {} {max}", syncs.count);
-            Some(Row::new(verdict, name, "sync", detail, remedy))
+            Some(Row::new(result, name, "sync", detail, remedy))
         }
         Err(error) => {
             let detail = format!("cannot write under {}: {error}", disk.at.display());
@@ -175,15 +175,15 @@ fn judge_syncs(name: &str, disk: &Disk) -> Option<Row> {
     }
 }
 
-fn judge_open_files(name: &str, limit: Option<u64>) -> Row {
+fn grade_open_files(name: &str, limit: Option<u64>) -> Row {
     let Some(limit) = limit else { return Row::pass(name, "files", "any number may be open") };
-    let verdict = Grade::at_least(limit, OPEN_FILES_WARN, OPEN_FILES_FAIL);
+    let result = Grade::at_least(limit, OPEN_FILES_WARN, OPEN_FILES_FAIL);
     let remedy = format!(
         "raise nofile to {OPEN_FILES_WARN} or more for the account that logs in \
          (/etc/security/limits.conf), or LimitNOFILE= of the node's unit; a node that runs must be \
          restarted then"
     );
-    Row::new(verdict, name, "files", format!("{limit} may be open"), remedy)
+    Row::new(result, name, "files", format!("{limit} may be open"), remedy)
 }
 
 #[cfg(test)]
@@ -220,7 +220,7 @@ pub(super) mod tests {
     fn fault(change: impl FnOnce(&mut Probed)) -> Row {
         let mut probed = probed();
         change(&mut probed);
-        let rows = judge_host(&three_nodes().nodes[0], &probed);
+        let rows = grade_host(&three_nodes().nodes[0], &probed);
         let mut bad = rows.into_iter().filter(|row| row.verdict != Grade::Pass);
         let row = bad.next().expect("something is wrong");
         assert_eq!(bad.next(), None);
@@ -230,7 +230,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_good_host_passes_everything() {
-        let rows = judge_host(&three_nodes().nodes[0], &probed());
+        let rows = grade_host(&three_nodes().nodes[0], &probed());
         assert!(rows.iter().all(|row| row.verdict == Grade::Pass), "{rows:?}");
         let checks: Vec<&str> = rows.iter().map(|row| row.check).collect();
         assert_eq!(checks, ["reach", "program", "directory", "space", "sync", "files", "memory"]);
@@ -283,7 +283,7 @@ pub(super) mod tests {
             let reason = "its host key is not the one that known_hosts has";
             let hint = "ask the host's administrator";
             let error = HostError::new(&NodePaths::of(node), "log in", reason, hint);
-            judge_unexamined(node, &Unexamined { failed_at, error })
+            grade_unexamined(node, &Unexamined { failed_at, error })
         };
         let last = |failed_at| at(failed_at).pop().map(|row| (row.check, row.verdict));
         assert_eq!(last(FailedAt::Reach), Some(("reach", Grade::Fail)));

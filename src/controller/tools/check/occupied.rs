@@ -14,7 +14,7 @@ use crate::transport::pki::certify::PublicKey;
 
 /// Checks that the node can listen on its port. `refused` is the error, if any, from starting a
 /// test listener on that port.
-pub fn judge_port(node: &NodeSpec, found: &HostState, refused: Option<&HostError>) -> Row {
+pub fn grade_port(node: &NodeSpec, found: &HostState, refused: Option<&HostError>) -> Row {
     let (name, listen) = (node.name.as_str(), node.listen.join(", "));
     if let Some(holder) = found.held.first() {
         let blocker = Blocker::PortHeld(node.name.clone(), holder.clone());
@@ -45,7 +45,7 @@ pub struct KnownCluster<'a> {
 
 /// Checks that any files on the host belong to this node and are consistent with the cluster's
 /// state file.
-pub fn judge_cluster(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>) -> Row {
+pub fn grade_cluster(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>) -> Row {
     let name = node.name.as_str();
     let fail = |detail, remedy| Row::new(Grade::Fail, name, "cluster", detail, remedy);
     if let Some(whose) = somebody_elses(node, found, known) {
@@ -111,18 +111,18 @@ mod tests {
     fn a_port_is_free_or_held_by_the_node_or_by_another_process() {
         let node = &three_nodes().nodes[0];
         let mut found = HostState::default();
-        assert_eq!(judge_port(node, &found, None).verdict, Grade::Pass);
+        assert_eq!(grade_port(node, &found, None).verdict, Grade::Pass);
         let reason = "Cannot assign requested address";
         let error =
             HostError::new(&NodePaths::of(node), "listen for it", reason, "see paxos_listen");
-        assert_eq!(judge_port(node, &found, Some(&error)).verdict, Grade::Fail);
+        assert_eq!(grade_port(node, &found, Some(&error)).verdict, Grade::Fail);
         found.running = Some(7);
-        assert!(judge_port(node, &found, None).detail.contains("pid 7"));
+        assert!(grade_port(node, &found, None).detail.contains("pid 7"));
         found.running = None;
         let process = Some((9, "nginx".to_owned()));
         let address = "127.0.0.1:1".to_owned();
         found.held = vec![PortHolder { address, process, node: None }];
-        let row = judge_port(node, &found, None);
+        let row = grade_port(node, &found, None);
         assert_eq!(row.verdict, Grade::Fail);
         assert!(row.detail.contains("nginx (pid 9)"), "{row:?}");
         assert!(row.remedy.is_some_and(|remedy| remedy.contains("stop nginx")));
@@ -145,35 +145,35 @@ mod tests {
             vec![Some(settings.as_bytes().to_vec()), Some(root)]
         };
         let settings = "cluster: c\nnode: n1\nid: 1\nlisten: []\n";
-        let verdict = |found: &HostState, state: Option<&ClusterState>| {
+        let check = |found: &HostState, state: Option<&ClusterState>| {
             let known = KnownCluster { cluster: "c", state, keys: Some(keys.keys()) };
-            let row = judge_cluster(node, found, known);
+            let row = grade_cluster(node, found, known);
             (row.verdict, row.detail)
         };
         let nothing = HostState { files: vec![None, None], ..HostState::default() };
-        assert_eq!(verdict(&nothing, None).0, Grade::Pass);
+        assert_eq!(check(&nothing, None).0, Grade::Pass);
         let deployed =
             HostState { log: true, files: files(settings, &ours), ..HostState::default() };
-        assert_eq!(verdict(&deployed, Some(&state)).0, Grade::Pass);
-        let (grade, detail) = verdict(&deployed, None);
+        assert_eq!(check(&deployed, Some(&state)).0, Grade::Pass);
+        let (grade, detail) = check(&deployed, None);
         assert_eq!(grade, Grade::Fail, "a log of which nobody here knows");
         assert!(detail.contains("already have logs"), "{detail}");
         let other = HostState { files: files(settings, &theirs), ..HostState::default() };
-        assert_eq!(verdict(&other, Some(&state)).0, Grade::Fail, "another root");
+        assert_eq!(check(&other, Some(&state)).0, Grade::Fail, "another root");
         let slept =
             HostState { log: true, files: files(settings, &replaced), ..HostState::default() };
-        assert_eq!(verdict(&slept, Some(&state)).0, Grade::Pass, "the root of before");
+        assert_eq!(check(&slept, Some(&state)).0, Grade::Pass, "the root of before");
         for text in ["cluster: d\nnode: n1\nid: 1\n", "cluster: c\nnode: n2\nid: 2\n"] {
             let other = HostState { files: files(text, &ours), ..HostState::default() };
-            assert_eq!(verdict(&other, Some(&state)).0, Grade::Fail, "{text}");
+            assert_eq!(check(&other, Some(&state)).0, Grade::Fail, "{text}");
         }
         let rubbish = HostState { files: files("][", &ours), ..HostState::default() };
-        assert_eq!(verdict(&rubbish, None).0, Grade::Pass, "nobody's");
+        assert_eq!(check(&rubbish, None).0, Grade::Pass, "nobody's");
         state.mark_given("n1");
-        let (grade, detail) = verdict(&nothing, Some(&state));
+        let (grade, detail) = check(&nothing, Some(&state));
         assert_eq!(grade, Grade::Fail);
         assert!(detail.contains("its log is gone"), "{detail}");
         state.nodes.retain(|node| node.name != "n1");
-        assert_eq!(verdict(&nothing, Some(&state)).0, Grade::Pass, "deploy adds it");
+        assert_eq!(check(&nothing, Some(&state)).0, Grade::Pass, "deploy adds it");
     }
 }

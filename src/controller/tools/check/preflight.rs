@@ -7,10 +7,10 @@
 //! The check costs one SSH login per host, plus one handshake in each direction for every pair of
 //! hosts.
 
-use super::clocks::{Offset, judge_clocks};
-use super::links::{Tried, judge_links};
-use super::machine::{judge_host, judge_unexamined};
-use super::occupied::{KnownCluster, judge_cluster, judge_port, no_address};
+use super::clocks::{Offset, grade_clocks};
+use super::links::{Tried, grade_links};
+use super::machine::{grade_host, grade_unexamined};
+use super::occupied::{KnownCluster, grade_cluster, grade_port, no_address};
 use super::report::{Grade, HostReport, Report, Row};
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::{Cluster, Say};
@@ -62,7 +62,7 @@ pub(crate) fn check(cluster: &Cluster, on_step: Say<'_>) -> Result<Report, Failu
         state: state.as_ref(),
         keys: keys.as_ref(),
     };
-    Ok(judge(cluster, &examined, &refused, &tried, known))
+    Ok(build_report(cluster, &examined, &refused, &tried, known))
 }
 
 /// Tests logins between all pairs of hosts, using temporary listeners for nodes that are not
@@ -159,12 +159,12 @@ pub(crate) fn failed_links(cluster: &Cluster) -> Result<Vec<Row>, Failure> {
         };
         (from.name.as_str(), dialled.map_or_else(Tried::Failed, Tried::Dialled))
     });
-    let mut rows = judge_links(&nodes, &tried);
+    let mut rows = grade_links(&nodes, &tried);
     rows.retain(|row| row.verdict == Grade::Fail);
     Ok(rows)
 }
 
-fn judge(
+fn build_report(
     cluster: &Cluster,
     examined: &[Result<ExaminedHost<'_>, Unexamined>],
     refused: &[HostError],
@@ -176,23 +176,23 @@ fn judge(
         let name = subject.node.name.as_str();
         (name, Offset::of(&subject.examined))
     });
-    let clocks = judge_clocks(&offsets.collect::<Vec<_>>());
+    let clocks = grade_clocks(&offsets.collect::<Vec<_>>());
     let nodes: Vec<&NodeSpec> = cluster.topology.nodes.iter().collect();
     let seen = subjects.iter().map(|subject| (subject.node, &subject.examined.probed.found));
     let elsewhere = elsewhere(cluster, &seen.collect::<Vec<_>>());
-    let links = judge_links(&nodes, tried);
+    let links = grade_links(&nodes, tried);
     let mut rows: Vec<Row> = Vec::new();
     for (node, examined) in nodes.iter().zip(examined) {
         let of_node = |row: &&Row| row.node == node.name;
         match examined {
-            Err(unexamined) => rows.extend(judge_unexamined(node, unexamined)),
+            Err(unexamined) => rows.extend(grade_unexamined(node, unexamined)),
             Ok(ExaminedHost { examined: Examined { probed, .. }, paths, .. }) => {
                 let refused = refused.iter().find(|error| error.node == node.name);
-                rows.extend(judge_host(node, probed));
+                rows.extend(grade_host(node, probed));
                 let missing = probed.found.running.map(|_| cluster.host.missing_addresses(paths));
                 rows.push(match missing.transpose().map(|all| all.into_iter().flatten().next()) {
                     Ok(Some(address)) => no_address(node, address),
-                    Ok(None) => judge_port(node, &probed.found, refused),
+                    Ok(None) => grade_port(node, &probed.found, refused),
                     Err(error) => Row::failed(&node.name, "port", &error),
                 });
                 rows.push(match elsewhere.iter().find(|e| e.concerns(&node.name)) {
@@ -200,7 +200,7 @@ fn judge(
                         let (detail, remedy) = (elsewhere.to_string(), elsewhere.hint());
                         Row::new(Grade::Fail, &node.name, "cluster", detail, remedy)
                     }
-                    None => judge_cluster(node, &probed.found, known),
+                    None => grade_cluster(node, &probed.found, known),
                 });
                 rows.extend(clocks.iter().filter(of_node).cloned());
             }

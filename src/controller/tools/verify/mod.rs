@@ -171,7 +171,7 @@ struct Checks<'a> {
 }
 
 /// The check results for one leadership transfer.
-struct JudgedTransfer {
+struct CheckedTransfer {
     waited: Verdict,
     elected: Verdict,
     /// Whether the transfer resulted in a new leader.
@@ -361,7 +361,7 @@ impl Checks<'_> {
 
     /// Transfers leadership while other nodes are handling requests. Repeats the transfer if it was
     /// so fast that it may not have overlapped with any request.
-    fn transfer_leadership(&self) -> JudgedTransfer {
+    fn transfer_leadership(&self) -> CheckedTransfer {
         for _ in 1..TRANSFERS_MAX {
             let moved = self.transfer_once();
             // Never retry a failed check, because that could hide the failure.
@@ -372,7 +372,7 @@ impl Checks<'_> {
         self.transfer_once()
     }
 
-    fn transfer_once(&self) -> JudgedTransfer {
+    fn transfer_once(&self) -> CheckedTransfer {
         let mut transfer = Transfer { before: self.leader(), ..Transfer::default() };
         let only = self.roster.sole_proposer();
         let marks = match only {
@@ -389,7 +389,7 @@ impl Checks<'_> {
                 let mut findings = Findings::default();
                 findings.wrong(why);
                 let elected = findings.verdict(Check::Election);
-                return JudgedTransfer { waited, elected, is_new: false, is_conclusive: true };
+                return CheckedTransfer { waited, elected, is_new: false, is_conclusive: true };
             }
             let command = match only {
                 None => format!("paxos leader resign --timeout {}s", REQUEST_LIMIT.as_secs()),
@@ -412,7 +412,7 @@ impl Checks<'_> {
         });
         let waited = no_leader(self.roster, &transfer);
         let (is_new, is_conclusive) = (transfer.moved(), transfer.is_conclusive());
-        JudgedTransfer { waited, elected, is_new, is_conclusive }
+        CheckedTransfer { waited, elected, is_new, is_conclusive }
     }
 
     /// Returns the reason, if any, why the leader `before` must not resign. If enough acceptors are
@@ -497,19 +497,19 @@ impl Checks<'_> {
             elected,
             ..Probe::default()
         };
-        let Some(leader) = probe.leader.clone() else { return self.judge(&probe) };
+        let Some(leader) = probe.leader.clone() else { return self.evaluate(&probe) };
         let key = self.key("probe", &leader);
         // The checks read only the events after `marks`, and need all events of the slots they
         // examine. A slot that another client was writing when the marks were taken has some events
         // before the marks. So make an extra write first, and examine only later slots.
         probe.write = self.request(&leader, &format!("put {key} marked-{}", self.run));
         if !probe.write.done() {
-            return self.judge(&probe);
+            return self.evaluate(&probe);
         }
         let before = self.chosen(&leader);
         probe.write = self.request(&leader, &format!("put {key} {}", probe.value));
         if !probe.write.done() {
-            return self.judge(&probe);
+            return self.evaluate(&probe);
         }
         // Determine the range of slots only once. If each poll extended the range to include other
         // clients' new writes, even a healthy learner might always appear to be behind.
@@ -522,7 +522,7 @@ impl Checks<'_> {
         if !voters.contains(&&*leader) {
             voters.push(&leader);
         }
-        let mut verdicts = self.judge(&probe);
+        let mut verdicts = self.evaluate(&probe);
         self.settle(self.pace.settle, || {
             probe.history = self.histories(&voters);
             probe.recordings = self.recordings(&everybody, &probe.marks);
@@ -531,7 +531,7 @@ impl Checks<'_> {
                 &self.roster.having("learner"),
                 &format!("paxos get {key} --consistency local"),
             );
-            verdicts = self.judge(&probe);
+            verdicts = self.evaluate(&probe);
             verdicts.iter().all(|verdict| verdict.pass)
         });
         verdicts
@@ -543,7 +543,7 @@ impl Checks<'_> {
         Some(status.ok()?.chosen_slot)
     }
 
-    fn judge(&self, probe: &Probe) -> [Verdict; 3] {
+    fn evaluate(&self, probe: &Probe) -> [Verdict; 3] {
         [
             proposer_acceptor(self.roster, probe),
             acceptor_receives(self.roster, probe),

@@ -88,7 +88,7 @@ pub fn election(roster: &Membership, campaigns: &Campaigns) -> Verdict {
         candidates.extend(events.map(|events| (node.as_str(), candidate(node, events))));
     }
     for (node, candidate) in &candidates {
-        judge_candidate(&mut findings, roster, node, candidate);
+        check_candidate(&mut findings, roster, node, candidate);
     }
     let winners: Vec<&str> =
         candidates.iter().filter(|(_, c)| !c.led.is_empty()).map(|(name, _)| *name).collect();
@@ -113,12 +113,12 @@ pub fn election(roster: &Membership, campaigns: &Campaigns) -> Verdict {
         }
     };
     if let Some(winner) = winner {
-        judge_agreement(&mut findings, winner, &campaigns.statuses);
+        check_agreement(&mut findings, winner, &campaigns.statuses);
     }
     findings.verdict(Check::Election)
 }
 
-fn judge_candidate(
+fn check_candidate(
     findings: &mut Findings,
     roster: &Membership,
     node: &str,
@@ -153,7 +153,7 @@ fn judge_candidate(
     }
 }
 
-fn judge_agreement(
+fn check_agreement(
     findings: &mut Findings,
     winner: &str,
     statuses: &BTreeMap<String, NodeResponse>,
@@ -404,12 +404,12 @@ pub fn acceptor_learner(roster: &Membership, probe: &Probe) -> Verdict {
         findings.wrong(format!("slot {last} was accepted by {names}; {needed} are needed"));
     }
     for learner in roster.having("learner") {
-        judge_learner(&mut findings, probe, learner, first, last);
+        check_learner(&mut findings, probe, learner, first, last);
     }
     findings.verdict(Check::AcceptorLearner)
 }
 
-fn judge_learner(findings: &mut Findings, probe: &Probe, name: &str, first: u64, last: u64) {
+fn check_learner(findings: &mut Findings, probe: &Probe, name: &str, first: u64, last: u64) {
     if let Some(events) = findings.read(name, probe.since(name)) {
         let learned = events.iter().filter(|event| is(event, Direction::Local, What::Learned));
         match uncovered(learned, first, last) {

@@ -109,7 +109,7 @@ pub(super) fn no_leader(roster: &Membership, transfer: &Transfer) -> Verdict {
         )),
         (Some(before), Some(command), _) => {
             node.clone_from(before);
-            judge_resigning(&mut findings, before, command, transfer.after.as_ref());
+            check_resignation(&mut findings, before, command, transfer.after.as_ref());
         }
         (Some(before), None, _) => match &transfer.refused {
             Some(why) => {
@@ -123,7 +123,7 @@ pub(super) fn no_leader(roster: &Membership, transfer: &Transfer) -> Verdict {
         findings.wrong(format!("{node}: no request could be sent to it: {why}"));
     }
     for (node, requests) in &transfer.requests {
-        judge_requests(&mut findings, node, requests, transfer);
+        check_requests(&mut findings, node, requests, transfer);
     }
     // If a node was unreachable, the check has already failed above, so there is no need to report
     // it as inconclusive too.
@@ -134,7 +134,7 @@ pub(super) fn no_leader(roster: &Membership, transfer: &Transfer) -> Verdict {
     findings.verdict(Check::NoLeader)
 }
 
-fn judge_resigning(
+fn check_resignation(
     findings: &mut Findings,
     before: &str,
     command: &NodeCommand,
@@ -157,7 +157,7 @@ fn judge_resigning(
 }
 
 /// Checks the requests sent to one node.
-fn judge_requests(findings: &mut Findings, node: &str, requests: &[Timed], transfer: &Transfer) {
+fn check_requests(findings: &mut Findings, node: &str, requests: &[Timed], transfer: &Transfer) {
     let begun = transfer.span.0;
     let failed: Vec<&Timed> = requests.iter().filter(|request| request.failed()).collect();
     for request in failed.iter().take(FAILED_SHOWN) {

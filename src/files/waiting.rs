@@ -7,20 +7,20 @@ use std::fs;
 use std::path::Path;
 
 /// The name of the file in the node's data directory.
-const NOTE: &str = "waiting";
+const FILE_NAME: &str = "waiting";
 
 /// Writes the reason to the file. Errors are ignored, because the file only adds detail to a
 /// client's error message.
 pub(crate) fn write(data_dir: &Path, why: &str) {
-    let _not_noted = fs::write(data_dir.join(NOTE), why);
+    let _not_noted = fs::write(data_dir.join(FILE_NAME), why);
 }
 
 /// Removes the file if it exists.
 pub(crate) fn remove(data_dir: &Path) {
-    let _none = fs::remove_file(data_dir.join(NOTE));
+    let _none = fs::remove_file(data_dir.join(FILE_NAME));
 }
 
 /// Returns the reason recorded by the node that owns `socket`, if there is one.
 pub(crate) fn read(socket: &Path) -> Option<String> {
-    fs::read_to_string(socket.with_file_name(NOTE)).ok().filter(|why| !why.is_empty())
+    fs::read_to_string(socket.with_file_name(FILE_NAME)).ok().filter(|why| !why.is_empty())
 }

@@ -182,7 +182,7 @@ impl<V: Value> Replica<V> {
     }
 
     /// Counts a proposed batch if it is large and has overtaken the missing entries.
-    pub(super) fn note_overtaking(&mut self, first: Slot, entries: &[Arc<Entry<V>>]) {
+    pub(super) fn record_overtaking(&mut self, first: Slot, entries: &[Arc<Entry<V>>]) {
         let (after, batches) = &mut self.catch_up.overtaken;
         if first > *after
             && self.learner.behind().is_some()

@@ -33,7 +33,7 @@ impl<V: Value> Replica<V> {
             Message::Statement(Statement::Fetch { .. } | Statement::Fetched { .. })
         );
         if !is_about_chosen && self.configurations.member(from).is_none() {
-            effects.note(Note::Refused(from, Offence::Stranger));
+            effects.emit(Note::Refused(from, Offence::Stranger));
             return;
         }
         let refused = match message {
@@ -41,7 +41,7 @@ impl<V: Value> Replica<V> {
             Message::Statement(statement) => self.on_statement(from, statement, effects),
         };
         if let Err(offence) = refused {
-            effects.note(Note::Refused(from, offence));
+            effects.emit(Note::Refused(from, offence));
         }
     }
 
@@ -215,7 +215,7 @@ impl<V: Value> Replica<V> {
             return Err(Offence::ImplausibleBallot);
         }
         if proposer.see(promised) {
-            effects.note(Note::ProposerClash(promised));
+            effects.emit(Note::ProposerClash(promised));
         }
         Ok(())
     }
@@ -312,7 +312,7 @@ impl<V: Value> Replica<V> {
             self.follow(from, ballot, effects);
             // Only members with a role get proposals, so this node must have been given a role.
             self.election.set_client(false);
-            self.note_overtaking(first, entries);
+            self.record_overtaking(first, entries);
         }
         let hears = self.hears().filter(|heard| *heard > ballot);
         let known = self.learner.chosen();
@@ -372,7 +372,7 @@ impl<V: Value> Replica<V> {
             }
         }
         if self.election.heard(from, ballot) {
-            effects.note(Note::Following(from, ballot));
+            effects.emit(Note::Following(from, ballot));
         }
     }
 
@@ -585,7 +585,7 @@ impl<V: Value> Replica<V> {
     fn on_read_request(&mut self, reader: Reader, hops: u8, effects: &mut Effects<V>) {
         let Reader { origin, token, via: _ } = reader;
         if self.configurations.member(origin).is_none() {
-            effects.note(Note::Refused(origin, Offence::Stranger));
+            effects.emit(Note::Refused(origin, Offence::Stranger));
         } else if self.is_leading() {
             self.reads.push(reader);
         } else if hops < RELAY_HOPS_MAX

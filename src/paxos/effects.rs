@@ -330,7 +330,7 @@ impl<V> Effects<V> {
         self.log_reads.push(read);
     }
 
-    pub(super) fn note(&mut self, note: Note) {
+    pub(super) fn emit(&mut self, note: Note) {
         self.notes.push(note);
     }
 }

@@ -101,7 +101,7 @@ impl<V: Value> Replica<V> {
             follower.unheard = u32::MAX;
         }
         if self.election.suspect(peer) {
-            effects.note(Note::LeaderLost(peer));
+            effects.emit(Note::LeaderLost(peer));
         }
     }
 }

@@ -108,7 +108,7 @@ impl<V: Clone + PartialEq> Outbox<'_, V> {
         self.effects.reject(token, why);
     }
 
-    pub(super) fn note(&mut self, note: Note) {
-        self.effects.note(note);
+    pub(super) fn emit(&mut self, note: Note) {
+        self.effects.emit(note);
     }
 }

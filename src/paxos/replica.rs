@@ -199,7 +199,7 @@ impl<V: Value> Replica<V> {
             // A pledge to this node's own proposer never goes over the network, so record a
             // protocol event for it here. Other pledges are recorded when they are sent.
             if self.configurations.is_proposer(self.id, ballot.number.proposer()) {
-                effects.note(Note::of_own(&pledge));
+                effects.emit(Note::of_own(&pledge));
             }
             self.loopback.now.push_back(pledge.into());
         }
@@ -318,14 +318,14 @@ impl<V: Value> Replica<V> {
 
     fn tick_following(&mut self, effects: &mut Effects<V>) {
         if let Some(lost) = self.election.age() {
-            effects.note(Note::LeaderLost(lost));
+            effects.emit(Note::LeaderLost(lost));
         }
         let timing = self.election.timing();
         let Some(proposer) = &mut self.proposer else {
             // This node cannot lead, so it uses the pre-vote only to find a relay: an acceptor that
             // can forward this node's requests while this node cannot reach the leader.
             if let Some(Call::PreVote(round)) = self.election.tick() {
-                effects.note(Note::PreVoting);
+                effects.emit(Note::PreVoting);
                 self.request_pre_votes(round, effects);
             }
             return;
@@ -350,7 +350,7 @@ impl<V: Value> Replica<V> {
             }
             self.try_lead(effects);
         } else if let Some(Call::PreVote(round)) = self.election.tick() {
-            effects.note(Note::PreVoting);
+            effects.emit(Note::PreVoting);
             self.request_pre_votes(round, effects);
         }
     }
@@ -544,7 +544,7 @@ impl<V: Value> Replica<V> {
         if confirmed < governing.quorums().confirmation() && !planted!(ReadUnconfirmed) {
             return;
         }
-        effects.note(Note::ReadRound);
+        effects.emit(Note::ReadRound);
         let (index, readers) = self.reads.confirmed();
         for Reader { origin, token, via } in readers {
             if origin == self.id {

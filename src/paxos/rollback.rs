@@ -165,10 +165,10 @@ impl<V: Value> Replica<V> {
             return;
         }
         if let Err(offence) = self.check_reporter(by, seen) {
-            effects.note(Note::Refused(by, offence));
+            effects.emit(Note::Refused(by, offence));
             return;
         }
-        effects.note(Note::Fenced { by, ballot: seen.ballot, last: seen.last });
+        effects.emit(Note::Fenced { by, ballot: seen.ballot, last: seen.last });
         self.acceptor = None;
         self.fenced = true;
         self.loopback.held.clear();

@@ -121,7 +121,7 @@ pub(crate) struct SortedRuns {
 
 impl SortedRuns {
     /// Records the next change. `ascends` is true if the change continues the current run.
-    pub(crate) fn note(&mut self, at: Position, ascends: bool) {
+    pub(crate) fn record(&mut self, at: Position, ascends: bool) {
         if !ascends {
             self.start = at;
         }

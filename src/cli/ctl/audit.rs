@@ -36,8 +36,8 @@ pub(crate) fn journaled<T>(
     let mut lost = None;
     let run = journal.id.clone();
     let go_on = how_to_go_on(verb, &run, &cluster.file);
-    let note = |step: &str| lost = journal.step(step).err().or(lost.take());
-    let result = with_progress(cluster, speaker, Some(&run), go_on, note, work);
+    let on_step = |step: &str| lost = journal.step(step).err().or(lost.take());
+    let result = with_progress(cluster, speaker, Some(&run), go_on, on_step, work);
     if let Some(error) = journal.end(result.as_ref().err()).err().or(lost) {
         output::stderr(
             format!("paxos-ctl: the journal of this run is cut short: {error}\n").as_bytes(),
@@ -53,7 +53,7 @@ pub(crate) fn journaled<T>(
 ///
 /// If the journal cannot be written, only a warning is printed. A problem with a local file must
 /// not prevent the operator from stopping a node.
-pub(crate) fn noted<T>(
+pub(crate) fn try_journaled<T>(
     cluster: &Cluster,
     verb: &str,
     args: &[String],
@@ -78,21 +78,21 @@ pub(crate) fn noted<T>(
     result
 }
 
-/// Runs `work` and reports its progress, calling `note` before each step. A signal stops the work
-/// between two steps, and the error then includes `go_on`, a hint on how to resume.
+/// Runs `work` and reports its progress, calling `on_step` before each step. A signal stops the
+/// work between two steps, and the error then includes `go_on`, a hint on how to resume.
 pub(crate) fn with_progress<T>(
     cluster: &Cluster,
     speaker: &mut Speaker,
     run: Option<&str>,
     go_on: String,
-    mut note: impl FnMut(&str),
+    mut on_step: impl FnMut(&str),
     work: impl FnOnce(Say<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let mut working = Working::begin(go_on);
     let mut progress = speaker.begin(run, cluster.node_names());
     let result = work(&mut |step| {
         working.may_begin(step)?;
-        note(step);
+        on_step(step);
         progress.step(step);
         Ok(())
     });

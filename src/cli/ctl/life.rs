@@ -1,6 +1,6 @@
 //! Commands for a deployed cluster: status, verify, stop, kill, restart, destroy.
 
-use super::audit::{journaled, noted, with_progress};
+use super::audit::{journaled, try_journaled, with_progress};
 use super::progress::speaker;
 use super::reply::Reply;
 use super::start::{start, started_reply};
@@ -82,11 +82,13 @@ pub(super) fn halt(
         output::warn(&warnings);
     }
     let (verb, halted) = match how {
-        Halt::Gently => ("stopped", noted(cluster, "stop", names, || stop(cluster, &nodes))?),
+        Halt::Gently => {
+            ("stopped", try_journaled(cluster, "stop", names, || stop(cluster, &nodes))?)
+        }
         // `kill` skips the lock that serializes `paxos-ctl` operations, so that it works even while
         // a hung `paxos-ctl` holds that lock.
         Halt::AtOnce => {
-            ("killed", noted(cluster, "kill", names, || stop::halt(cluster, &nodes, how))?)
+            ("killed", try_journaled(cluster, "kill", names, || stop::halt(cluster, &nodes, how))?)
         }
     };
     let line = |halting: &Halting| halted_line(&halting.node, verb, halting.pid);
@@ -145,7 +147,7 @@ pub(super) fn stop_with_sidecars(
         must_be_ours(cluster, &names, Task::Stop)?;
     }
     let args = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));
-    let pids = noted(cluster, "stop", &args, || sidecar_control::stop(cluster, &sidecars))?;
+    let pids = try_journaled(cluster, "stop", &args, || sidecar_control::stop(cluster, &sidecars))?;
     let mut reply = if names.is_empty() {
         Reply { exit: exit::DONE, text: String::new(), json: json!({"ok": true, "nodes": []}) }
     } else {

@@ -120,7 +120,7 @@ async fn send_request(
                         Unused::Closed(error) => error,
                         Unused::NoQuorum => AskError::Unreachable("it has no quorum".to_owned()),
                     };
-                    search.trouble.note(endpoint, error, &request.verb)?;
+                    search.trouble.record(endpoint, error, &request.verb)?;
                     continue;
                 }
             };
@@ -211,7 +211,7 @@ impl<'a> Search<'a> {
             };
             let mut tried: Vec<usize> = closed.iter().map(|(index, _)| *index).collect();
             for (index, error) in closed {
-                self.trouble.note(self.waiting[index], error, verb)?;
+                self.trouble.record(self.waiting[index], error, verb)?;
             }
             if let Some((index, opened)) = opened {
                 let endpoint = self.waiting[index];
@@ -299,7 +299,7 @@ struct Trouble {
 }
 
 impl Trouble {
-    fn note(
+    fn record(
         &mut self,
         endpoint: &NodeEndpoint,
         error: AskError,

@@ -112,7 +112,7 @@ impl Checker {
         let address = address.or_else(|| listen_address(&text, HTTP_PORT));
         if address.is_none() {
             let wanted = "IP:PORT, a port of 127.0.0.1, or off";
-            self.note(at, Fault::NoEffect { variable: "paxos_http", value: text, wanted });
+            self.warn(at, Fault::NoEffect { variable: "paxos_http", value: text, wanted });
         }
         address
     }
@@ -151,10 +151,10 @@ mod tests {
         ] {
             let topology = read(value);
             assert_eq!(topology.nodes[0].http.as_deref(), expected, "{value}");
-            assert_eq!(topology.notes.len(), usize::from(expected.is_none()), "{value}");
+            assert_eq!(topology.warnings.len(), usize::from(expected.is_none()), "{value}");
         }
         let note = "i.yaml:6: paxos_http is \"db1:7023\", which has no effect; write IP:PORT, a \
                     port of 127.0.0.1, or off";
-        assert_eq!(read("db1:7023").notes, [note]);
+        assert_eq!(read("db1:7023").warnings, [note]);
     }
 }

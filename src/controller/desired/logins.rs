@@ -85,7 +85,7 @@ impl Checker {
             if matches!(node.layout, Layout::System { .. }) {
                 logins.accounts.insert(host.name.clone(), accounts);
             } else if !accounts.is_empty() {
-                self.notes.push(format!(
+                self.warnings.push(format!(
                     "{ACCOUNTS} has no effect for {}: only a node that root installs on a host \
                      serves its accounts",
                     host.name
@@ -144,7 +144,7 @@ impl Checker {
             self.misfit(at.clone(), what, text, RIGHTS);
             Rights::default()
         });
-        rights.warnings().iter().for_each(|warning| self.note(at.clone(), warning));
+        rights.warnings().iter().for_each(|warning| self.warn(at.clone(), warning));
         rights
     }
 

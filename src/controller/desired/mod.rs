@@ -195,7 +195,7 @@ pub struct Topology {
     /// The quorum sizes for phases 1 and 2, if the inventory sets them explicitly.
     pub sizes: [Option<u64>; 2],
     /// Warnings for the operator, with file names and line numbers.
-    pub notes: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 impl Topology {
@@ -225,7 +225,7 @@ impl Desired {
         let (tree, problems) = groups::read(sources);
         let broken = !problems.is_empty();
         let (file, state_home) = (sources.file.clone(), state_home.to_owned());
-        let mut checker = Checker { file, problems, notes: Vec::new(), state_home };
+        let mut checker = Checker { file, problems, warnings: Vec::new(), state_home };
         checker.spelling(&tree);
         // Skip further checks after a parse error, because they would report the unparsed variables
         // as missing.
@@ -267,7 +267,7 @@ struct Placed {
 pub(super) struct Checker {
     file: PathBuf,
     problems: Vec<Problem>,
-    notes: Vec<String>,
+    warnings: Vec<String>,
     pub(super) state_home: PathBuf,
 }
 
@@ -277,8 +277,8 @@ impl Checker {
     }
 
     /// Records a warning. If several hosts produce the same warning, it is shown only once.
-    pub(super) fn note(&mut self, (file, line): At, warning: impl std::fmt::Display) {
-        self.notes.push(format!("{}:{line}: {warning}", file.display()));
+    pub(super) fn warn(&mut self, (file, line): At, warning: impl std::fmt::Display) {
+        self.warnings.push(format!("{}:{line}: {warning}", file.display()));
     }
 
     /// Reports unknown or misspelt variable names and group names.
@@ -331,9 +331,10 @@ impl Checker {
         let logins = self.logins(&ours, &nodes);
         let specs = self.sidecars(tree, &cluster);
         let sidecars = specs.iter().map(|spec| spec.host.clone()).collect();
-        let mut notes = std::mem::take(&mut self.notes);
+        let mut notes = std::mem::take(&mut self.warnings);
         keep_first(&mut notes);
-        let topology = Topology { file, cluster, nodes, sidecars, quorums, sizes: written, notes };
+        let topology =
+            Topology { file, cluster, nodes, sidecars, quorums, sizes: written, warnings: notes };
         Some(Desired { topology, sidecars: specs, logins, people })
     }
 

@@ -119,7 +119,7 @@ impl Checker {
         let person = PlainKey { name: name.clone(), rights, key: key.trim().to_owned() };
         match person.listed() {
             Ok(listed) => {
-                listed.rights.warnings().iter().for_each(|warning| self.note(at.clone(), warning));
+                listed.rights.warnings().iter().for_each(|warning| self.warn(at.clone(), warning));
                 Some(person)
             }
             Err(reason) => {

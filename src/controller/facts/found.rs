@@ -193,8 +193,8 @@ impl Facts {
     /// member must then have been removed, so the result is true.
     pub(crate) fn had_id(&self, id: NodeId) -> bool {
         self.state.as_ref().is_some_and(|state| {
-            let is_noted = || state.known().members.iter().any(|member| member.id == id.0);
-            state.had_id(id) || (self.leader.is_some() && is_noted())
+            let is_recorded = || state.known().members.iter().any(|member| member.id == id.0);
+            state.had_id(id) || (self.leader.is_some() && is_recorded())
         })
     }
 

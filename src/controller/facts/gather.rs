@@ -11,7 +11,7 @@ use super::observe::client::{NodeClient, QUERY_TIMEOUT, leader};
 use super::observe::faults::ClusterFaults;
 use super::observe::membership::{Membership, voteless};
 use super::placement::homes::{elsewhere, must_not_be_elsewhere};
-use super::placement::host_notes::noted_paths;
+use super::placement::host_records::recorded_paths;
 use super::placement::whereabouts::{Evidence, Owner, found_elsewhere, listed, owner};
 use super::sidecar_files::inspect;
 use super::state::ClusterState;
@@ -214,8 +214,8 @@ fn must_not_be_a_second_cluster(
     seen: &[(&NodeSpec, &HostState)],
 ) -> Result<(), Failure> {
     let first = seen.iter().find_map(|(node, _)| {
-        let noted = noted_paths(cluster, &node.name)?.connection.pod()?.clone();
-        (node.connection.pod()? != &noted).then_some(noted)
+        let recorded = recorded_paths(cluster, &node.name)?.connection.pod()?.clone();
+        (node.connection.pod()? != &recorded).then_some(recorded)
     });
     let Some(first) = first.filter(|_| seen.iter().all(|(_, found)| !found.log)) else {
         return Ok(());
@@ -235,7 +235,7 @@ fn inspect_leaving(
     cluster: &Cluster,
     options: &MemberOptions,
 ) -> BTreeMap<String, Result<HostState, String>> {
-    let known = options.remove.iter().filter_map(|name| noted_paths(cluster, name));
+    let known = options.remove.iter().filter_map(|name| recorded_paths(cluster, name));
     let known: Vec<NodePaths> = known.collect();
     let found = in_parallel(&known, |paths| match paths.connection {
         Connection::Kubectl(_) => Err("Kubernetes starts its pod again".to_owned()),
@@ -303,11 +303,11 @@ fn query_running_nodes(
     let node_client = NodeClient::new(keys, &cluster.topology.cluster)?;
     let mut running = cluster.contacts();
     running.retain(|node| facts.nodes.get(&node.name).is_some_and(|n| n.running.is_some()));
-    let (responses, notes) = node_client.query_with_info(&running, QUERY_TIMEOUT);
+    let (responses, info) = node_client.query_with_info(&running, QUERY_TIMEOUT);
     facts.leader = leader(&responses);
     facts.reported = Membership::reported(&responses);
     if let Some(members) = facts.reported.clone() {
-        let found = ClusterFaults::reported(members, &responses, &notes.margins, |_| false);
+        let found = ClusterFaults::reported(members, &responses, &info.margins, |_| false);
         facts.faulty = found.faulty_nodes();
     }
     let seen = facts.leader.iter().filter_map(|leader| responses.get(leader)?.as_ref().ok());

@@ -10,7 +10,7 @@ use crate::controller::host::program::Program;
 use crate::controller::host::reach::run::run;
 use crate::controller::host::release::for_architecture;
 use crate::controller::host::sidecar::call::{
-    CaWarning, Files, GROUP_NOTE, Setup, SidecarState, Task,
+    CaWarning, Files, GROUP_COMMENT, Setup, SidecarState, Task,
 };
 use crate::controller::host::sidecar::client_cas;
 use crate::controller::host::sidecar::copies;
@@ -153,7 +153,7 @@ pub(crate) fn setup(paths: &SidecarPaths, spec: &SidecarSpec) -> Setup {
     let mut settings =
         "# Written by paxos-ctl from the inventory; deploy replaces it.\n".to_owned();
     if let Some(group) = &spec.unix_group {
-        settings.push_str(&format!("{GROUP_NOTE}{group}.\n"));
+        settings.push_str(&format!("{GROUP_COMMENT}{group}.\n"));
     }
     let mut set = |key: &str, value: &dyn std::fmt::Display| {
         settings.push_str(&format!("{key}: {}\n", json!(value.to_string())));

@@ -451,7 +451,7 @@ impl ClusterState {
     }
 
     /// Records the current membership, and returns whether it differs from the previous record.
-    pub(crate) fn note(&mut self, members: KnownMembers) -> bool {
+    pub(crate) fn record_members(&mut self, members: KnownMembers) -> bool {
         if members != self.known() {
             let names = self.known().members.into_iter().map(|member| member.name);
             let is_gone = |name: &String| members.members.iter().all(|it| it.name != *name);

@@ -61,9 +61,9 @@ impl Identity {
     pub fn find(&self) -> Option<u32> {
         // The node can write to the pid file's directory, so do not trust the file: do not follow
         // symlinks, and verify the pid.
-        let noted = no_follow::read(&self.pid_file).ok();
-        let noted = noted.and_then(|text| String::from_utf8(text).ok()?.trim().parse().ok());
-        noted
+        let recorded = no_follow::read(&self.pid_file).ok();
+        let recorded = recorded.and_then(|text| String::from_utf8(text).ok()?.trim().parse().ok());
+        recorded
             .filter(|pid| self.is_process(*pid))
             .or_else(|| pids()?.find(|pid| self.is_process(*pid)))
     }

@@ -50,7 +50,7 @@ impl Sums {
         Ok(Sums { settings: settings_sum(paths)?, keys: sum(paths, &keys)? })
     }
 
-    fn noted(paths: &NodePaths) -> io::Result<Option<Sums>> {
+    fn recorded(paths: &NodePaths) -> io::Result<Option<Sums>> {
         let Some(bytes) = paths.read(names::STARTED)? else { return Ok(None) };
         let text = String::from_utf8_lossy(&bytes);
         Ok(text
@@ -61,7 +61,7 @@ impl Sums {
 
     fn write(&self, paths: &NodePaths) -> io::Result<()> {
         let text = format!("{}\n{}\n", self.settings, self.keys);
-        certify::write_note(&paths.path(names::STARTED), &text)
+        certify::write_or_remove(&paths.path(names::STARTED), &text)
     }
 }
 
@@ -78,14 +78,14 @@ pub fn note(paths: &NodePaths) -> io::Result<()> {
 /// describes the files that the node has loaded.
 pub fn note_first(paths: &NodePaths) -> io::Result<()> {
     let is_due = paths.layout == Layout::Image && !waits(paths);
-    if is_due && Sums::noted(paths)?.is_none() { note(paths) } else { Ok(()) }
+    if is_due && Sums::recorded(paths)?.is_none() { note(paths) } else { Ok(()) }
 }
 
 /// Updates the recorded checksum of the keys after the node was signalled to reload them. The
 /// checksum of the settings is unchanged.
 pub fn note_keys(paths: &NodePaths) -> io::Result<()> {
-    match Sums::noted(paths)? {
-        Some(noted) => Sums { keys: Sums::now(paths)?.keys, ..noted }.write(paths),
+    match Sums::recorded(paths)? {
+        Some(recorded) => Sums { keys: Sums::now(paths)?.keys, ..recorded }.write(paths),
         None => Ok(()),
     }
 }
@@ -93,12 +93,12 @@ pub fn note_keys(paths: &NodePaths) -> io::Result<()> {
 /// Returns which files have changed since the node loaded them. If there is no record, reports no
 /// changes.
 pub fn outdated(paths: &NodePaths) -> io::Result<Outdated> {
-    let Some(noted) = Sums::noted(paths)? else { return Ok(Outdated::default()) };
+    let Some(recorded) = Sums::recorded(paths)? else { return Ok(Outdated::default()) };
     let now = Sums::now(paths)?;
     // The first release recorded the checksum of the whole settings file, so accept that too.
-    let is_same = noted.settings == now.settings
-        || noted.settings == sum(paths, &[names::SETTINGS.to_owned()])?;
-    Ok(Outdated { settings: !is_same, keys: noted.keys != now.keys })
+    let is_same = recorded.settings == now.settings
+        || recorded.settings == sum(paths, &[names::SETTINGS.to_owned()])?;
+    Ok(Outdated { settings: !is_same, keys: recorded.keys != now.keys })
 }
 
 /// Returns a checksum of the settings that require a restart. If the file is invalid, returns the
@@ -162,7 +162,7 @@ mod tests {
         let is = |settings, keys| Outdated { settings, keys };
         assert_eq!(outdated(&paths).unwrap(), is(false, false), "nothing is known of it");
         note_keys(&paths).unwrap();
-        assert_eq!(Sums::noted(&paths).unwrap().map(|_| ()), None, "it was never started");
+        assert_eq!(Sums::recorded(&paths).unwrap().map(|_| ()), None, "it was never started");
         note(&paths).unwrap();
         assert_eq!(outdated(&paths).unwrap(), is(false, false));
         let bundle = paths.path(names::KEYS).join(identity::BUNDLE);

@@ -133,7 +133,7 @@ impl Revoked {
 
 /// A line of [`REVOKED`].
 #[derive(Debug, Serialize, Deserialize)]
-struct Note {
+struct RevocationRecord {
     at: String,
     /// The epoch of the first bundle with this revocation.
     epoch: u64,
@@ -166,12 +166,12 @@ impl ClusterKeys {
     /// Returns all issued certificates, oldest first.
     pub(crate) fn issued(&self) -> Result<Vec<Issued>, KeysError> {
         let text = read_optional(&self.directory.join(ISSUED))?.unwrap_or_default();
-        let notes: Vec<Note> = self.records()?;
+        let records: Vec<RevocationRecord> = self.records()?;
         let mut all: Vec<Issued> = text.lines().filter_map(|line| self.issued_line(line)).collect();
         let certificates = self.certificates()?;
         // Only a revocation or a CA rotation increases the epoch. If a revocation is recorded for
         // every epoch after the first, then no CA was ever rotated.
-        let revoking: BTreeSet<u64> = notes.iter().map(|note| note.epoch).collect();
+        let revoking: BTreeSet<u64> = records.iter().map(|record| record.epoch).collect();
         let was_never_rotated = (2..=self.bundle.epoch).all(|epoch| revoking.contains(&epoch));
         for issued in &mut all {
             let line = if let Some(certificate) = certificates.get(&issued.key_id) {
@@ -187,9 +187,12 @@ impl ClusterKeys {
                     .or_else(|| self.bundle.revokes_key(&issued.key))
             };
             issued.revoked_by = line.map(Revocation::to_string);
-            let note =
-                notes.iter().rev().find(|note| Some(&note.what) == issued.revoked_by.as_ref());
-            issued.reason = note.map(|note| note.reason.clone()).filter(|text| !text.is_empty());
+            let record = records
+                .iter()
+                .rev()
+                .find(|record| Some(&record.what) == issued.revoked_by.as_ref());
+            issued.reason =
+                record.map(|record| record.reason.clone()).filter(|text| !text.is_empty());
         }
         Ok(all)
     }
@@ -459,7 +462,12 @@ impl Issuer {
         // Write the records before saving the bundle, so that a crash cannot lose them.
         for line in &new {
             let at = humantime::format_rfc3339_seconds(now).to_string();
-            self.record(&Note { at, epoch, what: line.to_string(), reason: cause.reason.into() })?;
+            self.record(&RevocationRecord {
+                at,
+                epoch,
+                what: line.to_string(),
+                reason: cause.reason.into(),
+            })?;
         }
         if let Some(request) = cause.request {
             self.record(&Requested { request: request.to_owned(), lines: revoked.lines() })?;

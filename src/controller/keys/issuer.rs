@@ -133,11 +133,11 @@ impl Issuer {
     /// certificates, so that it can be found and revoked even after a crash.
     pub(super) fn save_certificate(&self, path: &Path, new: &Certificate) -> Result<(), KeysError> {
         self.archive(new, path)?;
-        self.note_issued(new)?;
+        self.record_issued(new)?;
         write_text(path, &certify::certificate_line(new))
     }
 
-    fn note_issued(&self, certificate: &Certificate) -> Result<(), KeysError> {
+    fn record_issued(&self, certificate: &Certificate) -> Result<(), KeysError> {
         let path = self.keys.directory.join(ISSUED);
         let key = PublicKey::from(certificate.public_key().clone());
         let torn =

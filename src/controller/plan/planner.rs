@@ -57,7 +57,7 @@ pub(crate) fn with_new_certificates(topology: &Topology, mut facts: Facts) -> Fa
 fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Access>) -> Plan {
     let facts = &with_new_certificates(topology, facts.clone());
     let topology = &*scaled(topology, facts);
-    let mut plan = Plan { notes: topology.notes.clone(), ..Plan::default() };
+    let mut plan = Plan { notes: topology.warnings.clone(), ..Plan::default() };
     let nothing = NodeFacts::default();
     let (mut usable, mut logs) = (Vec::new(), Vec::new());
     let members = facts.members();

@@ -66,7 +66,7 @@ pub(crate) fn scaled<'i>(topology: &'i Topology, facts: &Facts) -> Cow<'i, Topol
     let (voters, nodes) = (voting.len(), topology.nodes.len());
     if voters < nodes {
         let note = ctl_hint!("{voters} of {nodes} nodes vote; to change that: {}", "scale {nodes}");
-        scaled.notes.push(note);
+        scaled.warnings.push(note);
     }
     Cow::Owned(scaled)
 }

@@ -75,7 +75,7 @@ impl<P: Clone> SlotIndex<P> {
     /// Panics if the record marks a slot as chosen before any value was recorded for it. Records
     /// from disk are validated before they get here, so only a bug in the protocol code can cause
     /// this.
-    pub(crate) fn note(
+    pub(crate) fn apply(
         &mut self,
         record: &Record<Bytes>,
         location: impl FnOnce(&Arc<Entry<Bytes>>) -> P,
@@ -154,7 +154,7 @@ mod tests {
     fn index(records: &[Record<Bytes>]) -> SlotIndex<usize> {
         let mut index = SlotIndex::after(Slot(0));
         for (position, record) in records.iter().enumerate() {
-            index.note(record, |_| position);
+            index.apply(record, |_| position);
         }
         index
     }
@@ -191,18 +191,18 @@ mod tests {
     fn slots_that_snapshots_hold_are_dropped() {
         let votes = [accepted(1, 101), accepted(2, 101), accepted(3, 101), accepted(9, 101)];
         let mut index = index(&[&votes[..], &[Record::Chosen(Slot(3))]].concat());
-        index.note(&Record::TruncationPoint(Slot(3)), |_| 0);
+        index.apply(&Record::TruncationPoint(Slot(3)), |_| 0);
         assert_eq!((index.first(), index.chosen()), (Slot(3), Slot(3)));
         assert_eq!(index.get_chosen(Slot(2)), None);
         assert_eq!(index.get_mut(Slot(2)), None);
         assert_eq!(index.get_chosen(Slot(3)), Some(&2));
         let point = SnapshotPoint { slot: Slot(7), configurations: Vec::new() };
-        index.note(&Record::Installed(point), |_| 0);
+        index.apply(&Record::Installed(point), |_| 0);
         assert_eq!((index.first(), index.chosen()), (Slot(8), Slot(7)));
         assert_eq!(index.get_chosen(Slot(3)), None);
         assert_eq!(index.get_mut(Slot(9)), Some(&mut 3));
-        index.note(&learned(8), |_| 5);
-        index.note(&Record::Chosen(Slot(9)), |_| 0);
+        index.apply(&learned(8), |_| 5);
+        index.apply(&Record::Chosen(Slot(9)), |_| 0);
         assert_eq!((index.get_chosen(Slot(8)), index.get_chosen(Slot(9))), (Some(&5), Some(&3)));
     }
 
@@ -211,10 +211,10 @@ mod tests {
         let mut index = SlotIndex::after(Slot(0));
         let (rounds, slots) = (50, 1_000);
         for slot in (1..=rounds * slots).map(Slot) {
-            index.note(&learned(slot.0), |_| 0);
-            index.note(&Record::Chosen(slot), |_| 0);
+            index.apply(&learned(slot.0), |_| 0);
+            index.apply(&Record::Chosen(slot), |_| 0);
             if slot.0.is_multiple_of(slots) {
-                index.note(&Record::TruncationPoint(Slot(slot.0 - 9)), |_| 0);
+                index.apply(&Record::TruncationPoint(Slot(slot.0 - 9)), |_| 0);
                 assert_eq!((index.chosen.len(), index.open.len()), (10, 0));
                 assert!(index.chosen.capacity() < 100, "room for {}", index.chosen.capacity());
             }

@@ -55,7 +55,7 @@ impl MemoryDisk {
         let mut index = SlotIndex::after(Slot(0));
         for record in &state.records {
             recovered.replay(record.clone())?;
-            index.note(record, Arc::clone);
+            index.apply(record, Arc::clone);
         }
         let log = MemoryLog { disk: self.clone(), life: state.life, index };
         Ok((log, recovered))
@@ -102,7 +102,7 @@ impl Log for MemoryLog {
         let mut state = self.disk.state();
         assert_eq!(state.life, self.life, "a dead process appends to its log");
         for record in records {
-            self.index.note(&record, Arc::clone);
+            self.index.apply(&record, Arc::clone);
             state.records.push(record);
         }
     }

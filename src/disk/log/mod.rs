@@ -440,7 +440,7 @@ impl Books {
     /// Indexes an appended record.
     pub(super) fn index_queued(&mut self, position: LogPosition, record: &Record<Bytes>) {
         let Books { index, waiting } = self;
-        index.note(record, |entry| {
+        index.apply(record, |entry| {
             waiting.push_back((position, entry.clone()));
             FrameLocation::waiting(position)
         });

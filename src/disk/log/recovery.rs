@@ -199,8 +199,8 @@ impl Replayed {
                 // only deleted once a snapshot covers them, so the index does not need the slot.
                 self.index.drop_below(missing.next());
             }
-            self.index.note(&record, |_| FrameLocation::on_disk(reader.header.number, offset));
-            self.retention.note(&record);
+            self.index.apply(&record, |_| FrameLocation::on_disk(reader.header.number, offset));
+            self.retention.apply(&record);
         }
         Ok(())
     }

@@ -90,7 +90,7 @@ impl Retention {
     }
 
     /// Applies the next record.
-    pub(crate) fn note(&mut self, record: &Record<Bytes>) {
+    pub(crate) fn apply(&mut self, record: &Record<Bytes>) {
         self.summary.note(record);
         self.highest = self.highest.max(slot_of(record).unwrap_or_default());
     }

@@ -346,7 +346,7 @@ impl Writer {
             let Some(frame_at) = self.block.push(record, bytes_max) else { break };
             let position = LogPosition(self.position.0 + self.written.len() as u64);
             self.written.push(Written::new(record, position, frame_at));
-            self.retention.note(record);
+            self.retention.apply(record);
             self.batch.pop_front();
         }
         let is_new = self.segment.header.first == self.position;

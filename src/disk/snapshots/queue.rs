@@ -81,7 +81,7 @@ impl Requests {
         }
     }
 
-    pub(crate) fn note(&self, notes: StoreNotes) {
+    pub(crate) fn set_notes(&self, notes: StoreNotes) {
         self.state().notes = Some(notes);
         self.wake.notify_one();
     }

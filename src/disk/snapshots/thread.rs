@@ -161,7 +161,7 @@ impl Snapshots for DiskSnapshots {
     }
 
     fn note(&mut self, notes: StoreNotes) {
-        self.requests.note(notes);
+        self.requests.set_notes(notes);
     }
 }
 

@@ -44,7 +44,7 @@ struct Entry {
     amount: usize,
     /// When this entry last changed, according to the store's clock, which is the same on all
     /// nodes.
-    noted: u64,
+    updated: u64,
 }
 
 struct Book<K> {
@@ -105,23 +105,23 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    pub(crate) fn note_id(&mut self, tenant: Tenant, noted: u64) {
-        let key = (noted / ID_PERIOD, tenant.clone());
+    pub(crate) fn record_id(&mut self, tenant: Tenant, updated: u64) {
+        let key = (updated / ID_PERIOD, tenant.clone());
         let amount = self.ids.remove(&key) + 1;
-        self.ids.set(key, Entry { tenant, amount, noted });
+        self.ids.set(key, Entry { tenant, amount, updated });
     }
 
     /// Counts one more stored outcome for a session. The store deletes the outcomes that the client
     /// has acknowledged, so the count is capped at the number of writes that are still
     /// unacknowledged.
-    pub(crate) fn note_outcome(&mut self, tenant: Tenant, numbers: ClientSequence, noted: u64) {
+    pub(crate) fn record_outcome(&mut self, tenant: Tenant, numbers: ClientSequence, updated: u64) {
         let ahead = numbers.sequence.saturating_sub(numbers.acknowledged_below);
         let amount = ahead.min(self.outcomes.remove(&numbers.nonce) as u64) as usize + 1;
-        self.outcomes.set(numbers.nonce, Entry { tenant, amount, noted });
+        self.outcomes.set(numbers.nonce, Entry { tenant, amount, updated });
     }
 
-    pub(crate) fn note_lock(&mut self, tenant: Tenant, row: LockRow, bytes: u64, noted: u64) {
-        self.locks.set(row, Entry { tenant, amount: bytes as usize, noted });
+    pub(crate) fn record_lock(&mut self, tenant: Tenant, row: LockRow, bytes: u64, updated: u64) {
+        self.locks.set(row, Entry { tenant, amount: bytes as usize, updated });
     }
 
     /// Returns the bytes recorded for a lock key.
@@ -131,7 +131,7 @@ impl Ledger {
 
     /// Checks a limited number of entries, and removes those whose rows are no longer in the store.
     pub(crate) fn sweep(&mut self, store: &Store<MemoryEngine>) {
-        let age = |entry: &Entry| store.time().0.saturating_sub(entry.noted);
+        let age = |entry: &Entry| store.time().0.saturating_sub(entry.updated);
         self.ids.sweep(|_, entry| age(entry) > REQUEST_ID_KEPT_MIN);
         self.outcomes.sweep(|_, entry| age(entry) > SESSION_TTL);
         self.locks.sweep(|row, _| match row {
@@ -144,10 +144,10 @@ impl Ledger {
     /// certificate as a whole. For a tenant that is a certificate, its own ids are those that the
     /// ledger does not attribute to any of the certificate's users.
     pub(crate) fn ids(&self, tenant: &Tenant, store: &Store<MemoryEngine>) -> Stake {
-        let (noted, all) = (self.ids.stake(tenant), store.request_ids_of(&tenant.certificate));
+        let (recorded, all) = (self.ids.stake(tenant), store.request_ids_of(&tenant.certificate));
         let own = match tenant.user {
-            Some(_) => noted.own.min(all),
-            None => all.saturating_sub(noted.of_certificate),
+            Some(_) => recorded.own.min(all),
+            None => all.saturating_sub(recorded.of_certificate),
         };
         Stake { own, of_certificate: all }
     }

@@ -101,10 +101,10 @@ impl Admission {
                     if budget.as_ref().is_some_and(|(it, _)| it.has_many_outcomes())
                         && store.was_used(id) =>
                 {
-                    self.ledger.note_outcome(command.tenant(), numbers, now);
+                    self.ledger.record_outcome(command.tenant(), numbers, now);
                 }
                 None if command.tenant().user.is_some() => {
-                    self.ledger.note_id(command.tenant(), now)
+                    self.ledger.record_id(command.tenant(), now)
                 }
                 _ => {}
             }
@@ -124,7 +124,7 @@ impl Admission {
                     Request::GrantLease { id: None, ttl_seconds: *ttl_seconds, note: note.clone() };
                 let (row, of_lease) =
                     (LockRow::Lease(contender.lease()), growth(&grant, client, None));
-                self.ledger.note_lock(client.tenant(), row, of_lease, now);
+                self.ledger.record_lock(client.tenant(), row, of_lease, now);
                 bytes = bytes.saturating_sub(of_lease);
             }
             // Charge the key to the reserve if it is new, or has grown since it was last charged. A
@@ -133,7 +133,7 @@ impl Admission {
             let takes_space = |key: &&[u8]| {
                 store.size_and_origin(key).is_some_and(|(_, created)| {
                     match self.ledger.lock_bytes(key) {
-                        Some(noted) => noted < bytes,
+                        Some(charged) => charged < bytes,
                         None => created == store.revision(),
                     }
                 })
@@ -143,7 +143,7 @@ impl Admission {
                 (_, Some(key)) => LockRow::Key(key.to_vec()),
                 _ => return,
             };
-            self.ledger.note_lock(client.tenant(), row, bytes, now);
+            self.ledger.record_lock(client.tenant(), row, bytes, now);
         }
     }
 

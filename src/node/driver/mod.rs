@@ -536,7 +536,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             self.log.write(&mut self.node.effects);
             // Record protocol events first, so that a trace shows each decision before the messages
             // that result from it.
-            self.note();
+            self.record_notes();
             for outgoing in self.node.effects.take_statements() {
                 self.network.outlook.on_sent(&outgoing, self.now());
                 self.send(&outgoing.to, Message::Statement(outgoing.statement));
@@ -565,14 +565,14 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    fn note(&mut self) {
+    fn record_notes(&mut self) {
         let notes = self.node.effects.take_notes();
         if notes.is_empty() {
             return;
         }
         for note in &notes {
             self.recorder.note(self.node.wall(), self.node.id(), note);
-            self.log.note(note);
+            self.log.record_own_vote(note);
         }
         let phase2 = self.node.newest().map_or(0, |newest| newest.quorums().phase2());
         self.measures.take_in(notes, phase2, self.now());

@@ -25,13 +25,13 @@ pub(crate) const LAGS_AFTER: Duration = Duration::from_secs(5);
 const TRAILS_BY: Duration = Duration::from_secs(1);
 
 /// How often the highest chosen slot is sampled.
-const NOTE_EVERY: Duration = Duration::from_millis(500);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How many samples are kept: enough for ten minutes of writes. A longer lag is underestimated.
-const NOTES_MAX: usize = 1200;
+const SAMPLES_MAX: usize = 1200;
 
 /// A sample of the highest slot that this node or its leader knew to be chosen.
-struct Noted {
+struct LagSample {
     when: Duration,
     slot: Slot,
     /// [`Lag::bytes`] at that time.
@@ -43,7 +43,7 @@ struct Noted {
 #[derive(Default)]
 pub(crate) struct Lag {
     /// The samples, in slot order.
-    noted: VecDeque<Noted>,
+    samples: VecDeque<LagSample>,
     /// The total size of all entries that this process has learned.
     bytes: u64,
     /// The last time at which this node was less than [`TRAILS_BY`] behind.
@@ -59,40 +59,45 @@ impl Lag {
     pub(crate) fn tick(&mut self, node: &Node<impl World>, network: &Network<impl Peers>) {
         let (Some(replica), now) = (node.replica(), node.now()) else { return };
         let status = replica.status();
-        self.note(now, newest_chosen(&status, network));
+        self.record(now, newest_chosen(&status, network));
         // Add one sampling interval, because `age` can be too low by up to that much.
-        if self.age(position(node, status.chosen), now) + NOTE_EVERY < TRAILS_BY {
+        if self.age(position(node, status.chosen), now) + SAMPLE_INTERVAL < TRAILS_BY {
             self.level_at = now;
         }
     }
 
-    pub(crate) fn note(&mut self, now: Duration, slot: Slot) {
-        if self.noted.back().is_none_or(|last| last.slot < slot && last.when + NOTE_EVERY <= now) {
-            if self.noted.len() == NOTES_MAX {
-                self.noted.pop_front();
+    pub(crate) fn record(&mut self, now: Duration, slot: Slot) {
+        if self
+            .samples
+            .back()
+            .is_none_or(|last| last.slot < slot && last.when + SAMPLE_INTERVAL <= now)
+        {
+            if self.samples.len() == SAMPLES_MAX {
+                self.samples.pop_front();
             }
-            self.noted.push_back(Noted { when: now, slot, bytes: self.bytes });
+            self.samples.push_back(LagSample { when: now, slot, bytes: self.bytes });
         }
     }
 
-    fn first_after(&self, slot: Slot) -> Option<&Noted> {
-        self.noted.get(self.noted.partition_point(|noted| noted.slot <= slot))
+    fn first_after(&self, slot: Slot) -> Option<&LagSample> {
+        self.samples.get(self.samples.partition_point(|sample| sample.slot <= slot))
     }
 
     /// Returns a lower bound on how long ago the slot after `slot` was chosen.
     pub(crate) fn age(&self, slot: Slot, now: Duration) -> Duration {
-        self.first_after(slot).map_or(Duration::ZERO, |noted| now.saturating_sub(noted.when))
+        self.first_after(slot).map_or(Duration::ZERO, |sample| now.saturating_sub(sample.when))
     }
 
     /// Returns a lower bound on the bytes of entries chosen after `slot`.
     fn bytes_after(&self, slot: Slot) -> u64 {
-        self.first_after(slot).map_or(0, |noted| self.bytes - noted.bytes)
+        self.first_after(slot).map_or(0, |sample| self.bytes - sample.bytes)
     }
 
     /// Returns the bytes of entries that were chosen per second, over the last `period`.
     pub(super) fn chosen_rate(&self, period: Duration, now: Duration) -> u64 {
-        let before = self.noted.iter().rfind(|noted| noted.when + period <= now);
-        ((self.bytes - before.map_or(0, |noted| noted.bytes)) as f64 / period.as_secs_f64()) as u64
+        let before = self.samples.iter().rfind(|sample| sample.when + period <= now);
+        ((self.bytes - before.map_or(0, |sample| sample.bytes)) as f64 / period.as_secs_f64())
+            as u64
     }
 
     /// Returns the lag in bytes of the slowest responsive follower, or zero if this node is not the
@@ -117,12 +122,12 @@ impl Lag {
     /// Determines the cause of this node's lag. Returns true if chosen entries have not reached its
     /// log yet, and false if the entries are in the log but have not been applied.
     pub(crate) fn is_log_behind(&self, chosen: Slot, now: Duration) -> bool {
-        self.age(chosen, now) + NOTE_EVERY >= TRAILS_BY
+        self.age(chosen, now) + SAMPLE_INTERVAL >= TRAILS_BY
     }
 
     /// Describes this node's lag for the status, or returns `None` if it is not lagging.
     pub(crate) fn of_this_node(&self, node: &Node<impl World>) -> Option<String> {
-        let (seconds, newest) = (self.own(node)?.as_secs(), self.noted.back()?.slot);
+        let (seconds, newest) = (self.own(node)?.as_secs(), self.samples.back()?.slot);
         let at = position(node, node.replica()?.status().chosen);
         Some(format!("{seconds} s: it is at slot {at} of {newest}"))
     }
@@ -155,11 +160,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lag_in_bytes_counts_from_the_first_note_of_a_missing_slot() {
+    fn lag_in_bytes_counts_from_the_first_sample_of_a_missing_slot() {
         let mut lag = Lag::default();
         for second in 1..=10 {
             lag.learned(1_000);
-            lag.note(Duration::from_secs(second), Slot(second));
+            lag.record(Duration::from_secs(second), Slot(second));
         }
         assert_eq!([0, 6, 10].map(|slot| lag.bytes_after(Slot(slot))), [9_000, 3_000, 0]);
     }

@@ -194,7 +194,7 @@ mod tests {
         let (mut readiness, mut lag) = (Readiness::new(), Lag::default());
         let after = |second| {
             let now = Duration::from_secs(second);
-            lag.note(now, Slot(100 + second));
+            lag.record(now, Slot(100 + second));
             readiness.behind = lag.age(Slot(reached_at(second)), now);
             readiness.follow(now, Slot(reached_at(second)), Slot(100 + second), true);
             readiness.evaluate(now)

@@ -190,7 +190,7 @@ impl Matcher {
                 return false;
             }
             let ascends = at.offset > 0 && before.is_some_and(|before| before.key <= change.key);
-            self.runs.note(at, ascends);
+            self.runs.record(at, ascends);
             at.offset += 1;
             (before, self.begun) = (Some(change), Some(at.offset));
         }

@@ -150,9 +150,9 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
             self.driver.finish();
             self.beat.goes_on(Work::Publishing);
             let notes = self.driver.take_notes();
-            let noted = self.note(&notes);
+            let logged = self.log_notes(&notes);
             unpublished += usize::from(ticked);
-            if noted || (ticked && self.is_status_due(unpublished, is_idle)) {
+            if logged || (ticked && self.is_status_due(unpublished, is_idle)) {
                 (unpublished, is_idle) = (0, true);
                 self.publish(&mut gauges);
             }
@@ -211,7 +211,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
     }
 
     /// Logs the protocol events, and returns whether there were any.
-    fn note(&self, notes: &[Note]) -> bool {
+    fn log_notes(&self, notes: &[Note]) -> bool {
         for note in notes {
             if let Some(event) = self.leadership_event(note) {
                 self.metrics.recent.add("", event);

@@ -53,7 +53,7 @@ pub(super) struct Comparison {
     /// have a store).
     members: Option<ConfigurationNumber>,
     /// The state that was last written to disk.
-    notes: StoreNotes,
+    saved: StoreNotes,
     /// The last report sent about this node's newest snapshot.
     claim: Option<StoreClaim>,
     /// The slot up to which this node could recover its store after a crash, as last reported to
@@ -67,11 +67,11 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
-    /// Restores the state at startup, from the persisted `notes` and the loaded snapshot, if any.
+    /// Restores the state at startup, from the persisted `saved` and the loaded snapshot, if any.
     /// Notes are written only at cluster version 4 or later, so non-empty notes show that the
     /// cluster has reached that version.
-    pub(super) fn new(me: NodeId, notes: StoreNotes, loaded: Option<&Loaded>) -> Comparison {
-        let mut held = HeldSnapshots::new(me, notes.clone());
+    pub(super) fn new(me: NodeId, saved: StoreNotes, loaded: Option<&Loaded>) -> Comparison {
+        let mut held = HeldSnapshots::new(me, saved.clone());
         if let Some(loaded) = loaded.filter(|loaded| loaded.store.is_some()) {
             held.taken(loaded.head.point.slot, loaded.digest);
         }
@@ -79,9 +79,9 @@ impl Comparison {
             dispute: Dispute::new(held.is_in_doubt()),
             held,
             reported: Duration::ZERO,
-            has_flags: notes != StoreNotes::default(),
+            has_flags: saved != StoreNotes::default(),
             members: None,
-            notes,
+            saved,
             claim: None,
             durable: None,
             requested: (Slot(0), Duration::ZERO),
@@ -100,7 +100,7 @@ impl Comparison {
     /// Records that the store is about to be replaced by the snapshot at `slot` from `source`.
     pub(super) fn copies(&mut self, slot: Slot, source: NodeId, disk: &mut dyn Snapshots) {
         self.held.copies(slot, source);
-        self.keep_notes(disk);
+        self.persist(disk);
     }
 
     /// Records that a peer's snapshot has replaced the store.
@@ -183,14 +183,14 @@ impl Comparison {
     /// Re-evaluates the dispute after the digests have changed, and persists the result.
     pub(super) fn update_dispute(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
         self.dispute.update(&self.held, self.has_flags, node.now());
-        self.keep_notes(disk);
+        self.persist(disk);
     }
 
-    fn keep_notes(&mut self, disk: &mut dyn Snapshots) {
-        let notes = self.held.notes();
-        if self.has_flags && notes != self.notes {
-            self.notes = notes.clone();
-            disk.note(notes);
+    fn persist(&mut self, disk: &mut dyn Snapshots) {
+        let saved = self.held.saved_state();
+        if self.has_flags && saved != self.saved {
+            self.saved = saved.clone();
+            disk.note(saved);
         }
     }
 
@@ -433,7 +433,7 @@ impl Comparison {
     pub(super) fn not_installed(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
         if node.applied.store().is_some() {
             self.held.not_copied();
-            self.keep_notes(disk);
+            self.persist(disk);
         }
     }
 }

@@ -50,9 +50,9 @@ pub(crate) struct HeldSnapshots {
 }
 
 impl HeldSnapshots {
-    /// Restores the state from the persisted `notes`.
-    pub(crate) fn new(me: NodeId, notes: StoreNotes) -> HeldSnapshots {
-        let StoreNotes { copy, differing, originals } = notes;
+    /// Restores the state from the persisted `saved`.
+    pub(crate) fn new(me: NodeId, saved: StoreNotes) -> HeldSnapshots {
+        let StoreNotes { copy, differing, originals } = saved;
         HeldSnapshots {
             me,
             stores: BTreeSet::new(),
@@ -68,7 +68,7 @@ impl HeldSnapshots {
     }
 
     /// Returns the state that must survive a restart.
-    pub(crate) fn notes(&self) -> StoreNotes {
+    pub(crate) fn saved_state(&self) -> StoreNotes {
         let differing = self.differing.iter().filter(|(_, slot)| **slot > self.backed_at);
         let differing: BTreeMap<_, _> = differing.map(|(id, at)| (*id, *at)).collect();
         let originals =
@@ -385,7 +385,7 @@ mod tests {
             let mut before = among(3);
             before.taken(Slot(10), 7);
             before.on_report(PEER, differed);
-            let mut held = HeldSnapshots::new(ME, before.notes());
+            let mut held = HeldSnapshots::new(ME, before.saved_state());
             held.set_stores(BTreeSet::from([ME, PEER, OTHER]));
             held.taken(Slot(10), 7);
             held.on_report(OTHER, at(20, 5));
@@ -400,12 +400,12 @@ mod tests {
         let mut held = among(3);
         held.copies(Slot(10), PEER);
         held.not_copied();
-        assert_eq!(held.notes().copy, None);
+        assert_eq!(held.saved_state().copy, None);
         held.copies(Slot(10), PEER);
         held.copied();
         held.copies(Slot(20), OTHER);
         held.not_copied();
-        assert_eq!(held.notes().copy, Some((Slot(10), PEER)));
+        assert_eq!(held.saved_state().copy, Some((Slot(10), PEER)));
     }
 
     #[test]
@@ -415,10 +415,10 @@ mod tests {
         held.taken(Slot(10), 7);
         for (peer, report) in [(PEER, at(10, 7)), (OTHER, copy_at(10, 7)), (NodeId(4), at(10, 8))] {
             held.on_report(peer, report);
-            assert!(held.notes().copy.is_some(), "{peer}");
+            assert!(held.saved_state().copy.is_some(), "{peer}");
         }
         held.on_report(NodeId(4), copy_at(10, 7));
-        assert_eq!(held.notes(), StoreNotes::default());
+        assert_eq!(held.saved_state(), StoreNotes::default());
     }
 
     #[test]

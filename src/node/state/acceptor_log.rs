@@ -179,8 +179,9 @@ impl<L: Log> AcceptorLog<L> {
         Some(held)
     }
 
-    /// If `note` reports that this node has durably voted for its own proposal, records the vote.
-    pub(crate) fn note(&mut self, note: &Note) {
+    /// If `record_own_vote` reports that this node has durably voted for its own proposal, records
+    /// the vote.
+    pub(crate) fn record_own_vote(&mut self, note: &Note) {
         if let Note::AcceptedItself { ballot, generation, first, last } = *note {
             self.own_votes.cast(Pledge::Accepted { ballot, generation, first, last });
         }

@@ -91,7 +91,7 @@ impl<V: Value> Proposer<V> {
             ticks: 0,
             age: 0,
         });
-        out.note(Note::Campaigning(ballot));
+        out.emit(Note::Campaigning(ballot));
         self.prepare(configurations, out);
         Ok(ballot)
     }
@@ -196,7 +196,7 @@ impl<V: Value> Proposer<V> {
         }
         let recovered = fill_gaps(start, &mut found, configurations.window());
         if let Some((_, (liar, _))) = found.pop_first() {
-            out.note(Note::Refused(liar, Offence::Malformed));
+            out.emit(Note::Refused(liar, Offence::Malformed));
         }
         let first_noop = Slot(start.0 + recovered.len() as u64 - 1);
         self.phase = Phase::Leading(Box::new(Leading {
@@ -220,7 +220,7 @@ impl<V: Value> Proposer<V> {
             generations: BTreeMap::new(),
             transfer: None,
         }));
-        out.note(Note::Leading(ballot));
+        out.emit(Note::Leading(ballot));
         None
     }
 

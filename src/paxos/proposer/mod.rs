@@ -216,14 +216,14 @@ impl<V: Value> Proposer<V> {
     pub(super) fn stop(&mut self, why: Option<StepDown>, out: &mut Outbox<'_, V>) {
         match &self.phase {
             Phase::Idle => return,
-            Phase::Preparing(preparing) => out.note(Note::CampaignLost(preparing.ballot)),
+            Phase::Preparing(preparing) => out.emit(Note::CampaignLost(preparing.ballot)),
             Phase::Leading(leading) => {
                 let why = if leading.transfer.as_ref().is_some_and(|h| h.requested) {
                     StepDown::Transferred
                 } else {
                     why.unwrap_or(StepDown::Superseded)
                 };
-                out.note(Note::SteppedDown(leading.ballot, why));
+                out.emit(Note::SteppedDown(leading.ballot, why));
             }
         }
         self.phase = Phase::Idle;
@@ -291,7 +291,7 @@ impl<V: Value> Proposer<V> {
             leading.next = batch.last().next();
             send(leading.ballot, &batch, hearers, chosen, configurations, out);
             leading.announced = chosen;
-            out.note(Note::Proposed { last: batch.last(), commands });
+            out.emit(Note::Proposed { last: batch.last(), commands });
             leading.batches.push_back(batch);
         }
     }

@@ -36,7 +36,7 @@ const VOTING_DECAY: u32 = 8;
 ///
 /// The leader keeps the last two samples, so the older sample is at least one interval old. A node
 /// that has not reached that slot counts as far behind.
-const NOTE_CHOSEN_ELECTIONS: u32 = 4;
+const SAMPLE_ELECTIONS: u32 = 4;
 
 /// The last two samples of the slot up to which the leader's log is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -50,7 +50,7 @@ pub(crate) struct EarlierChosen {
 impl EarlierChosen {
     pub(crate) fn tick(&mut self, chosen: Slot, timing: Timing) {
         self.age += 1;
-        if self.age >= timing.election.saturating_mul(NOTE_CHOSEN_ELECTIONS) {
+        if self.age >= timing.election.saturating_mul(SAMPLE_ELECTIONS) {
             *self = EarlierChosen { older: self.newer, newer: chosen, age: 0 };
         }
     }

@@ -47,7 +47,7 @@ impl Inventory {
     /// directory under which local nodes store their data.
     pub fn from_sources(sources: &Sources, state_home: &Path) -> Result<Inventory, InventoryError> {
         let Desired { topology, people, .. } = Desired::from_sources(sources, state_home)?;
-        let Topology { file, cluster, nodes, quorums, sizes, notes, .. } = topology;
+        let Topology { file, cluster, nodes, quorums, sizes, warnings: notes, .. } = topology;
         Ok(Inventory { file, cluster, nodes, quorums, sizes, people, notes })
     }
 
@@ -68,7 +68,7 @@ impl Inventory {
 
     pub(super) fn topology(&self) -> Topology {
         let Inventory { file, cluster, nodes, quorums, sizes, notes, .. } = self.clone();
-        Topology { file, cluster, nodes, sidecars: Vec::new(), quorums, sizes, notes }
+        Topology { file, cluster, nodes, sidecars: Vec::new(), quorums, sizes, warnings: notes }
     }
 }
 

@@ -99,7 +99,7 @@ impl Undo {
         let Some(read) = self.read.take() else { return };
         self.headroom.get_or_insert((page.room, page.store_room));
         self.read = read.after(&page);
-        page.changes.into_iter().for_each(|change| self.note(change));
+        page.changes.into_iter().for_each(|change| self.add_change(change));
         if let Goal::Revision(revision) = self.goal
             && self.read.is_none()
             && read.previous_values
@@ -122,7 +122,7 @@ impl Undo {
         Some(read)
     }
 
-    fn note(&mut self, Change { key, revision, user, login, item, previous, .. }: Change) {
+    fn add_change(&mut self, Change { key, revision, user, login, item, previous, .. }: Change) {
         self.author.get_or_insert_with(|| (user.to_string(), login));
         let is_later = matches!(self.goal, Goal::Revision(undone) if revision > undone);
         if !is_later && !self.steps.contains_key(&key) {

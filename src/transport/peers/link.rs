@@ -133,17 +133,17 @@ impl LinkTask {
             } => {}
         }
         self.outbox.set_up(false);
-        self.note_linked(false);
+        self.record_linked(false);
     }
 
-    fn note_linked(&self, is_dialled: bool) {
+    fn record_linked(&self, is_dialled: bool) {
         if self.lane == Lane::Consensus {
             let used = self.last.as_ref().filter(|_| is_dialled).map(|(_, used)| used.as_str());
             self.context.routes.set_linked(self.peer, used);
         }
     }
 
-    fn note_unlinked(&self, fault: DialFault) {
+    fn record_unlinked(&self, fault: DialFault) {
         if self.lane == Lane::Consensus && !self.stop.is_cancelled() {
             self.context.processes.link_down(self.peer, fault);
         }
@@ -175,7 +175,7 @@ impl LinkTask {
     async fn keep_up(&mut self) {
         let mut failures = 0_u32;
         let mut last_text = String::new();
-        self.note_unlinked(DialFault::Unreachable);
+        self.record_unlinked(DialFault::Unreachable);
         loop {
             match self.open(Dial::First).await {
                 Ok(link) => {
@@ -186,7 +186,7 @@ impl LinkTask {
                 }
                 Err(failure) => {
                     self.context.counters.dials_failed.increment();
-                    self.note_unlinked(failure.fault);
+                    self.record_unlinked(failure.fault);
                     let (peer, lane, name) = (self.peer, self.lane, self.name());
                     if failure.text == last_text {
                         let error = &failure.text;
@@ -229,7 +229,7 @@ impl LinkTask {
     async fn pump(&mut self, link: OpenLink) -> String {
         let (peer, lane) = (self.peer, self.lane);
         let call_back = link.is_call_back();
-        self.note_linked(!call_back);
+        self.record_linked(!call_back);
         let settings = self.context.settings.load_full();
         self.outbox.set_bytes_max(settings.outbox_bytes_max);
         self.outbox.set_up(true);
@@ -268,8 +268,8 @@ impl LinkTask {
         // The connection may be stuck, so abort it without a clean shutdown.
         connection.cut();
         self.outbox.set_up(false);
-        self.note_linked(false);
-        self.note_unlinked(DialFault::Unreachable);
+        self.record_linked(false);
+        self.record_unlinked(DialFault::Unreachable);
         if why != UNUSED {
             self.context.counters.links_down.increment();
         }
@@ -292,7 +292,7 @@ impl LinkTask {
             tokio::time::sleep(pause).await;
             match self.open(Dial::Probe).await {
                 Ok(link) => {
-                    self.outbox.note_break();
+                    self.outbox.record_break();
                     return Some(link);
                 }
                 Err(failure) if failure.shows_death(address) => {

@@ -50,7 +50,7 @@ impl Outbox {
     }
 
     /// Records that the connection broke and was immediately re-established.
-    pub(super) fn note_break(&self) {
+    pub(super) fn record_break(&self) {
         let breaks = self.breaks().saturating_add(1);
         *self.breaks.lock().expect("no holder of this lock panics") =
             Some((breaks, Instant::now()));
@@ -167,10 +167,10 @@ mod tests {
     #[test]
     fn breaks_add_up_until_a_lane_has_held_for_a_while() {
         let outbox = outbox(1000);
-        (0..3).for_each(|_| outbox.note_break());
+        (0..3).for_each(|_| outbox.record_break());
         assert_eq!(outbox.breaks(), 3);
         *outbox.breaks.lock().unwrap() = Some((3, Instant::now() - BREAKS_COUNT));
-        outbox.note_break();
+        outbox.record_break();
         assert_eq!(outbox.breaks(), 1);
     }
 

@@ -410,7 +410,7 @@ pub(crate) fn write_if_space(path: &Path, bytes: &[u8], mode: u32) -> io::Result
 /// Writes a small file, such as a pid file, for which a missing file is better than outdated
 /// contents. If the disk is full, deletes the old file and retries. If the disk is still full,
 /// returns `Ok` and leaves no file.
-pub(crate) fn write_note(path: &Path, text: &str) -> io::Result<()> {
+pub(crate) fn write_or_remove(path: &Path, text: &str) -> io::Result<()> {
     let write = || write_if_space(path, text.as_bytes(), 0o600);
     if !write()? && fs::remove_file(path).is_ok() {
         write()?;

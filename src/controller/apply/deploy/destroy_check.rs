@@ -10,7 +10,7 @@
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::observe::client::QUERY_TIMEOUT;
 use crate::controller::facts::observe::membership::newest;
-use crate::controller::facts::placement::host_notes::noted_nodes;
+use crate::controller::facts::placement::host_records::recorded_nodes;
 use crate::controller::facts::placement::whereabouts::{
     Owner, Stray, listed, owner, remembered_members, stray,
 };
@@ -37,7 +37,7 @@ pub(crate) fn must_be_meant(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>,
     let members = reported_members(cluster).unwrap_or_else(|| remembered.clone());
     let strays = in_parallel(&members, |one| stray(cluster, &one.name, Some(&one.address)));
     let mut strays: Vec<Stray> = strays.into_iter().flatten().collect();
-    let mut others = noted_nodes(cluster);
+    let mut others = recorded_nodes(cluster);
     others.retain(|name| members.iter().all(|member| member.name != *name));
     let mut former: Vec<Stray> =
         in_parallel(&others, |name| stray(cluster, name, None)).into_iter().flatten().collect();

@@ -13,7 +13,7 @@ use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::found::NodeFacts;
 use crate::controller::facts::observe::membership::newest;
-use crate::controller::facts::placement::host_notes::{forget_host, left_at, noted_paths};
+use crate::controller::facts::placement::host_records::{forget_host, left_at, recorded_paths};
 use crate::controller::host::found::FileState;
 use crate::controller::host::{NodePaths, names};
 use crate::controller::keys::files::write_text;
@@ -153,7 +153,7 @@ impl Deployer<'_> {
             self.manager()?.wait_until_stored(name)?;
         }
         let cluster = self.cluster;
-        let Some(paths) = noted_paths(cluster, name) else { return Ok(()) };
+        let Some(paths) = recorded_paths(cluster, name) else { return Ok(()) };
         // Check that the directory still belongs to the removed node, because this deployment may
         // have reused it for another node.
         let is_there = left_at(cluster, &paths)?.is_some();
@@ -174,7 +174,7 @@ impl Deployer<'_> {
     pub(super) fn remember_members(&mut self) -> Result<(), Failure> {
         let responses = self.manager()?.query_all();
         if let (Some(status), Some(state)) = (newest(&responses), &mut self.state)
-            && state.note(status.into())
+            && state.record_members(status.into())
         {
             state.save(&self.cluster.keys_dir)?;
         }

@@ -43,8 +43,8 @@ use crate::controller::desired::NodeSpec;
 use crate::controller::facts::access::look_up;
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::found::{Facts, NodeFacts};
-use crate::controller::facts::placement::homes::note_directories;
-use crate::controller::facts::placement::host_notes::note_hosts;
+use crate::controller::facts::placement::homes::record_directories;
+use crate::controller::facts::placement::host_records::record_hosts;
 use crate::controller::facts::state::ClusterState;
 use crate::controller::host::found::FileState;
 use crate::controller::host::program::Program;
@@ -192,12 +192,12 @@ impl<'a> Deployer<'a> {
         if let Some(steps) = unprepared {
             self.name_members(steps);
         }
-        self.note_version(self.facts.version)?;
+        self.record_version(self.facts.version)?;
         if self.facts.reported.is_some() && self.facts.members_change() {
             self.remember_members()?;
         }
-        note_directories(self.cluster);
-        note_hosts(self.cluster);
+        record_directories(self.cluster);
+        record_hosts(self.cluster);
         let ssh_config = self.issuer.write_ssh_config(&self.cluster.ssh_targets())?;
         self.record_sidecars()?;
         self.deploy_sidecars(of_sidecars, on_step)?;
@@ -267,7 +267,7 @@ impl<'a> Deployer<'a> {
                 // and not only for those that this run started.
                 manager.wait(&cluster.named_nodes(&[])?)?;
                 manager.raise_up_to(*version)?;
-                self.note_version(Some(*version))?;
+                self.record_version(Some(*version))?;
             }
             // Handled by `change_members` or `deploy_sidecars`.
             _ => {}
@@ -351,7 +351,7 @@ impl<'a> Deployer<'a> {
 
     /// When a cluster is created, the state file records the cluster version to which it is to be
     /// raised. If the current `version` has reached that target, marks the raise as done.
-    fn note_version(&mut self, version: Option<u16>) -> Result<(), Failure> {
+    fn record_version(&mut self, version: Option<u16>) -> Result<(), Failure> {
         if let Some(state) = &mut self.state
             && state.is_raised_by(version)
         {

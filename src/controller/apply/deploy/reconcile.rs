@@ -102,14 +102,14 @@ impl FromStr for Application {
 }
 
 impl Application {
-    fn note(&self, cluster: &Cluster) -> PathBuf {
+    fn permissions_file(&self, cluster: &Cluster) -> PathBuf {
         cluster.keys_dir.join("people").join(format!("{}.rights", self.secret.application))
     }
 
     /// Returns the change that [`Application::ensure`] would make to the application's permissions.
     pub(crate) fn change(&self, cluster: &Cluster) -> Option<Change> {
         let (before, after) =
-            (fs::read_to_string(self.note(cluster)).ok(), Some(self.spec.clone()));
+            (fs::read_to_string(self.permissions_file(cluster)).ok(), Some(self.spec.clone()));
         let who = format!("application {}", self.secret.application);
         (before != after).then_some(Change { who, before, after })
     }
@@ -128,7 +128,7 @@ impl Application {
         let grant = PersonGrant { name, rights, source_addresses: None, force_command: None };
         let issuer = KeyManager::of(cluster).issuer()?;
         issuer.issue(&grant, LIFETIME, None, SystemTime::now())?;
-        Ok(write_text(&self.note(cluster), &self.spec)?)
+        Ok(write_text(&self.permissions_file(cluster), &self.spec)?)
     }
 }
 

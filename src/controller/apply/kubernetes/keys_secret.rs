@@ -94,8 +94,8 @@ impl KeysSecret {
         name: Option<&str>,
     ) -> Result<Option<Arc<KeysSecret>>, Failure> {
         let directory = cluster.keys_dir.clone();
-        let noted = origin_of(&directory);
-        let Some(wanted) = name.or(noted.as_ref().map(|noted| &*noted.name)) else {
+        let saved = origin_of(&directory);
+        let Some(wanted) = name.or(saved.as_ref().map(|saved| &*saved.name)) else {
             return Ok(None);
         };
         let pod = cluster.topology.nodes.first().and_then(|node| node.connection.pod());
@@ -107,13 +107,13 @@ impl KeysSecret {
         let (wanted, namespace) = (wanted.to_owned(), pod.namespace.clone());
         let origin = Mutex::new(Origin { name: wanted, namespace, ..Origin::default() });
         let secret = KeysSecret { directory, pod, origin, host: Arc::clone(&cluster.host) };
-        secret.update(noted, name.is_some())?;
+        secret.update(saved, name.is_some())?;
         let secret = Arc::new(secret);
         cluster.host = secret.clone();
         Ok(Some(secret))
     }
 
-    fn update(&self, noted: Option<Origin>, may_create: bool) -> Result<(), Failure> {
+    fn update(&self, saved: Option<Origin>, may_create: bool) -> Result<(), Failure> {
         let mut origin = self.origin.lock().unwrap_or_else(PoisonError::into_inner);
         let (name, directory) = (origin.name.clone(), self.directory.display());
         let of_another = || {
@@ -123,7 +123,7 @@ impl KeysSecret {
             );
             Failure::new(Code::BadSettings, message, "name an empty directory with --keys-dir")
         };
-        if noted.as_ref().is_some_and(|it| (&it.name, &it.namespace) != (&name, &origin.namespace))
+        if saved.as_ref().is_some_and(|it| (&it.name, &it.namespace) != (&name, &origin.namespace))
         {
             return Err(of_another());
         }
@@ -137,7 +137,7 @@ impl KeysSecret {
             );
             // If the Secret existed before, recreate it only if the pods are running. If they are
             // missing too, kubectl may be pointing at the wrong Kubernetes cluster.
-            return if may_create && (noted.is_none() || why_not_running(&self.pod).is_none()) {
+            return if may_create && (saved.is_none() || why_not_running(&self.pod).is_none()) {
                 Ok(())
             } else {
                 Err(Failure::new(Code::NotFound, message, hint))
@@ -148,14 +148,14 @@ impl KeysSecret {
             Failure::new(Code::BadSettings, message, "give --keys-secret another name")
         })?;
         let (here, now) = (read(&self.directory)?, origin.of(&stored, &there));
-        match noted {
+        match saved {
             // The Secret is unchanged. Keep any unsaved local changes, which this run will save.
-            Some(noted) if (&noted.uid, &noted.version) == (&now.uid, &now.version) => {
+            Some(saved) if (&saved.uid, &saved.version) == (&now.uid, &now.version) => {
                 let mut lacking = there.clone();
                 lacking.retain(|name, _| CA_KEYS.contains(&&**name) && !here.contains_key(name));
                 replace(&self.directory, &Files::new(), &lacking)?;
             }
-            Some(noted) if noted.uid == now.uid => replace(&self.directory, &here, &there)?,
+            Some(saved) if saved.uid == now.uid => replace(&self.directory, &here, &there)?,
             _ if here.is_empty() || here == there => replace(&self.directory, &here, &there)?,
             _ => return Err(of_another()),
         }

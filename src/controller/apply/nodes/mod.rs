@@ -18,7 +18,7 @@ use crate::controller::facts::observe::faults::{ClusterFaults, takes_part};
 use crate::controller::facts::observe::membership::Membership;
 use crate::controller::facts::observe::starting::is_progress;
 use crate::controller::facts::placement::homes::must_be_here;
-use crate::controller::facts::placement::host_notes::noted_paths;
+use crate::controller::facts::placement::host_records::recorded_paths;
 use crate::controller::host::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
 use crate::controller::host::{Layout, NodePaths, names, unit};
 use crate::wire::error::{Code, Failure};
@@ -222,7 +222,7 @@ impl<'a> NodeManager<'a> {
             // This member has been deleted from the inventory, and its port might not be reachable
             // from this machine. So also try to connect through an SSH login on the member's host.
             if node.is_none()
-                && let Some(paths) = noted_paths(self.cluster, &member.name)
+                && let Some(paths) = recorded_paths(self.cluster, &member.name)
                 && let Some(login) = paths.connection.login()
             {
                 let by_way_of = Some(login.loopback_proxy_command(&paths.listen));

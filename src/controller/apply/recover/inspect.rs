@@ -339,7 +339,7 @@ fn as_reported(
     responses: &BTreeMap<String, NodeResponse>,
 ) -> Option<ClusterState> {
     let mut reported = state.clone();
-    reported.note(newest(responses)?.into());
+    reported.record_members(newest(responses)?.into());
     Some(reported.with_known_members())
 }
 

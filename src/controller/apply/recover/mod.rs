@@ -386,7 +386,7 @@ fn give_up(
         }
     }
     state.recoveries.push(recovery);
-    state.note(configuration.into());
+    state.record_members(configuration.into());
 }
 
 fn undecided(why: String) -> Failure {

@@ -172,26 +172,26 @@ impl NodeClient {
         &self,
         contacts: &[Contact],
         limit: Duration,
-    ) -> (BTreeMap<String, NodeResponse>, ClusterNotes) {
+    ) -> (BTreeMap<String, NodeResponse>, ClusterWideInfo) {
         let query = |node: &Contact| {
             let (name, endpoint) = (node.name.clone(), self.endpoint(node));
             async move {
                 let output = run_on_node(&endpoint, "paxos status -o json", limit).await;
-                (name, output.as_ref().ok().and_then(read_notes), output.and_then(read_status))
+                (name, output.as_ref().ok().and_then(read_info), output.and_then(read_status))
             }
         };
         let results = self.runtime.block_on(futures::future::join_all(contacts.iter().map(query)));
-        let all = || results.iter().filter_map(|(_, notes, _)| notes.as_ref());
+        let all = || results.iter().filter_map(|(_, info, _)| info.as_ref());
         let last_backup = LastBackupReport::newest(all().filter_map(|it| it.last_backup));
         let placement = all().find_map(|it| it.placement.clone());
         let (mut responses, mut margins) = (BTreeMap::new(), BTreeMap::new());
-        for (name, notes, response) in results {
-            margins.extend(notes.and_then(|it| it.margin).map(|margin| (name.clone(), margin)));
+        for (name, info, response) in results {
+            margins.extend(info.and_then(|it| it.margin).map(|margin| (name.clone(), margin)));
             if response.is_ok() || !responses.contains_key(&name) {
                 responses.insert(name, response);
             }
         }
-        (responses, ClusterNotes { last_backup, placement, margins })
+        (responses, ClusterWideInfo { last_backup, placement, margins })
     }
 
     /// Runs a `paxos` command on a node as the operator. If the command fails, returns its standard
@@ -213,7 +213,7 @@ impl NodeClient {
 
 /// The parts of a status response that describe the whole cluster. Older nodes do not report them.
 #[derive(Default)]
-pub(crate) struct ClusterNotes {
+pub(crate) struct ClusterWideInfo {
     pub(crate) last_backup: Option<LastBackupReport>,
     pub(crate) placement: Option<PlacementReport>,
     /// The number of further failures that the cluster can tolerate, as reported by each node. The
@@ -221,15 +221,15 @@ pub(crate) struct ClusterNotes {
     pub(crate) margins: BTreeMap<String, MarginReport>,
 }
 
-/// One node's contribution to the [`ClusterNotes`].
+/// One node's contribution to the [`ClusterWideInfo`].
 #[derive(serde::Deserialize)]
-struct NodeNotes {
+struct ReportedInfo {
     last_backup: Option<LastBackupReport>,
     placement: Option<PlacementReport>,
     margin: Option<MarginReport>,
 }
 
-fn read_notes(output: &CommandOutput) -> Option<NodeNotes> {
+fn read_info(output: &CommandOutput) -> Option<ReportedInfo> {
     serde_json::from_slice(&output.stdout).ok()
 }
 

@@ -32,7 +32,7 @@ use std::{fmt, fs, io};
 
 /// The file that records a local node's data directory. It is stored in `nodes/NAME/` in the keys
 /// directory.
-const NOTE: &str = "directory";
+const RECORD_FILE: &str = "directory";
 
 /// The timeout for checking whether an apparently missing node responds at its address.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -126,16 +126,16 @@ fn place(cluster: &Cluster, node: &NodeSpec, found: &HostState) -> Option<Locati
             (above(&other.directory, &node.data_dir), Some(other.user.clone()));
         return Some(Location::Directory { at, expected, user, runs: true });
     }
-    let noted = noted_directory(cluster, &node.name);
-    let noted = noted.or_else(|| usual_directory(cluster, &node.name));
-    let noted = noted.filter(|noted| *noted != node.data_dir)?;
-    let user = match fs::symlink_metadata(&noted) {
-        Ok(_) => ownership::user_of_directory(&noted),
+    let recorded = recorded_directory(cluster, &node.name);
+    let recorded = recorded.or_else(|| usual_directory(cluster, &node.name));
+    let recorded = recorded.filter(|recorded| *recorded != node.data_dir)?;
+    let user = match fs::symlink_metadata(&recorded) {
+        Ok(_) => ownership::user_of_directory(&recorded),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => None,
         // The recorded directory has since been moved or deleted.
         Err(_) => return None,
     };
-    let (at, expected) = above(&noted, &node.data_dir);
+    let (at, expected) = above(&recorded, &node.data_dir);
     Some(Location::Directory { at, expected, user, runs: false })
 }
 
@@ -149,13 +149,13 @@ fn responding<'a>(cluster: &Cluster, nodes: &[&'a NodeSpec]) -> Vec<&'a NodeSpec
     nodes.iter().filter(responses).copied().collect()
 }
 
-fn note_path(cluster: &Cluster, node: &str) -> PathBuf {
-    cluster.keys_dir.join("nodes").join(node).join(NOTE)
+fn record_path(cluster: &Cluster, node: &str) -> PathBuf {
+    cluster.keys_dir.join("nodes").join(node).join(RECORD_FILE)
 }
 
 /// Returns the recorded data directory of a local node, if there is a record.
-pub(crate) fn noted_directory(cluster: &Cluster, node: &str) -> Option<PathBuf> {
-    let text = fs::read_to_string(note_path(cluster, node)).ok()?;
+pub(crate) fn recorded_directory(cluster: &Cluster, node: &str) -> Option<PathBuf> {
+    let text = fs::read_to_string(record_path(cluster, node)).ok()?;
     Some(PathBuf::from(text.trim_end_matches('\n')))
 }
 
@@ -182,17 +182,17 @@ fn usual_directory(cluster: &Cluster, node: &str) -> Option<PathBuf> {
 
 /// Records the data directories of local nodes, so that a controller with a different `HOME` can
 /// find them.
-pub(crate) fn note_directories(cluster: &Cluster) {
+pub(crate) fn record_directories(cluster: &Cluster) {
     let nodes = cluster.topology.nodes.iter();
     for node in nodes.filter(|node| node.connection == Connection::Local) {
-        let path = note_path(cluster, &node.name);
+        let path = record_path(cluster, &node.name);
         let has_node = [names::LOG, names::GENESIS].iter().any(|n| node.data_dir.join(n).exists());
         let is_there = path.parent().is_some_and(Path::is_dir) && has_node;
-        if is_there && noted_directory(cluster, &node.name).as_ref() != Some(&node.data_dir) {
+        if is_there && recorded_directory(cluster, &node.name).as_ref() != Some(&node.data_dir) {
             let text = format!("{}\n", node.data_dir.display());
             // Ignore errors. The record is needed only to find a stopped node from a different
             // `HOME`.
-            let _not_noted = certify::write_file(&path, text.as_bytes(), 0o600);
+            let _not_recorded = certify::write_file(&path, text.as_bytes(), 0o600);
         }
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! * [`homes`] detects nodes on this machine that were deployed by another user, or under another
 //!   home directory.
-//! * [`host_notes`] records each node's host, so that the controller can still find a node that has
-//!   been removed from the inventory.
+//! * [`host_records`] records each node's host, so that the controller can still find a node that
+//!   has been removed from the inventory.
 //! * [`whereabouts`] checks whether a node still exists at its recorded location.
 
 pub(crate) mod homes;
-pub(crate) mod host_notes;
+pub(crate) mod host_records;
 pub(crate) mod whereabouts;

@@ -5,7 +5,7 @@
 //! running cluster and the controller's records. These show which nodes are members, where each was
 //! deployed, and which node owns a data directory.
 
-use super::host_notes::noted_paths;
+use super::host_records::recorded_paths;
 use crate::controller::desired::Connection;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::observe::client::{Contact, QUERY_TIMEOUT};
@@ -142,16 +142,16 @@ pub(crate) fn found_elsewhere(cluster: &Cluster, names: &[String]) -> Vec<Stray>
 /// it, or does not exist anywhere.
 pub(crate) fn stray(cluster: &Cluster, name: &str, address: Option<&str>) -> Option<Stray> {
     let node = cluster.topology.node(name);
-    let (named, noted) = (node.map(NodePaths::of), noted_paths(cluster, name));
-    if let (Some(named), Some(noted)) = (&named, &noted)
-        && (&named.connection, &named.directory) == (&noted.connection, &noted.directory)
+    let (named, recorded) = (node.map(NodePaths::of), recorded_paths(cluster, name));
+    if let (Some(named), Some(recorded)) = (&named, &recorded)
+        && (&named.connection, &named.directory) == (&recorded.connection, &recorded.directory)
     {
         return None;
     }
     let here = named.and_then(|paths| node_at(cluster, &paths).ok().flatten());
-    let there = noted.as_ref().map(|paths| node_at(cluster, paths));
+    let there = recorded.as_ref().map(|paths| node_at(cluster, paths));
     let at_address = address.map(|address| format!("at {address}"));
-    let location = noted.as_ref().map(describe).or(at_address.clone())?;
+    let location = recorded.as_ref().map(describe).or(at_address.clone())?;
     let stray = |evidence, location| Some(Stray { name: name.to_owned(), evidence, location });
     match (there, here) {
         // The two locations may be the same host under different names, so compare the processes.

@@ -88,7 +88,7 @@ pub fn become_daemon(pid_file: &Path, command: &[OsString]) -> io::Error {
     }
     // Use the same umask as the systemd unit, so that the node's files are private to its account.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
-    match note_pid(pid_file) {
+    match write_pid_file(pid_file) {
         Ok(()) => Command::new(program).args(args).exec(),
         Err(error) => error,
     }
@@ -120,7 +120,7 @@ pub fn become_service(directory: &Path, settings: &Path) -> io::Error {
         let output = output.map_err(|error| {
             io::Error::new(error.kind(), format!("cannot open {}: {error}", log.display()))
         })?;
-        note_pid(&directory.join(names::PID))?;
+        write_pid_file(&directory.join(names::PID))?;
         let mut command = Command::new(program);
         command.args(["node", "--config"]).arg(settings).current_dir(directory);
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
@@ -129,6 +129,6 @@ pub fn become_service(directory: &Path, settings: &Path) -> io::Error {
     attempt().unwrap_or_else(|error| error)
 }
 
-fn note_pid(pid_file: &Path) -> io::Result<()> {
-    certify::write_note(pid_file, &format!("{}\n", std::process::id()))
+fn write_pid_file(pid_file: &Path) -> io::Result<()> {
+    certify::write_or_remove(pid_file, &format!("{}\n", std::process::id()))
 }

@@ -242,7 +242,7 @@ impl RemoteHost {
                     let hint = ctl_hint!("{audit}, then continue: {}", "resume");
                     return Err(HostError::new(paths, what, reason, hint));
                 }
-                Some(Answer::Held(None)) => self.note_held(&at, &holder, true),
+                Some(Answer::Held(None)) => self.record_lock(&at, &holder, true),
                 Some(response) => return Err(unexpected(paths, what, &response)),
                 None => {}
             }
@@ -256,7 +256,7 @@ impl RemoteHost {
 
     /// Records a lock so that it is reacquired after reconnecting. `was_held` is false if the lock
     /// was only requested: a host without an agent cannot write the lock file.
-    fn note_held(&self, paths: &NodePaths, holder: &LockOwner, was_held: bool) {
+    fn record_lock(&self, paths: &NodePaths, holder: &LockOwner, was_held: bool) {
         // Clear `force`, so that reconnecting never takes the lock from another controller.
         let comes_again = holder.comes_again || was_held;
         let own = LockOwner { force: false, comes_again, ..holder.clone() };
@@ -269,7 +269,7 @@ impl RemoteHost {
         let requester = LockOwner { comes_again, ..holder.clone() };
         let response = self.request(&Call::Acquire(paths.clone(), requester.clone()))?;
         if matches!(response, None | Some(Answer::Held(None))) {
-            self.note_held(paths, &requester, response.is_some());
+            self.record_lock(paths, &requester, response.is_some());
         }
         Ok(response.unwrap_or(Answer::Held(None)))
     }

@@ -25,7 +25,7 @@ pub(crate) const SUPERVISED_SIDECAR: &str = "become-sidecar";
 /// The comment must still be written, because versions up to 0.4.0 depend on it. They record the
 /// group nowhere else. They would also consider a settings file without the comment outdated, and
 /// restart the sidecar.
-pub(crate) const GROUP_NOTE: &str = "# The sockets belong to the group ";
+pub(crate) const GROUP_COMMENT: &str = "# The sockets belong to the group ";
 
 /// Maps file names to file contents.
 pub(crate) type Files = BTreeMap<String, String>;
@@ -169,7 +169,9 @@ impl SidecarState {
         let settings = self.settings.as_ref()?;
         match &self.group_record {
             Some(record) if record.settings == *settings => record.group.as_deref(),
-            _ => settings.lines().find_map(|line| line.strip_prefix(GROUP_NOTE)?.strip_suffix('.')),
+            _ => settings
+                .lines()
+                .find_map(|line| line.strip_prefix(GROUP_COMMENT)?.strip_suffix('.')),
         }
     }
 

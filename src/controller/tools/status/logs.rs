@@ -168,7 +168,7 @@ struct LastShown {
 }
 
 impl LastShown {
-    fn note(&mut self, own: Option<Moment>, body: &Body) {
+    fn record(&mut self, own: Option<Moment>, body: &Body) {
         match own {
             Some(_) => (self.last, self.untimed) = (Some(body.clone()), 0),
             None => self.untimed += 1,
@@ -320,7 +320,7 @@ impl Source {
             }
             // A line without a timestamp inherits the previous timestamp.
             let at = own.or(self.seen.newest).unwrap_or_default();
-            self.seen.note(own, &body);
+            self.seen.record(own, &body);
             let line = NodeLine { at, node: self.node.clone(), body };
             if self.queue.send(Shown::Line(line)).await.is_err() {
                 return Ok(());
@@ -469,7 +469,7 @@ mod tests {
         for (own, text) in sent {
             let (own, body) = (own.map(Moment), Body::Line((*text).to_owned()));
             if !skip.leaves_out(own, &body) {
-                seen.note(own, &body);
+                seen.record(own, &body);
                 shown.push((*text).to_owned());
             }
         }

@@ -12,7 +12,7 @@ use super::status::advice::advise;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::found::{Facts, NodeFacts};
-use crate::controller::facts::observe::client::{ClusterNotes, QUERY_TIMEOUT};
+use crate::controller::facts::observe::client::{ClusterWideInfo, QUERY_TIMEOUT};
 use crate::controller::facts::observe::differences;
 use crate::controller::facts::observe::differences::Difference;
 use crate::controller::facts::observe::membership::Membership;
@@ -40,7 +40,7 @@ pub(crate) struct Status {
     pub(crate) overview: Overview,
     /// Where the cluster's members differ from the inventory.
     pub(crate) differences: Vec<Difference>,
-    pub(crate) notes: ClusterNotes,
+    pub(crate) notes: ClusterWideInfo,
 }
 
 /// Collects the status of all hosts and nodes, with a five-second timeout for nodes. Works even if
@@ -52,7 +52,7 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     let nodes = cluster.named_nodes(&[])?;
     let mut seen = Observed { found: inspect_hosts(cluster), ..Observed::default() };
     let client = cluster.node_client();
-    let mut notes = ClusterNotes::default();
+    let mut notes = ClusterWideInfo::default();
     if let Ok(client) = &client {
         (seen.responses, notes) = client.query_with_info(&cluster.contacts(), QUERY_TIMEOUT);
     }

@@ -2,7 +2,7 @@
 //! controller's keys directory. The controller needs them to find and stop a node that has been
 //! removed from the inventory.
 
-use super::homes::noted_directory;
+use super::homes::recorded_directory;
 use super::whereabouts::{Owner, owner};
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
@@ -15,10 +15,10 @@ use std::fs;
 use std::path::PathBuf;
 
 /// The name of the record file, which is stored in `nodes/NAME/`.
-const NOTE: &str = "host.yaml";
+const RECORD_FILE: &str = "host.yaml";
 
 #[derive(Serialize, Deserialize)]
-struct HostNote {
+struct HostRecord {
     connection: Connection,
     /// The data directory exactly as written in the inventory. `paths` contains it too, but
     /// deserialising `paths` replaces `~` with the home directory on the controller's machine,
@@ -27,31 +27,31 @@ struct HostNote {
     paths: NodePaths,
 }
 
-impl HostNote {
-    fn of(node: &NodeSpec) -> HostNote {
+impl HostRecord {
+    fn of(node: &NodeSpec) -> HostRecord {
         let (connection, directory) = (node.connection.clone(), node.data_dir.clone());
-        HostNote { connection, directory, paths: NodePaths::of(node) }
+        HostRecord { connection, directory, paths: NodePaths::of(node) }
     }
 
     fn into_paths(self) -> NodePaths {
-        let HostNote { connection, directory, paths } = self;
+        let HostRecord { connection, directory, paths } = self;
         NodePaths { connection, directory, ..paths }
     }
 }
 
-fn note_path(cluster: &Cluster, node: &str) -> PathBuf {
-    cluster.keys_dir.join("nodes").join(node).join(NOTE)
+fn record_path(cluster: &Cluster, node: &str) -> PathBuf {
+    cluster.keys_dir.join("nodes").join(node).join(RECORD_FILE)
 }
 
 /// Records the location of every node in the inventory. If a node has no record when it is removed,
 /// the operator must stop it manually.
-pub(crate) fn note_hosts(cluster: &Cluster) {
+pub(crate) fn record_hosts(cluster: &Cluster) {
     for node in &cluster.topology.nodes {
-        let path = note_path(cluster, &node.name);
+        let path = record_path(cluster, &node.name);
         if path.parent().is_some_and(|folder| folder.is_dir()) {
             // Update the record only if the node's data exists at the new location, so that a wrong
             // inventory cannot overwrite a correct record.
-            note(node, &path, || {
+            record(node, &path, || {
                 let found = left_at(cluster, &NodePaths::of(node)).ok().flatten();
                 found.is_some_and(|found| found.log || found.genesis)
             });
@@ -59,22 +59,22 @@ pub(crate) fn note_hosts(cluster: &Cluster) {
     }
 }
 
-fn note(node: &NodeSpec, path: &std::path::Path, is_there: impl FnOnce() -> bool) {
-    let Ok(text) = serde_saphyr::to_string(&HostNote::of(node)) else { return };
+fn record(node: &NodeSpec, path: &std::path::Path, is_there: impl FnOnce() -> bool) {
+    let Ok(text) = serde_saphyr::to_string(&HostRecord::of(node)) else { return };
     if fs::read_to_string(path).ok().as_ref() != Some(&text) && is_there() {
-        let _not_noted = certify::write_file(path, text.as_bytes(), 0o600);
+        let _not_recorded = certify::write_file(path, text.as_bytes(), 0o600);
     }
 }
 
 /// Returns the recorded location of a node's last deployment, if there is a record.
-pub(crate) fn noted_paths(cluster: &Cluster, node: &str) -> Option<NodePaths> {
-    let text = fs::read_to_string(note_path(cluster, node)).ok();
-    let note = text.and_then(|text| serde_saphyr::from_str::<HostNote>(&text).ok());
-    if let Some(note) = note {
-        return Some(note.into_paths());
+pub(crate) fn recorded_paths(cluster: &Cluster, node: &str) -> Option<NodePaths> {
+    let text = fs::read_to_string(record_path(cluster, node)).ok();
+    let record = text.and_then(|text| serde_saphyr::from_str::<HostRecord>(&text).ok());
+    if let Some(record) = record {
+        return Some(record.into_paths());
     }
     // Older versions recorded only the data directories of local nodes.
-    Some(NodePaths::local(node, &noted_directory(cluster, node)?))
+    Some(NodePaths::local(node, &recorded_directory(cluster, node)?))
 }
 
 /// Inspects the data directory and the process of a node, typically one that is being removed.
@@ -91,7 +91,7 @@ pub(crate) fn left_at(
 
 /// Returns the names of all nodes that have a subdirectory in the keys directory, including former
 /// members.
-pub(crate) fn noted_nodes(cluster: &Cluster) -> Vec<String> {
+pub(crate) fn recorded_nodes(cluster: &Cluster) -> Vec<String> {
     let entries = fs::read_dir(cluster.keys_dir.join("nodes")).into_iter().flatten().flatten();
     let mut names: Vec<String> =
         entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
@@ -101,7 +101,7 @@ pub(crate) fn noted_nodes(cluster: &Cluster) -> Vec<String> {
 
 /// Deletes the record of a node whose data has been removed.
 pub(crate) fn forget_host(cluster: &Cluster, node: &str) {
-    let _gone_already = fs::remove_file(note_path(cluster, node));
+    let _gone_already = fs::remove_file(record_path(cluster, node));
 }
 
 #[cfg(test)]
@@ -118,10 +118,10 @@ mod tests {
         node.connection = Connection::Ssh(Login { user: None, key, ..login() });
         // `~` refers to the remote home directory, so it must not be expanded locally.
         node.data_dir = "~/data".into();
-        let path = folder.path().join(NOTE);
-        note(&node, &path, || true);
+        let path = folder.path().join(RECORD_FILE);
+        record(&node, &path, || true);
         let text = fs::read_to_string(path).unwrap();
-        let note: HostNote = serde_saphyr::from_str(&text).unwrap();
-        assert_eq!(note.into_paths(), NodePaths::of(&node), "{text}");
+        let record: HostRecord = serde_saphyr::from_str(&text).unwrap();
+        assert_eq!(record.into_paths(), NodePaths::of(&node), "{text}");
     }
 }

@@ -113,7 +113,7 @@ impl Access {
         use Verb::{Data, Health, Help, Leader, Members, Probe, Status, Version};
         let Some((_, allowance)) = self.account.as_deref() else { return Ok(()) };
         let may_write = self.may(Rights::may_write_any);
-        let right = match (allowance, verb) {
+        let permission = match (allowance, verb) {
             // Reject an import early. The permissions for the imported keys are checked only after
             // the input has been read. Until then, an unauthorized import could occupy one of the
             // node's few permits for large imports.
@@ -131,7 +131,7 @@ impl Access {
             _ => "read",
         };
         let message = format!("{} may not use {}", self.shown(), verb.name());
-        Err(self.refuse(message, self.hint(right, String::new())))
+        Err(self.refuse(message, self.hint(permission, String::new())))
     }
 
     /// Returns the client's name for use in messages.
@@ -140,12 +140,14 @@ impl Access {
         user_text(&self.name, login.map(LoginName::as_str))
     }
 
-    /// Returns a hint on how to obtain the permission `right`. For a Unix account, the hint shows
-    /// the line to add to the inventory. For a client with its own SSH key, the hint is `with_key`.
-    fn hint(&self, right: &str, with_key: String) -> String {
+    /// Returns a hint on how to obtain the permission `permission`. For a Unix account, the hint
+    /// shows the line to add to the inventory. For a client with its own SSH key, the hint is
+    /// `with_key`.
+    fn hint(&self, permission: &str, with_key: String) -> String {
         let login = self.caller().requester().login.as_ref().map(LoginName::as_str);
         let Some((number, allowance)) = self.account.as_deref() else {
-            let for_user = |_| format!("give the right {right} to both the user and its sidecar");
+            let for_user =
+                |_| format!("give the right {permission} to both the user and its sidecar");
             return login.map_or(with_key, for_user);
         };
         let name = login.filter(|it| is_person_name(it)).map_or(number.to_string(), str::to_owned);
@@ -153,7 +155,7 @@ impl Access {
         let beside = if has_entry { ", beside the rights that it has there" } else { "" };
         format!(
             "use sudo, or add this under all: vars: of the inventory{beside}, and deploy: \
-             paxos_accounts: {{\"{name}\": {right}}}"
+             paxos_accounts: {{\"{name}\": {permission}}}"
         )
     }
 
@@ -254,12 +256,12 @@ impl Access {
         self.needs(Rights::may_back_up, "take backups", "backup or admin")
     }
 
-    fn needs(&self, has: fn(&Rights) -> bool, what: &str, right: &str) -> Result<(), Failure> {
+    fn needs(&self, has: fn(&Rights) -> bool, what: &str, permission: &str) -> Result<(), Failure> {
         if self.may(has) {
             return Ok(());
         }
-        let word = right.split(' ').next().unwrap_or(right);
-        let hint = self.hint(word, format!("use a key with the right {right}"));
+        let word = permission.split(' ').next().unwrap_or(permission);
+        let hint = self.hint(word, format!("use a key with the right {permission}"));
         Err(self.refuse(format!("{} may not {what}", self.shown()), hint))
     }
 
@@ -268,14 +270,17 @@ impl Access {
         matches!(request, Request::ShowLease { keys: true, .. })
     }
 
-    fn denied_range(&self, right: &str, keys: KeyRange<&[u8]>) -> Failure {
+    fn denied_range(&self, permission: &str, keys: KeyRange<&[u8]>) -> Failure {
         let start = printable(keys.start());
         let what = match keys {
             KeyRange::Key(_) | KeyRange::Prefix(_) => format!("everything under \"{start}\""),
             KeyRange::Between(_, end) => format!("from \"{start}\" up to \"{}\"", printable(end)),
             KeyRange::From(_) => format!("everything from \"{start}\" on"),
         };
-        self.refuse(format!("{} may not {right} {what}", self.shown()), self.hint_for_keys(right))
+        self.refuse(
+            format!("{} may not {permission} {what}", self.shown()),
+            self.hint_for_keys(permission),
+        )
     }
 
     /// Checks that the client may read `key`.
@@ -381,18 +386,21 @@ impl Access {
         }
     }
 
-    fn denied(&self, right: &str, key: &[u8]) -> Failure {
-        let message = format!("{} may not {right} \"{}\"", self.shown(), printable(key));
-        self.refuse(message, self.hint_for_keys(right))
+    fn denied(&self, permission: &str, key: &[u8]) -> Failure {
+        let message = format!("{} may not {permission} \"{}\"", self.shown(), printable(key));
+        self.refuse(message, self.hint_for_keys(permission))
     }
 
-    fn hint_for_keys(&self, right: &str) -> String {
+    fn hint_for_keys(&self, permission: &str) -> String {
         if self.account.is_none() && self.caller().requester().login.is_some() {
-            return format!("if it needs them, give {right}:PREFIX to the user and to its sidecar");
+            return format!(
+                "if it needs them, give {permission}:PREFIX to the user and to its sidecar"
+            );
         }
-        let hint =
-            format!("use a key with the right {right}, or {right}:PREFIX for a prefix of it");
-        self.hint(right, hint)
+        let hint = format!(
+            "use a key with the right {permission}, or {permission}:PREFIX for a prefix of it"
+        );
+        self.hint(permission, hint)
     }
 
     fn refuse(&self, message: String, hint: String) -> Failure {

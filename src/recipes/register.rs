@@ -56,7 +56,7 @@ impl Registrar {
 
     /// Checks, without writing, that the put would be allowed. Returns `Ok` for errors that may go
     /// away later: transient errors, a full store, and a cluster that is still being deployed.
-    pub(crate) async fn try_rights(&self, cluster: &impl KvClient) -> Result<(), Failure> {
+    pub(crate) async fn check_permissions(&self, cluster: &impl KvClient) -> Result<(), Failure> {
         let untaken = Txn { otherwise: vec![Op::put(&self.key, &self.value)], ..Txn::default() };
         match txn(cluster, untaken).await {
             Err(failure) if may_be_deploying(&failure) => Ok(()),

@@ -79,7 +79,7 @@ pub(super) async fn run(
         return Err(Failure::usage(message, "add --save FILE"));
     }
     for part in parts.iter().filter(|_| parts.len() > 1) {
-        try_rights(cluster, part).await?;
+        check_permissions(cluster, part).await?;
     }
     if let Some(path) = &plan.save {
         // Write the values that the undo restores to the `--save` file. Include the keys that
@@ -149,7 +149,7 @@ fn unread(failure: Failure, plan: &UndoPlan) -> Failure {
 }
 
 /// Checks the write permission for a part without writing.
-async fn try_rights(cluster: &impl KvClient, part: &Part) -> Result<(), Failure> {
+async fn check_permissions(cluster: &impl KvClient, part: &Part) -> Result<(), Failure> {
     let writes = part.0.iter().map(|(key, _)| Op::delete(key)).collect();
     txn(cluster, Txn::permission_check(part.0[0].0.clone(), writes)).await.map(drop)
 }

@@ -139,7 +139,7 @@ fn reconcile(
     given: Invocation<'_>,
 ) -> Result<Reply, Failure> {
     wait_for_pods(cluster, &mut |line| output::stderr(format!("{line}\n").as_bytes()))?;
-    applications.iter().for_each(|it| output::warn(&it.rights.warnings()));
+    applications.iter().for_each(|it| output::warn(&it.permissions.warnings()));
     for change in applications.iter().filter_map(|application| application.change(cluster)) {
         output::stderr(format!("{}\n", super::plan::change_text(&change)).as_bytes());
     }

@@ -381,7 +381,7 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
 /// certificate that was just issued.
 fn wider_certificate_warning(older: &Issued) -> String {
     let (key_id, until) = (&older.key_id, time(older.valid_before));
-    let rights = older.rights.as_ref().map_or_else(|| "unknown".to_owned(), Rights::to_string);
+    let rights = older.permissions.as_ref().map_or_else(|| "unknown".to_owned(), Rights::to_string);
     ctl_hint!(
         "the older certificate {key_id} (permissions: {rights}) still works until {until}, without \
          the limits of the new one; to revoke only that certificate, run: {}",
@@ -420,7 +420,7 @@ fn list(cluster: &Cluster) -> Result<Reply, Failure> {
         let (id, role) = (one.key_id.clone(), one.role.name().to_owned());
         let reason = one.reason.clone().unwrap_or_default();
         let state = state(one).to_owned();
-        let rights = match (&one.rights, &one.person) {
+        let rights = match (&one.permissions, &one.person) {
             (Some(rights), _) => rights.to_string(),
             (None, Some(_)) => "unknown".to_owned(),
             (None, None) => "-".to_owned(),
@@ -438,7 +438,7 @@ fn list(cluster: &Cluster) -> Result<Reply, Failure> {
             "key": one.key,
             "valid_before": time(one.valid_before),
             "state": state(one).replace(' ', "_").to_lowercase(),
-            "rights": one.rights.as_ref().map(Rights::to_string),
+            "rights": one.permissions.as_ref().map(Rights::to_string),
             "revoked": one.revoked_by.is_some(),
             "revoked_by": one.revoked_by,
             "reason": one.reason,

@@ -74,7 +74,7 @@ pub(super) async fn run(cluster: &impl KvClient, plan: &RegisterPlan) -> Result<
         (signal, _) = child::forward_until(None, &mut signals, &ENDING) => {
             return Ok(exit::by_signal(signal.as_raw()));
         }
-        allowed = registrar.try_rights(cluster) => allowed?,
+        allowed = registrar.check_permissions(cluster) => allowed?,
     }
     let command = match reaper.spawn(&mut child::command(&plan.command)) {
         Ok(command) => command,

@@ -54,7 +54,7 @@ pub(crate) struct Issued {
     pub(crate) reason: Option<String>,
     /// The permissions that the certificate grants. `None` for a node's certificate, or if the keys
     /// directory has no copy of the certificate.
-    pub(crate) rights: Option<Rights>,
+    pub(crate) permissions: Option<Rights>,
     /// Whether the bundle still lists the CA that signed it, or `None` if that is unknown.
     is_ca_trusted: Option<bool>,
 }
@@ -178,7 +178,7 @@ impl ClusterKeys {
                 let (mut trusted, ca) =
                     (self.bundle.ca_keys(issued.role), certificate.signature_key());
                 issued.is_ca_trusted = Some(trusted.any(|key| key.key_data() == ca));
-                issued.rights = self.grant_of(certificate).map(|grant| grant.rights);
+                issued.permissions = self.grant_of(certificate).map(|grant| grant.rights);
                 self.revocation(issued.role, certificate)
             } else {
                 issued.is_ca_trusted = was_never_rotated.then_some(true);
@@ -222,7 +222,7 @@ impl ClusterKeys {
             matches!(issued.state(now), State::Valid | State::NotValidYet | State::CaUnknown)
                 && older.is_none_or(|older| !grant.covers(&older))
         });
-        if wider.iter().all(|issued| issued.rights.is_none()) {
+        if wider.iter().all(|issued| issued.permissions.is_none()) {
             wider.clear();
         }
         Ok(wider)
@@ -275,7 +275,7 @@ impl ClusterKeys {
             valid_before: UNIX_EPOCH.checked_add(Duration::from_secs(before))?,
             revoked_by: None,
             reason: None,
-            rights: None,
+            permissions: None,
             is_ca_trusted: None,
         })
     }
@@ -581,8 +581,9 @@ mod tests {
         let certificate = folder.path().join("people/operator-cert.pub");
         let one = issuer.revoke(&Target::File(certificate), "", now).unwrap();
         assert!(one.lines()[0].starts_with("serial operator "), "{:?}", one.lines());
-        let (name, rights) = ("eve".to_owned(), Rights::default());
-        let grant = PersonGrant { name, rights, source_addresses: None, force_command: None };
+        let (name, permissions) = ("eve".to_owned(), Rights::default());
+        let grant =
+            PersonGrant { name, rights: permissions, source_addresses: None, force_command: None };
         let refused = issuer.issue(&grant, HOUR, Some(&before), now).unwrap_err();
         assert!(matches!(refused, KeysError::RevokedKey { .. }), "{refused}");
     }

@@ -130,8 +130,13 @@ impl Issuer {
     ) -> Result<bool, KeysError> {
         let is_due = !self.keys.operator_has_left(now, left)?;
         if is_due {
-            let (name, rights) = (OPERATOR.to_owned(), Rights::all());
-            let grant = PersonGrant { name, rights, source_addresses: None, force_command: None };
+            let (name, permissions) = (OPERATOR.to_owned(), Rights::all());
+            let grant = PersonGrant {
+                name,
+                rights: permissions,
+                source_addresses: None,
+                force_command: None,
+            };
             self.issue(&grant, OPERATOR_LIFETIME, None, now)?;
         }
         Ok(is_due)

@@ -52,8 +52,11 @@ pub(super) fn changes(before: &Grants, after: &Grants) -> Vec<Change> {
 /// the permissions stay the same.
 fn grants(lists: &Lists, numbers: Option<&Numbers>) -> Grants {
     let mut grants = Grants::new();
-    let mut grant = |who: String, rights: String| {
-        grants.entry(who).and_modify(|all| *all = format!("{all},{rights}")).or_insert(rights);
+    let mut grant = |who: String, permissions: String| {
+        grants
+            .entry(who)
+            .and_modify(|all| *all = format!("{all},{permissions}"))
+            .or_insert(permissions);
     };
     for one in lists.people.lines().filter_map(|line| ListedKey::parse(line).ok()?) {
         grant(format!("person {} ({})", one.name, print(&one.key)), one.rights.to_string());
@@ -63,13 +66,13 @@ fn grants(lists: &Lists, numbers: Option<&Numbers>) -> Grants {
         grant(who, one.rights.to_string());
     }
     let names = BTreeMap::from_iter(numbers.into_iter().flatten().map(|(name, id)| (id, name)));
-    for (who, rights) in lists.accounts() {
+    for (who, permissions) in lists.accounts() {
         let who = match names.get(&who).copied().unwrap_or(&who) {
             Who::User(name) => format!("account {name}"),
             Who::Group(name) => format!("group {name}"),
             Who::All => "all accounts".to_owned(),
         };
-        grant(who, rights.to_owned());
+        grant(who, permissions.to_owned());
     }
     grants
 }
@@ -78,14 +81,14 @@ fn grants(lists: &Lists, numbers: Option<&Numbers>) -> Grants {
 pub(super) fn of_cluster(desired: &Desired, facts: &Facts, faults: &mut Vec<Failure>) -> Lists {
     let people = desired.people.iter().flat_map(|person| person.line()).map(|line| line + "\n");
     let mut lists = Lists { people: people.collect(), ..Lists::default() };
-    for CaPrincipal { ca, principal, rights, key } in &desired.logins.user_cas {
+    for CaPrincipal { ca, principal, rights: permissions, key } in &desired.logins.user_cas {
         if facts.own_cas.iter().map(PublicKey::key_data).any(|own| own == key.key_data()) {
             let message = format!("{ca} in paxos_user_cas is a CA of this cluster");
             let hint = "take it out of the inventory; its certificates hold as they are";
             faults.push(Failure::new(Code::Internal, message, hint));
         } else {
             lists.user_cas +=
-                &format!("{ca} {principal} {rights} {}\n", public_line(key).trim_end());
+                &format!("{ca} {principal} {permissions} {}\n", public_line(key).trim_end());
         }
     }
     faults.dedup();
@@ -100,9 +103,9 @@ pub(super) fn of_node(
     mut lists: Lists,
     faults: &mut Vec<Failure>,
 ) -> Option<Access> {
-    for (who, rights) in desired.logins.accounts.get(node).into_iter().flatten() {
-        let rights = rights.as_ref().map_or(NONE.to_owned(), ToString::to_string);
-        lists.accounts += &format!("{} {rights}\n", who.to_text());
+    for (who, permissions) in desired.logins.accounts.get(node).into_iter().flatten() {
+        let permissions = permissions.as_ref().map_or(NONE.to_owned(), ToString::to_string);
+        lists.accounts += &format!("{} {permissions}\n", who.to_text());
     }
     let numbers = found.accounts.iter().flatten().next();
     faults.extend(found.accounts.clone().and_then(Result::err));
@@ -137,13 +140,13 @@ pub(crate) fn numbered(
     let mut text = String::new();
     let named = BTreeSet::from_iter(numbers.values());
     let mut nameless = Vec::from_iter(installed.accounts().filter(|it| !named.contains(&it.0)));
-    for (who, rights) in lists.accounts() {
+    for (who, permissions) in lists.accounts() {
         if let Some(number) = numbers.get(&who) {
-            text += &format!("{} {rights}\n", number.to_text());
+            text += &format!("{} {permissions}\n", number.to_text());
         } else if let Who::User(name) | Who::Group(name) = &who {
-            let kept =
-                nameless.extract_if(.., |it| it.0.called(name.clone()) == who && it.1 == rights);
-            text.extend(kept.map(|(number, _)| format!("{} {rights}\n", number.to_text())));
+            let kept = nameless
+                .extract_if(.., |it| it.0.called(name.clone()) == who && it.1 == permissions);
+            text.extend(kept.map(|(number, _)| format!("{} {permissions}\n", number.to_text())));
             let kind = if matches!(who, Who::User(_)) { "account" } else { "group" };
             let message = format!("{node}: its host has no {kind} {name:?}");
             let hint = "correct paxos_accounts, where a group is written \"%GROUP\", or make it on \

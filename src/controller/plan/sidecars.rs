@@ -54,7 +54,7 @@ fn step(one: &SidecarFacts, action: SidecarAction, changes: Vec<Change>) -> Step
 }
 
 /// Returns the change, if any, to the permissions in the sidecar's certificate.
-fn new_rights(one: &SidecarFacts, rights: Option<&Rights>) -> Vec<Change> {
+fn permission_changes(one: &SidecarFacts, rights: Option<&Rights>) -> Vec<Change> {
     // Prefer the certificate on the host to the one in our keys directory. It may have been issued
     // from another copy of the directory, with different permissions.
     let installed = one.found.as_ref().ok().and_then(|found| one.sidecar.rights_in(&found.files));
@@ -100,7 +100,7 @@ fn deploy(
     let certifies = may_change && (!one.is_certified || one.rights.as_ref() != Some(&spec.rights));
     let refuses_keys = found.report.as_ref().is_some_and(|report| report.refuses_keys);
     let installs = certifies || !one.has_files || refuses_keys;
-    let at_install = if certifies { vec![] } else { new_rights(one, one.rights.as_ref()) };
+    let at_install = if certifies { vec![] } else { permission_changes(one, one.rights.as_ref()) };
     let settings = found.settings.as_deref().unwrap_or_default();
     let installed = |users| grants(settings, found.group(), users);
     let users = remaining(&found.users, &setup.users);
@@ -121,7 +121,7 @@ fn deploy(
     };
     add(!at_once.is_empty(), SidecarAction::SetUsers(users.unwrap_or_default()), at_once);
     add(sends, SidecarAction::SendProgram(one.program.0.clone()), vec![]);
-    add(certifies, SidecarAction::Certify(rights.clone()), new_rights(one, Some(rights)));
+    add(certifies, SidecarAction::Certify(rights.clone()), permission_changes(one, Some(rights)));
     add(installs, SidecarAction::Install { reload: !starts }, at_install);
     add(starts, SidecarAction::Start { setup, runs: found.pid.is_some() }, at_start);
     revoke_wider(one, may_change && (starts || found.pid.is_some()), facts, plan);
@@ -276,6 +276,6 @@ fn remove(one: &SidecarFacts, plan: &mut Plan) {
         )),
     }
     if one.needs_revocation {
-        plan.steps.push(step(one, SidecarAction::Revoke, new_rights(one, None)));
+        plan.steps.push(step(one, SidecarAction::Revoke, permission_changes(one, None)));
     }
 }

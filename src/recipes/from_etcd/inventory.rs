@@ -132,17 +132,17 @@ fn tls(etcd: &Installation) -> Vec<String> {
 }
 
 fn users(etcd: &Installation) -> Vec<String> {
-    let none = if etcd.users.rights.is_empty() { " {}" } else { "" };
+    let none = if etcd.users.permissions.is_empty() { " {}" } else { "" };
     let mut lines = vec![format!("paxos_sidecar_users:{none}")];
     if etcd.trusts_names {
         lines
             .push("  # Add a password_file for each user that logs in with a password.".to_owned());
     }
-    for (number, (name, rights)) in etcd.users.rights.iter().enumerate() {
+    for (number, (name, permissions)) in etcd.users.permissions.iter().enumerate() {
         let file = if is_plain_name(name) { name.clone() } else { format!("_{number}") };
         let password = format!(", password_file: /etc/etcd/passwords/{file}");
         let password = if etcd.trusts_names { "" } else { &password };
-        lines.push(format!("  {}: {{rights: {}{password}}}", json!(name), json!(rights)));
+        lines.push(format!("  {}: {{permissions: {}{password}}}", json!(name), json!(permissions)));
     }
     lines
 }

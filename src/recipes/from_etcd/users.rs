@@ -29,7 +29,7 @@ const HEAD: &str = "# Users are not imported. These lines are for the file of --
 
 /// Converts an etcd permission into sidecar syntax, such as `read:/a/`. The error explains why
 /// there is no exact equivalent.
-fn right(Permission { kind, key, range_end }: &Permission) -> Result<String, String> {
+fn convert_permission(Permission { kind, key, range_end }: &Permission) -> Result<String, String> {
     let left_out = |why: &str| {
         let end = if range_end.is_empty() { "" } else { "\" up to \"" };
         format!("left out \"{}{end}{}\": {why}", printable(key), printable(range_end))
@@ -78,7 +78,7 @@ pub(super) struct Users {
     /// The contents of the sidecar's users file, or `None` if etcd has no users.
     pub(super) text: Option<String>,
     /// The permissions of each user, by user name.
-    pub(super) rights: BTreeMap<String, String>,
+    pub(super) permissions: BTreeMap<String, String>,
     /// Whether some users or permissions could not be converted.
     pub(super) is_partial: bool,
 }
@@ -104,7 +104,7 @@ async fn list(source: &Source<'_>) -> Result<Users, Status> {
             all.extend(role.perm);
         }
         for permission in &all {
-            match right(&added_up(permission, &all)) {
+            match convert_permission(&added_up(permission, &all)) {
                 Ok(grant) => _ = grants.insert(grant),
                 Err(why) => lines.push(format!("# {shown}: {why}")),
             }
@@ -124,7 +124,7 @@ async fn list(source: &Source<'_>) -> Result<Users, Status> {
     Ok(Users {
         text: (!lines.is_empty()).then_some(text),
         is_partial: lines.len() > listed.len(),
-        rights: listed,
+        permissions: listed,
     })
 }
 
@@ -189,7 +189,7 @@ mod tests {
             (READ, "a,admin", "a,admio", None),
         ] {
             let permission = Permission { kind, key: key.into(), range_end: end.into() };
-            assert_eq!(right(&permission).ok().as_deref(), expected, "{permission:?}");
+            assert_eq!(convert_permission(&permission).ok().as_deref(), expected, "{permission:?}");
         }
     }
 }

@@ -64,9 +64,9 @@ impl Delays {
         Ok(())
     }
 
-    async fn wait(&self, source: Option<IpAddr>, is_right: bool) -> Result<(), Status> {
+    async fn wait(&self, source: Option<IpAddr>, is_valid: bool) -> Result<(), Status> {
         let deadline = Instant::now() + WAIT_MAX;
-        while let Err(retry_at) = self.try_pass(source, is_right, Instant::now()) {
+        while let Err(retry_at) = self.try_pass(source, is_valid, Instant::now()) {
             if retry_at > deadline {
                 return Err(Status::TOO_MANY_REQUESTS);
             }
@@ -80,7 +80,7 @@ impl Delays {
     fn try_pass(
         &self,
         source: Option<IpAddr>,
-        is_right: bool,
+        is_valid: bool,
         now: Instant,
     ) -> Result<(), Instant> {
         let mut debts = self.debts.lock().unwrap_or_else(PoisonError::into_inner);
@@ -92,7 +92,7 @@ impl Delays {
         if paid > now + FREE {
             return Err(paid - FREE);
         }
-        if !is_right {
+        if !is_valid {
             debts.insert(source, paid + COST);
         }
         Ok(())

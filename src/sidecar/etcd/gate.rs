@@ -120,11 +120,11 @@ impl Guard {
             Proof::Token(token) => token.is_login(login).await?.then(|| Arc::clone(&at.door.etcd)),
             Proof::Users(users) => users.with_login(login),
         };
-        let (visitor, is_right) = (&at.visitor, user.is_some());
-        if !is_right || !visitor.login.load().as_ref().is_some_and(|it| it.ct_eq(login).into()) {
+        let (visitor, is_valid) = (&at.visitor, user.is_some());
+        if !is_valid || !visitor.login.load().as_ref().is_some_and(|it| it.ct_eq(login).into()) {
             let _waiting = at.charge_stranger()?;
-            self.delays.pass(visitor.source, (!is_right).then_some(login)).await?;
-            if is_right {
+            self.delays.pass(visitor.source, (!is_valid).then_some(login)).await?;
+            if is_valid {
                 visitor.login.store(Some(Arc::new(login.to_vec())));
             }
         }

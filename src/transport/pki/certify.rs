@@ -69,7 +69,7 @@ impl PersonGrant {
     /// Extracts the contents of a person's certificate. Returns `None` if the certificate is not
     /// for `cluster`. Nothing is verified, so the caller must check the CA that signed it.
     pub fn of(certificate: &Certificate, cluster: &str) -> Option<PersonGrant> {
-        let (person, right) =
+        let (person, permission) =
             (identity::person_principal("", cluster), identity::right_principal("", cluster));
         let starting = |prefix| {
             let all = certificate.valid_principals().iter();
@@ -78,7 +78,7 @@ impl PersonGrant {
         let option = |name: &str| certificate.critical_options().get(name).cloned();
         Some(PersonGrant {
             name: starting(person.as_str()).next()?.to_owned(),
-            rights: Rights::from_words(starting(right.as_str())).ok()?,
+            rights: Rights::from_words(starting(permission.as_str())).ok()?,
             source_addresses: option(SOURCE_ADDRESS),
             force_command: option(FORCE_COMMAND),
         })

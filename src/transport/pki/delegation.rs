@@ -12,7 +12,7 @@ const SUBSYSTEM: &str = "paxos-rpc-2-for ";
 
 /// The size limit of a user's permissions in text form. It bounds the cost of authorization,
 /// because every request is checked against the whole list.
-const RIGHTS_BYTES_MAX: usize = 4096;
+const PERMISSIONS_BYTES_MAX: usize = 4096;
 
 /// The user on whose behalf a client acts, and the upper bound on that user's permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,8 +25,8 @@ impl Delegation {
     pub(crate) fn new(user: &str, rights: Rights) -> Result<Delegation, String> {
         let user = LoginName::new(user.as_bytes()).filter(|_| !user.contains(char::is_control));
         let user = user.ok_or("a name has 1 to 64 bytes, and no control characters")?;
-        if rights.to_string().len() > RIGHTS_BYTES_MAX {
-            return Err(format!("the rights of a user have at most {RIGHTS_BYTES_MAX} bytes"));
+        if rights.to_string().len() > PERMISSIONS_BYTES_MAX {
+            return Err(format!("the rights of a user have at most {PERMISSIONS_BYTES_MAX} bytes"));
         }
         Ok(Delegation { user, rights })
     }
@@ -39,7 +39,7 @@ impl Delegation {
 
     pub(crate) fn of_subsystem(name: &str) -> Option<Delegation> {
         let (rights, user) = name.strip_prefix(SUBSYSTEM)?.split_once(' ')?;
-        let rights = Some(rights).filter(|text| text.len() <= RIGHTS_BYTES_MAX)?;
+        let rights = Some(rights).filter(|text| text.len() <= PERMISSIONS_BYTES_MAX)?;
         Delegation::new(user, rights.parse().ok()?).ok()
     }
 }

@@ -371,19 +371,19 @@ impl Trust {
         check_options(certificate, source, &[SOURCE_ADDRESS, FORCE_COMMAND])?;
         check_dates(certificate, now)?;
         let person = person_principal("", self.cluster());
-        let right = right_principal("", self.cluster());
+        let permission = right_principal("", self.cluster());
         let key_id = || certificate.key_id().to_owned();
         let wrong = || Refusal::WrongPrincipal {
             key_id: key_id(),
             found: certificate.valid_principals().to_vec(),
-            wanted: format!("one {person}NAME, and {right}WORD for each right"),
+            wanted: format!("one {person}NAME, and {permission}WORD for each right"),
         };
         let mut names = Vec::new();
         let mut words = Vec::new();
         for principal in certificate.valid_principals() {
             if let Some(name) = principal.strip_prefix(&person) {
                 names.push(name);
-            } else if let Some(word) = principal.strip_prefix(&right) {
+            } else if let Some(word) = principal.strip_prefix(&permission) {
                 words.push(word);
             } else {
                 return Err(wrong());

@@ -34,7 +34,7 @@ fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
-fn rights_of(words: &str) -> Result<Rights, String> {
+fn parse_permissions(words: &str) -> Result<Rights, String> {
     words.parse().map_err(|error: super::rights::RightsError| error.to_string())
 }
 
@@ -75,12 +75,14 @@ impl Accounts {
             let wrong = || format!("the line {line:?} is not understood");
             match line.split(' ').collect::<Vec<_>>()[..] {
                 ["all", NONE] => accounts.hides_status = true,
-                ["all", words] => accounts.all.get_or_insert_default().extend(&rights_of(words)?),
+                ["all", words] => {
+                    accounts.all.get_or_insert_default().extend(&parse_permissions(words)?)
+                }
                 [kind @ ("user" | "group"), number, words] => {
                     let of =
                         if kind == "user" { &mut accounts.users } else { &mut accounts.groups };
                     let number = number.parse().map_err(|_| wrong())?;
-                    of.entry(number).or_default().extend(&rights_of(words)?);
+                    of.entry(number).or_default().extend(&parse_permissions(words)?);
                 }
                 _ => return Err(wrong()),
             }
@@ -116,7 +118,7 @@ impl CaPrincipal {
             };
             let key = PublicKey::from_openssh(key).map_err(|error| format!("{ca}: {error}"))?;
             let (ca, principal) = (ca.to_owned(), principal.to_owned());
-            Ok(CaPrincipal { ca, principal, rights: rights_of(rights)?, key })
+            Ok(CaPrincipal { ca, principal, rights: parse_permissions(rights)?, key })
         };
         lines(text).map(parse).collect()
     }

@@ -150,14 +150,14 @@ impl Rights {
         let warning = |word: &String| {
             let (verb, prefix) = word.split_once('*')?.0.split_once(':')?;
             let verb = verb.trim_end_matches("-prefix");
-            let (keys, right) = match prefix {
+            let (keys, permission) = match prefix {
                 "" => ("all keys".to_owned(), verb.to_owned()),
                 _ => {
                     let kind = if prefix.ends_with('/') { "" } else { "-prefix" };
                     (format!("all keys that begin with {prefix}"), format!("{verb}{kind}:{prefix}"))
                 }
             };
-            Some(format!("the * in {word} is no wildcard; for {keys}, use {right}"))
+            Some(format!("the * in {word} is no wildcard; for {keys}, use {permission}"))
         };
         self.words().iter().filter_map(warning).collect()
     }

@@ -78,7 +78,7 @@ pub(crate) fn options(
 #[derive(Clone)]
 pub(crate) struct Application {
     pub(crate) secret: ApplicationSecret,
-    pub(crate) rights: Rights,
+    pub(crate) permissions: Rights,
     /// The permissions as written on the command line.
     spec: String,
 }
@@ -94,10 +94,10 @@ impl FromStr for Application {
         if name == OPERATOR {
             return Err(format!("{OPERATOR} is the name of paxos-ctl's own certificate"));
         }
-        let rights = Rights::from_words(spec.split(',').map(str::trim));
-        let rights = rights.map_err(|error| error.to_string())?;
+        let permissions = Rights::from_words(spec.split(',').map(str::trim));
+        let permissions = permissions.map_err(|error| error.to_string())?;
         let secret = format!("{name}={secret}").parse()?;
-        Ok(Application { secret, rights, spec: spec.to_owned() })
+        Ok(Application { secret, permissions, spec: spec.to_owned() })
     }
 }
 
@@ -124,8 +124,9 @@ impl Application {
         if self.change(cluster).is_none() && cluster.existing_keys()?.has_person(name)? {
             return Ok(());
         }
-        let (name, rights) = (name.clone(), self.rights.clone());
-        let grant = PersonGrant { name, rights, source_addresses: None, force_command: None };
+        let (name, permissions) = (name.clone(), self.permissions.clone());
+        let grant =
+            PersonGrant { name, rights: permissions, source_addresses: None, force_command: None };
         let issuer = KeyManager::of(cluster).issuer()?;
         issuer.issue(&grant, LIFETIME, None, SystemTime::now())?;
         Ok(write_text(&self.permissions_file(cluster), &self.spec)?)

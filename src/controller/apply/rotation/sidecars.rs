@@ -9,7 +9,7 @@
 //! *local* certificate) and on its host. The two can differ if another operator has changed the
 //! permissions, using another copy of the keys directory. A renewal must not undo that change. We
 //! therefore read the certificate on the host twice: before signing a new one, and before
-//! delivering it. See [`current_rights`].
+//! delivering it. See [`current_permissions`].
 
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::sidecar_files::{
@@ -75,13 +75,13 @@ pub(crate) fn renew(
     warn_about_revoked(cluster, keys, on_step)?;
     let mut due = certified(cluster, keys, &mut result.missed);
     due.retain(|(_, old)| is_due(keys, old));
-    for ((sidecar, old), rights) in due.iter().zip(read_rights(cluster, keys, &due)) {
-        let Some(rights) = rights.transpose() else {
+    for ((sidecar, old), permissions) in due.iter().zip(read_permissions(cluster, keys, &due)) {
+        let Some(permissions) = permissions.transpose() else {
             on_step(&conflict_warning(sidecar))?;
             continue;
         };
         on_step(&format!("sidecar {}: renew its certificate", sidecar.name()))?;
-        match rights.and_then(|rights| sign_again(issuer, sidecar, old, rights)) {
+        match permissions.and_then(|permissions| sign_again(issuer, sidecar, old, permissions)) {
             Ok(()) => result.renewed.push(sidecar.key_name()),
             Err(failure) => result.missed.push((sidecar.key_name(), failure)),
         }
@@ -169,7 +169,7 @@ fn needs_certificate(keys: &ClusterKeys, installed: &Files) -> bool {
 /// are therefore returned only if it is valid, is at least as new as `local`, and was signed with
 /// another copy of the keys directory. Otherwise the result is the permissions that both
 /// certificates have, or `None` if they have none in common.
-fn current_rights(
+fn current_permissions(
     keys: &ClusterKeys,
     sidecar: &Sidecar,
     local: &Certificate,
@@ -198,31 +198,31 @@ fn current_rights(
     })
 }
 
-/// Contacts each sidecar's host, and returns the result of [`current_rights`] for it. A result of
-/// `None` becomes an error if the certificate on the host is missing or due for renewal.
-fn read_rights(
+/// Contacts each sidecar's host, and returns the result of [`current_permissions`] for it. A result
+/// of `None` becomes an error if the certificate on the host is missing or due for renewal.
+fn read_permissions(
     cluster: &Cluster,
     keys: &ClusterKeys,
     sidecars: &[(Sidecar, Certificate)],
 ) -> Vec<Result<Option<Rights>, Failure>> {
     in_parallel(sidecars, |(sidecar, local)| {
         let installed = sidecar.read_installed(cluster, keys)?.files;
-        match current_rights(keys, sidecar, local, &installed)? {
+        match current_permissions(keys, sidecar, local, &installed)? {
             None if needs_certificate(keys, &installed) => Err(conflict_error(sidecar)),
-            rights => Ok(rights),
+            permissions => Ok(permissions),
         }
     })
 }
 
-/// Issues a certificate with `rights` for the same key as `old`.
+/// Issues a certificate with `permissions` for the same key as `old`.
 fn sign_again(
     issuer: &Issuer,
     sidecar: &Sidecar,
     old: &Certificate,
-    rights: Rights,
+    permissions: Rights,
 ) -> Result<(), Failure> {
     let key = certify::public_line(&PublicKey::from(old.public_key().clone()));
-    sidecar.certify(issuer, &key, rights)
+    sidecar.certify(issuer, &key, permissions)
 }
 
 /// The sidecars whose local certificates were not updated from their hosts, and so may have
@@ -231,7 +231,7 @@ fn sign_again(
 pub(super) struct Unchecked {
     /// The names in the certificates of these sidecars. The caller must not renew the certificates.
     /// Renewal would make the local certificate newer than the one on the host, so
-    /// [`current_rights`] would take the host's certificate for the outdated one.
+    /// [`current_permissions`] would take the host's certificate for the outdated one.
     pub(super) names: Vec<String>,
     /// The error of each update that failed. Excluded sidecars have no entry.
     pub(super) failures: Failures,
@@ -257,12 +257,12 @@ pub(super) fn adopt_permissions(
         .partition(|(sidecar, _)| left_out.iter().any(|name| name == sidecar.name()));
     let mut unchecked = Unchecked::default();
     unchecked.names.extend(excluded.iter().map(|(sidecar, _)| sidecar.key_name()));
-    let all_rights = read_rights(cluster, issuer.keys(), &selected);
-    for ((sidecar, local), rights) in selected.iter().zip(all_rights) {
+    let all_permissions = read_permissions(cluster, issuer.keys(), &selected);
+    for ((sidecar, local), permissions) in selected.iter().zip(all_permissions) {
         let ours = PersonGrant::of(local, &sidecar.paths.cluster);
-        let adopted = rights.and_then(|rights| match rights {
-            Some(rights) if ours.is_some_and(|ours| ours.rights != rights) => {
-                sign_again(issuer, sidecar, local, rights)
+        let adopted = permissions.and_then(|permissions| match permissions {
+            Some(permissions) if ours.is_some_and(|ours| ours.rights != permissions) => {
+                sign_again(issuer, sidecar, local, permissions)
             }
             _ => Ok(()),
         });
@@ -341,17 +341,17 @@ fn files_to_deliver(
     else {
         return Ok(files);
     };
-    let rights = current_rights(keys, sidecar, &local, installed)?;
-    let can_wait = sidecar.rights_in(installed).is_some_and(|on_host| Some(on_host) != rights)
+    let permissions = current_permissions(keys, sidecar, &local, installed)?;
+    let can_wait = sidecar.rights_in(installed).is_some_and(|on_host| Some(on_host) != permissions)
         && !needs_certificate(keys, installed);
-    if rights.is_none() && can_wait {
+    if permissions.is_none() && can_wait {
         on_step(&conflict_warning(sidecar))?;
     }
-    match rights.filter(|_| !can_wait) {
+    match permissions.filter(|_| !can_wait) {
         None => _ = files.remove(CERTIFICATE),
-        Some(rights) if sidecar.rights_in(&files).as_ref() == Some(&rights) => {}
-        Some(rights) => {
-            sign_again(issuer, sidecar, &local, rights)?;
+        Some(permissions) if sidecar.rights_in(&files).as_ref() == Some(&permissions) => {}
+        Some(permissions) => {
+            sign_again(issuer, sidecar, &local, permissions)?;
             files = sidecar.key_files(keys)?;
         }
     }

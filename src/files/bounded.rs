@@ -9,7 +9,7 @@ use std::path::Path;
 const TEXT_BYTES_MAX: u64 = 16 << 20;
 
 /// The maximum size of an executable. It allows for a build with full debug information.
-const PROGRAM_BYTES_MAX: u64 = 2 << 30;
+const EXECUTABLE_BYTES_MAX: u64 = 2 << 30;
 
 /// Reads a text file, which may also be a pipe.
 pub(crate) fn read_text(path: &Path) -> io::Result<Vec<u8>> {
@@ -17,11 +17,11 @@ pub(crate) fn read_text(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// Reads an executable, which must be a regular file.
-pub(crate) fn read_program(path: &Path) -> io::Result<Vec<u8>> {
+pub(crate) fn read_executable(path: &Path) -> io::Result<Vec<u8>> {
     if !path.metadata()?.is_file() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file"));
     }
-    read(path, PROGRAM_BYTES_MAX)
+    read(path, EXECUTABLE_BYTES_MAX)
 }
 
 fn read(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
@@ -51,11 +51,11 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         file.as_file().set_len(10).unwrap();
         assert_eq!(read(file.path(), 10).unwrap().len(), 10);
-        file.as_file().set_len(PROGRAM_BYTES_MAX + 1).unwrap();
+        file.as_file().set_len(EXECUTABLE_BYTES_MAX + 1).unwrap();
         let endless = Path::new("/dev/zero");
-        for refused in [read_text(file.path()), read_program(file.path()), read_text(endless)] {
+        for refused in [read_text(file.path()), read_executable(file.path()), read_text(endless)] {
             assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::FileTooLarge);
         }
-        assert_eq!(read_program(endless).unwrap_err().kind(), io::ErrorKind::InvalidInput);
+        assert_eq!(read_executable(endless).unwrap_err().kind(), io::ErrorKind::InvalidInput);
     }
 }

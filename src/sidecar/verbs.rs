@@ -170,10 +170,10 @@ impl Verbs {
         };
         // Closing the socket without an exit status tells the client that the connection broke.
         if let Some(exit) = exit {
-            let program = output.clone();
+            let client = output.clone();
             finish(output, exit).await;
             // Hold the permit until the client has received its response.
-            program.gone().await;
+            client.gone().await;
         }
     }
 

@@ -50,10 +50,10 @@ impl Live {
         runner: &Runner<DiskLog, Departures, SystemWorld>,
         server: &Server,
         links: &Arc<Peers>,
-        programs: &Arc<Connections>,
+        clients: &Arc<Connections>,
     ) {
         let (log, inbox) = (self.log.clone(), Arc::clone(&runner.inbox));
-        let programs = Arc::clone(programs);
+        let clients = Arc::clone(clients);
         let transports = [server.settings(), links.settings()].map(Arc::clone);
         let links = Arc::downgrade(links);
         self.file.connect(runner.metrics.config.clone(), move |settings| {
@@ -62,7 +62,7 @@ impl Live {
             let new = Arc::new(transport(settings));
             transports.iter().for_each(|in_force| in_force.store(Arc::clone(&new)));
             links.upgrade().inspect(|links| links.set_dials_out(settings.dials_out));
-            programs.set_max(settings.local_connections_max);
+            clients.set_max(settings.local_connections_max);
             inbox.push_news(Event::Timeouts(settings.timeouts()));
             inbox.push_news(Event::StoreLimit(settings.store_limit()));
             inbox.push_news(Event::HistoryLimit(settings.history_bytes_max as u64));

@@ -90,11 +90,11 @@ pub(crate) fn prompt(path: &Path, again: bool) -> Result<Passphrase, Unasked> {
     if let Some(program) = &program
         && (requires("force") || requires("prefer") && display)
     {
-        return by_program(program, &message);
+        return via_askpass(program, &message);
     }
     match (File::options().read(true).write(true).open("/dev/tty"), program) {
         (Ok(terminal), _) => on_terminal(terminal, &message),
-        (Err(_), Some(program)) if display && !requires("never") => by_program(&program, &message),
+        (Err(_), Some(program)) if display && !requires("never") => via_askpass(&program, &message),
         (Err(error), _) => {
             let why = format!("it cannot be asked for on a terminal ({error})");
             Err(Unasked::Nobody(why))
@@ -104,7 +104,7 @@ pub(crate) fn prompt(path: &Path, again: bool) -> Result<Passphrase, Unasked> {
 
 /// Runs the askpass program and returns the first line of its output. Ctrl-C does not reach the
 /// askpass program directly. This process handles the signal and terminates the program.
-fn by_program(program: &OsString, message: &str) -> Result<Passphrase, Unasked> {
+fn via_askpass(program: &OsString, message: &str) -> Result<Passphrase, Unasked> {
     let failed = |what: &dyn std::fmt::Display| {
         Unasked::Nobody(format!("SSH_ASKPASS ({}) {what}", program.display()))
     };

@@ -348,7 +348,7 @@ fn find_unfit(cluster: &Cluster, facts: &mut Facts, version: u16) {
         if found.executable == FileState::Same || found.out_of_reach.is_some() {
             continue;
         }
-        let read = |path: &PathBuf| Build::of(&crate::files::bounded::read_program(path).ok()?);
+        let read = |path: &PathBuf| Build::of(&crate::files::bounded::read_executable(path).ok()?);
         let build = known.entry(executable.clone()).or_insert_with(|| read(&executable));
         found.unfit = build.as_ref().filter(|build| !build.runs(version)).map(|build| {
             let (oldest, newest) = build.cluster_versions;

@@ -83,7 +83,7 @@ fn capabilities(cluster: &Cluster, executable: &Path) -> Capabilities {
     if executable == cluster.tool {
         return Capabilities::own();
     }
-    crate::files::bounded::read_program(executable)
+    crate::files::bounded::read_executable(executable)
         .map(|bytes| Capabilities::of(&bytes))
         .unwrap_or_default()
 }

@@ -34,7 +34,7 @@ pub(crate) fn checked(path: &Path) -> io::Result<Checked> {
     {
         return Ok(checked.clone());
     }
-    let bytes = crate::files::bounded::read_program(path)?;
+    let bytes = crate::files::bounded::read_executable(path)?;
     let version = Build::of(&bytes).map(|build| build.version);
     let checked = (sha256(path)?, version);
     cache.insert(path.to_owned(), (length, modified, checked.clone()));

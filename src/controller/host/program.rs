@@ -43,7 +43,7 @@ impl Program {
             let message = format!("cannot read the program {}: {error}", file.display());
             Failure::new(Code::NotFound, message, "give the path of a paxos program: --binary FILE")
         };
-        let bytes = crate::files::bounded::read_program(file).map_err(unable)?;
+        let bytes = crate::files::bounded::read_executable(file).map_err(unable)?;
         let Some(Build { version, cluster_versions }) = Build::of(&bytes) else {
             let message = format!("{} is not a paxos program", file.display());
             let hint = "give a paxos or paxos-ctl that was built for the hosts";

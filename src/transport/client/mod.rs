@@ -65,7 +65,7 @@ const PEER_WRITE_BEHIND_BYTES: usize = 2 * WINDOW_BYTES as usize;
 
 /// How long a ProxyCommand may take to reach the node. The limit is generous because the command
 /// may have to log in first, for example to a cloud provider (`kubectl`) or a bastion (`ssh`).
-const PROGRAM_START_MAX: Duration = Duration::from_secs(15);
+const PROXY_START_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The SSH user name. Nodes ignore it, because they identify a client by its key.
 pub(super) const USER: &str = "paxos";
@@ -154,7 +154,7 @@ pub fn parse_address(text: &str) -> Result<(String, u16), DialError> {
 impl Endpoint {
     /// Returns the extra time that a dial is allowed for starting its proxy command, if it has one.
     pub(crate) fn start_time(&self) -> Duration {
-        if self.by_way_of.is_some() { PROGRAM_START_MAX } else { Duration::ZERO }
+        if self.by_way_of.is_some() { PROXY_START_TIMEOUT } else { Duration::ZERO }
     }
 }
 

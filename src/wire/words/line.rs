@@ -117,7 +117,7 @@ pub(crate) fn of_command(line: &[u8]) -> Result<ParsedCommand, (Failure, Format)
     })?;
     let format = if grammar::asks_for_json(&args) { Format::Json } else { Format::Table };
     match args.split_first() {
-        Some((program, args)) if names_program(program) => {
+        Some((program, args)) if is_paxos_binary(program) => {
             check_count(args).and_then(|()| parse_args(args)).map_err(|failure| (failure, format))
         }
         Some((program, _)) => {
@@ -142,7 +142,7 @@ fn check_count(args: &[Vec<u8>]) -> Result<(), Failure> {
 
 /// Returns whether `word` is `paxos`, or a path such as `/usr/bin/paxos`. Shell aliases and SSH
 /// forced commands may use a path.
-fn names_program(word: &[u8]) -> bool {
+fn is_paxos_binary(word: &[u8]) -> bool {
     word.rsplit(|&byte| byte == b'/').next() == Some(b"paxos")
 }
 

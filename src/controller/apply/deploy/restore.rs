@@ -88,7 +88,7 @@ pub(crate) fn can_jump(cluster: &Cluster) -> bool {
 
 /// Returns whether a binary supports cluster version 4.
 pub(crate) fn is_current(cluster: &Cluster, program: &Path) -> bool {
-    let build = || Build::of(&bounded::read_program(program).ok()?);
+    let build = || Build::of(&bounded::read_executable(program).ok()?);
     program == cluster.tool || build().is_some_and(|build| build.runs(COORDINATION_VERSION))
 }
 

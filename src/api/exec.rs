@@ -22,7 +22,7 @@ use crate::wire::show::answer::CommandResult;
 use crate::wire::words::data_command::DataCommand;
 use crate::wire::words::help;
 use crate::wire::words::line::{self, ParsedCommand};
-use crate::wire::words::recipe::Ending;
+use crate::wire::words::recipe::ExitBehavior;
 use crate::wire::words::request::{Format, SnapshotCommand, Verb};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -152,9 +152,11 @@ async fn serve_command<B: Backend>(
         let invocation = (recipe, request.timeout, format);
         match Box::pin(recipes::serve(executor, access, invocation, stdin, &output)).await {
             Ok(exit) => Ok(exit),
-            Err(failure) => match recipe.ending(&failure) {
-                Ending { exit, is_quiet: true } => Ok(exit),
-                Ending { exit, .. } => send_failure(&output, &failure, format).await.map(|_| exit),
+            Err(failure) => match recipe.exit_behavior(&failure) {
+                ExitBehavior { exit, is_quiet: true } => Ok(exit),
+                ExitBehavior { exit, .. } => {
+                    send_failure(&output, &failure, format).await.map(|_| exit)
+                }
             },
         }
     } else if let Verb::Top(query, _) = &request.verb {

@@ -9,7 +9,7 @@ use super::executor::{Attempt, Executor, failure};
 use super::load::size::{INLINE_RESPONSE_BYTES_MAX, ITEM_BYTES};
 use super::node::{Backend, Reads};
 use super::send;
-use crate::node::runtime::handle::{OldView, VIEW_ENDED};
+use crate::node::runtime::handle::{OldView, VIEW_REVOKED};
 use crate::recipes::KvClient;
 use crate::recipes::key_leases::{self, KeyLeases};
 use crate::store::range::Detail;
@@ -72,7 +72,7 @@ impl<B: Backend> Listing<'_, B> {
         let left = self.left.map_or(PAGE_KEYS, |left| left.min(PAGE_KEYS as u64) as usize);
         let view = view.with(|view| Arc::clone(view)).ok_or_else(|| {
             let hint = "list again and read the output at once, or in parts: --limit N --after KEY";
-            Failure::new(Code::Busy, format!("the list is incomplete: {VIEW_ENDED}"), hint)
+            Failure::new(Code::Busy, format!("the list is incomplete: {VIEW_REVOKED}"), hint)
         })?;
         let found = view.list(&self.prefix, self.after.as_ref(), left, self.keys_only).await;
         let mut found = found.map_err(|error| failure(error, Attempt::Read))?;

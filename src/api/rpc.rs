@@ -515,7 +515,7 @@ impl<B: Backend> Calls<B> {
     }
 
     /// Fails the requests that the driver has not completed in time, and schedules the next check.
-    fn end_overdue(&self, now: Instant) {
+    fn fail_overdue(&self, now: Instant) {
         let late: Vec<(u64, bool)> = {
             let state = &mut *self.lock();
             let running = state.running.iter();
@@ -582,7 +582,7 @@ pub(super) async fn serve<B: Backend>(
         tokio::select! {
             biased;
             () = &mut gone => return finish(output, Code::Interrupted.exit()).await,
-            () = &mut timer, if is_armed => calls.end_overdue(timer.deadline().into_std()),
+            () = &mut timer, if is_armed => calls.fail_overdue(timer.deadline().into_std()),
             Some(()) = OptionFuture::from(decoding.as_mut()) => decoding = None,
             Some(response) = OptionFuture::from(encoding.as_mut()) => {
                 encoding = None;

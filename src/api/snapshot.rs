@@ -8,7 +8,7 @@ use super::executor::{Attempt, COPIES_MAX, Executor, failure, in_time};
 use super::node::{Backend, Reads};
 use super::{send, status};
 use crate::node::observe::node_status::NodeStatus;
-use crate::node::runtime::handle::{OldView, SnapshotStream, VIEW_ENDED};
+use crate::node::runtime::handle::{OldView, SnapshotStream, VIEW_REVOKED};
 use crate::node::state::events::RequestError;
 use crate::tenants::loans::Loan;
 use crate::transport::server::session::{Gone, Output};
@@ -104,7 +104,7 @@ pub(super) async fn save<B: Backend>(
         return Ok(Ok(()));
     }
     let hint = "delete the incomplete file, and save again over a faster connection";
-    Ok(Err(Failure::new(Code::Busy, format!("the copy is incomplete: {VIEW_ENDED}"), hint)))
+    Ok(Err(Failure::new(Code::Busy, format!("the copy is incomplete: {VIEW_REVOKED}"), hint)))
 }
 
 async fn begin<B: Backend>(

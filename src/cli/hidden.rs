@@ -64,7 +64,7 @@ fn become_service(args: &[OsString]) -> u8 {
 /// Runs a sidecar under the built-in supervisor. The first argument is the path of the settings
 /// file.
 fn become_supervised_sidecar(args: &[OsString]) -> u8 {
-    if let Err(error) = supervise::end_with_supervisor() {
+    if let Err(error) = supervise::die_with_supervisor() {
         output::stderr(format!("paxos: cannot start the sidecar: {error}\n").as_bytes());
         return Code::Internal.exit();
     }

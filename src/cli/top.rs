@@ -164,7 +164,7 @@ struct Terminal {
 
 impl Terminal {
     fn open() -> Result<Terminal, Failure> {
-        let signals = Signals::ending()?.and(Signals::of(&[Signal::WINCH])?);
+        let signals = Signals::terminating()?.and(Signals::of(&[Signal::WINCH])?);
         let unusable = |error: rustix::io::Errno| {
             let hint = paxos_hint!("print one frame instead: {} | cat", "top");
             Failure::new(Code::Internal, format!("cannot use the terminal: {error}"), hint)

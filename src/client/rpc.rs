@@ -202,7 +202,7 @@ impl Shared {
     }
 
     /// Fails each call when its deadline passes. Never returns.
-    async fn end_silent_calls(&self) {
+    async fn expire_calls(&self) {
         loop {
             let Some(alarm) = self.lock().alarm else {
                 self.alarm_moved.notified().await;
@@ -484,7 +484,7 @@ impl Drop for Reading {
 async fn read(receiver: impl Receives, reading: Reading) {
     tokio::select! {
         () = read_to_end(receiver, &reading.0) => {}
-        () = reading.0.end_silent_calls() => {}
+        () = reading.0.expire_calls() => {}
     }
 }
 

@@ -67,7 +67,7 @@ impl Pem {
     }
 
     /// Returns the expiry time of each certificate, in seconds since the Unix epoch.
-    pub(crate) fn ends(&self) -> Vec<u64> {
+    pub(crate) fn expiry_times(&self) -> Vec<u64> {
         let all = self.certificates().unwrap_or_default();
         all.iter().filter_map(|one| Some(*Facts::of(one)?.validity.end())).collect()
     }

@@ -98,13 +98,13 @@ impl HeldLease {
         Duration::from_secs(self.ttl_seconds)
     }
 
-    /// The time between [`HeldLease::stops`] and [`HeldLease::ends`].
+    /// The time between [`HeldLease::stops`] and [`HeldLease::expires_at`].
     pub(crate) fn stop_time(&self) -> Duration {
         STOP_TIME_MAX.min(self.ttl() / 5)
     }
 
     /// Returns the earliest time at which the lease could expire.
-    pub(crate) fn ends(&self) -> Moment {
+    pub(crate) fn expires_at(&self) -> Moment {
         self.sent.borrow().plus(Duration::from_millis(trusted_millis(self.ttl_seconds)))
     }
 

@@ -447,7 +447,9 @@ impl HeldLock {
         while let Some(left) = Some(self.since.plus(at_least).left()).filter(|it| !it.is_zero()) {
             match txn(cluster, self.entry.contender.stay(whole_seconds(left))).await {
                 Ok(_) => break,
-                Err(failure) => retry_after(cluster, failure, Some(self.lease.ends())).await?,
+                Err(failure) => {
+                    retry_after(cluster, failure, Some(self.lease.expires_at())).await?
+                }
             }
         }
         self.lease.revoke(cluster).await

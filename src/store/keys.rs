@@ -85,7 +85,7 @@ pub(super) fn digest(request: &Request, digest: &mut Digest) {
 impl<E: Engine> Writer<'_, E> {
     pub(super) fn write(&mut self, request: &Request) -> Outcome {
         let outcome = self.admit(request).map_or_else(Outcome::from, |()| self.execute(request));
-        self.end_emptied_leases();
+        self.remove_emptied_leases();
         outcome
     }
 

@@ -571,7 +571,7 @@ impl<E: Engine> Writer<'_, E> {
         self.once(slot, command, |writer| match &command.operation {
             Operation::OpenSession { .. } => unreachable!("opening needs no session, see above"),
             Operation::CloseSession => {
-                writer.end_session(command.session, &sequences);
+                writer.close_session(command.session, &sequences);
                 Outcome::SessionClosed
             }
             Operation::Request(request) => writer.write(request),

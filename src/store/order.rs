@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn after_the_head_of_a_snapshot_a_leader_that_applied_it_ends_the_doubt() {
+    fn validity_is_unknown_until_a_leader_has_applied_the_snapshot() {
         use EntryValidity::{Counts, Unknown, Void};
         let mut order = Order::after_unseen(Slot(50));
         let marks = [mark(1, 101, 49), None, mark(1, 202, 0), mark(1, 202, 50), mark(1, 202, 0)];

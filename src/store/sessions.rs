@@ -199,7 +199,7 @@ impl<E: Engine> Writer<'_, E> {
             .map(|(_, id)| SessionId(id))
             .collect();
         for id in due {
-            self.end_session(id, &self.sequences(id));
+            self.close_session(id, &self.sequences(id));
         }
     }
 
@@ -212,7 +212,7 @@ impl<E: Engine> Writer<'_, E> {
             return Outcome::SessionOpened(id);
         }
         if self.meta.sessions >= SESSIONS_MAX {
-            self.end_longest_idle();
+            self.close_longest_idle();
         }
         let id = SessionId(slot.0);
         let expires = self.expiry();
@@ -458,7 +458,7 @@ impl<E: Engine> Writer<'_, E> {
     }
 
     /// Returns the sequence numbers of the session's stored outcomes. `u64::MAX` is omitted,
-    /// because `end_session` always deletes that number separately.
+    /// because `close_session` always deletes that number separately.
     pub(super) fn sequences(&self, id: SessionId) -> Vec<u64> {
         let first = pair(id.0, 0);
         let keys = self.keys(Space::Outcomes, Bound::Included(&first)).map(|key| decode_pair(&key));
@@ -471,7 +471,7 @@ impl<E: Engine> Writer<'_, E> {
     /// the command has since deleted some of them. Deleting those a second time is necessary for
     /// compatibility. Nodes compare their stores by a digest that every deletion affects, so this
     /// code must perform the same deletions as older releases.
-    pub(super) fn end_session(&mut self, id: SessionId, sequences: &[u64]) {
+    pub(super) fn close_session(&mut self, id: SessionId, sequences: &[u64]) {
         let row = self.get(Space::Sessions, &session_key(id)).expect("only open sessions end");
         let (session, principal) = Session::decode(&row);
         for sequence in sequences {
@@ -485,9 +485,9 @@ impl<E: Engine> Writer<'_, E> {
         self.sessions.remove(principal);
     }
 
-    fn end_longest_idle(&mut self) {
+    fn close_longest_idle(&mut self) {
         let idle = self.peek_first(Space::Expiries, decode_pair);
         let id = SessionId(idle.expect("every session has an expiry").1);
-        self.end_session(id, &self.sequences(id));
+        self.close_session(id, &self.sequences(id));
     }
 }

@@ -73,9 +73,10 @@ fn problems(report: &Report, width: u16) -> Vec<Line<'static>> {
             if *node == report.node.status.node { String::new() } else { format!("{node}: ") };
         rows.extend([("why", from + why), ("next", crate::advice::decode(next))]);
     }
-    let ending = report.samples().filter_map(|it| Some((certificate(it)?, &it.status.node)));
-    if let Some((seconds, node)) = ending.min().filter(|it| it.0 < CERTIFICATE_WARNING_SECONDS) {
-        let when = if seconds > 0 { format!("ends in {}", ends(seconds)) } else { "ended".into() };
+    let expiries = report.samples().filter_map(|it| Some((certificate(it)?, &it.status.node)));
+    if let Some((seconds, node)) = expiries.min().filter(|it| it.0 < CERTIFICATE_WARNING_SECONDS) {
+        let when =
+            if seconds > 0 { format!("ends in {}", expiry_text(seconds)) } else { "ended".into() };
         rows.push(("cert", format!("a certificate of {node} {when}: paxos-ctl keys renew")));
     }
     rows.iter().flat_map(|(label, text)| wrapped(label, &one_line(text), width.into())).collect()
@@ -104,7 +105,7 @@ fn certificate(sample: &Sample) -> Option<i64> {
     Some(certificates.host.remaining_seconds.min(certificates.peer.remaining_seconds))
 }
 
-fn ends(seconds: i64) -> String {
+fn expiry_text(seconds: i64) -> String {
     if seconds > 0 { span(seconds as f64) } else { "ended".to_owned() }
 }
 
@@ -183,7 +184,7 @@ fn row(Member { listed, sample, lag, sync, rate }: &Member<'_>) -> Vec<Span<'sta
     };
     let store = status.and_then(|status| status.store);
     let seconds = sample.and_then(certificate);
-    let ends_soon = seconds.is_some_and(|seconds| seconds < CERTIFICATE_WARNING_SECONDS);
+    let expires_soon = seconds.is_some_and(|seconds| seconds < CERTIFICATE_WARNING_SECONDS);
     let gossip = listed.gossip.as_ref();
     let health = status.map(|it| &it.health).or(gossip.map(|it| &it.health));
     vec![
@@ -196,7 +197,7 @@ fn row(Member { listed, sample, lag, sync, rate }: &Member<'_>) -> Vec<Span<'sta
         known(rate.map(|rate| grouped(rate.round() as u64))),
         known(store.map(|store| format!("{:.0}%", 100.0 * share(store))))
             .fg(store.map_or(Color::Reset, store_colour)),
-        known(seconds.map(ends)).fg(if ends_soon { Color::Yellow } else { Color::Reset }),
+        known(seconds.map(expiry_text)).fg(if expires_soon { Color::Yellow } else { Color::Reset }),
         known(health.cloned()).fg(health.map_or(Color::Reset, |health| health_colour(health))),
         known(status.map(|status| span(status.uptime_seconds))),
         known(status.map(|it| &it.version).or(gossip.map(|it| &it.version)).cloned()),

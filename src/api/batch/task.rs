@@ -35,14 +35,14 @@ impl<B: Backend> Batch<B> {
             };
             if let Some(Deferred { ticket, line, is_admitted }) = deferred.map(|it| *it) {
                 let result = self.execute(Ok(line), is_admitted);
-                running.push(async move { self.end(ticket, result.await) });
+                running.push(async move { self.complete(ticket, result.await) });
                 self.to_reader.notify_one();
             }
             let is_armed = alarm.arm(timer.as_mut());
             tokio::select! {
                 biased;
                 Some(()) = running.next() => {}
-                () = &mut timer, if is_armed => self.end_overdue(timer.deadline().into_std()),
+                () = &mut timer, if is_armed => self.fail_overdue(timer.deadline().into_std()),
                 () = self.to_runner.notified() => {}
             }
         }

@@ -194,7 +194,7 @@ impl<B: Backend> Batch<B> {
                 self.lock().deferred = Some(Box::new(Deferred { ticket, line, is_admitted }));
                 self.to_runner.notify_one();
             }
-            Err(failure) => self.end(enter(None), Err(failure)),
+            Err(failure) => self.complete(enter(None), Err(failure)),
         }
     }
 
@@ -218,7 +218,7 @@ impl<B: Backend> Batch<B> {
     ) {
         let DataCommand { client_request: submitted, raw, .. } = args;
         if !is_admitted && let Err(failure) = self.executor.admit(&self.access, &submitted) {
-            return self.end(ticket, Err(failure));
+            return self.complete(ticket, Err(failure));
         }
         // Use a weak reference, so that a pending request does not keep a disconnected client's
         // batch alive.
@@ -226,8 +226,9 @@ impl<B: Backend> Batch<B> {
         self.executor.submit(&self.access, submitted, deadline, move |result| {
             let Some(batch) = batch.upgrade() else { return };
             let mailbox = batch.mailbox.clone().filter(|mailbox| !mailbox.is_own());
-            let end =
-                move || batch.end(ticket, result.map(|it| CommandResult::of(request, it, raw)));
+            let end = move || {
+                batch.complete(ticket, result.map(|it| CommandResult::of(request, it, raw)))
+            };
             match mailbox {
                 Some(mailbox) => mailbox.post(Box::new(end)),
                 None => end(),
@@ -236,7 +237,7 @@ impl<B: Backend> Batch<B> {
     }
 
     /// Completes a request. Does nothing if the request has already timed out.
-    pub(super) fn end(&self, ticket: u64, result: Result<CommandResult, Failure>) {
+    pub(super) fn complete(&self, ticket: u64, result: Result<CommandResult, Failure>) {
         let (window, holder) = (&mut *self.lock(), self.output.holder());
         let is_alone = window.entries.len() == 1
             && !(window.has_more || window.has_ended || window.is_writing);
@@ -280,7 +281,7 @@ impl<B: Backend> Batch<B> {
 
     /// Fails the requests that the node's event loop has not completed in time, and schedules the
     /// next check.
-    pub(super) fn end_overdue(&self, now: Instant) {
+    pub(super) fn fail_overdue(&self, now: Instant) {
         let late: Vec<(u64, bool)> = {
             let window = &mut *self.lock();
             let entries = (window.ticket..).zip(&window.entries);
@@ -288,7 +289,7 @@ impl<B: Backend> Batch<B> {
             window.alarm.ring(now, calls.map(|(ticket, it)| (it.overdue, (ticket, it.writes))))
         };
         for (ticket, writes) in late {
-            self.end(ticket, Err(data::no_response(writes)));
+            self.complete(ticket, Err(data::no_response(writes)));
         }
     }
 }

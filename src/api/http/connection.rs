@@ -91,7 +91,7 @@ async fn converse(served: &Served) {
     let mut connection = pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        limit = ends(served) => {
+        limit = must_close(served) => {
             connection.as_mut().graceful_shutdown();
             let last = tokio::time::timeout(limit, connection).await;
             last.unwrap_or(Ok(()))
@@ -104,7 +104,7 @@ async fn converse(served: &Served) {
 
 /// Resolves when the connection must close, and returns how long the current request may still
 /// take.
-async fn ends(served: &Served) -> Duration {
+async fn must_close(served: &Served) -> Duration {
     let mut wait = CONNECTION_TIME_MAX;
     while tokio::time::timeout(wait, served.stop.cancelled()).await.is_err() {
         if Arc::strong_count(&served.busy) == 1 {

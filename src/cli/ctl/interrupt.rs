@@ -169,7 +169,7 @@ fn heed(signal: &'static str, format: Format) {
         }
     };
     drop(active);
-    end_at_once(failure, format);
+    exit_now(failure, format);
 }
 
 fn acknowledge(signal: &str) {
@@ -184,7 +184,7 @@ fn acknowledge(signal: &str) {
     clippy::disallowed_methods,
     reason = "somebody insists, and the step in hand may take minutes"
 )]
-fn end_at_once(failure: Failure, format: Format) -> ! {
+fn exit_now(failure: Failure, format: Format) -> ! {
     let was_prompting = passphrase::leave_terminal_for_good();
     child::end_all();
     login::forget_shared();

@@ -109,7 +109,7 @@ fn run_node(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
         Ok(live) => threads.run(serve(&threads, live, waits_for_keys, disk)),
         Err(of_others) => threads.run(pod::wait_to_be_named(config, &of_others)),
     };
-    threads.end();
+    threads.shut_down();
     match outcome {
         Ok(()) => 0,
         Err(failure) => complain(&in_pod(failure, false)),
@@ -239,7 +239,7 @@ async fn serve(
     handle.begin_stopping();
     notifier.stopping();
     api.close_views().await;
-    let ended = Running { handle, inbox, stop, server, socket, node }.end().await;
+    let ended = Running { handle, inbox, stop, server, socket, node }.shut_down().await;
     drop(watcher);
     ended
 }

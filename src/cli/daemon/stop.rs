@@ -55,7 +55,7 @@ pub(crate) struct Running {
 
 impl Running {
     /// Transfers leadership, then stops each component with a timeout.
-    pub(crate) async fn end(self) -> Result<(), Failure> {
+    pub(crate) async fn shut_down(self) -> Result<(), Failure> {
         let Running { handle, inbox, stop, server, socket, node } = self;
         transfer_leadership(&handle).await;
         socket.abort();
@@ -102,12 +102,12 @@ impl StopSignals {
             }
             if !node_runs.load(Ordering::SeqCst) {
                 info!("stopped before the node ran");
-                end_process(0);
+                exit_process(0);
             }
             tokio::spawn(async {
                 tokio::time::sleep(STOP_MAX).await;
                 error!("the node's thread is blocked; the process ends without it");
-                end_process(Code::Internal.exit());
+                exit_process(Code::Internal.exit());
             });
         });
         Ok(StopSignals { came, runs })
@@ -125,7 +125,7 @@ impl StopSignals {
     clippy::disallowed_methods,
     reason = "the node's thread, which would return from main, is blocked"
 )]
-fn end_process(exit: u8) {
+fn exit_process(exit: u8) {
     log_lines::flush(LOG_FLUSH_TIMEOUT);
     std::process::exit(exit.into());
 }

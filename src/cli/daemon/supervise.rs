@@ -73,8 +73,8 @@ async fn watch(program: &OsString, args: &[OsString]) -> std::io::Result<u8> {
                 let status = loop {
                     tokio::select! {
                         status = child.wait() => break status?,
-                        _ = terminate.recv() => return end(&mut child).await,
-                        _ = interrupt.recv() => return end(&mut child).await,
+                        _ = terminate.recv() => return stop_child(&mut child).await,
+                        _ = interrupt.recv() => return stop_child(&mut child).await,
                         _ = hangup.recv() => hang_up(&child),
                         () = tokio::time::sleep(FOLLOW_EVERY) => follow_log(),
                     }
@@ -125,7 +125,7 @@ fn hang_up(child: &Child) {
 }
 
 /// Sends SIGTERM to the node and waits for it to exit. The node enforces its own shutdown timeout.
-async fn end(child: &mut Child) -> std::io::Result<u8> {
+async fn stop_child(child: &mut Child) -> std::io::Result<u8> {
     let number = child.id().and_then(|pid| i32::try_from(pid).ok());
     if let Some(pid) = number.and_then(rustix::process::Pid::from_raw) {
         // The node may have just exited.
@@ -140,7 +140,7 @@ async fn end(child: &mut Child) -> std::io::Result<u8> {
 ///
 /// # Errors
 /// Fails if the kernel rejects the request or the supervisor has already exited.
-pub fn end_with_supervisor() -> std::io::Result<()> {
+pub fn die_with_supervisor() -> std::io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     // If the supervisor died before the call above, the kernel will never send the signal. Detect

@@ -67,7 +67,7 @@ impl Threads {
     }
 
     /// Shuts down both runtimes, cancelling their tasks.
-    pub(crate) fn end(self) {
+    pub(crate) fn shut_down(self) {
         self.workers.shutdown_timeout(STOP_GRACE / 2);
         self.node.shutdown_timeout(STOP_GRACE / 2);
     }

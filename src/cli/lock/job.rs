@@ -11,7 +11,7 @@ use super::terminal::{Terminal, WANTED};
 use super::{leftovers, nesting, spawn};
 use crate::cli::output;
 use crate::cli::paxos::child::{Child, Reaper};
-use crate::cli::paxos::signals::{ENDING, STOPPING, Sender, Signals};
+use crate::cli::paxos::signals::{STOPPING, Sender, Signals, TERMINATING};
 use crate::cli::process_group::is_gone;
 use crate::recipes::clock::Moment;
 use crate::recipes::lease::{HeldLease, lost};
@@ -125,7 +125,7 @@ impl Job {
     }
 
     fn orders(&self) -> Orders {
-        let deadline = Moment(self.lease.ends().0.map(|time| time.saturating_sub(KILL_TIME)));
+        let deadline = Moment(self.lease.expires_at().0.map(|time| time.saturating_sub(KILL_TIME)));
         Orders { group: self.group, deadline, grace: self.lease.stop_time() }
     }
 
@@ -189,7 +189,8 @@ impl Job {
         let until = Moment::now().plus(LINGER);
         while !self.is_over() {
             let signal = self.attend(POLL_INTERVAL).await?;
-            if until.left().is_zero() || signal.is_some_and(|signal| ENDING.contains(&signal)) {
+            if until.left().is_zero() || signal.is_some_and(|signal| TERMINATING.contains(&signal))
+            {
                 self.name_leftovers();
                 break;
             }
@@ -238,7 +239,7 @@ impl Job {
         }
         // The command may be suspended while it waits for the terminal. Resume it, so that it can
         // handle the termination signal.
-        if ENDING.contains(&signal) {
+        if TERMINATING.contains(&signal) {
             self.signal(Signal::CONT);
         }
     }

@@ -13,7 +13,7 @@ const NAMED_MAX: usize = 10;
 struct Member {
     name: String,
     /// Whether the process is a zombie.
-    has_ended: bool,
+    is_zombie: bool,
 }
 
 fn members(group: Pid) -> impl Iterator<Item = Member> {
@@ -25,13 +25,13 @@ fn members(group: Pid) -> impl Iterator<Item = Member> {
 /// parent does not reap them.
 pub(super) fn are_all_dead(group: Pid) -> bool {
     let mut members = members(group).peekable();
-    members.peek().is_some() && members.all(|member| member.has_ended)
+    members.peek().is_some() && members.all(|member| member.is_zombie)
 }
 
 /// Lists the live processes of a group, as in `gzip (pid 7), sleep (pid 9)`. Returns `None` if no
 /// process is found.
 pub(super) fn named(group: Pid) -> Option<String> {
-    let running = members(group).filter(|member| !member.has_ended);
+    let running = members(group).filter(|member| !member.is_zombie);
     let mut names: Vec<String> = running.map(|member| member.name).collect();
     let more = names.len().saturating_sub(NAMED_MAX);
     names.truncate(NAMED_MAX);
@@ -44,10 +44,10 @@ pub(super) fn named(group: Pid) -> Option<String> {
 fn member(stat: &[u8], group: Pid) -> Option<Member> {
     let (open, close) = (memchr::memchr(b'(', stat)?, memchr::memrchr(b')', stat)?);
     let mut fields = std::str::from_utf8(&stat[close + 1..]).ok()?.split_whitespace();
-    let has_ended = fields.next()? == "Z";
+    let is_zombie = fields.next()? == "Z";
     let is_member = fields.nth(1)?.parse() == Ok(group.as_raw_pid());
     let (pid, name) = (printable(stat[..open].trim_ascii()), printable(stat.get(open + 1..close)?));
-    is_member.then(|| Member { name: format!("{name} (pid {pid})"), has_ended })
+    is_member.then(|| Member { name: format!("{name} (pid {pid})"), is_zombie })
 }
 
 #[cfg(test)]
@@ -59,7 +59,7 @@ mod tests {
         let member = |stat: &[u8]| member(stat, Pid::from_raw(7).unwrap());
         assert_eq!(member(b"9 (a) S 1 8) S 1 7 7\n").unwrap().name, "a) S 1 8 (pid 9)");
         assert!(!member(b"9 (\x1b[2J) S 1 7 7").unwrap().name.contains('\x1b'));
-        assert!(member(b"9 (gzip) Z 1 7 7").unwrap().has_ended);
+        assert!(member(b"9 (gzip) Z 1 7 7").unwrap().is_zombie);
         for stat in [&b"9 (gzip) S 7 8 7"[..], b") S 1 7 (", b""] {
             assert_eq!(member(stat), None);
         }

@@ -26,7 +26,7 @@ mod spawn;
 mod terminal;
 
 use super::paxos::child::Reaper;
-use super::paxos::signals::{ENDING, RELOADING, Sender, Signals};
+use super::paxos::signals::{RELOADING, Sender, Signals, TERMINATING};
 use super::{exit, output};
 use crate::recipes::KvClient;
 use crate::recipes::lease::own_note;
@@ -43,7 +43,7 @@ use std::time::Duration;
 pub(super) async fn run(client: &impl KvClient, plan: &HoldPlan) -> Result<u8, Failure> {
     let (reaper, mut signals) = (Reaper::start()?, Signals::forwarded()?);
     let mut status = 0;
-    let stop = async { status = exit::by_signal(ends_the_wait(&mut signals, plan).await.as_raw()) };
+    let stop = async { status = exit::by_signal(cancel_signal(&mut signals, plan).await.as_raw()) };
     let note = plan.note.clone().unwrap_or_else(|| own_note(OsStr::from_bytes(&plan.command[0])));
     let acquired = HeldLock::acquire(client, &plan.lock, plan.ttl_seconds, &note, stop).await?;
     let Some(mut holder) = acquired else { return Ok(status) };
@@ -71,12 +71,12 @@ pub(super) async fn run(client: &impl KvClient, plan: &HoldPlan) -> Result<u8, F
 }
 
 /// Returns the next signal that cancels the wait for the lock.
-async fn ends_the_wait(signals: &mut Signals, plan: &HoldPlan) -> Signal {
+async fn cancel_signal(signals: &mut Signals, plan: &HoldPlan) -> Signal {
     loop {
         match signals.next_with_sender().await {
             (Signal::HUP, sender) if plan.ignores_reload && sender != Sender::Terminal => {}
             (signal, _) if RELOADING.contains(&signal) && !plan.ignores_reload => return signal,
-            (signal, _) if ENDING.contains(&signal) => return signal,
+            (signal, _) if TERMINATING.contains(&signal) => return signal,
             _ => {}
         }
     }

@@ -4,7 +4,7 @@
 //! This code must run on a single-threaded runtime. Otherwise, another thread could reap a child
 //! just before we signal it, and the signal could reach an unrelated process that reused the PID.
 
-use super::signals::{ENDING, STOPPING, Sender, Signals};
+use super::signals::{STOPPING, Sender, Signals, TERMINATING};
 use crate::cli::{exit, output};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::printable;
@@ -129,7 +129,7 @@ pub(super) fn forward(child: Option<&Child>, (signal, sender): (Signal, Sender))
         child.signal(signal);
     }
     // A suspended child must be resumed to handle the signal.
-    if ENDING.contains(&signal) {
+    if TERMINATING.contains(&signal) {
         child.signal(Signal::CONT);
     }
 }

@@ -4,7 +4,7 @@
 //! The command never receives partial input, and values are never passed as command-line arguments.
 
 use super::child::{self, Child, Reaper};
-use super::signals::{ENDING, Signals};
+use super::signals::{Signals, TERMINATING};
 use crate::cli::exit;
 use crate::recipes::KvClient;
 use crate::recipes::mirror::Mirror;
@@ -62,7 +62,7 @@ pub(super) async fn run(cluster: &impl KvClient, plan: &FollowPlan) -> Result<u8
         loop {
             let (signal, sender) = signals.next_with_sender().await;
             child::forward(running.borrow().as_ref(), (signal, sender));
-            if ENDING.contains(&signal) {
+            if TERMINATING.contains(&signal) {
                 return exit::by_signal(signal.as_raw());
             }
         }

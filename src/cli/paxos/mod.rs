@@ -341,7 +341,7 @@ fn run_node(args: &[Vec<u8>]) -> u8 {
         );
         return output::print_failure(&failure, Format::Table);
     };
-    if supervised && let Err(error) = supervise::end_with_supervisor() {
+    if supervised && let Err(error) = supervise::die_with_supervisor() {
         let message = format!("cannot be a supervised node: {error}");
         let hint = "leave --supervised to the supervisor";
         return output::print_failure(&Failure::new(Code::Internal, message, hint), Format::Table);

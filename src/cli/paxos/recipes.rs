@@ -14,7 +14,7 @@ use crate::recipes::{KvClient, from_etcd};
 use crate::wire::client_request::{Request, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
-use crate::wire::words::recipe::{Ending, Recipe};
+use crate::wire::words::recipe::{ExitBehavior, Recipe};
 use crate::wire::words::request::Format;
 use bytes::Bytes;
 use std::io::{self, Write};
@@ -154,7 +154,7 @@ pub(super) fn run(
             let is_written = output::stdout(&shown.render(format)) != Written::Failed;
             return Ok(if is_written { 0 } else { Code::Internal.exit() });
         }
-        let signals = Mutex::new(Signals::ending()?);
+        let signals = Mutex::new(Signals::terminating()?);
         let terminal = Terminal { stdin: Mutex::default(), signals, exit: AtomicU8::new(0) };
         let only_reads = matches!(recipe, Recipe::Watch(_) | Recipe::Observe { .. });
         let exit = tokio::select! {
@@ -166,7 +166,7 @@ pub(super) fn run(
     // Do not wait for blocking tasks, because a write to standard output may never complete.
     runtime.shutdown_background();
     ended.or_else(|failure| {
-        let Ending { exit, is_quiet } = recipe.ending(&failure);
+        let ExitBehavior { exit, is_quiet } = recipe.exit_behavior(&failure);
         if !is_quiet {
             output::print_failure(&failure, format);
         }

@@ -7,7 +7,7 @@
 //! of a cluster failure.
 
 use super::child::{self, Child, Reaper};
-use super::signals::{ENDING, Sender, Signals};
+use super::signals::{Sender, Signals, TERMINATING};
 use crate::cli::exit;
 use crate::recipes::KvClient;
 use crate::recipes::lease::own_note;
@@ -71,7 +71,7 @@ pub(super) async fn run(cluster: &impl KvClient, plan: &RegisterPlan) -> Result<
     let (reaper, mut signals) = (Reaper::start()?, Signals::forwarded()?);
     tokio::select! {
         biased;
-        (signal, _) = child::forward_until(None, &mut signals, &ENDING) => {
+        (signal, _) = child::forward_until(None, &mut signals, &TERMINATING) => {
             return Ok(exit::by_signal(signal.as_raw()));
         }
         allowed = registrar.check_permissions(cluster) => allowed?,

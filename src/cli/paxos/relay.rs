@@ -62,7 +62,7 @@ enum Input {
 }
 
 /// The outcome of running the command on one node.
-enum End {
+enum AttemptOutcome {
     /// Exit with this status, which comes from the remote command or from a local error or
     /// interrupt.
     Exit(u8),
@@ -130,13 +130,13 @@ async fn send_request(
         let limit = (!is_endless).then_some(left + RESPONSE_GRACE);
         let end = tokio::select! {
             end = converse(stream, given.unwrap_or(Input::Nothing), limit, printer) => end,
-            () = output::unread(), if matches!(request.verb, Verb::Logs(_)) => End::Unread,
+            () = output::unread(), if matches!(request.verb, Verb::Logs(_)) => AttemptOutcome::Unread,
         };
         match end {
-            End::Exit(exit) => return Ok(exit),
-            End::Unread => return unread(&request.verb),
-            End::Refused(response) => search.trouble.refusal = Some(response),
-            End::Lost { reason, was_shown } => {
+            AttemptOutcome::Exit(exit) => return Ok(exit),
+            AttemptOutcome::Unread => return unread(&request.verb),
+            AttemptOutcome::Refused(response) => search.trouble.refusal = Some(response),
+            AttemptOutcome::Lost { reason, was_shown } => {
                 let reason = format!("{}: {reason}", endpoint.name());
                 if was_shown || !request.verb.is_repeatable() {
                     return Err(lost(&reason, request.verb.is_write()));
@@ -405,7 +405,7 @@ async fn converse(
     given: Input,
     limit: Option<Duration>,
     mut printer: Printer,
-) -> End {
+) -> AttemptOutcome {
     let CommandStream { input, output: mut from } = stream;
     let interrupted = Notify::new();
     let mut feeding = std::pin::pin!(feed(input, given, &interrupted));
@@ -417,29 +417,29 @@ async fn converse(
             event = from.next() => match event {
                 ChannelEvent::Stdout(bytes) => match printer.stdout(&bytes) {
                     Written::Done => {}
-                    Written::Unread => return End::Unread,
-                    Written::Failed => return End::Exit(Code::Internal.exit()),
+                    Written::Unread => return AttemptOutcome::Unread,
+                    Written::Failed => return AttemptOutcome::Exit(Code::Internal.exit()),
                 },
                 ChannelEvent::Stderr(bytes) => printer.stderr(&bytes),
                 ChannelEvent::Exit(status) => {
                     let exit = exit::from_remote(status);
                     if exit == Code::NoQuorum.exit() && printer.is_kept() && !is_stopping {
-                        return End::Refused(printer);
+                        return AttemptOutcome::Refused(printer);
                     }
                     let is_written = printer.flush() != Written::Failed;
-                    return End::Exit(if is_written { exit } else { Code::Internal.exit() });
+                    return AttemptOutcome::Exit(if is_written { exit } else { Code::Internal.exit() });
                 }
                 ChannelEvent::Closed(_) if is_stopping => {
-                    return End::Exit(Code::Interrupted.exit());
+                    return AttemptOutcome::Exit(Code::Interrupted.exit());
                 }
                 ChannelEvent::Closed(reason) => {
-                    return End::Lost { reason, was_shown: printer.was_shown };
+                    return AttemptOutcome::Lost { reason, was_shown: printer.was_shown };
                 }
             },
             () = &mut feeding, if !fed => fed = true,
             () = interrupt() => {
                 if is_stopping {
-                    return End::Exit(Code::Interrupted.exit());
+                    return AttemptOutcome::Exit(Code::Interrupted.exit());
                 }
                 is_stopping = true;
                 interrupted.notify_one();
@@ -448,10 +448,10 @@ async fn converse(
             }
             () = &mut give_up => {
                 if is_stopping {
-                    return End::Exit(Code::Interrupted.exit());
+                    return AttemptOutcome::Exit(Code::Interrupted.exit());
                 }
                 let reason = "the node did not answer in time".to_owned();
-                return End::Lost { reason, was_shown: printer.was_shown };
+                return AttemptOutcome::Lost { reason, was_shown: printer.was_shown };
             }
         }
     }

@@ -7,7 +7,7 @@ use std::task::Poll;
 use tokio::signal::unix::{self, SignalKind};
 
 /// The signals that ask a process to terminate.
-pub(crate) const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
+pub(crate) const TERMINATING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
 
 /// The signals other than SIGHUP that services commonly use for reloading.
 pub(crate) const RELOADING: [Signal; 2] = [Signal::USR1, Signal::USR2];
@@ -42,13 +42,13 @@ pub(crate) fn is_ignored(signal: Signal) -> bool {
 pub(crate) struct Signals(Vec<(Signal, unix::Signal, Option<Interrupts>)>);
 
 impl Signals {
-    pub(crate) fn ending() -> Result<Signals, Failure> {
-        Signals::of(&ENDING)
+    pub(crate) fn terminating() -> Result<Signals, Failure> {
+        Signals::of(&TERMINATING)
     }
 
     /// Installs handlers for all signals that `paxos` forwards to a command that it runs.
     pub(crate) fn forwarded() -> Result<Signals, Failure> {
-        Signals::of(&[&ENDING[..], &RELOADING, &STOPPING, &[Signal::WINCH]].concat())
+        Signals::of(&[&TERMINATING[..], &RELOADING, &STOPPING, &[Signal::WINCH]].concat())
     }
 
     /// Installs handlers for `signals`. Skips signals that are already ignored, such as SIGHUP

@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 const SPARE_BYTES: u64 = 32 << 20;
 
 /// The error message for a client whose view was revoked.
-pub(crate) const VIEW_ENDED: &str = "this read was ended: it was the oldest of several slow reads, \
+pub(crate) const VIEW_REVOKED: &str = "this read was ended: it was the oldest of several slow reads, \
                                      and the old data that they kept took too much memory, or \
                                      the node replaced its store";
 
@@ -54,12 +54,12 @@ pub struct ViewOrigin {
 
 trait Revocable: Send + Sync {
     /// Marks the view as revoked, without blocking or freeing memory.
-    fn end(&self);
+    fn revoke(&self);
     fn free(&self);
 }
 
 struct SharedView<T> {
-    has_ended: AtomicBool,
+    is_revoked: AtomicBool,
     view: Mutex<Option<T>>,
 }
 
@@ -68,8 +68,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl<T: Send> Revocable for SharedView<T> {
-    fn end(&self) {
-        self.has_ended.store(true, Ordering::Relaxed);
+    fn revoke(&self) {
+        self.is_revoked.store(true, Ordering::Relaxed);
     }
 
     fn free(&self) {
@@ -85,12 +85,12 @@ impl<T: Send + 'static> OldView<T> {
     /// Wraps `view`, and registers it with the store that `origin` identifies. If the data came
     /// from another node, `origin` is `None` and the view is never revoked.
     pub(crate) fn new(view: T, origin: Option<ViewOrigin>) -> OldView<T> {
-        let held = SharedView { has_ended: AtomicBool::new(false), view: Mutex::new(Some(view)) };
+        let held = SharedView { is_revoked: AtomicBool::new(false), view: Mutex::new(Some(view)) };
         let held = Arc::new(held);
         if let Some(ViewOrigin { views, age }) = origin {
             let mut register = lock(&views.0);
             if register.is_closed {
-                held.end();
+                held.revoke();
             }
             let position =
                 register.held.partition_point(|(other, _)| other.replaced <= age.replaced);
@@ -101,13 +101,13 @@ impl<T: Send + 'static> OldView<T> {
 
     /// Returns whether the view has been revoked. A long-running reader must poll this, and stop
     /// when it returns `true`.
-    pub(crate) fn has_ended(&self) -> bool {
-        self.0.has_ended.load(Ordering::Relaxed)
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.0.is_revoked.load(Ordering::Relaxed)
     }
 
     /// Runs `action` on the view, or returns `None` if the view has been revoked.
     pub(crate) fn with<R>(&self, action: impl FnOnce(&mut T) -> R) -> Option<R> {
-        if self.has_ended() {
+        if self.is_revoked() {
             return None;
         }
         lock(&self.0.view).as_mut().map(action)
@@ -115,26 +115,26 @@ impl<T: Send + 'static> OldView<T> {
 }
 
 /// A set of revoked views. Dropping it frees their memory, which may take seconds.
-pub(crate) struct EndedViews(Vec<Arc<dyn Revocable>>);
+pub(crate) struct RevokedViews(Vec<Arc<dyn Revocable>>);
 
-impl Drop for EndedViews {
+impl Drop for RevokedViews {
     fn drop(&mut self) {
         self.0.iter().for_each(|holder| holder.free());
     }
 }
 
 impl Register {
-    fn end_first(&mut self, count: usize) -> Option<EndedViews> {
-        let ended: Vec<_> = self.held.drain(..count).filter_map(|(_, h)| h.upgrade()).collect();
-        ended.iter().for_each(|holder| holder.end());
-        (!ended.is_empty()).then(|| EndedViews(ended))
+    fn revoke_oldest(&mut self, count: usize) -> Option<RevokedViews> {
+        let revoked: Vec<_> = self.held.drain(..count).filter_map(|(_, h)| h.upgrade()).collect();
+        revoked.iter().for_each(|holder| holder.revoke());
+        (!revoked.is_empty()).then(|| RevokedViews(revoked))
     }
 }
 
 impl ViewOrigin {
     /// Revokes the oldest views until the rest fit within the limit. `self` must describe the
     /// store's current state.
-    pub(crate) fn trim(&self) -> Option<EndedViews> {
+    pub(crate) fn trim(&self) -> Option<RevokedViews> {
         let mut register = lock(&self.views.0);
         register.held.retain(|(_, holder)| holder.strong_count() > 0);
         let (mut next, mut kept, mut largest) = (self.age.replaced, 0, self.age.memory);
@@ -143,15 +143,15 @@ impl ViewOrigin {
             (next, largest) = (age.replaced, largest.max(age.memory));
             kept > largest + SPARE_BYTES
         })?;
-        register.end_first(too_old + 1)
+        register.revoke_oldest(too_old + 1)
     }
 
     /// Revokes all views. Call this when the node drops the store.
-    pub(crate) fn close(&self) -> Option<EndedViews> {
+    pub(crate) fn close(&self) -> Option<RevokedViews> {
         let mut register = lock(&self.views.0);
         register.is_closed = true;
         let count = register.held.len();
-        register.end_first(count)
+        register.revoke_oldest(count)
     }
 
     /// Returns whether both origins belong to the same store.

@@ -424,7 +424,7 @@ impl Drop for DiskLog {
             let _ = writer.join();
         }
         if let Some(reader) = self.reader.take() {
-            reader.end();
+            reader.join();
         }
     }
 }

@@ -39,7 +39,7 @@ const PEERS_WAITING_MAX: usize = 64;
 
 /// How long to wait for a read in progress when the log is closed. The wait is short so that a hung
 /// disk cannot keep the process from exiting. No data is lost if the read is abandoned.
-const END_MAX: Duration = Duration::from_secs(1);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often an idle reader checks whether a scrub is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -214,10 +214,10 @@ impl ReaderThread {
         Ok(ReaderThread { thread, ended })
     }
 
-    /// Joins the thread, which must have been asked to stop. Gives up after `END_MAX` if the disk
-    /// hangs.
-    pub(crate) fn end(self) {
-        if self.ended.recv_timeout(END_MAX) == Err(RecvTimeoutError::Timeout) {
+    /// Joins the thread, which must have been asked to stop. Gives up after `JOIN_TIMEOUT` if the
+    /// disk hangs.
+    pub(crate) fn join(self) {
+        if self.ended.recv_timeout(JOIN_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
             tracing::warn!("the log ends while a read for a peer hangs; check the disk");
             return;
         }

@@ -110,8 +110,8 @@ impl Retention {
     ///   the cluster version allows truncation.
     pub(crate) fn checkpoint(&self, expects_truncation: bool) -> Option<(&Checkpoint, Slot)> {
         let checkpoint = self.summary.checkpoint()?;
-        let may_end = expects_truncation || checkpoint.truncation_point > Slot(1);
-        (may_end && self.summary.is_complete()).then_some((checkpoint, self.highest))
+        let may_truncate = expects_truncation || checkpoint.truncation_point > Slot(1);
+        (may_truncate && self.summary.is_complete()).then_some((checkpoint, self.highest))
     }
 
     /// Returns the slot that a snapshot must cover before `segment` can be deleted, or `None` if no

@@ -46,7 +46,7 @@ pub(crate) fn run(shared: &Arc<Shared>, mut writer: Writer, mut on_event: impl F
                 // The background thread may have failed to prepare the next segment, most likely
                 // because the disk is full. The writer then tries to create the segment itself, and
                 // reports an error if that fails too.
-                if let Some(spare) = spare.take().and_then(Preparation::end) {
+                if let Some(spare) = spare.take().and_then(Preparation::join) {
                     writer.provide(spare);
                 }
             }
@@ -64,7 +64,7 @@ pub(crate) fn run(shared: &Arc<Shared>, mut writer: Writer, mut on_event: impl F
     }
     // Wait for the helper threads to exit. The lock on the log directory is about to be released,
     // and they must not change any files after that.
-    let _ = spare.map(Preparation::end);
+    let _ = spare.map(Preparation::join);
     let _ = deleting.map(JoinHandle::join);
 }
 
@@ -77,7 +77,7 @@ struct Preparation {
 
 impl Preparation {
     /// Waits for the thread, and returns the segment if it could be created.
-    fn end(self) -> Option<Spare> {
+    fn join(self) -> Option<Spare> {
         drop(self.waits);
         self.thread.join().ok().flatten()
     }

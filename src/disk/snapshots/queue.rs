@@ -43,14 +43,14 @@ struct SnapshotQueueState {
     rebuild: VecDeque<RebuildStep>,
     /// The number of bytes appended to the log since the newest snapshot was taken.
     logged: u64,
-    is_ending: bool,
+    is_stopping: bool,
 }
 
 impl SnapshotQueueState {
     fn is_idle(&self) -> bool {
         let has_work = self.snapshot.is_some() || self.has_peers() || self.has_risen;
         let has_news = self.notes.is_some() || self.rejected.is_some();
-        !has_work && !has_news && self.rebuild.is_empty() && !self.is_ending
+        !has_work && !has_news && self.rebuild.is_empty() && !self.is_stopping
     }
 
     /// Returns whether a transfer has work: a peer has requested a chunk, or a received chunk is
@@ -155,7 +155,7 @@ impl Requests {
     }
 
     pub(crate) fn end(&self) {
-        self.state().is_ending = true;
+        self.state().is_stopping = true;
         self.wake.notify_one();
     }
 
@@ -194,14 +194,14 @@ impl Requests {
     pub(crate) fn wait(&self) -> bool {
         let idle = |state: &mut SnapshotQueueState| state.is_idle();
         let waited = self.wake.wait_timeout_while(self.state(), POLL_INTERVAL, idle);
-        !waited.expect("see state()").0.is_ending
+        !waited.expect("see state()").0.is_stopping
     }
 
     /// Pauses between two writes of a snapshot, but wakes early if a transfer to or from a peer has
     /// work. Returns `false` if the thread must stop.
     pub(crate) fn sleep(&self, pause: Duration) -> bool {
-        let quiet = |state: &mut SnapshotQueueState| !state.has_peers() && !state.is_ending;
+        let quiet = |state: &mut SnapshotQueueState| !state.has_peers() && !state.is_stopping;
         let waited = self.wake.wait_timeout_while(self.state(), pause, quiet);
-        !waited.expect("see state()").0.is_ending
+        !waited.expect("see state()").0.is_stopping
     }
 }

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 const STEP_MAX: Duration = Duration::from_secs(5);
 
 /// How long shutdown waits for the current step. Unfinished files are deleted at the next startup.
-const END_MAX: Duration = Duration::from_secs(1);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the watchdog settings for the snapshot thread.
 pub fn watched() -> Watched {
@@ -169,7 +169,7 @@ impl Drop for DiskSnapshots {
     fn drop(&mut self) {
         self.requests.end();
         if let Some(thread) = self.thread.take() {
-            thread.end();
+            thread.join();
         }
     }
 }
@@ -185,9 +185,9 @@ impl Thread {
         Ok(Thread { thread, ended })
     }
 
-    /// Joins the thread. Gives up after `END_MAX` if the disk hangs.
-    fn end(self) {
-        if self.ended.recv_timeout(END_MAX) == Err(RecvTimeoutError::Timeout) {
+    /// Joins the thread. Gives up after `JOIN_TIMEOUT` if the disk hangs.
+    fn join(self) {
+        if self.ended.recv_timeout(JOIN_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
             tracing::warn!("the node ends while a snapshot is written or read; check the disk");
             return;
         }

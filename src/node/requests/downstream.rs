@@ -13,7 +13,7 @@ use super::job::Job;
 use super::response_budget::ResponseBudget;
 use super::waiting::{PROBE_KEY, Requests};
 use crate::disk::engine::MemoryEngine;
-use crate::disk::engine::old_views::{OldView, VIEW_ENDED};
+use crate::disk::engine::old_views::{OldView, VIEW_REVOKED};
 use crate::node::state::applied::StoreView;
 use crate::node::state::caller::Caller;
 use crate::node::state::events::{Read, RequestError};
@@ -247,7 +247,7 @@ impl Downstreams {
                     // first page, so that all pages show the same revision.
                     Some(match kept.view.with(|view| Arc::clone(view)) {
                         Some(view) => self.serve_lookup(from, position, &query, &view, now),
-                        None => position.unreadable(true, VIEW_ENDED),
+                        None => position.unreadable(true, VIEW_REVOKED),
                     })
                 } else if page > 0 {
                     Some(position.unreadable(false, "the view is gone"))

@@ -14,7 +14,7 @@
 
 use super::job::Job;
 use super::waiting::READS_WAITING_MAX;
-use crate::disk::engine::old_views::{OldView, VIEW_ENDED};
+use crate::disk::engine::old_views::{OldView, VIEW_REVOKED};
 use crate::node::state::applied::StoreView;
 use crate::node::state::caller::Caller;
 use crate::node::state::events::RequestError;
@@ -233,15 +233,16 @@ impl Reads {
 
 /// Executes a large read. Runs on the read's own thread.
 fn run(job: Job, view: OldView<StoreView>, control: Arc<Control>) {
-    let must_stop = |_| control.must_stop.load(Relaxed) || job.caller.is_gone() || view.has_ended();
+    let must_stop =
+        |_| control.must_stop.load(Relaxed) || job.caller.is_gone() || view.is_revoked();
     let meter = Meter::new(&must_stop);
     let response = view.with(|view| view.execute(&job.query, &meter)).flatten();
     job.caller.activity().worked(meter.work());
-    let has_lost_view = view.has_ended();
+    let has_lost_view = view.is_revoked();
     drop(view);
     match response {
         Some(response) => (job.reply)(Ok(response)),
-        None if has_lost_view => (job.reply)(Err(RequestError::Busy(VIEW_ENDED.to_owned()))),
+        None if has_lost_view => (job.reply)(Err(RequestError::Busy(VIEW_REVOKED.to_owned()))),
         None => *control.stopped.lock().unwrap_or_else(PoisonError::into_inner) = Some(job),
     }
 }

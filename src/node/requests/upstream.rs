@@ -505,7 +505,7 @@ impl Upstream {
         let now = node.now();
         match response {
             StoreAnswer::Outcomes { nonce, session, outcomes } => {
-                if is_upstream && let Some(took) = self.silence.ends(now) {
+                if is_upstream && let Some(took) = self.silence.reset(now) {
                     self.timeout = (took * SILENCE_FACTOR).min(SILENCE_TIMEOUT_MAX);
                 }
                 if node.applied.store().is_some() {

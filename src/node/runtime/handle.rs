@@ -16,7 +16,7 @@ use super::key_reads::KeyReads;
 pub(crate) use super::key_reads::Stored;
 use crate::config::live::LiveSettings;
 pub use crate::disk::engine::old_views::ViewOrigin;
-pub(crate) use crate::disk::engine::old_views::{OldView, VIEW_ENDED};
+pub(crate) use crate::disk::engine::old_views::{OldView, VIEW_REVOKED};
 pub use crate::disk::snapshots::backup::SnapshotStream;
 use crate::node::observe::node_status::{NodeStatus, StatusCell};
 use crate::node::observe::recorder::Recalled;

@@ -170,17 +170,17 @@ impl NodeSnapshots {
         self.own.persisted(position, &mut *self.disk);
     }
 
-    /// Advances all state machines. `logs_end` is true if the cluster version is known to support
-    /// snapshots and log truncation.
+    /// Advances all state machines. `can_truncate` is true if the cluster version is known to
+    /// support snapshots and log truncation.
     pub(crate) fn tick(
         &mut self,
         log: &mut AcceptorLog<impl Log>,
-        logs_end: bool,
+        can_truncate: bool,
         node: &mut Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
         let now = node.now();
-        if logs_end {
+        if can_truncate {
             log.expect_truncation();
         }
         if node.applied.writable_version() >= SPARSE_SEGMENTS_VERSION {

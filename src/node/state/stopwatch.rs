@@ -25,7 +25,7 @@ impl Stopwatch {
     }
 
     /// Resets the stopwatch, and returns the time since it was last resumed.
-    pub(crate) fn ends(&mut self, now: Duration) -> Option<Duration> {
+    pub(crate) fn reset(&mut self, now: Duration) -> Option<Duration> {
         let took = self.since.map(|since| now.saturating_sub(since));
         *self = Stopwatch::default();
         took

@@ -57,7 +57,7 @@ struct Waiting<V> {
 
 impl<V: Value> Waiting<V> {
     fn deadline(&self) -> Option<u64> {
-        self.ticks.map(|(_, ends)| ends)
+        self.ticks.map(|(_, deadline)| deadline)
     }
 
     /// Returns whether overload may change the command's position in the queue.
@@ -202,8 +202,8 @@ impl<V: Value> CommandQueue<V> {
 
     /// Returns the wait after which a command may be overtaken, given its arrival and deadline
     /// ticks.
-    fn passed_after(&self, (came, ends): (u64, u64)) -> u64 {
-        (ends - came).saturating_sub(self.time_needed()) / PASSED_AFTER_PART
+    fn passed_after(&self, (came, deadline): (u64, u64)) -> u64 {
+        (deadline - came).saturating_sub(self.time_needed()) / PASSED_AFTER_PART
     }
 
     /// Returns the expected ticks from proposing a command until its client has the response.
@@ -218,13 +218,13 @@ impl<V: Value> CommandQueue<V> {
     /// as late, so there would never be another batch to lower `time_needed` again.
     fn timeliness(&self, waiting: &Waiting<V>) -> Timeliness {
         let ticks = waiting.ticks.filter(|_| !planted!(LateCommandsProposed));
-        let Some((came, ends)) = ticks.filter(|(came, _)| *came < self.now) else {
+        let Some((came, deadline)) = ticks.filter(|(came, _)| *came < self.now) else {
             return Timeliness::InTime;
         };
         let may_be_passed = self.is_overloaded && waiting.is_ordinary();
-        if ends < self.now + self.time_needed() {
+        if deadline < self.now + self.time_needed() {
             Timeliness::Late
-        } else if may_be_passed && self.now - came > self.passed_after((came, ends)) {
+        } else if may_be_passed && self.now - came > self.passed_after((came, deadline)) {
             Timeliness::Passed
         } else {
             Timeliness::InTime

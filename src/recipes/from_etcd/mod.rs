@@ -215,7 +215,7 @@ pub(crate) async fn import(
         let found = Box::pin(installation::Installation::of(&source, users)).await;
         return Ok(found.report(fields, line, version));
     }
-    let (Compared { equal: keys, ended }, revision) = match plan.adds {
+    let (Compared { equal: keys, expired: ended }, revision) = match plan.adds {
         true => Box::pin(add::copy(cluster, &mut source, at)).await?,
         false => Box::pin(first::copy(cluster, &mut source, at)).await?,
     };

@@ -67,7 +67,7 @@ pub(super) struct Compared {
     pub(super) equal: u64,
     /// The number of keys that have a lease and exist only in etcd or only in the cluster. The
     /// lease is assumed to have expired on the other side.
-    pub(super) ended: u64,
+    pub(super) expired: u64,
 }
 
 /// Compares the current contents of etcd with the range `keys` in the cluster. Fails in any of
@@ -99,7 +99,9 @@ pub(super) async fn compare(
             (Some(there), _) if there.revision > revision => return Err(changed(&key)),
             (_, Some(here)) if !is_copy(&here) => return Err(changed(&key)),
             (Some(there), Some(here)) if are_equal(&there, &here) => compared.equal += 1,
-            (Some(only), None) | (None, Some(only)) if only.lease.is_some() => compared.ended += 1,
+            (Some(only), None) | (None, Some(only)) if only.lease.is_some() => {
+                compared.expired += 1
+            }
             _ => return Err(changed(&key)),
         }
     }

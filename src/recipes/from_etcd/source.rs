@@ -166,12 +166,12 @@ impl Source<'_> {
         path: &str,
         request: &impl Message,
     ) -> Result<A, Status> {
-        let has_ended = |status: &Status| {
+        let has_expired = |status: &Status| {
             self.login.is_some() && [Status::INVALID_TOKEN, Status::OLD_LOGIN].contains(status)
         };
         let mut response = self.once(path, request).await;
         for _ in 0..LOGINS_MAX {
-            if response.as_ref().is_err_and(has_ended) {
+            if response.as_ref().is_err_and(has_expired) {
                 self.log_in().await?;
                 response = self.once(path, request).await;
             }

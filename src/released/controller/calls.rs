@@ -15,7 +15,7 @@ use crate::controller::host::lock::HostLock;
 use crate::controller::host::process::Identity;
 use crate::controller::host::program::Program;
 use crate::controller::host::reach::bootstrap::Bootstrap;
-use crate::controller::host::reach::connect_error::{ConnectError, SshEnd};
+use crate::controller::host::reach::connect_error::{ConnectError, SshExit};
 use crate::controller::host::reach::login::Login;
 use crate::controller::host::unit;
 use crate::controller::keys::{ClusterKeys, KeysError};
@@ -416,7 +416,7 @@ impl ConnectError {
     /// Returns whether sshd closed the connection before authentication.
     pub fn is_crowded(&self) -> bool {
         let stderr = self.reason.strip_prefix("ssh ended: ");
-        stderr.is_some_and(|stderr| SshEnd::of(stderr, true) == SshEnd::Crowded)
+        stderr.is_some_and(|stderr| SshExit::of(stderr, true) == SshExit::Crowded)
     }
 }
 

@@ -55,7 +55,7 @@ pub(crate) const TTL_SECONDS_MAX: u64 = 9_000_000_000;
 
 /// Limits the work of expiring leases while one log slot is applied. Once this many rows have
 /// changed, which takes about 2 ms, the remaining overdue leases are left for later slots.
-const ROWS_ENDED_MAX: usize = 2048;
+const EXPIRED_ROWS_MAX: usize = 2048;
 
 const DUE: u8 = 1;
 const LEASE: u8 = 2;
@@ -306,8 +306,8 @@ impl<E: Engine> Writer<'_, E> {
         }
         let keys = self.keys(Space::Meta, Bound::Unbounded);
         let due = keys.map_while(|key| decode_due(&key).filter(|(due, _)| *due <= now));
-        for (_, id) in due.take(ROWS_ENDED_MAX).collect::<Vec<_>>() {
-            if self.changed_rows() >= ROWS_ENDED_MAX || planted!(LeasesNeverEnd) {
+        for (_, id) in due.take(EXPIRED_ROWS_MAX).collect::<Vec<_>>() {
+            if self.changed_rows() >= EXPIRED_ROWS_MAX || planted!(LeasesNeverEnd) {
                 return;
             }
             self.lives(id);
@@ -321,14 +321,14 @@ impl<E: Engine> Writer<'_, E> {
         if due > self.lease_time() {
             return true;
         }
-        self.end_lease(id, due);
+        self.remove_lease(id, due);
         self.leases.expired += 1;
         self.end_own_revision();
         false
     }
 
     /// Removes a lease, and deletes all of its keys in one revision.
-    fn end_lease(&mut self, id: LeaseId, due: u64) {
+    fn remove_lease(&mut self, id: LeaseId, due: u64) {
         let prefix = row_key(ATTACHED, id, &[]);
         let revision = self.meta.revision + 1;
         self.drain(Space::Meta, &KeyRange::Prefix(prefix.clone()), |writer, row, _| {
@@ -419,20 +419,20 @@ impl<E: Engine> Writer<'_, E> {
 
     /// Removes each lease that was created implicitly by a put with a TTL, once no key is attached
     /// to it. Runs after each command.
-    pub(super) fn end_emptied_leases(&mut self) {
+    pub(super) fn remove_emptied_leases(&mut self) {
         while let Some(id) = self.left_leases.pop_first() {
             if holders::ends_when_empty(self, id)
                 && key_count(self, id) == 0
                 && let Some((_, due)) = self.lease(id)
             {
-                self.end_lease(id, due);
+                self.remove_lease(id, due);
             }
         }
     }
 
     pub(super) fn revoke(&mut self, id: LeaseId) -> Result<u64, Refusal> {
         let (_, due) = self.lives(id).then(|| self.lease(id)).flatten().ok_or(Refusal::NoLease)?;
-        self.end_lease(id, due);
+        self.remove_lease(id, due);
         Ok(self.meta.revision)
     }
 

@@ -37,7 +37,7 @@ pub(crate) struct Shared {
     /// The transport's counters, which the handler uses to count SSH key re-exchanges.
     pub(crate) counters: OnceLock<Arc<Counters>>,
     /// Why the connection closed. It is set before `over` is cancelled.
-    end: Mutex<Option<String>>,
+    close_reason: Mutex<Option<String>>,
     pub(crate) over: CancellationToken,
 }
 
@@ -74,13 +74,13 @@ impl Shared {
     }
 
     pub(crate) fn reason(&self) -> String {
-        let end = self.end.lock().expect("no holder of this lock panics");
+        let end = self.close_reason.lock().expect("no holder of this lock panics");
         end.clone().unwrap_or_else(|| "it was closed".to_string())
     }
 
     fn finish(&self, reason: Option<String>) {
         if let Some(reason) = reason {
-            self.end.lock().expect("no holder of this lock panics").get_or_insert(reason);
+            self.close_reason.lock().expect("no holder of this lock panics").get_or_insert(reason);
         }
         self.over.cancel();
         let reason = self.reason();

@@ -27,7 +27,7 @@ const CHUNK_OVERHEAD_BYTES: usize = 64;
 /// EOF alone does not prove that the input is complete. When an `ssh` process that uses
 /// `ControlMaster` is killed, the master process also sends EOF, and then closes the channel at
 /// once. A healthy client keeps the channel open after EOF, to wait for the response.
-const CLOSE_BEHIND_END: Duration = Duration::from_millis(3);
+const CLOSE_AFTER_EOF: Duration = Duration::from_millis(3);
 
 #[derive(Debug, Default)]
 struct Inflow {
@@ -204,14 +204,14 @@ impl StdinFeed {
     }
 
     /// Signals EOF after a short delay, unless the channel closes first. An immediate close means
-    /// that the client was killed and its input is incomplete. See [`CLOSE_BEHIND_END`].
+    /// that the client was killed and its input is incomplete. See [`CLOSE_AFTER_EOF`].
     pub(super) fn end_unless_closed(&self, life: Life) {
         let shared = Arc::clone(&self.0);
         tokio::spawn(async move {
             // If the channel closes in time, do nothing here. EOF is then signalled when the
             // `StdinFeed` is dropped. The session is already marked as closed by then, so the
             // reader can tell that its input is incomplete.
-            if tokio::time::timeout(CLOSE_BEHIND_END, life.closed()).await.is_err() {
+            if tokio::time::timeout(CLOSE_AFTER_EOF, life.closed()).await.is_err() {
                 shared.end();
             }
         });

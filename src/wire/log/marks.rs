@@ -46,7 +46,7 @@ const VERSION: u8 = 2;
 const DROP_REQUEST_IDS: u8 = 3;
 const REVISION_JUMP: u8 = 4;
 const COMPACT: u8 = 5;
-const END_LEASES: u8 = 6;
+const EXPIRE_LEASES: u8 = 6;
 const RENEWAL: u8 = 7;
 const HISTORY_LIMIT: u8 = 8;
 const TIMED_ALONE: u8 = 9;
@@ -142,7 +142,7 @@ pub fn encode_upkeep(upkeep: Upkeep) -> Bytes {
         Upkeep::HistoryLimit(HistoryLimit { node, bytes }) => {
             encode(LAYOUT, HISTORY_LIMIT, &(node.0, bytes), &mut out)
         }
-        Upkeep::EndLeases => encode(LAYOUT, END_LEASES, &(), &mut out),
+        Upkeep::EndLeases => encode(LAYOUT, EXPIRE_LEASES, &(), &mut out),
     }
     Bytes::from(out)
 }
@@ -186,7 +186,7 @@ pub fn decode_upkeep(input: &[u8]) -> Result<Upkeep, DecodeError> {
         (DROP_REQUEST_IDS, fields) => decode(COMMAND, fields).map(|()| Upkeep::DropRequestIds),
         (REVISION_JUMP, fields) => decode(COMMAND, fields).map(Upkeep::RevisionJump),
         (COMPACT, fields) => decode(COMMAND, fields).map(Upkeep::Compact),
-        (END_LEASES, fields) => decode(COMMAND, fields).map(|()| Upkeep::EndLeases),
+        (EXPIRE_LEASES, fields) => decode(COMMAND, fields).map(|()| Upkeep::EndLeases),
         (HISTORY_LIMIT, fields) => decode(COMMAND, fields)
             .map(|(node, bytes)| Upkeep::HistoryLimit(HistoryLimit { node: NodeId(node), bytes })),
         (found, _) => Err(DecodeError::Kind { what: COMMAND, found }),

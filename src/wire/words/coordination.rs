@@ -8,7 +8,7 @@ use super::operands::{
     parse_ttl, parse_value,
 };
 use super::recipe::{
-    Ending, EtcdSource, FollowPlan, HoldPlan, LockPlan, Meaning, Recipe, WatchPlan,
+    EtcdSource, ExitBehavior, FollowPlan, HoldPlan, LockPlan, Meaning, Recipe, WatchPlan,
 };
 use crate::store::leases::filter::LeaseFilter;
 use crate::store::locks::HOLDERS_MAX;
@@ -416,7 +416,7 @@ fn parse_hold(
         holders: given.number("--holders", 1, HOLDERS_MAX)?.unwrap_or(1),
         wait: given.duration("--wait")?,
         explains_wait: given.has("--timeout") && !given.has("--wait") && !given.has("--lease"),
-        conflict: Ending { exit, is_quiet: given.has("--quiet") },
+        conflict: ExitBehavior { exit, is_quiet: given.has("--quiet") },
         ..usual
     };
     lock.check()?;

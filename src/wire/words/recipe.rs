@@ -114,7 +114,7 @@ impl Recipe {
     }
 
     /// Returns the exit status for `failure`, and whether to suppress its message.
-    pub(crate) fn ending(&self, failure: &Failure) -> Ending {
+    pub(crate) fn exit_behavior(&self, failure: &Failure) -> ExitBehavior {
         let exit = match (self, failure.code) {
             (Recipe::Hold(HoldPlan { lock, .. }) | Recipe::Take(lock, _), Code::NotAcquired) => {
                 return lock.conflict;
@@ -124,7 +124,7 @@ impl Recipe {
             (Recipe::Hold(_), Code::NoSpace | Code::Busy) => Code::NoQuorum.exit(),
             (_, code) => code.exit(),
         };
-        Ending { exit, is_quiet: false }
+        ExitBehavior { exit, is_quiet: false }
     }
 
     /// Returns the subcommand name under which this recipe is counted in metrics.
@@ -151,7 +151,7 @@ impl Recipe {
 
 /// How a failed command exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Ending {
+pub(crate) struct ExitBehavior {
     pub(crate) exit: u8,
     /// Whether to suppress the error message.
     pub(crate) is_quiet: bool,
@@ -232,13 +232,13 @@ pub(crate) struct LockPlan {
     /// Whether to tell the user that `--timeout` does not limit the wait for the lock.
     pub(crate) explains_wait: bool,
     /// How the command exits if the lock is not acquired.
-    pub(crate) conflict: Ending,
+    pub(crate) conflict: ExitBehavior,
 }
 
 impl LockPlan {
     /// Creates the options for an exclusive lock, with no limit on the wait.
     pub(crate) fn new(name: Bytes, value: Option<Bytes>) -> LockPlan {
-        let conflict = Ending { exit: Code::NotAcquired.exit(), is_quiet: false };
+        let conflict = ExitBehavior { exit: Code::NotAcquired.exit(), is_quiet: false };
         LockPlan { name, value, holders: 1, wait: None, explains_wait: false, conflict }
     }
 

@@ -39,7 +39,7 @@ pub(crate) struct TestHost {
     /// of the host certificate, and the serial of the peer certificate.
     pub(super) active: (u64, u64, u64),
     /// When its active host certificate expires, in seconds since 1970.
-    ends: u64,
+    expires_at: u64,
     pub(super) reloads: usize,
     /// Whether the host cannot be reached.
     pub(crate) away: bool,
@@ -146,13 +146,13 @@ fn reload(host: &mut TestHost) -> Option<u32> {
     let peer = serial_in(host, identity::PEER_CERTIFICATE);
     host.active = (epoch.unwrap_or("0").parse().unwrap(), own, peer);
     let certificate = certificate_in(host, identity::HOST_CERTIFICATE);
-    host.ends = certificate.map_or(0, |certificate| certificate.valid_before());
+    host.expires_at = certificate.map_or(0, |certificate| certificate.valid_before());
     Some(7)
 }
 
 fn status(host: &TestHost) -> StatusReport {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
-    let remaining_seconds = host.ends.cast_signed() - now.cast_signed();
+    let remaining_seconds = host.expires_at.cast_signed() - now.cast_signed();
     let (epoch, host, peer) = host.active;
     let life = |serial| CertificateReport { serial: JsonId(serial), remaining_seconds };
     let bundle = BundleReport { epoch, revocations: 0, problem: None, in_log: None };

@@ -30,7 +30,7 @@ pub(crate) const SURVEY_VERSION: &str = "survey-version";
 const READ_LIMIT: Duration = Duration::from_secs(30 * 60);
 
 /// How long to wait for the child process to exit after killing it. A hung disk can delay the exit.
-const END_LIMIT: Duration = Duration::from_secs(5);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The polling interval while waiting for the child process to exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -78,7 +78,7 @@ fn read_response<T: DeserializeOwned>(mut child: Child, limit: Duration) -> Resu
     // child runs under the node's Unix account, so an attacker who controls that account could keep
     // it from exiting.
     let _ended_already = child.kill();
-    let _ended_or_hangs = poll_until(END_LIMIT, POLL_INTERVAL, || child.try_wait());
+    let _ended_or_hangs = poll_until(EXIT_TIMEOUT, POLL_INTERVAL, || child.try_wait());
     response.map_err(|error| match complaints.text() {
         complaint if !complaint.is_empty() => complaint,
         _ if error.kind() == io::ErrorKind::TimedOut => {

@@ -155,7 +155,7 @@ impl Systemd {
                 return Ok(Some(state.pid));
             }
             // Until the invocation ID changes, the state describes the unit's previous run.
-            let ended = state.invocation != before.invocation && state.has_ended();
+            let ended = state.invocation != before.invocation && state.has_exited();
             ended.then(|| state.last_pid()).transpose()
         };
         poll_until(START_LIMIT, POLL_INTERVAL, poll)?.ok_or_else(|| {
@@ -299,7 +299,7 @@ impl UnitState {
     }
 
     /// Returns whether the unit's process has exited, even if systemd will restart it.
-    fn has_ended(&self) -> bool {
+    fn has_exited(&self) -> bool {
         self.is_over() || self.sub.starts_with("auto-restart")
     }
 

@@ -10,7 +10,7 @@
 //! commands. An upload goes to a temporary file, is verified against its checksum, and is then
 //! renamed into place. The upload is skipped if the host already has an identical file.
 
-use super::connect_error::{ConnectError, SshEnd};
+use super::connect_error::{ConnectError, SshExit};
 use super::login::Login;
 use super::remote_process::RemoteProcess;
 use crate::controller::host::executable::{ELF_HEADER_BYTES, hex, misfit, sha256};
@@ -198,9 +198,9 @@ impl Bootstrap {
         let greeted = greet();
         let (machine, fault, found) = greeted.map_err(|error| {
             let explained = ssh.explain(&error);
-            match ssh.end() {
-                SshEnd::Crowded => LoginError::Crowded(explained),
-                SshEnd::Silent if !before.is_empty() && error.kind() != ErrorKind::TimedOut => {
+            match ssh.exit_reason() {
+                SshExit::Crowded => LoginError::Crowded(explained),
+                SshExit::Silent if !before.is_empty() && error.kind() != ErrorKind::TimedOut => {
                     ConnectError::of_login_shell(&before).into()
                 }
                 _ => explained.into(),
@@ -278,7 +278,7 @@ impl Bootstrap {
             return Ok(());
         }
         let deadline = Instant::now() + UPLOAD_LIMIT;
-        let _ends = self.ssh.ends_within(UPLOAD_LIMIT);
+        let _watchdog = self.ssh.kill_after(UPLOAD_LIMIT);
         let mut buffer = vec![0; CHUNK_BYTES];
         let mut left = size;
         while left > 0 {
@@ -315,7 +315,7 @@ impl Bootstrap {
         let failed = |reason: String| ConnectError::new(reason, "try again");
         let path = self.found.take().ok_or_else(|| failed("there is none".to_owned()))?;
         let sum = self.request(&format!("get {FETCHED_BYTES_MAX} - {}", path.display()))?;
-        let _ends = self.ssh.ends_within(UPLOAD_LIMIT);
+        let _watchdog = self.ssh.kill_after(UPLOAD_LIMIT);
         let here = |error| failed(format!("cannot write {}: {error}", to.display()));
         let mut file = File::create(to).map_err(here)?;
         let deadline = Instant::now() + UPLOAD_LIMIT;

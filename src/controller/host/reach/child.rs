@@ -31,7 +31,7 @@ const DEAF: &str = r#"trap "" INT; exec "$0" "$@""#;
 pub(crate) const NOT_FOUND: &str = "exec: ";
 
 /// How long to wait for a child to exit after it has closed its output.
-const END_LIMIT: Duration = Duration::from_secs(5);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The polling interval while waiting for a child to exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -71,7 +71,7 @@ impl Tethered {
     /// Returns a description of the failure if the child failed or did not exit in time.
     pub fn must_have_succeeded(&mut self) -> Result<(), String> {
         let failed = |error| format!("cannot be waited for: {error}");
-        let ended = poll_until(END_LIMIT, POLL_INTERVAL, || self.0.try_wait().map_err(failed))?;
+        let ended = poll_until(EXIT_TIMEOUT, POLL_INTERVAL, || self.0.try_wait().map_err(failed))?;
         let Some(status) = ended else { return Err("does not end".to_owned()) };
         running().remove(&self.0.id());
         if status.success() { Ok(()) } else { Err(format!("ended with {status}")) }

@@ -18,7 +18,7 @@ pub(crate) const NO_KUBECTL: &str = "install kubectl, and see that it is on the 
 /// The reason why `ssh` exited. It is inferred from standard error, because `ssh` reports it
 /// nowhere else.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SshEnd {
+pub(crate) enum SshExit {
     HostKeyChanged,
     HostKeyRevoked,
     HostKeyUnknown,
@@ -34,32 +34,32 @@ pub(crate) enum SshEnd {
     Other,
 }
 
-impl SshEnd {
+impl SshExit {
     /// Classifies `stderr`, the standard error of `ssh`.
     ///
     /// `responded` is true if the host has already responded, which shows that the login succeeded.
     /// A message such as "Permission denied" must then come from a remote command and not from
     /// `ssh`.
-    pub(crate) fn of(stderr: &str, responded: bool) -> SshEnd {
-        let Some(last) = last_line(stderr) else { return SshEnd::Silent };
+    pub(crate) fn of(stderr: &str, responded: bool) -> SshExit {
+        let Some(last) = last_line(stderr) else { return SshExit::Silent };
         let no_client = format!("{}{SSH}", child::NOT_FOUND);
         let known = [
-            ("HOST IDENTIFICATION HAS CHANGED", SshEnd::HostKeyChanged),
-            ("REVOKED HOST KEY", SshEnd::HostKeyRevoked),
-            ("Host key verification failed", SshEnd::HostKeyUnknown),
-            (no_client.as_str(), SshEnd::NoClient),
-            ("Permission denied", SshEnd::Denied),
-            ("Could not resolve hostname", SshEnd::UnknownName),
-            ("Connection refused", SshEnd::Unreachable),
-            ("timed out", SshEnd::Unreachable),
-            ("No route to host", SshEnd::Unreachable),
+            ("HOST IDENTIFICATION HAS CHANGED", SshExit::HostKeyChanged),
+            ("REVOKED HOST KEY", SshExit::HostKeyRevoked),
+            ("Host key verification failed", SshExit::HostKeyUnknown),
+            (no_client.as_str(), SshExit::NoClient),
+            ("Permission denied", SshExit::Denied),
+            ("Could not resolve hostname", SshExit::UnknownName),
+            ("Connection refused", SshExit::Unreachable),
+            ("timed out", SshExit::Unreachable),
+            ("No route to host", SshExit::Unreachable),
         ];
         let hung_up =
             ["Connection closed by", "Connection reset by", "kex_exchange_identification"];
         match known.into_iter().find(|(needle, _)| !responded && stderr.contains(needle)) {
             Some((_, end)) => end,
-            None if hung_up.iter().any(|needle| last.starts_with(needle)) => SshEnd::Crowded,
-            None => SshEnd::Other,
+            None if hung_up.iter().any(|needle| last.starts_with(needle)) => SshExit::Crowded,
+            None => SshExit::Other,
         }
     }
 }
@@ -96,7 +96,7 @@ impl ConnectError {
         HostError::new(paths, what, self.reason, self.hint)
     }
 
-    /// Builds an error from `stderr`, the error output of `ssh`. See [`SshEnd::of`].
+    /// Builds an error from `stderr`, the error output of `ssh`. See [`SshExit::of`].
     pub(crate) fn explain(
         login: &Login,
         stderr: &str,
@@ -105,8 +105,8 @@ impl ConnectError {
     ) -> ConnectError {
         let last = last_line(stderr).unwrap_or_default();
         let or_try = |hint: &str| format!("{hint}: {}", login.to_command());
-        match SshEnd::of(stderr, responded) {
-            SshEnd::HostKeyChanged => {
+        match SshExit::of(stderr, responded) {
+            SshExit::HostKeyChanged => {
                 let line = stderr.lines().find(|line| line.starts_with("Offending"));
                 let line = line.map_or(String::new(), |line| format!(" ({})", line.trim()));
                 ConnectError::new(
@@ -115,33 +115,33 @@ impl ConnectError {
                      replace its line in known_hosts by the key that they give you",
                 )
             }
-            SshEnd::HostKeyRevoked => {
+            SshExit::HostKeyRevoked => {
                 let hint = "do not connect; ask the host's administrator about that key";
                 ConnectError::new("its host key is marked as revoked in known_hosts", hint)
             }
-            SshEnd::HostKeyUnknown => {
+            SshExit::HostKeyUnknown => {
                 let hint = "get its host key from whoever runs it, or log in once and compare the \
                             fingerprint";
                 ConnectError::new("known_hosts has no key of it", or_try(hint))
             }
-            SshEnd::NoClient => ConnectError::new(format!("cannot run {SSH}"), NO_CLIENT),
-            SshEnd::Denied => {
+            SshExit::NoClient => ConnectError::new(format!("cannot run {SSH}"), NO_CLIENT),
+            SshExit::Denied => {
                 let hint = "see that the user and the key are the right ones (ansible_user, \
                             ansible_ssh_private_key_file, ssh-add -l), and that this works";
                 ConnectError::new(last, or_try(hint))
             }
-            SshEnd::UnknownName => {
+            SshExit::UnknownName => {
                 ConnectError::new(last, "mend ansible_host, or the name in ~/.ssh/config")
             }
-            SshEnd::Unreachable => {
+            SshExit::Unreachable => {
                 let hint = "see that the host is up and its sshd can be reached";
                 ConnectError::new(last, or_try(hint))
             }
-            SshEnd::Silent => {
+            SshExit::Silent => {
                 let reason = format!("the connection ended: {error}");
                 ConnectError::new(reason, or_try("see whether this works"))
             }
-            SshEnd::Crowded | SshEnd::Other => {
+            SshExit::Crowded | SshExit::Other => {
                 ConnectError::new(format!("ssh ended: {last}"), or_try("see whether this works"))
             }
         }
@@ -205,9 +205,9 @@ mod tests {
 
     #[test]
     fn only_an_ssh_that_printed_nothing_leaves_the_reason_to_the_login_shell() {
-        assert_eq!(SshEnd::of(" \n", false), SshEnd::Silent);
-        assert_eq!(SshEnd::of("Permission denied (publickey).", false), SshEnd::Denied);
-        assert_eq!(SshEnd::of("mkdir: Permission denied", true), SshEnd::Other);
+        assert_eq!(SshExit::of(" \n", false), SshExit::Silent);
+        assert_eq!(SshExit::of("Permission denied (publickey).", false), SshExit::Denied);
+        assert_eq!(SshExit::of("mkdir: Permission denied", true), SshExit::Other);
     }
 
     #[test]
@@ -289,7 +289,7 @@ mod tests {
             let trouble = ConnectError::explain(&login(), stderr, &error, false);
             assert!(trouble.reason.contains(reason), "{trouble:?}");
             assert!(trouble.hint.contains(hint), "{trouble:?}");
-            let is_crowded = SshEnd::of(stderr, false) == SshEnd::Crowded;
+            let is_crowded = SshExit::of(stderr, false) == SshExit::Crowded;
             assert_eq!(is_crowded, stderr.contains("Connection closed by"), "{stderr}");
         }
     }

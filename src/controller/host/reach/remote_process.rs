@@ -3,7 +3,7 @@
 
 use super::child;
 use super::child::Tethered;
-use super::connect_error::{ConnectError, NO_CLIENT, NO_KUBECTL, SshEnd};
+use super::connect_error::{ConnectError, NO_CLIENT, NO_KUBECTL, SshExit};
 use super::login::{Login, SSH};
 use super::pipe::{Complaints, Inlet};
 use crate::controller::host::pod::{KUBECTL, Pod};
@@ -92,7 +92,7 @@ impl RemoteProcess {
 
     /// Starts a watchdog that kills the process unless the returned sender is dropped within
     /// `limit`. This is the only way to interrupt a write to a host that has stopped reading.
-    pub(super) fn ends_within(&self, limit: Duration) -> SyncSender<()> {
+    pub(super) fn kill_after(&self, limit: Duration) -> SyncSender<()> {
         let (kept, dropped) = sync_channel::<()>(0);
         let number = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         std::thread::spawn(move || {
@@ -114,7 +114,7 @@ impl RemoteProcess {
 
     /// Like [`RemoteProcess::send`], but times out after `limit`.
     pub(super) fn send_within(&mut self, bytes: &[u8], limit: Duration) -> io::Result<()> {
-        let (begun, _ends) = (Instant::now(), self.ends_within(limit));
+        let (begun, _watchdog) = (Instant::now(), self.kill_after(limit));
         match self.send(bytes) {
             // The write failed because the watchdog killed the process.
             Err(_) if begun.elapsed() >= limit => Err(io::ErrorKind::TimedOut.into()),
@@ -162,8 +162,8 @@ impl RemoteProcess {
     }
 
     /// Returns the reason why `ssh` exited. Call [`RemoteProcess::explain`] first.
-    pub(super) fn end(&self) -> SshEnd {
-        SshEnd::of(&self.complaints.text(), self.responded)
+    pub(super) fn exit_reason(&self) -> SshExit {
+        SshExit::of(&self.complaints.text(), self.responded)
     }
 
     /// Returns the last line of the process's standard error.

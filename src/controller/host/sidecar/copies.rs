@@ -51,8 +51,8 @@ pub(super) fn recorded(paths: &SidecarPaths) -> io::Result<Originals> {
 /// the latest expiry, because one valid CA is enough.
 fn expiry(name: &str, file: &Pem) -> Option<u64> {
     match name {
-        CERT => file.ends().first().copied(),
-        CLIENT_CA => file.ends().into_iter().max(),
+        CERT => file.expiry_times().first().copied(),
+        CLIENT_CA => file.expiry_times().into_iter().max(),
         _ => None,
     }
 }

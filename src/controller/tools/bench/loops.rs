@@ -97,7 +97,7 @@ pub struct Measured {
 }
 
 /// A completed request.
-struct Ended {
+struct CompletedRequest {
     kind: Kind,
     due: Instant,
     latency: Duration,
@@ -105,7 +105,7 @@ struct Ended {
 }
 
 impl Measured {
-    fn add(&mut self, load: &Load, ended: Ended) {
+    fn add(&mut self, load: &Load, ended: CompletedRequest) {
         if ended.due < load.from {
             return;
         }
@@ -145,9 +145,9 @@ impl Requests {
     }
 }
 
-async fn send(mut client: impl Client, (kind, key): (Kind, u64), due: Instant) -> Ended {
+async fn send(mut client: impl Client, (kind, key): (Kind, u64), due: Instant) -> CompletedRequest {
     let result = client.request(kind, key).await;
-    Ended { kind, due, latency: due.elapsed(), result }
+    CompletedRequest { kind, due, latency: due.elapsed(), result }
 }
 
 /// Runs a load in which each client sends its next request as soon as it gets a response.
@@ -158,7 +158,7 @@ pub async fn closed_loop<C: Client>(clients: Vec<C>, load: Load) -> Measured {
             let (kind, key) = requests.draw();
             let due = Instant::now();
             let result = client.request(kind, key).await;
-            measured.add(&load, Ended { kind, due, latency: due.elapsed(), result });
+            measured.add(&load, CompletedRequest { kind, due, latency: due.elapsed(), result });
         }
         measured
     };

@@ -33,7 +33,7 @@ const LOG_BYTES_MAX: u64 = 4 << 20;
 const FOLLOW_BYTES_MAX: u64 = 256 << 10;
 
 /// The polling interval when following the log. It is short enough that a person notices no delay.
-const FOLLOW_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The timeout for fetching events from the node when following. A node that takes longer is
 /// considered stuck.
@@ -99,7 +99,7 @@ async fn serve_events<B: Backend>(
         }
         lines.flush().await?;
         if !stretch.has_more() {
-            tokio::time::sleep(FOLLOW_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -137,7 +137,7 @@ async fn serve_file(
         }
         lines.flush().await?;
         if next == position {
-            tokio::time::sleep(FOLLOW_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         position = next;
     }

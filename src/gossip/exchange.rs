@@ -27,13 +27,13 @@ const SETTLES: u64 = 10;
 
 /// The minimum interval, in seconds, between a node's *progress reports*. A progress report is a
 /// record in which only the applied slot has changed.
-const PROGRESS_EVERY: u64 = 30;
+const PROGRESS_INTERVAL: u64 = 30;
 
 /// The target interval, in seconds, between progress reports across the whole cluster. To get its
 /// own interval, a node multiplies this by the number of data-storing nodes in its table. For
 /// example, with 100 such nodes, each reports every 400 seconds. A node's interval is never shorter
-/// than `PROGRESS_EVERY`.
-const PROGRESS_OF_ALL_EVERY: u64 = 4;
+/// than `PROGRESS_INTERVAL`.
+const PROGRESS_INTERVAL_PER_STORE: u64 = 4;
 
 /// This node's view of a non-voting node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,7 +114,7 @@ impl Gossip {
         if let Some(last) = last.filter(|last| !report.is_news(last)) {
             let has_moved = last.applied != report.applied;
             self.next = None;
-            if has_moved && self.now - self.published >= self.progress_every() {
+            if has_moved && self.now - self.published >= self.progress_interval() {
                 self.publish(report);
             }
             return;
@@ -188,10 +188,10 @@ impl Gossip {
         Patience::with(self.members.values().filter(|votes| !**votes).count())
     }
 
-    fn progress_every(&self) -> u64 {
+    fn progress_interval(&self) -> u64 {
         let has_store = |known: &&Known| known.record.report.applied.is_some();
         let stores = self.table.all().filter(has_store).count() as u64;
-        PROGRESS_EVERY.max(stores * PROGRESS_OF_ALL_EVERY)
+        PROGRESS_INTERVAL.max(stores * PROGRESS_INTERVAL_PER_STORE)
     }
 
     fn publish(&mut self, report: Report) {

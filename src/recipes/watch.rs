@@ -27,7 +27,7 @@ const POLL_TIMEOUT_IN_WAITS: u32 = 3;
 /// How often an idle watch checks whether it now talks to a different cluster, such as one restored
 /// from a backup. The check is needed only with older nodes, whose responses do not include the
 /// cluster ID.
-const VERIFY_EVERY: Duration = Duration::from_secs(8);
+const VERIFY_INTERVAL: Duration = Duration::from_secs(8);
 
 /// The number of keys per page. A node can read this many without offloading the work to another
 /// thread.
@@ -82,7 +82,7 @@ impl Follower {
         };
         if page.events.is_empty()
             && self.origin.is_replaced(cluster).is_none()
-            && self.verified.elapsed() >= VERIFY_EVERY
+            && self.verified.elapsed() >= VERIFY_INTERVAL
         {
             Box::pin(self.verify_position(cluster)).await?;
         }

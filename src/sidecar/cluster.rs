@@ -52,7 +52,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How often the sidecar queries the cluster version, for as long as it is below 4. The interval is
 /// long because the query uses `paxos status`, whose response can be large.
-const STATUS_EVERY: Duration = Duration::from_secs(30);
+const STATUS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The interval between queries for the member list is this duration times the number of members. A
 /// large cluster has a long list, and is therefore queried less often.
@@ -391,7 +391,7 @@ impl Cluster {
             refused = self.renew(refused.filter(|_| !is_forced), is_forced).await;
             self.check_health().await;
             self.learn_members(&mut listed).await;
-            let is_due = last.is_none_or(|last| last.elapsed() >= STATUS_EVERY);
+            let is_due = last.is_none_or(|last| last.elapsed() >= STATUS_INTERVAL);
             if is_due && self.state().trouble.is_none() && self.learn_cluster().await {
                 last = Some(Instant::now());
             }

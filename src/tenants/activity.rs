@@ -30,17 +30,17 @@ const TENANTS_MAX: usize = 32 * 1024;
 const OF_CERTIFICATE_MAX: usize = TENANTS_MAX / 2;
 
 /// The minimum interval between log lines for the same tenant and cause of rejection.
-const LOG_EVERY: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The maximum number of log lines per `LOG_EVERY`, across all tenants. Each line reports how many
-/// rejections occurred since the previous line for that tenant and cause, so suppressed rejections
-/// are still counted.
+/// The maximum number of log lines per `LOG_INTERVAL`, across all tenants. Each line reports how
+/// many rejections occurred since the previous line for that tenant and cause, so suppressed
+/// rejections are still counted.
 const LINES_MAX: u32 = 100;
 
 /// The records of all tenants. They can be global because a process runs only one node or sidecar.
 static RECORDS: LazyLock<Mutex<Records>> = LazyLock::new(Mutex::default);
 
-/// The start of the current `LOG_EVERY` interval, and the number of lines that were logged or
+/// The start of the current `LOG_INTERVAL` interval, and the number of lines that were logged or
 /// suppressed in that interval.
 static LINES: Mutex<Option<(Instant, u32)>> = Mutex::new(None);
 
@@ -140,7 +140,7 @@ pub(crate) fn figures() -> Vec<Figures> {
 
 impl Records {
     fn pruned(&mut self) -> &mut Records {
-        if self.pruned.is_none_or(|when| when.elapsed() >= LOG_EVERY) {
+        if self.pruned.is_none_or(|when| when.elapsed() >= LOG_INTERVAL) {
             self.pruned = Some(Instant::now());
             let is_gone = |_: &Tenant, it: &mut Arc<Activity>| {
                 Arc::strong_count(it) == 1 && lock(&it.recent).began.elapsed() >= KEPT_FOR
@@ -197,7 +197,7 @@ impl Recent {
         self.last_refused_by = Some(cause);
         let (logged, count) = self.unlogged.entry(cause).or_default();
         *count += 1;
-        (logged.is_none_or(|when| now >= when + LOG_EVERY) && may_log(now)).then(|| {
+        (logged.is_none_or(|when| now >= when + LOG_INTERVAL) && may_log(now)).then(|| {
             *logged = Some(now);
             std::mem::take(count)
         })
@@ -206,7 +206,7 @@ impl Recent {
 
 fn may_log(now: Instant) -> bool {
     let mut lines = lock(&LINES);
-    lines.take_if(|(since, _)| now >= *since + LOG_EVERY);
+    lines.take_if(|(since, _)| now >= *since + LOG_INTERVAL);
     let (_, count) = lines.get_or_insert((now, 0));
     *count = count.saturating_add(1);
     *count <= LINES_MAX

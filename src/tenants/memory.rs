@@ -30,7 +30,7 @@ pub(crate) const STALL_MAX: Duration = Duration::from_secs(10);
 const TAKEN_BYTES_MIN: usize = 1 << 20;
 
 /// How often to check whether other requests need a stalled client's memory.
-const STALL_CHECK_EVERY: Duration = Duration::from_millis(250);
+const STALL_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long a request may wait for memory to hold its body. This exceeds `STALL_MAX`, so stalled
 /// clients are disconnected, and their memory is freed, before the wait times out.
@@ -186,7 +186,7 @@ impl Account {
                 if is_needed() {
                     return;
                 }
-                sleep(STALL_CHECK_EVERY).await;
+                sleep(STALL_POLL_INTERVAL).await;
             }
         }
     }
@@ -257,7 +257,7 @@ impl Charge {
             match timeout(wait, &mut next).await {
                 Ok(chunk) => return Some(chunk),
                 Err(_) if self.account.is_waited_for() => return None,
-                Err(_) => wait = STALL_CHECK_EVERY,
+                Err(_) => wait = STALL_POLL_INTERVAL,
             }
         }
     }

@@ -38,7 +38,7 @@ use std::time::Duration;
 use view::{Next, View};
 
 /// The interval between data refreshes.
-const REFRESH_EVERY: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The minimum interval between frames, however fast key presses arrive.
 const FRAME_PAUSE: Duration = Duration::from_millis(20);
@@ -110,7 +110,7 @@ async fn follow<S: Screen>(
         }))
     };
     let (mut painter, mut requested) = (Painter::default(), view.query.clone());
-    let mut next = fetch(requested.clone(), REFRESH_EVERY);
+    let mut next = fetch(requested.clone(), REFRESH_INTERVAL);
     loop {
         // Keep polling `next` while the frame is written. The `top` sessions on a node can share
         // one fetch, so pausing it for this client's slow terminal could block the other sessions.
@@ -132,7 +132,7 @@ async fn follow<S: Screen>(
                     }
                     report => view.take(report),
                 }
-                next = fetch(requested.clone(), REFRESH_EVERY);
+                next = fetch(requested.clone(), REFRESH_INTERVAL);
             }
             input = screen.input() => match input {
                 Input::End(ended) => return ended,
@@ -184,7 +184,7 @@ async fn granted(source: &impl Source, query: &TopQuery) -> Result<Report, Failu
 pub(crate) async fn one_frame(source: &impl Source, query: TopQuery) -> Result<String, Failure> {
     let mut view = View::new(granted(source, &query).await?, query);
     if view.query.tab == Tab::Overview {
-        tokio::time::sleep(REFRESH_EVERY).await;
+        tokio::time::sleep(REFRESH_INTERVAL).await;
         view.take(Ok(granted(source, &view.query).await?));
     }
     Ok(paint::printed(&mut view))

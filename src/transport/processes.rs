@@ -26,7 +26,7 @@ use tokio::sync::watch;
 
 /// How often a node sends a presence message to each peer. It uses the *consensus link*, the
 /// connection that carries heartbeats and votes.
-pub(super) const PRESENCE_EVERY: Duration = Duration::from_secs(2);
+pub(super) const PRESENCE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A process is forgotten if no presence message has arrived from it for this long.
 const FORGET_AFTER: Duration = Duration::from_secs(5);

@@ -20,7 +20,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{sleep, timeout};
 
 /// How often a half-closed connection is checked.
-const CHECK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long the server must have written nothing before it sends the first filler byte. Most
 /// responses are ready sooner and need no filler. The delay doubles for each further byte. The
@@ -132,7 +132,7 @@ impl Peer {
     pub(crate) async fn gone(&self) {
         poll_fn(|context| self.state().poll_end_of_input(context)).await;
         loop {
-            sleep(CHECK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             if poll_fn(|context| Poll::Ready(self.state().check(context))).await.is_err() {
                 return;
             }

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 /// The minimum interval between two progress events for one upload. It is short enough to drive a
 /// progress bar.
-const BYTES_EVERY: Duration = Duration::from_millis(250);
+const UPLOAD_EVENT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The run whose progress is currently being reported.
 static RUN: Mutex<Option<ShownRun>> = Mutex::new(None);
@@ -210,7 +210,7 @@ impl ShownRun {
             Form::Moving(foot) => foot.sent(node, sent, total),
             Form::Events => {
                 let last = self.reported.get(node);
-                if sent < total && last.is_some_and(|last| last.elapsed() < BYTES_EVERY) {
+                if sent < total && last.is_some_and(|last| last.elapsed() < UPLOAD_EVENT_INTERVAL) {
                     return;
                 }
                 self.reported.insert(node.to_owned(), Instant::now());

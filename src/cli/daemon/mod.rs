@@ -51,7 +51,7 @@ use assemble::{Assembled, assemble, follow_members, hints};
 use instruments::Instruments;
 use live_settings::Live;
 use open::{prepare, wait_for_keys, wait_for_log};
-use sd_notify::{LogProgress, Notifier, REPORT_EVERY};
+use sd_notify::{LogProgress, Notifier, REPORT_INTERVAL};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -195,7 +195,7 @@ async fn serve(
     let stop_signals = StopSignals::listen(threads.workers())?;
     info!(node = %settings.node, version = Build::own().version, "{STARTS}");
     let notifier = Arc::new(Notifier::from_environment());
-    let progress = LogProgress::new(Arc::clone(&notifier), REPORT_EVERY);
+    let progress = LogProgress::new(Arc::clone(&notifier), REPORT_INTERVAL);
     let instruments = begin(&settings, waits_for_keys, &notifier, &progress).await;
     let health = Arc::clone(&instruments.health);
     let begun = Instant::now();

@@ -41,11 +41,11 @@ const SEND_LIMIT: Duration = Duration::from_secs(5);
 /// The longest interval between progress reports. It is far shorter than the [`START_TIMEOUT`] that
 /// each report grants, so losing several reports is harmless. It is long enough that a startup of
 /// one hour adds only a few hundred lines to `paxos.log`.
-pub(super) const REPORT_EVERY: Duration = Duration::from_secs(10);
+pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The delay before the first progress message is written to `paxos.log`. `paxos-ctl status` reads
 /// the progress from that file. The interval between reports then doubles until it reaches
-/// [`REPORT_EVERY`].
+/// [`REPORT_INTERVAL`].
 const FIRST_REPORT: Duration = Duration::from_secs(1);
 
 /// The supervisor's socket, if there is one.
@@ -429,14 +429,14 @@ mod tests {
         assert!(scene.heard().is_some());
         assert_eq!(scene.heard(), None);
         // The timeout extension must be much longer than the report interval.
-        assert!(10 * REPORT_EVERY <= START_TIMEOUT);
+        assert!(10 * REPORT_INTERVAL <= START_TIMEOUT);
     }
 
     #[test]
     fn a_start_is_reported_soon_and_then_less_often() {
         let mut at = Duration::ZERO;
         let reports = std::iter::from_fn(|| {
-            at += pause(at).min(REPORT_EVERY);
+            at += pause(at).min(REPORT_INTERVAL);
             Some(at.as_secs())
         });
         assert_eq!(reports.take(7).collect::<Vec<_>>(), [1, 2, 4, 8, 16, 26, 36]);

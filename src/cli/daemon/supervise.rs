@@ -30,7 +30,7 @@ const RAN_WELL: Duration = Duration::from_secs(60);
 
 /// How often the supervisor checks whether the log file has been rotated, and if so opens the new
 /// file. The old file's disk space cannot be freed while the supervisor has it open.
-const FOLLOW_EVERY: Duration = Duration::from_secs(60);
+const LOG_REOPEN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs and restarts the command until a stop signal arrives or the command fails permanently.
 /// Returns the exit status.
@@ -76,7 +76,7 @@ async fn watch(program: &OsString, args: &[OsString]) -> std::io::Result<u8> {
                         _ = terminate.recv() => return stop_child(&mut child).await,
                         _ = interrupt.recv() => return stop_child(&mut child).await,
                         _ = hangup.recv() => hang_up(&child),
-                        () = tokio::time::sleep(FOLLOW_EVERY) => follow_log(),
+                        () = tokio::time::sleep(LOG_REOPEN_INTERVAL) => follow_log(),
                     }
                 };
                 follow_log();

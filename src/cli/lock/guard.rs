@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn orders_come_back_and_never_name_every_process() {
+    fn orders_round_trip_and_reject_unsafe_group_ids() {
         let deadline = Moment([Duration::from_secs(7), Duration::from_secs(9)]);
         let orders = Orders { group: Pid::from_raw(42).unwrap(), deadline, grace: POLL_INTERVAL };
         assert_eq!(Orders::parse(&orders.to_line()), Some(orders));

@@ -35,7 +35,7 @@ const LINGER: Duration = Duration::from_secs(5);
 
 /// If the command needs the terminal, `paxos` tries at this interval to make the command's process
 /// group the foreground group.
-const TERMINAL_EVERY: Duration = Duration::from_millis(200);
+const TERMINAL_RETRY: Duration = Duration::from_millis(200);
 
 /// The command, its process group and its helpers.
 pub(super) struct Job {
@@ -181,7 +181,7 @@ impl Job {
                 break exit;
             }
             self.offer_terminal();
-            let pause = if self.terminal.is_some() { TERMINAL_EVERY } else { Duration::MAX };
+            let pause = if self.terminal.is_some() { TERMINAL_RETRY } else { Duration::MAX };
             self.attend(pause).await?;
         };
         self.take_terminal_back();

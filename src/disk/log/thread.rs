@@ -28,7 +28,7 @@ const SPARE_RETRY: Duration = Duration::from_secs(5);
 /// The pause after each deletion of a segment file. A deletion can delay a concurrent sync of the
 /// log, and the pause keeps one sync from being delayed by several deletions. Up to 20 segments can
 /// still be deleted per second.
-const DELETE_EVERY: Duration = Duration::from_millis(50);
+const DELETE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Writes until the log is dropped.
 pub(crate) fn run(shared: &Arc<Shared>, mut writer: Writer, mut on_event: impl FnMut(LogEvent)) {
@@ -113,7 +113,7 @@ fn delete(shared: &Arc<Shared>, writer: &mut Writer) -> Option<JoinHandle<()>> {
     let delete = move || {
         while !shared.is_stopping() {
             match removal.step() {
-                Ok(true) => std::thread::sleep(DELETE_EVERY),
+                Ok(true) => std::thread::sleep(DELETE_INTERVAL),
                 Ok(false) => return,
                 Err(error) => {
                     tracing::warn!(

@@ -26,7 +26,7 @@ const STEADY_TIMES: u64 = 32;
 const SLOW_TIMES: u64 = 2 * STEADY_TIMES;
 
 /// The interval between writes at the `Slow` pace, which results in about 16 MiB/s.
-const SLOW_WRITE_EVERY: Duration = Duration::from_millis(8);
+const SLOW_WRITE_INTERVAL: Duration = Duration::from_millis(8);
 
 /// This many bytes of log growth are left out of the write ratio. Some entries are appended before
 /// the snapshot's first write, so the ratio would otherwise start at zero.
@@ -73,7 +73,7 @@ impl Pace {
         let pause = match self {
             Pace::Urgent => Duration::ZERO,
             Pace::Hurried | Pace::Steady => took,
-            Pace::Slow => took.max(SLOW_WRITE_EVERY.saturating_sub(took)),
+            Pace::Slow => took.max(SLOW_WRITE_INTERVAL.saturating_sub(took)),
         };
         pause.min(PAUSE_MAX)
     }

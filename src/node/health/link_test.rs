@@ -33,11 +33,11 @@ const RESULT_COUNTS: Duration = Duration::from_secs(10);
 
 /// The interval between tests while the leader stays the same. Tests are infrequent because each
 /// saturates a 100 KB/s link for a second or two.
-const TEST_EVERY: Duration = Duration::from_secs(30);
+const TEST_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The interval between tests on a node that has stepped down. It is long because the node's links
 /// may be permanently slow.
-const RETEST_EVERY: Duration = Duration::from_secs(120);
+const RETEST_INTERVAL: Duration = Duration::from_secs(120);
 
 struct Round {
     bytes: usize,
@@ -101,11 +101,11 @@ impl LinkTest {
         let is_needed = is_leader_slow || service.is_slow(now) || service.has_late_write;
         // While the leader is slow, repeat the test whenever its result expires. Test less often if
         // even the smallest round was slow, because the test then overloads this node's links.
-        let every = if is_leader_slow && !self.was_long { RESULT_COUNTS } else { TEST_EVERY };
+        let every = if is_leader_slow && !self.was_long { RESULT_COUNTS } else { TEST_INTERVAL };
         let may_lead = replica.governing().member(node.id())?.roles.proposer.is_some();
         let retests = may_return && self.has_slow_links && !replica.recently_stepped_down();
         let is_due = |every| self.last.is_none_or(|(_, when)| now >= when + every);
-        if may_lead && ((is_needed && is_due(every)) || (retests && is_due(RETEST_EVERY))) {
+        if may_lead && ((is_needed && is_due(every)) || (retests && is_due(RETEST_INTERVAL))) {
             self.round = begin(BULK_BYTES, is_needed.then_some(leader), node, network);
             if self.round.is_some() {
                 self.last = Some((leader, now));

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// The interval between probes as long as they complete quickly. An outage is noticed after at most
 /// this interval plus `FAILS_AFTER`.
-const PROBE_EVERY: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The interval after a slow or refused probe, so that a recovery is noticed quickly.
 const REPEAT_AFTER: Duration = Duration::from_millis(100);
@@ -87,7 +87,7 @@ impl ReadProbe {
     ) {
         let now = node.now();
         let repeats = self.series.has_slow_result() || self.series.in_flight(now).is_some();
-        let interval = if is_urgent || repeats { REPEAT_AFTER } else { PROBE_EVERY };
+        let interval = if is_urgent || repeats { REPEAT_AFTER } else { PROBE_INTERVAL };
         if self.attempt.is_some() || now < self.attempted + interval {
             return;
         }

@@ -21,7 +21,7 @@ use crate::wire::log::marks::encode_renewal;
 use std::time::Duration;
 
 /// The minimum interval between no-ops, including retries. Each costs every acceptor a disk sync.
-const NOOP_EVERY: Duration = Duration::from_secs(1);
+const NOOP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// While no-ops are consistently slow or consistently fast, the interval between them is this many
 /// times the latency of the last one.
@@ -45,7 +45,7 @@ pub(super) struct WriteProbe {
     /// The id of the no-op in flight, which is random.
     batch: Option<(u64, u64)>,
     proposed: Duration,
-    /// The time from the last no-op to the next, if that is more than [`NOOP_EVERY`].
+    /// The time from the last no-op to the next, if that is more than [`NOOP_INTERVAL`].
     pause: Duration,
     /// The node to which the last no-op was sent, and the ballot at that time.
     route: Option<(NodeId, Ballot)>,
@@ -94,7 +94,7 @@ impl WriteProbe {
         }
         let route = replica.passes_on_to().map(|next| (next, replica.status().ballot));
         let is_in_transit = self.batch.is_some() && route == self.route;
-        let interval = if is_in_transit { node.resend_after(LOST_AFTER) } else { NOOP_EVERY };
+        let interval = if is_in_transit { node.resend_after(LOST_AFTER) } else { NOOP_INTERVAL };
         if self.fast_needed > 0 && now >= self.proposed + interval.max(self.pause) {
             self.series.start(now);
             (self.proposed, self.route, self.pause) = (now, route, Duration::ZERO);

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 /// The minimum time between two replacements. Nodes that fail in quick succession probably have a
 /// common cause, which further replacements would not fix.
-pub(super) const REPLACE_EVERY: Duration = Duration::from_secs(300);
+pub(super) const REPLACE_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The leader's view of one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -132,7 +132,7 @@ impl fmt::Display for Idle {
             Idle::Pause(name, ago) => write!(
                 f,
                 "{name} is dead, and is replaced in {}: there was a replacement {} ago",
-                span(REPLACE_EVERY.saturating_sub(*ago)),
+                span(REPLACE_INTERVAL.saturating_sub(*ago)),
                 span(*ago)
             ),
             Idle::NoLearner(name) => write!(
@@ -186,7 +186,7 @@ pub(crate) fn decide(view: &View<'_>, settings: &AutopilotSettings) -> Result<Re
         let change = MemberChange::Demote { name: name(configuration, dead), to };
         return Ok(Replacement { dead, silent: silence, learner: None, change });
     }
-    if let Some(ago) = view.replaced.filter(|ago| *ago < REPLACE_EVERY) {
+    if let Some(ago) = view.replaced.filter(|ago| *ago < REPLACE_INTERVAL) {
         return Err(Idle::Pause(name(configuration, dead), ago));
     }
     let learner = successor(view, dead, settings)?;
@@ -339,7 +339,7 @@ mod tests {
         for (view, why) in table {
             assert_eq!(decided(&view), Err(why));
         }
-        let later = View { replaced: Some(REPLACE_EVERY), ..dead() };
+        let later = View { replaced: Some(REPLACE_INTERVAL), ..dead() };
         assert_eq!(decided(&later), Ok(promote(4, VOTER)));
     }
 

@@ -37,7 +37,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a learner reports to the other members whether it has a store. Before the leader
 /// removes a learner, it needs these reports from the remaining learners. A lost report can
 /// therefore delay a removal by this interval.
-const REPORT_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The nodes to stay connected to. Empty on a node that never joined a cluster.
 #[derive(Debug, Clone, Default)]
@@ -172,7 +172,7 @@ impl ContactList {
     fn report_store(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
         let Some(newest) = node.newest().filter(|newest| newest.number.0 > 1) else { return };
         let (when, number) = self.reported;
-        let is_due = number != Some(newest.number) || node.now() >= when + REPORT_EVERY;
+        let is_due = number != Some(newest.number) || node.now() >= when + REPORT_INTERVAL;
         if is_due && newest.keeps_store(node.id()) {
             self.reported = (node.now(), Some(newest.number));
             network.outlook.announce_to(newest.participants());

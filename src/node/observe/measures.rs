@@ -27,7 +27,7 @@ const NOTES_MAX: usize = 1024;
 /// When this node refuses a peer's message, it logs the refusal at most once in this interval, for
 /// each peer and reason. Without the limit, some peers would cause several log lines per second.
 /// Examples are a removed node that is still running, and a node that is waiting to become a voter.
-const REFUSED_EVERY: Duration = Duration::from_secs(60);
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Counts what the driver does.
 #[derive(Debug)]
@@ -206,10 +206,11 @@ impl Measures {
         true
     }
 
-    /// Returns whether this refusal should be logged, given the rate limit `REFUSED_EVERY`.
+    /// Returns whether this refusal should be logged, given the rate limit `REFUSAL_LOG_INTERVAL`.
     fn is_news(&mut self, refused: (NodeId, Offence), now: Duration) -> bool {
         let logged = self.refused.get(&refused);
-        let is_news = logged.is_none_or(|logged| now.saturating_sub(*logged) >= REFUSED_EVERY);
+        let is_news =
+            logged.is_none_or(|logged| now.saturating_sub(*logged) >= REFUSAL_LOG_INTERVAL);
         if is_news {
             self.refused.insert(refused, now);
         }
@@ -319,7 +320,7 @@ mod tests {
         assert!(!is_logged(2, Offence::Stranger, at(50)));
         assert!(is_logged(2, Offence::StaleGeneration, at(50)));
         assert!(is_logged(3, Offence::Stranger, at(50)));
-        assert!(is_logged(2, Offence::Stranger, REFUSED_EVERY));
+        assert!(is_logged(2, Offence::Stranger, REFUSAL_LOG_INTERVAL));
         assert_eq!(numbers.messages_refused.get(), 5);
     }
 

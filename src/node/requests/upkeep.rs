@@ -24,16 +24,16 @@ use std::time::Duration;
 
 /// The interval between tick entries while the store holds anything that can expire. A restart can
 /// delay an expiry by up to this interval, because the time since the last entry is not counted.
-const TICK_EVERY: Duration = Duration::from_secs(4);
+const TICK_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The interval between tick entries while leases exist. From one log entry to the next, the store
 /// ages a lease by at most two seconds, even if more time has passed. An interval above two seconds
 /// would therefore make leases expire late.
-const LEASE_TICK_EVERY: Duration = Duration::from_millis(500);
+const LEASE_TICK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The interval between tick entries if the leader has no store. Such a leader does not know
 /// whether anything can expire, so it always proposes ticks.
-const BLIND_TICK_EVERY: Duration = Duration::from_secs(1);
+const NO_STORE_TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The interval between maintenance commands. A proposal may be lost, so a command is repeated for
 /// as long as it is needed.
@@ -41,7 +41,7 @@ const BLIND_TICK_EVERY: Duration = Duration::from_secs(1);
 /// The interval also determines how fast old request ids are removed, because each `DropRequestIds`
 /// command removes a thousand of them. The resulting rate is higher than the rate at which clients
 /// are allowed to add ids.
-const PROPOSE_EVERY: Duration = Duration::from_millis(100);
+const PROPOSE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The maintenance that this node's store needs.
 pub(crate) struct Needs {
@@ -70,9 +70,9 @@ impl UpkeepTimer {
         let store = node.applied.store();
         let every = match store {
             Some(store) if store.has_lease_due(node.time()) => Some(Duration::ZERO),
-            Some(store) if store.leases().count > 0 => Some(LEASE_TICK_EVERY),
-            Some(store) => Some(TICK_EVERY).filter(|_| store.has_sessions()),
-            None => Some(BLIND_TICK_EVERY),
+            Some(store) if store.leases().count > 0 => Some(LEASE_TICK_INTERVAL),
+            Some(store) => Some(TICK_INTERVAL).filter(|_| store.has_sessions()),
+            None => Some(NO_STORE_TICK_INTERVAL),
         };
         let upkeep = store.and_then(|store| match history {
             _ if !node.applied.is_version_reported() => {
@@ -97,8 +97,8 @@ impl UpkeepTimer {
         // queue.
         let slot = node.applied.slot().0;
         let is_due = self.proposed.is_none_or(|(when, before)| {
-            let pause = if is_pressing { Duration::ZERO } else { PROPOSE_EVERY };
-            now >= when + if slot > before { pause } else { TICK_EVERY }
+            let pause = if is_pressing { Duration::ZERO } else { PROPOSE_INTERVAL };
+            now >= when + if slot > before { pause } else { TICK_INTERVAL }
         });
         if let Some(upkeep) = upkeep.filter(|_| is_due) {
             self.proposed = Some((now, slot));

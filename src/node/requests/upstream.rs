@@ -19,7 +19,7 @@ use crate::node::state::events::{Lookup, Reply, RequestError};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
-use crate::node::state::probes::{PROBE_EVERY, Probes};
+use crate::node::state::probes::{PROBE_INTERVAL, Probes};
 use crate::node::state::stopwatch::Stopwatch;
 use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
@@ -72,7 +72,7 @@ const LOOKUP_RETRY: Duration = Duration::from_millis(500);
 
 /// During a listing, the upstream keeps a *view* (a frozen state of its store), which expires after
 /// 30 idle seconds. This node renews it at this interval, so two keep-alives may be lost.
-const KEEP_EVERY: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long a client may pause between pages, for example while a person reads. After that the
 /// listing is dropped, because its view pins old data in the upstream's memory.
@@ -258,7 +258,7 @@ impl Upstream {
     /// empty read shows that the upstream is not stuck, and that the client's read is expensive.
     fn probe(&mut self, now: Duration) -> Option<StoreCall> {
         let is_slow = |waiting: &Waiting| {
-            waiting.may_take_long() && waiting.sent.is_some_and(|at| now >= at + PROBE_EVERY)
+            waiting.may_take_long() && waiting.sent.is_some_and(|at| now >= at + PROBE_INTERVAL)
         };
         (self.probes.is_due(now) && self.lookups.values().any(|it| is_slow(it))).then(|| {
             let (token, query) = self.probes.next(now);
@@ -372,7 +372,7 @@ impl Upstream {
         self.begun.retain(|_, list| now.saturating_sub(list.read) < LIST_IDLE_MAX);
         let Some(upstream) = self.id else { return };
         for (token, list) in &mut self.begun {
-            if now.saturating_sub(list.kept) >= KEEP_EVERY {
+            if now.saturating_sub(list.kept) >= KEEPALIVE_INTERVAL {
                 list.kept = now;
                 let token = self.base.wrapping_add(*token);
                 network.send(&[upstream], PeerMessage::Call(StoreCall::Keep { token }));

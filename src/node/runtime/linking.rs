@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// How often the controller's list is read. This matches the interval for redialling a lost peer.
-const READ_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Sets up the initial connections, and returns a future that tracks changes until the driver
 /// exits. The addresses in `hints` are used as long as the log lists no members.
@@ -34,7 +34,7 @@ pub(crate) fn keep_links(
     async move {
         loop {
             let reading = async {
-                tokio::time::sleep(READ_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 links.named_by_controller().await
             };
             tokio::select! {

@@ -9,7 +9,7 @@
 use super::experience::{COMPARED_PERIOD, combined};
 use super::latency::{RoundTrips, is_idle, mean_latency, relayed_nodes};
 use super::reasons::Reasons;
-use super::survey::{SURVEY_EVERY, Survey, proposers};
+use super::survey::{SURVEY_INTERVAL, Survey, proposers};
 use crate::config::leader::LeaderSettings;
 use crate::node::health::faults::Evidence;
 use crate::node::state::peers::Peers;
@@ -81,7 +81,7 @@ impl Placement {
     ) -> Option<(NodeId, Reason)> {
         let node = evidence.node;
         let (from, now) = (node.id(), node.now());
-        if now < self.evaluated_at + SURVEY_EVERY {
+        if now < self.evaluated_at + SURVEY_INTERVAL {
             return None;
         }
         self.evaluated_at = now;

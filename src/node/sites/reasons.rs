@@ -22,7 +22,7 @@ use std::time::Duration;
 
 /// The minimum interval between attempts at an automatic transfer. Each attempt pauses writes for a
 /// few round trips.
-const MOVE_EVERY: Duration = Duration::from_secs(600);
+const MOVE_COOLDOWN: Duration = Duration::from_secs(600);
 
 /// How long a site is avoided after a leader at that site has made requests slower.
 const AVOID_FOR: Duration = Duration::from_secs(3600);
@@ -78,7 +78,7 @@ impl Reasons {
     }
 
     /// Returns whether the leader may start an automatic transfer now. If so, starts a cooldown of
-    /// `MOVE_EVERY`, which blocks further transfers. As an exception, one attempt to move
+    /// `MOVE_COOLDOWN`, which blocks further transfers. As an exception, one attempt to move
     /// leadership back to the previous leader is allowed during a cooldown.
     pub(crate) fn begin_move(&mut self, reason: Reason, now: Duration) -> bool {
         let is_exempt =
@@ -86,7 +86,7 @@ impl Reasons {
         let may_move = (now >= self.cooldown_end || is_exempt) && !self.is_pinned();
         if may_move {
             self.avoided.extend(left_node(reason).map(|left| (left, now + AVOID_FOR)));
-            self.cooldown_end = now + MOVE_EVERY;
+            self.cooldown_end = now + MOVE_COOLDOWN;
         }
         may_move
     }
@@ -103,7 +103,7 @@ impl Reasons {
         );
         self.avoided.retain(|id, until| now < *until && node.is_member(*id));
         if placed.reason != Reason::Operator {
-            self.cooldown_end = self.cooldown_end.max(now + MOVE_EVERY.saturating_sub(age));
+            self.cooldown_end = self.cooldown_end.max(now + MOVE_COOLDOWN.saturating_sub(age));
             if self.is_pinned() {
                 return;
             }

@@ -34,7 +34,7 @@ use std::time::Duration;
 /// within a data centre, or a sync of a fast disk.
 const HIGH_LATENCY: Duration = Duration::from_millis(3);
 
-pub(super) const SURVEY_EVERY: Duration = Duration::from_secs(1);
+pub(super) const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a survey and its responses stay valid. This tolerates a few lost messages.
 const SURVEY_COUNTS: Duration = Duration::from_secs(5);
@@ -146,7 +146,7 @@ impl Survey {
         network: &mut Network<impl Peers>,
     ) {
         let (me, now) = (node.id(), node.now());
-        if now < self.ticked_at + SURVEY_EVERY {
+        if now < self.ticked_at + SURVEY_INTERVAL {
             return;
         }
         self.ticked_at = now;

@@ -30,7 +30,7 @@ use tracing::error;
 
 /// The longest interval between two requests for a comparison. Stores should be compared every
 /// hour, and five minutes of that hour are left for writing the snapshots.
-const COMPARE_EVERY: Duration = Duration::from_secs(55 * 60);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(55 * 60);
 
 /// The interval between comparisons during a dispute. It is about the time that writing a large
 /// snapshot takes.
@@ -38,7 +38,7 @@ const COMPARE_EVERY: Duration = Duration::from_secs(55 * 60);
 /// Digests can be compared only if they are for the same slot. If a store has no snapshot at the
 /// slot of the other stores' snapshots, it cannot help to form a majority. The leader therefore
 /// keeps requesting new snapshots from all stores until that store takes part.
-const COMPARE_IN_DISPUTE_EVERY: Duration = Duration::from_secs(60);
+const DISPUTE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Sends this node's reports about its store, handles the peers' reports, and requests comparisons.
 #[derive(Debug)]
@@ -331,9 +331,9 @@ impl Comparison {
         }
         let (requested_at, when) = self.requested;
         let since = node.now().saturating_sub(when);
-        let is_due = (since >= COMPARE_EVERY && self.held.stores().len() > 1)
+        let is_due = (since >= COMPARE_INTERVAL && self.held.stores().len() > 1)
             || (requested_at < wanted && wanted <= node.applied.slot().next())
-            || (since >= COMPARE_IN_DISPUTE_EVERY && self.lacks_an_opinion(node, network));
+            || (since >= DISPUTE_INTERVAL && self.lacks_an_opinion(node, network));
         if is_due && let Some((replica, effects)) = node.protocol() {
             // Truncating up to slot 0 removes nothing. By convention, such a log entry instead
             // tells every store to take a snapshot. See the module `schedule`.

@@ -29,7 +29,7 @@ const PROPOSE_AGAIN_AFTER: Duration = Duration::from_secs(2);
 /// How often the leader checks whether nodes without a store may truncate their logs. The leader
 /// must react quickly: by the time a node reports low disk space, it can only write another half of
 /// a log segment.
-const RELEASE_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Decides, on the leader, when nodes without a store may truncate their logs.
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ impl Release {
         node: &mut Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
-        if node.now().saturating_sub(self.checked_at) < RELEASE_EVERY {
+        if node.now().saturating_sub(self.checked_at) < POLL_INTERVAL {
             return;
         }
         self.checked_at = node.now();

@@ -33,7 +33,7 @@ use std::time::Duration;
 pub(crate) const SILENT_ELECTIONS: u32 = 2;
 
 /// How often the transport is polled for connection problems, such as one-way links.
-const FINDINGS_EVERY: Duration = Duration::from_millis(250);
+const FINDINGS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The transport to the peers, and this node's knowledge of them.
 pub(crate) struct Network<P> {
@@ -145,7 +145,7 @@ impl<P: Peers> Network<P> {
         if node.now() >= self.findings_due {
             self.links.set_fenced(node.replica().is_some_and(|it| it.status().fenced));
             (self.findings, self.findings_due) =
-                (self.links.findings(), node.now() + FINDINGS_EVERY);
+                (self.links.findings(), node.now() + FINDINGS_INTERVAL);
         }
     }
 

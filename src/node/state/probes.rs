@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The interval between probes. It is short enough that several probes are sent before an
 /// unresponsive upstream is considered stuck.
-pub(crate) const PROBE_EVERY: Duration = Duration::from_millis(500);
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Each request to the upstream carries a token that identifies its response. The tokens of probes
 /// count up from this value, so that they do not collide with the tokens of other requests.
@@ -30,7 +30,7 @@ pub(crate) struct Probes {
 
 impl Probes {
     pub(crate) fn is_due(&self, now: Duration) -> bool {
-        now >= self.sent + PROBE_EVERY
+        now >= self.sent + PROBE_INTERVAL
     }
 
     /// Returns the token and the query for a new probe. Probes are never retried.

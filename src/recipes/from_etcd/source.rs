@@ -33,7 +33,7 @@ const RESTART_MAX: Duration = Duration::from_secs(30);
 
 /// The interval between connection attempts. Applications cannot write during the migration from
 /// etcd, so a longer interval would add to their downtime.
-const CONNECT_EVERY: Duration = Duration::from_millis(100);
+const CONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The maximum number of reauthentications per call. One may not be enough: etcd tracks a token's
 /// expiry in whole seconds, so a new token with a short lifetime may expire before it is used.
@@ -114,7 +114,7 @@ async fn connect(cluster: &impl KvClient, plan: &EtcdSource) -> Result<Client, S
         if !std::mem::replace(&mut has_notified, true) {
             cluster.notify(&format!("waiting up to {RESTART_MAX:?} for etcd's port")).await;
         }
-        sleep(CONNECT_EVERY).await;
+        sleep(CONNECT_INTERVAL).await;
     }
 }
 

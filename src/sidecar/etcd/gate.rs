@@ -183,7 +183,7 @@ pub(super) async fn authenticate(
 }
 
 /// How long the content of the token file is cached.
-const READ_EVERY: Duration = Duration::from_secs(1);
+const CACHE_TTL: Duration = Duration::from_secs(1);
 
 /// A shared secret, read from a file, that is accepted as the password for any user name.
 ///
@@ -209,7 +209,7 @@ impl Token {
 
     pub(super) async fn is_login(&self, given: &[u8]) -> Result<bool, Status> {
         let mut known = self.known.lock().await;
-        known.take_if(|(_, read)| read.elapsed() >= READ_EVERY);
+        known.take_if(|(_, read)| read.elapsed() >= CACHE_TTL);
         if known.is_none() {
             *known = Some((digest(&[&token::read(&self.file).await?]), Instant::now()));
         }

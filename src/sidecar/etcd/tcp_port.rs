@@ -18,7 +18,7 @@ use tracing::{info, warn};
 
 /// How often to retry binding a port that is in use. After etcd releases the port, clients find it
 /// closed for at most this long.
-const BIND_EVERY: Duration = Duration::from_millis(50);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The default connection limit of a port. The sidecar forwards all watches of its clients to a
 /// node over a single SSH channel. The limit is the number of clients whose watches that channel
@@ -136,7 +136,7 @@ impl TcpPort {
         }
         // Check again. A sidecar that is being killed may close its marker just before its port,
         // and looks like etcd for that moment.
-        tokio::time::sleep(BIND_EVERY).await;
+        tokio::time::sleep(BIND_RETRY_INTERVAL).await;
         self.probe().await
     }
 
@@ -162,7 +162,9 @@ impl TcpPort {
     async fn take(&self) -> io::Result<&TcpListener> {
         loop {
             match self.try_take().await {
-                Err(error) if error.kind() == AddrInUse => tokio::time::sleep(BIND_EVERY).await,
+                Err(error) if error.kind() == AddrInUse => {
+                    tokio::time::sleep(BIND_RETRY_INTERVAL).await
+                }
                 bound => return bound,
             }
         }

@@ -17,7 +17,7 @@ use tokio_rustls::rustls::server::NoServerSessionStorage;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 
 /// How often the files are reloaded. This bounds the delay before a revocation takes effect.
-const READ_EVERY: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The values of the label `file` in metrics.
 const LABELS: [&str; 3] = ["certificate", "client_ca", "client_crl"];
@@ -143,7 +143,7 @@ pub(super) fn open(files: TlsFiles, metrics: &Metrics) -> Result<watch::Receiver
     contents.publish(&checksums);
     let mut reloads = LABELS.map(|file| metrics.reloads(file, "its old content stays in use"));
     tokio::spawn(async move {
-        while tokio::time::timeout(READ_EVERY, sender.closed()).await.is_err() {
+        while tokio::time::timeout(RELOAD_INTERVAL, sender.closed()).await.is_err() {
             let reading = spawn_blocking(move || (contents.read_again(), contents));
             let Ok(((trust, faults), read)) = reading.await else { return };
             contents = read;

@@ -32,7 +32,7 @@ use tracing::info;
 
 /// How often the files are reloaded. This bounds the delay before a changed password or permission
 /// takes effect.
-const READ_EVERY: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The delay before an invalid password file is read a second time, in case it was only partly
 /// written.
@@ -169,7 +169,7 @@ impl Users {
         let Etcd { metrics, stop, .. } = &*self.etcd;
         let mut of_users = metrics.reloads("users", "the old users stay in force");
         let mut of_passwords = metrics.reloads("passwords", "that user has no password meanwhile");
-        while stop.run_until_cancelled(tokio::time::sleep(READ_EVERY)).await.is_some() {
+        while stop.run_until_cancelled(tokio::time::sleep(RELOAD_INTERVAL)).await.is_some() {
             of_users(read(&self.file).await.map(|new| entries = new).err().map(|it| it.message));
             let (mut listed, mut fault) = with_passwords(&entries, &self.all.load_full()).await;
             if fault.is_some() {

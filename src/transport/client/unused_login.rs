@@ -32,7 +32,7 @@ const RECENT_MAX: usize = 2;
 const RECENT_FOR: Duration = Duration::from_secs(5);
 
 /// The polling interval of a dial that waits because of [`RECENT_MAX`].
-const POLL_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A script that kills process `$1` when that process prints a line, or after `$2` seconds. The
 /// script reads the process's output on its standard input. On EOF the script sends no signal,
@@ -64,7 +64,7 @@ pub(super) async fn wait_for_capacity(host: &str, port: u16) {
     let target = (host.to_owned(), port);
     let running = || recent().iter().filter(|login| login.target == target).count();
     while running() >= RECENT_MAX {
-        tokio::time::sleep(POLL_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -13,7 +13,7 @@ use super::dial::{LinkContext, OpenLink};
 use super::outbox::Outbox;
 use crate::paxos::ballot::NodeId;
 use crate::transport::Lane;
-use crate::transport::processes::{PRESENCE_EVERY, Processes};
+use crate::transport::processes::{PRESENCE_INTERVAL, Processes};
 use crate::wire::peer::presence::{Location, Presence, encode_presence};
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
@@ -49,7 +49,7 @@ impl<'a> Exchange<'a> {
         loop {
             let echo = self.peer_clock.load(Ordering::Relaxed);
             outbox.push(encode_presence(&self.processes.presence(self.peer, echo)));
-            tokio::time::sleep(PRESENCE_EVERY).await;
+            tokio::time::sleep(PRESENCE_INTERVAL).await;
         }
     }
 }
@@ -69,7 +69,7 @@ pub(super) async fn find_replacement(
 ) -> OpenLink {
     let processes = &context.processes;
     loop {
-        tokio::time::sleep(PRESENCE_EVERY).await;
+        tokio::time::sleep(PRESENCE_INTERVAL).await;
         if !processes.is_peer_fenced(peer.id, current)
             && !processes.is_linked_to_other(peer.id, current)
         {

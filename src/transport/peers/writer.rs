@@ -60,20 +60,20 @@ const FIRST_BYTES: usize = 1024;
 
 /// The bulk lane is probed if no receipt has been requested for this long. If the network drops
 /// large packets, the node thus finds out before it has to send a large value.
-const PROBE_EVERY: Duration = Duration::from_secs(5);
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often receipts are requested while the consensus lane is busy. The lane counts as busy if at
 /// least [`FIRST_BYTES`] bytes have been written since the last request for a receipt. The interval
 /// is about one election timeout.
-const BUSY_RECEIPT_EVERY: Duration = Duration::from_millis(250);
+const BUSY_RECEIPT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The interval between receipts on a congested consensus lane, where several receipts are already
 /// outstanding. Frequent receipts show that data is still getting through, even on a very slow
 /// link. The value equals the default interval between heartbeats.
-const QUEUED_RECEIPT_EVERY: Duration = Duration::from_millis(50);
+const QUEUED_RECEIPT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The interval between receipts while the consensus lane carries little more than heartbeats.
-const QUIET_RECEIPT_EVERY: Duration = Duration::from_secs(2);
+const QUIET_RECEIPT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The sending end of one connection.
 pub(super) struct Writer<'a> {
@@ -185,9 +185,9 @@ impl<'a> Writer<'a> {
     fn is_receipt_due(&self) -> bool {
         let interval = match self.bytes {
             RECEIPT_AFTER_BYTES.. => return true,
-            FIRST_BYTES.. if self.awaited.len() > 1 => QUEUED_RECEIPT_EVERY,
-            FIRST_BYTES.. => BUSY_RECEIPT_EVERY,
-            _ if self.awaited.is_empty() => QUIET_RECEIPT_EVERY,
+            FIRST_BYTES.. if self.awaited.len() > 1 => QUEUED_RECEIPT_INTERVAL,
+            FIRST_BYTES.. => BUSY_RECEIPT_INTERVAL,
+            _ if self.awaited.is_empty() => QUIET_RECEIPT_INTERVAL,
             _ => return false,
         };
         self.lane == Lane::Consensus && self.requested.elapsed() >= interval
@@ -198,7 +198,7 @@ impl<'a> Writer<'a> {
         if self.awaited.is_empty() {
             self.request_receipt(&PROBE);
         }
-        self.next_probe = Instant::now() + PROBE_EVERY;
+        self.next_probe = Instant::now() + PROBE_INTERVAL;
     }
 
     /// Requests a receipt. This only creates a future. The SSH request is sent when
@@ -211,7 +211,7 @@ impl<'a> Writer<'a> {
         // request when a connection closes.
         let receipt = self.connection.receipt(padding).with_subscriber(Dispatch::none());
         self.awaited.push(Box::pin(receipt));
-        (self.bytes, self.next_probe) = (0, self.requested + PROBE_EVERY);
+        (self.bytes, self.next_probe) = (0, self.requested + PROBE_INTERVAL);
     }
 
     /// Waits for `write` to complete. Returns `None` if neither the write completes nor a receipt

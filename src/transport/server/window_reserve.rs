@@ -25,14 +25,14 @@ use tokio::time::{Instant, timeout_at};
 
 /// The interval between probes. At this rate the 16 KiB reserve lasts about two hours, after which
 /// the session is closed.
-const PROBE_EVERY: Duration = Duration::from_millis(500);
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Once only the reserve is left, the server waits this long and then sends one *early byte*,
 /// before the regular probes start.
 ///
 /// A client whose reader has exited delays its window adjustment until another packet arrives. The
-/// early byte triggers that adjustment. Without it, the server would have to wait for `PROBE_EVERY`
-/// each time it had used up the window.
+/// early byte triggers that adjustment. Without it, the server would have to wait for
+/// `PROBE_INTERVAL` each time it had used up the window.
 const PROMPT_AFTER: Duration = Duration::from_millis(10);
 
 /// After this many probes, the window is compared with its size before the probes. If it is
@@ -77,7 +77,7 @@ impl WindowReserve {
     /// the reader has exited or the reserve is used up.
     pub(super) async fn capacity(&mut self, write: &ChannelWriteHalf<Msg>) -> Option<usize> {
         let mut probe_at =
-            Instant::now() + if self.has_prompted { PROBE_EVERY } else { PROMPT_AFTER };
+            Instant::now() + if self.has_prompted { PROBE_INTERVAL } else { PROMPT_AFTER };
         loop {
             // russh reports the available window capped at the maximum packet size.
             let window = write.writable_packet_size().await;
@@ -91,7 +91,7 @@ impl WindowReserve {
                     if window > 0 {
                         return Some(1);
                     }
-                    probe_at += PROBE_EVERY;
+                    probe_at += PROBE_INTERVAL;
                     continue;
                 }
                 let (before, sent) = self.probed.unwrap_or((window, 0));

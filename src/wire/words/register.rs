@@ -8,10 +8,10 @@ use super::recipe::{Meaning, Recipe, RegisterPlan};
 use crate::wire::error::Failure;
 use std::time::Duration;
 
-const CHECK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The minimum of `--check-every`. More frequent checks would keep a CPU busy.
-const CHECK_EVERY_MIN: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// The default of `--drain-time`. It equals systemd's default timeout for stopping a service.
 const DRAIN_TIME: Duration = Duration::from_secs(90);
@@ -40,16 +40,16 @@ pub(super) const REGISTER: VerbSpec = VerbSpec {
 
 pub(super) fn parse(given: &Arguments<'_>) -> Result<Meaning, Failure> {
     let (command, line) = (command_after(given, 2)?, given.value("--check"));
-    let every = given.duration("--check-every")?;
+    let interval = given.duration("--check-every")?;
     if command.is_empty() {
         let hint = format!("write {}", forms(&REGISTER).concat());
         return Err(Failure::usage("register misses its command", hint));
-    } else if line.map_or(every.is_some(), |line| line.trim_ascii().is_empty()) {
+    } else if line.map_or(interval.is_some(), |line| line.trim_ascii().is_empty()) {
         return Err(Failure::usage("there is no check to run", "name one with --check LINE"));
-    } else if every.is_some_and(|every| every < CHECK_EVERY_MIN) {
+    } else if interval.is_some_and(|interval| interval < CHECK_INTERVAL_MIN) {
         return Err(Failure::usage(
             "--check-every is too short",
-            format!("give at least {CHECK_EVERY_MIN:?}"),
+            format!("give at least {CHECK_INTERVAL_MIN:?}"),
         ));
     }
     let (drain_time, keeps_until_exit) =
@@ -66,7 +66,7 @@ pub(super) fn parse(given: &Arguments<'_>) -> Result<Meaning, Failure> {
         key: parse_key(operand(given, 0))?,
         value: parse_value(operand(given, 1))?,
         ttl_seconds: ttl.unwrap_or(LOCK_TTL_SECONDS),
-        check: line.map(|line| (line.to_vec(), every.unwrap_or(CHECK_EVERY))),
+        check: line.map(|line| (line.to_vec(), interval.unwrap_or(CHECK_INTERVAL))),
         keeps_until_exit,
         drain_time: drain_time.unwrap_or(DRAIN_TIME),
         command,

@@ -27,7 +27,7 @@ const DETECTION_LIMIT: Duration = Duration::from_secs(15);
 /// The timeout for the status queries of `stop` and `kill`, which must not wait for hung nodes.
 const WARNING_LIMIT: Duration = Duration::from_secs(1);
 
-const POLL_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What a command is about to do to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl NodeManager<'_> {
             return Ok(None);
         }
         let (begun, mut found) = (Instant::now(), None);
-        poll_unless_stopped(SETTLE_LIMIT, CATCH_UP_LIMIT, POLL_EVERY, || {
+        poll_unless_stopped(SETTLE_LIMIT, CATCH_UP_LIMIT, POLL_INTERVAL, || {
             found = self.query_faults()?;
             let Some(found) = &found else { return Ok(Some(())) };
             let catches_up = |it: &MemberFault| matches!(it.cause, Cause::Lagging | Cause::NoStore);
@@ -98,7 +98,7 @@ impl NodeManager<'_> {
         if before.is_some_and(|it| it.has_stalled_link(node)) {
             // Do not stop waiting at the first report. Several of the node's links may be stalled,
             // and they are reported at different times.
-            poll_unless_stopped(Duration::ZERO, DETECTION_LIMIT, POLL_EVERY, || Ok(None::<()>))?;
+            poll_unless_stopped(Duration::ZERO, DETECTION_LIMIT, POLL_INTERVAL, || Ok(None::<()>))?;
         }
         Ok(())
     }

@@ -22,7 +22,7 @@ use std::time::{Duration, SystemTime};
 const RELOAD_LIMIT: Duration = Duration::from_secs(10);
 
 /// Polling interval. A poll is cheap: at most one SSH round trip.
-const POLL_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl KeyManager<'_> {
     pub(crate) fn inspect(&self, node: &NodeSpec) -> Result<HostState, HostError> {
@@ -129,7 +129,7 @@ impl KeyManager<'_> {
             return Ok(Reached::AtItsStart);
         }
         let poll = || is_active().map(|is_active| is_active.then_some(()));
-        match poll_until(RELOAD_LIMIT, POLL_EVERY, poll)? {
+        match poll_until(RELOAD_LIMIT, POLL_INTERVAL, poll)? {
             Some(()) => Ok(Reached::Active),
             None => {
                 let reason = format!("not within {RELOAD_LIMIT:?}: {last}");

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 /// Timeout for nodes to reconnect. Allows for a few handshakes and retry delays on a busy machine.
 const CONNECT_LIMIT: Duration = Duration::from_secs(30);
 
-const POLL_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl KeyManager<'_> {
     /// Returns a client that trusts only the host CA that currently signs certificates. During a
@@ -97,7 +97,7 @@ impl KeyManager<'_> {
             missing = missing_since(since, &node.name, || node_client.query(nodes, QUERY_TIMEOUT));
             Ok::<_, Failure>(missing.is_none().then_some(()))
         };
-        if poll_unless_stopped(STOP_GRACE, CONNECT_LIMIT, POLL_EVERY, poll)?.is_some() {
+        if poll_unless_stopped(STOP_GRACE, CONNECT_LIMIT, POLL_INTERVAL, poll)?.is_some() {
             return Ok(());
         }
         let message = format!(

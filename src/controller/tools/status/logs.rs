@@ -33,7 +33,7 @@ const HELD_MAX: usize = 65_536;
 const QUEUE_LINES: usize = 1024;
 
 /// Delay before reconnecting to a node.
-const RETRY_EVERY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest line that is accepted from a node.
 const LINE_BYTES_MAX: usize = 1 << 20;
@@ -256,7 +256,7 @@ impl Source {
             if !self.request.follow || self.queue.is_closed() {
                 return Some(trouble);
             }
-            tokio::time::sleep(RETRY_EVERY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 

@@ -27,7 +27,7 @@ use std::sync::Arc;
 pub struct Access {
     name: Arc<str>,
     grant: Grant,
-    presence: Arc<Presence>,
+    guard: Arc<DisconnectGuard>,
     /// For a local Unix account: its UID, and the permissions that the inventory grants it.
     account: Option<Arc<(u32, Allowance)>>,
 }
@@ -42,9 +42,9 @@ pub(crate) struct LocalClient {
 }
 
 #[derive(Debug)]
-struct Presence(Caller);
+struct DisconnectGuard(Caller);
 
-impl Drop for Presence {
+impl Drop for DisconnectGuard {
     fn drop(&mut self) {
         self.0.leave();
     }
@@ -97,10 +97,10 @@ impl Access {
         };
         let caller = Caller::with_visibility(&name, client.login, writable.as_deref(), visibility);
         let (name, account) = (Arc::clone(caller.user()), client.account.map(Arc::new));
-        Access { name, grant, presence: Arc::new(Presence(caller)), account }
+        Access { name, grant, guard: Arc::new(DisconnectGuard(caller)), account }
     }
 
-    pub(super) fn is_on_host(&self) -> bool {
+    pub(super) fn is_local(&self) -> bool {
         self.account.is_some() || matches!(self.grant, Grant::Everything)
     }
 
@@ -130,12 +130,12 @@ impl Access {
             (_, verb) if verb.is_write() && !verb.is_batch() => "admin",
             _ => "read",
         };
-        let message = format!("{} may not use {}", self.shown(), verb.name());
+        let message = format!("{} may not use {}", self.display_name(), verb.name());
         Err(self.refuse(message, self.hint(permission, String::new())))
     }
 
     /// Returns the client's name for use in messages.
-    fn shown(&self) -> String {
+    fn display_name(&self) -> String {
         let login = self.caller().requester().login.as_ref();
         user_text(&self.name, login.map(LoginName::as_str))
     }
@@ -152,9 +152,9 @@ impl Access {
         };
         let name = login.filter(|it| is_person_name(it)).map_or(number.to_string(), str::to_owned);
         let has_entry = matches!(allowance, Allowance::Rights(_));
-        let beside = if has_entry { ", beside the rights that it has there" } else { "" };
+        let addition = if has_entry { ", beside the rights that it has there" } else { "" };
         format!(
-            "use sudo, or add this under all: vars: of the inventory{beside}, and deploy: \
+            "use sudo, or add this under all: vars: of the inventory{addition}, and deploy: \
              paxos_accounts: {{\"{name}\": {permission}}}"
         )
     }
@@ -163,7 +163,7 @@ impl Access {
     /// text warns that a retry is safe only on this host. The same account on another host counts
     /// as a different user, and request ids are deduplicated per user, so a retry there could apply
     /// the write twice.
-    pub(super) fn advised(&self, mut failure: Failure) -> Failure {
+    pub(super) fn with_retry_warning(&self, mut failure: Failure) -> Failure {
         if self.account.is_some() && failure.code == Code::UnknownOutcome {
             failure.hint += "; an account's request id holds on this host only";
         }
@@ -181,7 +181,7 @@ impl Access {
     }
 
     pub(super) fn caller(&self) -> &Caller {
-        &self.presence.0
+        &self.guard.0
     }
 
     /// Rejects a request unless the client has permission for everything that the request could
@@ -195,7 +195,7 @@ impl Access {
             Request::Usage(prefix) => self.check_usage(prefix),
             // Even a transaction without keys reveals the store's revision.
             Request::Txn { .. } | Request::Begin | Request::ImportStep(_) => {
-                self.needs(Rights::may_read_any, "run transactions", "read")
+                self.require(Rights::may_read_any, "run transactions", "read")
             }
             _ => Ok(()),
         };
@@ -237,10 +237,10 @@ impl Access {
                 Err(self.denied_range("write", keys))
             }
             Part::Grants(_) | Part::UsesLease(_) => {
-                self.needs(Rights::may_write_any, "use leases", "write")
+                self.require(Rights::may_write_any, "use leases", "write")
             }
-            Part::ReadsLeases => self.needs(Rights::may_read_any, "look at leases", "read"),
-            Part::Compacts => self.needs(Rights::may_compact, "compact the history", "compact"),
+            Part::ReadsLeases => self.require(Rights::may_read_any, "look at leases", "read"),
+            Part::Compacts => self.require(Rights::may_compact, "compact the history", "compact"),
             Part::PrunesLeases => self.check_admin("prune leases"),
             Part::Imports => self.check_admin("import keys with their revisions"),
             Part::Reads(_)
@@ -252,17 +252,22 @@ impl Access {
         }
     }
 
-    pub(super) fn back_up(&self) -> Result<(), Failure> {
-        self.needs(Rights::may_back_up, "take backups", "backup or admin")
+    pub(super) fn check_backup(&self) -> Result<(), Failure> {
+        self.require(Rights::may_back_up, "take backups", "backup or admin")
     }
 
-    fn needs(&self, has: fn(&Rights) -> bool, what: &str, permission: &str) -> Result<(), Failure> {
+    fn require(
+        &self,
+        has: fn(&Rights) -> bool,
+        what: &str,
+        permission: &str,
+    ) -> Result<(), Failure> {
         if self.may(has) {
             return Ok(());
         }
         let word = permission.split(' ').next().unwrap_or(permission);
         let hint = self.hint(word, format!("use a key with the right {permission}"));
-        Err(self.refuse(format!("{} may not {what}", self.shown()), hint))
+        Err(self.refuse(format!("{} may not {what}", self.display_name()), hint))
     }
 
     /// Returns whether the response must be filtered to remove keys that the client may not read.
@@ -278,7 +283,7 @@ impl Access {
             KeyRange::From(_) => format!("everything from \"{start}\" on"),
         };
         self.refuse(
-            format!("{} may not {permission} {what}", self.shown()),
+            format!("{} may not {permission} {what}", self.display_name()),
             self.hint_for_keys(permission),
         )
     }
@@ -303,7 +308,7 @@ impl Access {
             [] => "all keys".to_owned(),
             _ => format!("everything under \"{}\"", printable(prefix)),
         };
-        let message = format!("{} may not list {keys}", self.shown());
+        let message = format!("{} may not list {keys}", self.display_name());
         Err(self.refuse(message, self.hint_for_keys("read")))
     }
 
@@ -333,7 +338,7 @@ impl Access {
             return Ok(());
         }
         Err(self.refuse(
-            format!("{} may not {what}: it takes the right admin", self.shown()),
+            format!("{} may not {what}: it takes the right admin", self.display_name()),
             self.hint(
                 "admin",
                 "ask with an admin's key (`paxos-ctl keys issue NAME --role admin`)".to_owned(),
@@ -343,11 +348,11 @@ impl Access {
 
     /// Checks that the client may see protocol events in `paxos top`. A denial is not logged,
     /// because `top` repeats this check every second and would flood the log.
-    pub(super) fn see_protocol(&self) -> Result<(), Failure> {
+    pub(super) fn check_protocol_events(&self) -> Result<(), Failure> {
         if self.may(Rights::admin) {
             return Ok(());
         }
-        let message = format!("{} may not see the protocol's events", self.shown());
+        let message = format!("{} may not see the protocol's events", self.display_name());
         Err(Failure::new(
             Code::Denied,
             message,
@@ -358,7 +363,7 @@ impl Access {
     /// Returns the prefix that `paxos top` should list, which is normally `wanted`. A client that
     /// requests all keys, but may list only some prefixes, gets the first of those prefixes. A
     /// denial is not logged.
-    pub(super) fn prefix_to_see(&self, wanted: &[u8]) -> Result<Vec<u8>, Failure> {
+    pub(super) fn visible_prefix(&self, wanted: &[u8]) -> Result<Vec<u8>, Failure> {
         let allowed = match &self.grant {
             _ if self.may(|rights| rights.may_list(wanted)) => return Ok(wanted.to_vec()),
             Grant::Rights(rights) => rights.listable_prefixes(),
@@ -375,7 +380,7 @@ impl Access {
                 self.hint("read", "use a key with the right read".to_owned()),
             ),
         };
-        Err(Failure::new(Code::Denied, format!("{} may not {what}", self.shown()), hint))
+        Err(Failure::new(Code::Denied, format!("{} may not {what}", self.display_name()), hint))
     }
 
     fn may(&self, allows: impl FnOnce(&Rights) -> bool) -> bool {
@@ -387,7 +392,8 @@ impl Access {
     }
 
     fn denied(&self, permission: &str, key: &[u8]) -> Failure {
-        let message = format!("{} may not {permission} \"{}\"", self.shown(), printable(key));
+        let message =
+            format!("{} may not {permission} \"{}\"", self.display_name(), printable(key));
         self.refuse(message, self.hint_for_keys(permission))
     }
 

@@ -26,7 +26,7 @@ impl Alarm {
 
     /// Handles the alarm firing. `calls` yields the pending requests with their deadlines. Returns
     /// the requests that are overdue, and sets the alarm to the earliest deadline of the others.
-    pub(super) fn ring<T>(
+    pub(super) fn take_overdue<T>(
         &mut self,
         now: Instant,
         calls: impl Iterator<Item = (Instant, T)>,

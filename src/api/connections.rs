@@ -23,7 +23,7 @@ pub struct Connections {
     /// Wakes the listener's task when it is waiting for a permit or for all connections to close.
     changed: Notify,
     /// Notified when a new connection starts waiting for a permit.
-    crowded: Notify,
+    contended: Notify,
 }
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ struct OpenConnections {
     /// The open connections, keyed by sequence number.
     open: BTreeMap<u64, Open>,
     /// Whether a new connection is waiting for a permit.
-    is_crowded: bool,
+    is_contended: bool,
 }
 
 #[derive(Debug)]
@@ -58,11 +58,11 @@ pub struct HttpPermit {
 impl Connections {
     /// Creates a limiter for `max` connections.
     pub fn new(max: usize) -> Arc<Connections> {
-        let state = OpenConnections { max, next: 0, open: BTreeMap::new(), is_crowded: false };
+        let state = OpenConnections { max, next: 0, open: BTreeMap::new(), is_contended: false };
         Arc::new(Connections {
             state: Mutex::new(state),
             changed: Notify::new(),
-            crowded: Notify::new(),
+            contended: Notify::new(),
         })
     }
 
@@ -79,7 +79,7 @@ impl Connections {
     /// Waits for a permit. Only the listener's task may call this.
     pub async fn enter(self: &Arc<Connections>) -> HttpPermit {
         loop {
-            match self.try_enter().inspect_err(|_| self.crowded.notify_waiters()) {
+            match self.try_enter().inspect_err(|_| self.contended.notify_waiters()) {
                 Ok(permit) => return permit,
                 Err(Some(idle)) => _ = timeout_at(idle, self.changed.notified()).await,
                 Err(None) => self.changed.notified().await,
@@ -93,7 +93,7 @@ impl Connections {
     fn try_enter(self: &Arc<Connections>) -> Result<HttpPermit, Option<Instant>> {
         let mut state = self.state();
         while state.open.len() >= state.max {
-            state.is_crowded = true;
+            state.is_contended = true;
             let idle = state.open.iter();
             let idle = idle.filter_map(|(number, open)| Some((open.idle_since?, *number)));
             let ((since, _), idlest) = idle.min().ok_or(None)?;
@@ -104,17 +104,17 @@ impl Connections {
                 open.lost.cancel();
             }
         }
-        state.is_crowded = false;
-        let (number, lost) = (state.count(), CancellationToken::new());
+        state.is_contended = false;
+        let (number, lost) = (state.next_number(), CancellationToken::new());
         state.open.insert(number, Open { idle_since: None, lost: lost.clone() });
         Ok(HttpPermit { connections: Arc::clone(self), number, lost })
     }
 
     /// Resolves when a new connection is waiting for a permit.
-    pub(crate) async fn crowded(&self) {
-        let crowded = self.crowded.notified();
-        if !self.state().is_crowded {
-            crowded.await;
+    pub(crate) async fn contended(&self) {
+        let contended = self.contended.notified();
+        if !self.state().is_contended {
+            contended.await;
         }
     }
 
@@ -127,7 +127,7 @@ impl Connections {
 }
 
 impl OpenConnections {
-    fn count(&mut self) -> u64 {
+    fn next_number(&mut self) -> u64 {
         self.next += 1;
         self.next
     }
@@ -154,7 +154,7 @@ impl HttpPermit {
     /// Marks the connection as idle after `grace` has passed.
     pub(crate) fn set_idle_after(&self, grace: Duration) {
         let mut state = self.connections.state();
-        let since = (Instant::now() + grace, state.count());
+        let since = (Instant::now() + grace, state.next_number());
         if let Some(open) = state.open.get_mut(&self.number) {
             open.idle_since = Some(since);
         }
@@ -163,8 +163,8 @@ impl HttpPermit {
     }
 
     /// Returns whether a new connection is waiting for a permit.
-    pub(crate) fn is_waited_for(&self) -> bool {
-        self.connections.state().is_crowded
+    pub(crate) fn has_waiter(&self) -> bool {
+        self.connections.state().is_contended
     }
 
     /// Resolves when this connection is evicted. The caller must then close it.
@@ -209,10 +209,10 @@ mod tests {
         let connections = Connections::new(1);
         let first = connections.enter().await;
         first.set_idle_after(Duration::from_secs(3600));
-        assert!(connections.enter().now_or_never().is_none() && first.is_waited_for());
+        assert!(connections.enter().now_or_never().is_none() && first.has_waiter());
         first.set_idle_after(Duration::from_millis(10));
         let second = connections.enter().await;
-        assert!(!first.set_used() && !second.is_waited_for());
+        assert!(!first.set_used() && !second.has_waiter());
     }
 
     #[tokio::test]

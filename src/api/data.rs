@@ -5,10 +5,10 @@
 //! such as whether the request reads or writes.
 
 use super::access::Access;
-use super::executor::{Attempt, Executor, failure, in_time};
+use super::executor::{Attempt, Executor, failure, with_deadline};
 use super::list;
 use super::node::Backend;
-use super::refusals::{Subject, refused};
+use super::refusals::{RequestSummary, refused};
 use crate::node::state::events::RequestError;
 use crate::store::outcome::Outcome;
 use crate::store::request::{Effect, Response};
@@ -54,7 +54,8 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
         done: impl FnOnce(Result<Response, Failure>) + Send + 'static,
     ) {
-        let (node, client, subject) = (self.backend(), access.caller(), Subject::of(&request));
+        let (node, client, subject) =
+            (self.backend(), access.caller(), RequestSummary::of(&request));
         let facts = request.facts();
         match facts.effect {
             Effect::Write { respond: Some(respond) } => {
@@ -126,7 +127,7 @@ impl<B: Backend> Executor<B> {
     ) -> Result<Response, Failure> {
         let ((sender, response), writes) = (oneshot::channel(), request.writes());
         self.submit(access, request, deadline, |done| _ = sender.send(done));
-        let response = in_time(deadline, async { response.await.map_err(drop) }, || ()).await;
+        let response = with_deadline(deadline, async { response.await.map_err(drop) }, || ()).await;
         response.unwrap_or_else(|()| Err(no_response(writes)))
     }
 

@@ -5,8 +5,8 @@ use super::access::Access;
 use super::executor::Executor;
 use super::load::size::{self, INLINE_REQUEST_BYTES_MAX, Size};
 use super::node::Backend;
-use super::recipes::ForClient;
-use super::{batch, complain, data, finish, list, logs, recipes, rpc, send, snapshot, top};
+use super::recipes::RecipeClient;
+use super::{batch, data, finish, list, logs, recipes, rpc, send, send_stderr, snapshot, top};
 use super::{fail, send_failure, status};
 use crate::recipes::key_leases;
 use crate::tenants::holdings::{ConnectionBudget, Reservation};
@@ -48,11 +48,11 @@ pub(super) async fn serve<B: Backend>(
             return finish(output, exit).await;
         }
         *command = rest.to_vec();
-        if complain(&output, Bytes::from_static(line::HAS_QUORUM)).await.is_err() {
+        if send_stderr(&output, Bytes::from_static(line::HAS_QUORUM)).await.is_err() {
             return;
         }
     }
-    let request = forced(&session.principal).unwrap_or(request);
+    let request = forced_command(&session.principal).unwrap_or(request);
     if let ExecRequest::Subsystem(name) = &request
         && let Some(user) = Delegation::of_subsystem(name)
     {
@@ -63,7 +63,7 @@ pub(super) async fn serve<B: Backend>(
     let frames = match &request {
         // A client on the node's Unix socket does not use SSH, so it cannot request a subsystem. It
         // sends the subsystem's name as its command instead.
-        ExecRequest::Exec(line) if access.is_on_host() => dialect_of(line),
+        ExecRequest::Exec(line) if access.is_local() => dialect_of(line),
         ExecRequest::Subsystem(name) => dialect_of(name.as_bytes()),
         _ => None,
     };
@@ -72,13 +72,13 @@ pub(super) async fn serve<B: Backend>(
     }
     match request {
         ExecRequest::Exec(line) if pty.is_some() && is_backup(&line) => {
-            fail(output, &snapshot::with_terminal(), Format::Table).await;
+            fail(output, &snapshot::terminal_error(), Format::Table).await;
         }
         ExecRequest::Exec(line) => {
             serve_command(executor, &access, &line, pty, stdin, output).await
         }
         ExecRequest::Shell => {
-            let _gone = complain(&output, Bytes::from_static(help::no_shell().as_bytes())).await;
+            let _gone = send_stderr(&output, Bytes::from_static(help::no_shell().as_bytes())).await;
             finish(output, Code::Usage.exit()).await;
         }
         ExecRequest::Subsystem(name) if name == SAMPLE_SUBSYSTEM => {
@@ -108,7 +108,7 @@ fn is_backup(line: &[u8]) -> bool {
 
 /// Returns the certificate's force-command, if it has one. As in OpenSSH, it replaces whatever the
 /// client requested.
-fn forced(principal: &Principal) -> Option<ExecRequest> {
+fn forced_command(principal: &Principal) -> Option<ExecRequest> {
     match principal {
         Principal::Person { force_command: Some(command), .. } => {
             Some(ExecRequest::Exec(command.clone().into_bytes()))
@@ -199,7 +199,7 @@ async fn serve_one<B: Backend>(
     drop(stdin);
     let started = Instant::now();
     let deadline = started + timeout;
-    let node = ForClient { executor, access, timeout, output: None };
+    let node = RecipeClient { executor, access, timeout, output: None };
     if let Verb::Data(DataCommand { client_request: call, .. }) = &verb
         && matches!((&call.request, format), (Request::Get { .. }, Format::Json))
     {
@@ -246,7 +246,7 @@ async fn serve_one<B: Backend>(
 /// Runs `get -o json`, whose output includes the key's lease. The request is authorized and counted
 /// in the metrics like a plain `get`.
 async fn get_with_lease<B: Backend>(
-    node: &ForClient<'_, B>,
+    node: &RecipeClient<'_, B>,
     request: &ClientRequest,
 ) -> Result<CommandResult, Failure> {
     let started = Instant::now();
@@ -266,7 +266,9 @@ async fn respond<B: Backend>(
 ) -> Result<u8, Gone> {
     let shown = match result {
         Ok(shown) => shown,
-        Err(failure) => return send_failure(output, &access.advised(failure), format).await,
+        Err(failure) => {
+            return send_failure(output, &access.with_retry_warning(failure), format).await;
+        }
     };
     let (exit, size) = (shown.exit(), Size::of_answer(&shown));
     let text = if size.is_large() {
@@ -288,17 +290,17 @@ async fn run_with_input<B: Backend>(
     mut args: DataCommand,
     timeout: Duration,
     mut stdin: Stdin,
-    holder: &ConnectionBudget,
+    budget: &ConnectionBudget,
 ) -> Result<CommandResult, Failure> {
-    let (mut input, mut held, most) = (Vec::new(), Reservation::default(), args.stdin_bytes_max());
-    while input.len() <= most {
+    let (mut input, mut held, limit) = (Vec::new(), Reservation::default(), args.stdin_bytes_max());
+    while input.len() <= limit {
         let next = tokio::time::timeout(STDIN_STALL_MAX, stdin.next()).await;
         let Some(chunk) = next.map_err(|_| stalled(STDIN_STALL_MAX))? else { break };
         input.extend_from_slice(&chunk);
-        if input.len() > INLINE_REQUEST_BYTES_MAX && held.bytes() < most {
-            held = holder.reserve(most).await;
+        if input.len() > INLINE_REQUEST_BYTES_MAX && held.bytes() < limit {
+            held = budget.reserve(limit).await;
         } else if input.len() > held.bytes() {
-            held = holder.hold(input.len());
+            held = budget.hold(input.len());
         }
     }
     drop(stdin);

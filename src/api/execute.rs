@@ -2,10 +2,10 @@
 //! delegated to [`super::data`].
 
 use super::access::Access;
-use super::executor::{Attempt, Executor, failure, in_time};
+use super::executor::{Attempt, Executor, failure, with_deadline};
 use super::node::Backend;
-use super::protocol::{Show, Tape};
-use super::recipes::ForClient;
+use super::protocol::{EventFormatter, EventReader};
+use super::recipes::RecipeClient;
 use super::{data, health, list, settings, snapshot, status};
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::recorder::Recorded;
@@ -53,13 +53,13 @@ impl<B: Backend> Executor<B> {
             }
             Verb::Recipe(Recipe::Take(plan, lease), _) => {
                 let timeout = deadline.saturating_duration_since(Instant::now());
-                let node = ForClient { executor: self, access, timeout, output: None };
+                let node = RecipeClient { executor: self, access, timeout, output: None };
                 let taken = Box::pin(take(&node, &plan, lease, std::future::pending())).await?;
                 Ok(taken.expect("it is not stopped"))
             }
             Verb::Recipe(Recipe::Show { name, is_election }, _) => {
                 let timeout = deadline.saturating_duration_since(Instant::now());
-                let node = ForClient { executor: self, access, timeout, output: None };
+                let node = RecipeClient { executor: self, access, timeout, output: None };
                 Ok(Box::pin(Queue::read(&node, &name, is_election)).await?.shown())
             }
             Verb::Recipe(..) | Verb::Top(..) => {
@@ -103,7 +103,8 @@ impl<B: Backend> Executor<B> {
         let result = match self.start(access, call, deadline, |done| _ = sender.send(done)) {
             Some(call) => self.finish(access, *call, deadline).await,
             None => {
-                let response = in_time(deadline, async { response.await.map_err(drop) }, || ());
+                let response =
+                    with_deadline(deadline, async { response.await.map_err(drop) }, || ());
                 response.await.unwrap_or_else(|()| Err(data::no_response(writes)))
             }
         };
@@ -112,17 +113,17 @@ impl<B: Backend> Executor<B> {
     }
 
     /// Runs a list request and collects the keys into a single response. The response counts
-    /// against `holder`, the memory budget of the client's connection.
+    /// against `budget`, the memory budget of the client's connection.
     pub(super) async fn run_list(
         &self,
         access: &Access,
         request: &ClientRequest,
         deadline: Instant,
-        holder: &ConnectionBudget,
+        budget: &ConnectionBudget,
     ) -> Result<Response, Failure> {
         let scan = request.request.facts().scan().expect("only lists come here").clone();
         let listing = list::open(self, access, scan, deadline).await?;
-        listing.collect_for(holder).await.map(Response::Listed)
+        listing.collect_for(budget).await.map(Response::Listed)
     }
 
     async fn run_node_command(
@@ -173,7 +174,7 @@ impl<B: Backend> Executor<B> {
             Verb::Version => Ok(version()),
             Verb::RaiseVersion { to } => self.raise_version(access, to, deadline).await,
             Verb::Trust => {
-                let text = self.trusted()?.text.clone();
+                let text = self.active_bundle()?.text.clone();
                 Ok(CommandResult::Text { name: "bundle", text })
             }
             Verb::PublishTrust => self.publish_trust(access, deadline).await,
@@ -213,7 +214,7 @@ impl<B: Backend> Executor<B> {
         let overdue = || RequestError::UnknownOutcome("the node did not answer in time".to_owned());
         let operation = Operation::RaiseVersion { to };
         let raise = self.backend().replicate(access.name(), operation, deadline);
-        let outcome = in_time(deadline, raise, overdue).await;
+        let outcome = with_deadline(deadline, raise, overdue).await;
         match outcome.map_err(|error| failure(error, Attempt::Other))? {
             Outcome::ClusterVersion(version) if version == to => {
                 Ok(CommandResult::Text { name: "cluster_version", text: version.to_string() })
@@ -230,7 +231,7 @@ impl<B: Backend> Executor<B> {
         }
     }
 
-    fn trusted(&self) -> Result<Arc<SignedBundle>, Failure> {
+    fn active_bundle(&self) -> Result<Arc<SignedBundle>, Failure> {
         self.backend().bundle().ok_or_else(|| {
             let message = "this node has no credentials, so no trust bundle is active";
             Failure::new(Code::NotFound, message, "ask a node that was deployed")
@@ -246,7 +247,7 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<CommandResult, Failure> {
         access.check_admin("publish the trust bundle")?;
-        let bundle = self.trusted()?;
+        let bundle = self.active_bundle()?;
         let response =
             |epoch: u64| CommandResult::Text { name: "bundle_epoch", text: epoch.to_string() };
         let in_log = self.backend().status().keys.as_ref().and_then(|keys| keys.in_log);
@@ -262,7 +263,7 @@ impl<B: Backend> Executor<B> {
         tracing::info!(principal = access.name(), epoch = bundle.epoch, "publishes the bundle");
         let overdue = || RequestError::UnknownOutcome("the node did not answer in time".to_owned());
         let publish = self.backend().replicate(access.name(), operation, deadline);
-        match in_time(deadline, publish, overdue)
+        match with_deadline(deadline, publish, overdue)
             .await
             .map_err(|error| failure(error, Attempt::Other))?
         {
@@ -306,7 +307,7 @@ impl<B: Backend> Executor<B> {
                 "the node did not answer a transfer of leadership".to_owned(),
             )
         };
-        let id = in_time(deadline, self.backend().transfer(to, deadline), overdue)
+        let id = with_deadline(deadline, self.backend().transfer(to, deadline), overdue)
             .await
             .map_err(|error| failure(error, Attempt::LeadershipTransfer))?;
         let status = self.backend().status();
@@ -326,7 +327,7 @@ impl<B: Backend> Executor<B> {
         tracing::info!(principal = access.name(), ?change, "a change of the members asked");
         let overdue = || RequestError::UnknownOutcome("the node did not answer in time".to_owned());
         let changed = self.backend().change_members(change, deadline);
-        let changed = in_time(deadline, changed, overdue).await;
+        let changed = with_deadline(deadline, changed, overdue).await;
         changed
             .map_err(|error| failure(error, Attempt::MemberChange))?
             .map(CommandResult::MembersChanged)
@@ -344,11 +345,11 @@ impl<B: Backend> Executor<B> {
         if !query.protocol {
             return Ok(CommandResult::Lines(self.log_file().last(&query).await?.0));
         }
-        let show = Show::new(Format::Json, self.backend().status());
-        let mut tape = Tape::new(self.backend());
-        let wanted = |recorded: &(u64, Recorded)| show.wants(&query, recorded);
-        let last = tape.last(query.lines, wanted, deadline).await?;
-        Ok(CommandResult::Events(last.iter().map(|recorded| show.event(recorded)).collect()))
+        let formatter = EventFormatter::new(Format::Json, self.backend().status());
+        let mut reader = EventReader::new(self.backend());
+        let wanted = |recorded: &(u64, Recorded)| formatter.wants(&query, recorded);
+        let last = reader.last(query.lines, wanted, deadline).await?;
+        Ok(CommandResult::Events(last.iter().map(|recorded| formatter.event(recorded)).collect()))
     }
 }
 

@@ -7,7 +7,7 @@
 use super::last_backup::LastBackup;
 use super::load::workers::Workers;
 use super::node::Backend;
-use super::numbers;
+use super::register_verb_metrics;
 use super::top::samples::Samples;
 use super::top::views::Views;
 use crate::node::state::events::RequestError;
@@ -26,7 +26,7 @@ use tokio::sync::Mutex;
 /// The maximum number of concurrent backups. A backup reads the store as it was when the backup
 /// started, so data that is overwritten in the meantime must stay in memory. `disk::old_views`
 /// limits that memory.
-pub(super) const COPIES_MAX: usize = 2;
+pub(super) const BACKUPS_MAX: usize = 2;
 
 /// The maximum number of concurrent large imports per tenant (a user of the cluster).
 ///
@@ -47,7 +47,7 @@ pub(super) struct Executor<B> {
     /// Ensures that only one request reads the settings file at a time.
     pub(super) settings_lock: Arc<Mutex<()>>,
     /// The permits for backups in progress.
-    pub(super) copies: Arc<Loans>,
+    pub(super) backups: Arc<Loans>,
     /// The threads that parse large requests and encode large responses.
     pub(super) workers: Workers,
     /// The permits for large imports, which are held entirely in memory.
@@ -66,8 +66,9 @@ impl<B: Backend> Executor<B> {
         log_path: PathBuf,
         samples: Samples,
     ) -> Executor<B> {
-        let (verbs, coordination) = (numbers(&metrics.api), metrics.coordination.clone());
-        let (settings_lock, copies) = (Arc::default(), Loans::new(Resource::Copies, COPIES_MAX));
+        let (verbs, coordination) =
+            (register_verb_metrics(&metrics.api), metrics.coordination.clone());
+        let (settings_lock, backups) = (Arc::default(), Loans::new(Resource::Copies, BACKUPS_MAX));
         let data_dir = log_path.parent().unwrap_or(&log_path);
         let last_backup = LastBackup::load(data_dir, metrics.api.last_backup.clone());
         let (samples, views) = (Arc::new(samples), Views::default());
@@ -75,7 +76,7 @@ impl<B: Backend> Executor<B> {
             backend,
             log_path,
             settings_lock,
-            copies,
+            backups,
             workers: Workers::default(),
             imports: Pool::new(Resource::Imports, IMPORTS_MAX),
             verbs,
@@ -101,7 +102,7 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<B::View, Failure> {
         let overdue = || RequestError::NoQuorum("the node did not answer a read".to_owned());
-        let view = in_time(deadline, self.backend.view(consistency, deadline), overdue).await;
+        let view = with_deadline(deadline, self.backend.view(consistency, deadline), overdue).await;
         view.map_err(|error| failure(error, Attempt::Read))
     }
 
@@ -110,7 +111,7 @@ impl<B: Backend> Executor<B> {
     }
 }
 
-pub(super) async fn in_time<T, E>(
+pub(super) async fn with_deadline<T, E>(
     deadline: Instant,
     work: impl Future<Output = Result<T, E>>,
     overdue: impl FnOnce() -> E,

@@ -173,7 +173,7 @@ mod tests {
     use std::time::Duration;
 
     /// Returns the status of a healthy follower.
-    fn well() -> NodeStatus {
+    fn healthy() -> NodeStatus {
         NodeStatus {
             leader: Some((NodeId(2), "node2".to_owned())),
             health: Word::Healthy,
@@ -214,7 +214,7 @@ mod tests {
             (|status| status.stalled = vec![stall("runtime")], &["loops"], &["loops"]),
         ];
         for (number, (change, live, ready)) in table.into_iter().enumerate() {
-            let mut status = well();
+            let mut status = healthy();
             change(&mut status);
             assert_eq!(failed(Probe::Live, &status), live, "case {number}");
             assert_eq!(failed(Probe::Ready, &status), ready, "case {number}");
@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn a_node_that_would_serve_no_read_is_alive_and_not_ready() {
-        let mut status = well();
+        let mut status = healthy();
         for (unready, check) in [
             (Unready::Starting, "caught_up"),
             (Unready::Behind(7), "caught_up"),
@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn what_other_nodes_know_counts_as_behind() {
-        let mut status = well();
+        let mut status = healthy();
         status.members.push(MemberStatus {
             name: "node2".to_owned(),
             id: NodeId(2),

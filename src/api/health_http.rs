@@ -6,7 +6,7 @@
 //! shutdown.
 
 use super::health::Health;
-use super::http::preferences::{prefers, truth};
+use super::http::preferences::{parse_bool, prefers};
 use super::http::{self, Answer, Limits, Method, Request, Response, Service, StatusCode, header};
 use crate::node::observe::status::HttpStatus;
 use crate::telemetry::metrics::{Metrics, to_prometheus};
@@ -22,7 +22,7 @@ use tracing::{info, warn};
 
 /// The interval between attempts to bind the HTTP address. The address may be in use only briefly,
 /// for example by this node's previous process while that process exits.
-const BIND_AGAIN: Duration = Duration::from_secs(1);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The server's limits. They can be low, because supervisors and Prometheus need only one or two
 /// connections each, and send no request bodies.
@@ -35,7 +35,7 @@ const OPEN_METRICS: &str = "application/openmetrics-text";
 pub(crate) const METHODS: &str = "GET, HEAD, OPTIONS";
 
 /// The response body for an unknown path.
-pub(crate) const NO_PAGE: &str =
+pub(crate) const NOT_FOUND_BODY: &str =
     "the pages are /livez, /readyz (also /health and /healthz), /startupz and /metrics\n";
 
 /// The handler of the health and metrics endpoints.
@@ -54,8 +54,8 @@ pub fn probe_page(report: &ProbeReport, request: &Request) -> Response {
     let mut parameters = parameters.map(|part| part.split_once('=').unwrap_or((part, "")));
     // Any value other than a valid "false" enables verbose output, even `?verbose=xyz`. Rejecting
     // an invalid value would make a healthy node fail the probe.
-    let is_verbose =
-        parameters.any(|(name, value)| name == "verbose" && truth(value.as_bytes()) != Some(false));
+    let is_verbose = parameters
+        .any(|(name, value)| name == "verbose" && parse_bool(value.as_bytes()) != Some(false));
     let body = if is_verbose { report.lines() } else { format!("{}\n", report.word()) };
     with_methods(http::text(status, body), request)
 }
@@ -96,7 +96,7 @@ impl Pages {
             "/readyz" | "/health" | "/healthz" => self.probe(Probe::Ready, request),
             "/startupz" => self.probe(Probe::Startup, request),
             "/metrics" => self.metrics(request),
-            _ => http::text(StatusCode::NOT_FOUND, NO_PAGE),
+            _ => http::text(StatusCode::NOT_FOUND, NOT_FOUND_BODY),
         }
     }
 
@@ -159,7 +159,7 @@ async fn listen(address: SocketAddr, pages: Arc<dyn Service>, status: &ArcSwapOp
                 }
             }
         }
-        tokio::time::sleep(BIND_AGAIN).await;
+        tokio::time::sleep(BIND_RETRY_INTERVAL).await;
     }
 }
 

@@ -37,7 +37,7 @@ impl LastBackup {
     }
 
     pub(super) async fn confirm(&self, access: &Access) -> Result<CommandResult, Failure> {
-        access.back_up()?;
+        access.check_backup()?;
         let now = now_seconds();
         self.seconds.set(now.cast_signed());
         tracing::info!(principal = access.name(), "a backup was confirmed");

@@ -162,8 +162,8 @@ impl<B: Backend> Listing<'_, B> {
         self.collect_for(&ConnectionBudget::default()).await
     }
 
-    /// Like `collect`, but counts the response's memory against the budget `holder`.
-    pub(super) async fn collect_for(mut self, holder: &ConnectionBudget) -> Result<Page, Failure> {
+    /// Like `collect`, but counts the response's memory against the budget `budget`.
+    pub(super) async fn collect_for(mut self, budget: &ConnectionBudget) -> Result<Page, Failure> {
         let mut result = Page { revision: self.revision, ..Page::default() };
         let (mut bytes, mut held) = (0, Reservation::default());
         while let Some(page) = self.next_page().await? {
@@ -173,7 +173,7 @@ impl<B: Backend> Listing<'_, B> {
                 // largest size that the response could reach.
                 let keys = (LIST_ANSWER_BYTES_MAX * keys / bytes.max(1)).min(RESPONSE_KEYS_MAX);
                 let rest = if held.bytes() == 0 { 0 } else { keys * ITEM_BYTES };
-                held = holder.reserve((LIST_ANSWER_BYTES_MAX + rest).max(2 * held.bytes())).await;
+                held = budget.reserve((LIST_ANSWER_BYTES_MAX + rest).max(2 * held.bytes())).await;
             }
             for record in page {
                 bytes += record.key.len() + record.value.as_ref().map_or(0, Bytes::len);

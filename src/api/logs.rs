@@ -9,8 +9,8 @@
 use super::access::Access;
 use super::executor::Executor;
 use super::node::Backend;
-use super::protocol::{Show, Tape};
-use super::{complain, send};
+use super::protocol::{EventFormatter, EventReader};
+use super::{send, send_stderr};
 use crate::node::observe::recorder::Recorded;
 use crate::telemetry::log_file::{self, newest_first};
 use crate::transport::server::session::{Gone, Output};
@@ -68,37 +68,37 @@ async fn serve_events<B: Backend>(
     deadline: Instant,
     output: &Output,
 ) -> Result<Result<(), Failure>, Gone> {
-    let show = Show::new(format, backend.status());
-    let mut tape = Tape::new(backend);
-    let wanted = |recorded: &(u64, Recorded)| show.wants(query, recorded);
-    let last = match tape.last(query.lines, wanted, deadline).await {
+    let formatter = EventFormatter::new(format, backend.status());
+    let mut reader = EventReader::new(backend);
+    let wanted = |recorded: &(u64, Recorded)| formatter.wants(query, recorded);
+    let last = match reader.last(query.lines, wanted, deadline).await {
         Ok(last) => last,
         Err(failure) => return Ok(Err(failure)),
     };
     let mut lines = Lines::new(output);
     for recorded in last {
-        lines.add(&show.line(&recorded)).await?;
+        lines.add(&formatter.line(&recorded)).await?;
     }
     lines.flush().await?;
     if !query.follow {
         return Ok(Ok(()));
     }
     loop {
-        let stretch = match tape.read(Instant::now() + FOLLOW_WAIT_MAX).await {
-            Ok(stretch) => stretch,
+        let page = match reader.read(Instant::now() + FOLLOW_WAIT_MAX).await {
+            Ok(page) => page,
             Err(failure) => return Ok(Err(failure)),
         };
-        if stretch.lost > 0 {
-            let text = format!("paxos: {} events were lost to this slow reader\n", stretch.lost);
-            complain(output, text.into()).await?;
+        if page.lost > 0 {
+            let text = format!("paxos: {} events were lost to this slow reader\n", page.lost);
+            send_stderr(output, text.into()).await?;
         }
         // Refresh the member names, because members may have been added.
-        let show = Show::new(format, backend.status());
-        for recorded in stretch.events.iter().filter(|recorded| show.wants(query, recorded)) {
-            lines.add(&show.line(recorded)).await?;
+        let formatter = EventFormatter::new(format, backend.status());
+        for recorded in page.events.iter().filter(|recorded| formatter.wants(query, recorded)) {
+            lines.add(&formatter.line(recorded)).await?;
         }
         lines.flush().await?;
-        if !stretch.has_more() {
+        if !page.has_more() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -201,7 +201,8 @@ impl LogFile {
         position: ReadPosition,
     ) -> Result<(Vec<String>, ReadPosition), Failure> {
         let path = self.path.clone();
-        blocking(move || read_on(&path, position).map_err(|error| unreadable(&path, &error))).await
+        blocking(move || read_from(&path, position).map_err(|error| unreadable(&path, &error)))
+            .await
     }
 }
 
@@ -289,7 +290,7 @@ fn continuation(path: &Path, position: ReadPosition) -> std::io::Result<Option<(
     Ok(Some((current, 0)))
 }
 
-fn read_on(path: &Path, position: ReadPosition) -> std::io::Result<(Vec<String>, ReadPosition)> {
+fn read_from(path: &Path, position: ReadPosition) -> std::io::Result<(Vec<String>, ReadPosition)> {
     let Some((mut file, start)) = continuation(path, position)? else {
         return Ok((Vec::new(), position));
     };
@@ -374,17 +375,17 @@ mod tests {
         let query = LogQuery { follow: true, ..LogQuery::default() };
         let (shown, position) = tail(&path, &query).unwrap();
         assert_eq!(shown, ["one"]);
-        assert_eq!(read_on(&path, position).unwrap(), (vec![], position));
+        assert_eq!(read_from(&path, position).unwrap(), (vec![], position));
         std::fs::write(&path, "one\ntwo\nthree\nfo").unwrap();
-        let (shown, position) = read_on(&path, position).unwrap();
+        let (shown, position) = read_from(&path, position).unwrap();
         assert_eq!(shown, ["two", "three"]);
         std::fs::rename(&path, directory.path().join("old")).unwrap();
-        assert_eq!(read_on(&path, position).unwrap(), (vec![], position));
+        assert_eq!(read_from(&path, position).unwrap(), (vec![], position));
         std::fs::write(&path, "a new file, longer than the one before\n").unwrap();
-        let (shown, position) = read_on(&path, position).unwrap();
+        let (shown, position) = read_from(&path, position).unwrap();
         assert_eq!(shown, ["a new file, longer than the one before"]);
         std::fs::write(&path, "cut\n").unwrap();
-        assert_eq!(read_on(&path, position).unwrap().0, ["cut"]);
+        assert_eq!(read_from(&path, position).unwrap().0, ["cut"]);
     }
 
     #[test]
@@ -394,9 +395,9 @@ mod tests {
         let length = usize::try_from(FOLLOW_BYTES_MAX).unwrap();
         std::fs::write(&path, "x".repeat(length + 1)).unwrap();
         let position = ReadPosition { file: 0, offset: 0 };
-        let (shown, position) = read_on(&path, position).unwrap();
+        let (shown, position) = read_from(&path, position).unwrap();
         assert_eq!((shown.len(), shown[0].len()), (1, length));
-        assert_eq!(read_on(&path, position).unwrap(), (vec![], position));
+        assert_eq!(read_from(&path, position).unwrap(), (vec![], position));
     }
 
     #[test]
@@ -413,7 +414,7 @@ mod tests {
         assert_eq!(last(&path, 4, None), ["2", "3", "4", "5"]);
         let mut followed = Vec::new();
         for _ in 0..9 {
-            let (lines, next) = read_on(&path, position).unwrap();
+            let (lines, next) = read_from(&path, position).unwrap();
             followed.extend(lines);
             position = next;
         }

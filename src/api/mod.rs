@@ -71,11 +71,11 @@ const OUTPUT_STALL_MAX: Duration = Duration::from_secs(120);
 /// Registers the request metrics of every command, so that they are exported as 0 before the first
 /// request.
 pub fn show_in(metrics: &Metrics) {
-    let _counted_later = numbers(&metrics.api);
+    let _counted_later = register_verb_metrics(&metrics.api);
 }
 
 /// Registers and returns the request metrics of every command.
-fn numbers(metrics: &ApiMetrics) -> Vec<(&'static str, VerbMetrics)> {
+fn register_verb_metrics(metrics: &ApiMetrics) -> Vec<(&'static str, VerbMetrics)> {
     let of = |verb| (verb, metrics.verb(verb, Code::GENERAL.map(Code::name)));
     VERBS.iter().map(|spec| of(spec.name)).collect()
 }
@@ -97,7 +97,7 @@ pub(crate) async fn send_all(output: &Output, chunks: Vec<Bytes>) -> Result<(), 
 }
 
 /// Writes to the client's standard error. Fails if the client stalls for `OUTPUT_STALL_MAX`.
-pub(crate) async fn complain(output: &Output, bytes: Bytes) -> Result<(), Gone> {
+pub(crate) async fn send_stderr(output: &Output, bytes: Bytes) -> Result<(), Gone> {
     match tokio::time::timeout(OUTPUT_STALL_MAX, output.stderr(bytes)).await {
         Ok(sent) => sent,
         Err(_stalled) => Err(Gone),
@@ -119,7 +119,7 @@ pub(crate) async fn send_failure(
     let text = render_failure(failure, format);
     match format {
         Format::Json => send(output, text).await?,
-        Format::Table => complain(output, text).await?,
+        Format::Table => send_stderr(output, text).await?,
     }
     Ok(failure.code.exit())
 }

@@ -1,7 +1,7 @@
 //! Reads the Paxos protocol events that the node records in a ring buffer, and formats them for
 //! clients, replacing node ids with names.
 
-use super::executor::{Attempt, failure, in_time};
+use super::executor::{Attempt, failure, with_deadline};
 use super::node::Backend;
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::recorder::Recorded;
@@ -16,14 +16,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 /// Reads events page by page.
-pub(super) struct Tape<'a, B> {
+pub(super) struct EventReader<'a, B> {
     backend: &'a B,
     /// The number of the next event to read.
     next: u64,
 }
 
 /// One page of events.
-pub(super) struct Stretch {
+pub(super) struct EventPage {
     /// The events, each with its sequence number.
     pub(super) events: Vec<(u64, Recorded)>,
     /// The number of events that the ring buffer overwrote before they were read.
@@ -34,30 +34,30 @@ pub(super) struct Stretch {
     next: u64,
 }
 
-impl Stretch {
+impl EventPage {
     /// Returns whether more events have already been recorded after this page.
     pub(super) fn has_more(&self) -> bool {
         self.next < self.end
     }
 }
 
-impl<'a, B: Backend> Tape<'a, B> {
+impl<'a, B: Backend> EventReader<'a, B> {
     /// Creates a reader that starts at the oldest event still kept.
-    pub(super) fn new(backend: &'a B) -> Tape<'a, B> {
-        Tape { backend, next: 0 }
+    pub(super) fn new(backend: &'a B) -> EventReader<'a, B> {
+        EventReader { backend, next: 0 }
     }
 
     /// Reads the next page, which is empty if there are no new events.
-    pub(super) async fn read(&mut self, deadline: Instant) -> Result<Stretch, Failure> {
+    pub(super) async fn read(&mut self, deadline: Instant) -> Result<EventPage, Failure> {
         let overdue =
             || RequestError::NoQuorum("the node did not show its recorder in time".to_owned());
-        let recalled = in_time(deadline, self.backend.recall(self.next), overdue).await;
+        let recalled = with_deadline(deadline, self.backend.recall(self.next), overdue).await;
         let recalled = recalled.map_err(|error| failure(error, Attempt::Other))?;
         let lost = recalled.first.saturating_sub(self.next);
         self.next = recalled.next();
         let (next, end) = (self.next, recalled.end);
         let events = (recalled.first..).zip(recalled.events).collect();
-        Ok(Stretch { lost, next, end, events })
+        Ok(EventPage { lost, next, end, events })
     }
 
     /// Reads all events recorded so far, and returns the last `lines` events that match `wanted`.
@@ -70,17 +70,17 @@ impl<'a, B: Backend> Tape<'a, B> {
         let mut last = VecDeque::new();
         let mut until = None;
         loop {
-            let stretch = self.read(deadline).await?;
+            let page = self.read(deadline).await?;
             // Read only the events that existed when the first page was read. Otherwise new events
             // could keep this loop running for ever.
-            let until = *until.get_or_insert(stretch.end);
-            for recorded in stretch.events.into_iter().filter(&wanted) {
+            let until = *until.get_or_insert(page.end);
+            for recorded in page.events.into_iter().filter(&wanted) {
                 last.push_back(recorded);
                 if last.len() > lines {
                     last.pop_front();
                 }
             }
-            if stretch.next >= until {
+            if page.next >= until {
                 return Ok(last);
             }
         }
@@ -88,21 +88,21 @@ impl<'a, B: Backend> Tape<'a, B> {
 }
 
 /// Formats events for output.
-pub(super) struct Show {
+pub(super) struct EventFormatter {
     format: Format,
     columns: Columns,
     status: Arc<NodeStatus>,
 }
 
-impl Show {
+impl EventFormatter {
     /// Creates a formatter that takes the node names from `status`.
-    pub(super) fn new(format: Format, status: Arc<NodeStatus>) -> Show {
+    pub(super) fn new(format: Format, status: Arc<NodeStatus>) -> EventFormatter {
         // Add the node's own name explicitly, because it is not in the member list until the
         // cluster is initialized.
         let mut names: BTreeSet<&str> = [status.node.as_str()].into();
         names.extend(status.members.iter().map(|member| member.name.as_str()));
         let columns = Columns::for_names(names);
-        Show { format, columns, status }
+        EventFormatter { format, columns, status }
     }
 
     /// Formats an event as a line, including the newline.

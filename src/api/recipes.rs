@@ -6,7 +6,7 @@ use super::access::Access;
 use super::executor::Executor;
 use super::load::size::Size;
 use super::node::Backend;
-use super::{complain, send};
+use super::{send, send_stderr};
 use crate::recipes::KvClient;
 use crate::recipes::command::{self, Console, Style};
 use crate::store::request::{Request, Response};
@@ -35,7 +35,7 @@ const IMPORT_GROWTH: usize = 4;
 const IMPORT_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// Sends requests to this node with one client's permissions.
-pub(super) struct ForClient<'a, B> {
+pub(super) struct RecipeClient<'a, B> {
     pub(super) executor: &'a Executor<B>,
     pub(super) access: &'a Access,
     pub(super) timeout: Duration,
@@ -44,7 +44,7 @@ pub(super) struct ForClient<'a, B> {
     pub(super) output: Option<&'a Output>,
 }
 
-impl<B: Backend> KvClient for ForClient<'_, B> {
+impl<B: Backend> KvClient for RecipeClient<'_, B> {
     async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
         // Yield occasionally. Requests can complete without blocking, so a long recipe could
         // otherwise starve the node's event loop, which may share this thread.
@@ -75,7 +75,7 @@ impl<B: Backend> KvClient for ForClient<'_, B> {
 
     async fn notify(&self, text: &str) {
         if let Some(output) = self.output {
-            let _gone = complain(output, format!("paxos: {text}\n").into()).await;
+            let _gone = send_stderr(output, format!("paxos: {text}\n").into()).await;
         }
     }
 
@@ -105,7 +105,7 @@ struct Import<'a> {
 }
 
 impl Import<'_> {
-    async fn take_in(&self, bytes: usize) {
+    async fn charge(&self, bytes: usize) {
         let (held, permit) = &mut *self.held.lock().await;
         if permit.is_some() {
             return;
@@ -138,14 +138,14 @@ impl Console for Session<'_> {
             std::future::pending::<()>().await;
         }
         if let (Some(import), Some(chunk)) = (&self.import, &chunk) {
-            import.take_in(chunk.len()).await;
+            import.charge(chunk.len()).await;
         }
         chunk
     }
 
     async fn hold(&self, bytes: usize) {
         if let Some(import) = &self.import {
-            import.take_in(bytes).await;
+            import.charge(bytes).await;
         }
     }
 
@@ -166,7 +166,7 @@ pub(super) async fn serve<B: Backend>(
     stdin: Stdin,
     output: &Output,
 ) -> Result<u8, Failure> {
-    let node = ForClient { executor, access, timeout, output: Some(output) };
+    let node = RecipeClient { executor, access, timeout, output: Some(output) };
     let import = matches!(recipe, Recipe::Import { .. } | Recipe::Undo(_)).then(|| Import {
         permits: &executor.imports,
         user: access.tenant(),

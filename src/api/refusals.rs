@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 /// The details of a request that are needed to build an error message. They are copied before the
 /// request is submitted, because the node takes ownership of the request.
-pub(super) struct Subject {
+pub(super) struct RequestSummary {
     pub(super) key: Bytes,
     kind: Kind,
     needs_version: u16,
@@ -25,8 +25,8 @@ pub(super) struct Subject {
     is_about_tenants: bool,
 }
 
-impl Subject {
-    pub(super) fn of(request: &Request) -> Subject {
+impl RequestSummary {
+    pub(super) fn of(request: &Request) -> RequestSummary {
         let facts = request.facts();
         let (mut lease, mut has_several, mut has_large_value) = (None, false, false);
         if facts.cluster_version >= HISTORY_VERSION {
@@ -43,7 +43,7 @@ impl Subject {
         }
         let lease = lease.filter(|_| !has_several);
         let needs_version = facts.cluster_version.max(HISTORY_VERSION);
-        Subject {
+        RequestSummary {
             key: facts.key.clone(),
             kind: facts.kind,
             needs_version,
@@ -187,18 +187,18 @@ fn no_client_session() -> Failure {
     )
 }
 
-fn session_over() -> Failure {
+fn session_expired() -> Failure {
     let message = "the session under which the write was made is over; nothing was written";
     Failure::new(Code::SessionExpired, message, "send it again")
 }
 
 /// Converts an unsuccessful outcome into an error for the client.
-pub(super) fn refused(outcome: Outcome, subject: &Subject) -> Failure {
+pub(super) fn refused(outcome: Outcome, summary: &RequestSummary) -> Failure {
     match outcome {
-        Outcome::Refused(refusal) => subject.refused(refusal),
-        Outcome::NotFound => not_found(&subject.key),
-        Outcome::ConditionFailed { revision } => condition_failed(&subject.key, revision),
-        Outcome::SessionUnknown => session_over(),
+        Outcome::Refused(refusal) => summary.refused(refusal),
+        Outcome::NotFound => not_found(&summary.key),
+        Outcome::ConditionFailed { revision } => condition_failed(&summary.key, revision),
+        Outcome::SessionUnknown => session_expired(),
         Outcome::WindowFull => Failure::new(
             Code::Busy,
             "too many writes wait for their outcome; this one was not made",

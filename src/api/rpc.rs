@@ -81,13 +81,13 @@ struct Call {
     /// If the request is still running at this time, the driver is assumed to be stuck and the
     /// request fails. `None` for a list request, which has its own timers.
     overdue: Option<Instant>,
-    role: Role,
+    role: Handling,
     /// The size of the response, set when the request completes.
     size: Size,
 }
 
 /// How a request's response is handled.
-enum Role {
+enum Handling {
     /// The response is always kept, and is sent in order of completion.
     Plain,
     /// A lease renewal, whose response is sent ahead of the others.
@@ -158,7 +158,7 @@ struct State {
     /// Whether more input is being processed, which means that more responses will follow.
     has_more: bool,
     /// Whether input is paused until the channel has capacity.
-    is_held: bool,
+    is_paused: bool,
     alarm: Alarm,
     /// The decoding error that stopped the input, if there was one.
     corrupt: Option<Failure>,
@@ -178,7 +178,7 @@ impl State {
         self.waiting_bytes > 0 || self.is_decoding
     }
 
-    fn wait(&mut self, body: Bytes, is_dropped: bool) {
+    fn enqueue(&mut self, body: Bytes, is_dropped: bool) {
         let bytes = WAITING_FRAME_BYTES + body.len();
         self.waiting_bytes += bytes;
         self.held.set(self.held.bytes() + bytes);
@@ -213,7 +213,7 @@ struct Calls<B> {
     output: Output,
     state: Mutex<State>,
     /// Wakes the channel's task.
-    attention: Notify,
+    wake_task: Notify,
     /// Passes completions to the connection's thread, if the driver runs on a different thread.
     mailbox: Option<Arc<Mailbox>>,
 }
@@ -229,12 +229,12 @@ impl<B: Backend> Calls<B> {
         while !input.is_empty() {
             let may_start = {
                 let mut state = self.lock();
-                state.is_held = state.has_queue() || !state.has_space(&self.output);
+                state.is_paused = state.has_queue() || !state.has_space(&self.output);
                 let most = || if self.output.holder().is_tight() { 1 } else { WAITING_BYTES_MAX };
-                if (state.is_held && state.waiting_bytes >= most()) || state.corrupt.is_some() {
+                if (state.is_paused && state.waiting_bytes >= most()) || state.corrupt.is_some() {
                     break;
                 }
-                !state.is_held
+                !state.is_paused
             };
             let taken = reader.next(&mut input).and_then(|body| match body {
                 Some(body) => self.take_frame(body, may_start, !input.is_empty(), now),
@@ -244,15 +244,15 @@ impl<B: Backend> Calls<B> {
                 }
             });
             if let Err(failure) = taken {
-                self.give_up(failure);
+                self.abort(failure);
             }
         }
         bytes.len() - input.len()
     }
 
-    fn give_up(&self, failure: Failure) {
+    fn abort(&self, failure: Failure) {
         self.lock().corrupt = Some(failure);
-        self.attention.notify_one();
+        self.wake_task.notify_one();
     }
 
     fn take_frame(
@@ -271,8 +271,8 @@ impl<B: Backend> Calls<B> {
                 now,
             );
         }
-        self.lock().wait(body, false);
-        self.attention.notify_one();
+        self.lock().enqueue(body, false);
+        self.wake_task.notify_one();
         Ok(())
     }
 
@@ -301,9 +301,9 @@ impl<B: Backend> Calls<B> {
             }
             let started = self.start_small(frame, false, Instant::now());
             self.lock().is_decoding = false;
-            started.map_err(|failure| self.give_up(failure)).ok()?;
+            started.map_err(|failure| self.abort(failure)).ok()?;
         }
-        self.attention.notify_one();
+        self.wake_task.notify_one();
         None
     }
 
@@ -325,12 +325,12 @@ impl<B: Backend> Calls<B> {
                 self.start(*request, frame, bytes, admitted, false, Instant::now());
             }
             Ok(Decoded::Refused(id, failure)) => {
-                let (started, role, size) = (Instant::now(), Role::Plain, Size::default());
+                let (started, role, size) = (Instant::now(), Handling::Plain, Size::default());
                 let (bytes, name, writes, overdue) = (0, "txn", false, None);
                 let call = Call { id, bytes, name, writes, started, overdue, role, size };
                 self.end(self.enter(call, false), Err(failure));
             }
-            Err(error) => self.give_up(corrupt(&error)),
+            Err(error) => self.abort(corrupt(&error)),
         }
         self.lock().is_decoding = false;
     }
@@ -347,14 +347,14 @@ impl<B: Backend> Calls<B> {
         let (deadline, facts) = (started + timeout, request.request.facts());
         let overdue = facts.scan().is_none().then(|| deadline + GRACE);
         let role = match facts.effect {
-            Effect::Write { .. } => Role::Plain,
-            Effect::Watch(poll) => Role::Poll(poll.from),
-            Effect::Renew(_) => Role::Renewal,
-            _ if frame.is_repeated => Role::Repeated,
-            _ => Role::Read(frame.body),
+            Effect::Write { .. } => Handling::Plain,
+            Effect::Watch(poll) => Handling::Poll(poll.from),
+            Effect::Renew(_) => Handling::Renewal,
+            _ if frame.is_repeated => Handling::Repeated,
+            _ => Handling::Read(frame.body),
         };
         let (name, writes, is_poll) =
-            (data::name(&request), facts.writes(), matches!(role, Role::Poll(_)));
+            (data::name(&request), facts.writes(), matches!(role, Handling::Poll(_)));
         let (bytes, size) = (if is_poll { 0 } else { bytes }, Size::default());
         let ticket =
             self.enter(Call { id, bytes, name, writes, started, overdue, role, size }, has_more);
@@ -380,19 +380,19 @@ impl<B: Backend> Calls<B> {
                 None => self.lock().lists.push_back(deferred),
                 Some(_) => self.lock().others.push(deferred),
             }
-            self.attention.notify_one();
+            self.wake_task.notify_one();
         }
     }
 
     fn enter(&self, call: Call, has_more: bool) -> u64 {
         let state = &mut *self.lock();
         if call.overdue.is_some_and(|overdue| state.alarm.bring_forward(overdue)) {
-            self.attention.notify_one();
+            self.wake_task.notify_one();
         }
         state.has_more = has_more;
         state.bytes += call.bytes;
-        state.polls += usize::from(matches!(call.role, Role::Poll(_)));
-        state.repeats += usize::from(matches!(call.role, Role::Repeated));
+        state.polls += usize::from(matches!(call.role, Handling::Poll(_)));
+        state.repeats += usize::from(matches!(call.role, Handling::Repeated));
         state.last_ticket += 1;
         state.running.insert(state.last_ticket, Box::new(call));
         state.last_ticket
@@ -414,7 +414,7 @@ impl<B: Backend> Calls<B> {
         let is_too_much = size.total() > SMALL_REPLY_BYTES
             && load::is_full(state.unsent_bytes, self.output.holder());
         match &mut call.role {
-            Role::Poll(next) => {
+            Handling::Poll(next) => {
                 state.polls -= 1;
                 // Drop the events rather than buffer them for a slow client, which will poll again.
                 if is_too_much || state.unsent_bytes >= load::CHANNEL_BYTES_MAX {
@@ -422,22 +422,22 @@ impl<B: Backend> Calls<B> {
                     (result, size) = (result.map(|_| Response::Events(none)), Size::default());
                 }
             }
-            Role::Read(body) if is_too_much => {
+            Handling::Read(body) if is_too_much => {
                 state.bytes -= call.bytes;
-                state.wait(std::mem::take(body), true);
-                return self.attention.notify_one();
+                state.enqueue(std::mem::take(body), true);
+                return self.wake_task.notify_one();
             }
             role => {
-                state.repeats -= usize::from(matches!(role, Role::Repeated));
+                state.repeats -= usize::from(matches!(role, Handling::Repeated));
                 self.executor.count(call.name, call.started, result.as_ref().err());
             }
         }
         let is_list = matches!(result, Ok(Response::Listed(_)));
-        let is_alone = state.in_flight() == 0 && !state.has_more && !state.is_held;
-        if is_alone && !is_list && self.send_at_once(&call, &result, RESPONSE_BYTES + size.shared) {
+        let is_alone = state.in_flight() == 0 && !state.has_more && !state.is_paused;
+        if is_alone && !is_list && self.send_direct(&call, &result, RESPONSE_BYTES + size.shared) {
             state.bytes -= call.bytes;
             if state.has_queue() {
-                self.attention.notify_one();
+                self.wake_task.notify_one();
             }
             return;
         }
@@ -446,13 +446,13 @@ impl<B: Backend> Calls<B> {
         state.unsent_bytes += size.total();
         state.held.set(state.held.bytes() + size.own);
         match call.role {
-            Role::Renewal => state.unsent.push_front((call, result)),
+            Handling::Renewal => state.unsent.push_front((call, result)),
             _ => state.unsent.push_back((call, result)),
         }
-        self.attention.notify_one();
+        self.wake_task.notify_one();
     }
 
-    fn send_at_once(&self, call: &Call, result: &Result<Response, Failure>, bytes: usize) -> bool {
+    fn send_direct(&self, call: &Call, result: &Result<Response, Failure>, bytes: usize) -> bool {
         bytes <= SHORTCUT_BYTES_MAX && {
             let mut out = Vec::with_capacity(bytes);
             rpc::put_response(call.id, result.as_ref(), self.dialect, &mut out);
@@ -521,7 +521,7 @@ impl<B: Backend> Calls<B> {
             let running = state.running.iter();
             let calls =
                 running.filter_map(|(ticket, it)| Some((it.overdue?, (*ticket, it.writes))));
-            state.alarm.ring(now, calls)
+            state.alarm.take_overdue(now, calls)
         };
         for (ticket, writes) in late {
             self.end(ticket, Err(data::no_response(writes)));
@@ -541,12 +541,12 @@ pub(super) async fn serve<B: Backend>(
         let _gone = send(&output, greeting).await;
     }
     let state = Mutex::new(State { held: output.holder().hold(0), ..State::default() });
-    let (attention, mailbox) = (Notify::new(), Mailbox::own());
+    let (wake_task, mailbox) = (Notify::new(), Mailbox::own());
     let calls =
-        Calls { executor, access, dialect, output: output.clone(), state, attention, mailbox };
+        Calls { executor, access, dialect, output: output.clone(), state, wake_task, mailbox };
     let calls = &Arc::new(calls);
-    let (taker, mut reader) = (Arc::clone(calls), Reader::new(output.holder()));
-    stdin.divert(move |bytes| taker.take(&mut reader, bytes));
+    let (consumer, mut reader) = (Arc::clone(calls), Reader::new(output.holder()));
+    stdin.divert(move |bytes| consumer.take(&mut reader, bytes));
     let (mut lists, mut decoding, mut encoding) = (FuturesUnordered::new(), None, None);
     let mut gone = std::pin::pin!(calls.output.gone());
     let mut timer = std::pin::pin!(tokio::time::sleep(GRACE));
@@ -564,8 +564,8 @@ pub(super) async fn serve<B: Backend>(
         let (failure, is_idle, alarm) = {
             let state = &mut *calls.lock();
             // Once the input has ended, this task must see the last response in order to exit. With
-            // `is_held` set, `end` queues every response for this task instead of sending it.
-            state.is_held |= has_ended;
+            // `is_paused` set, `end` queues every response for this task instead of sending it.
+            state.is_paused |= has_ended;
             let may_begin = LISTS_MAX.saturating_sub(lists.len()).min(state.lists.len());
             let begun = state.lists.drain(..may_begin).chain(state.others.drain(..));
             lists.extend(begun.map(|deferred| calls.finish(deferred)));
@@ -591,7 +591,7 @@ pub(super) async fn serve<B: Backend>(
                 }
             }
             Some(()) = lists.next(), if !lists.is_empty() => {}
-            () = calls.attention.notified() => {}
+            () = calls.wake_task.notified() => {}
             () = stdin.changed() => {}
             () = std::future::ready(()), if has_sent => {}
         }

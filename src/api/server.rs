@@ -61,15 +61,15 @@ impl<B: Backend> Api<B> {
 
     async fn serve_as(&self, access: Access, session: ExecSession) {
         self.metrics.api.sessions.inc();
-        let _served = Served(&self.metrics);
+        let _served = SessionGaugeGuard(&self.metrics);
         exec::serve(&self.executor, access, session).await;
     }
 }
 
 /// Decrements the session gauge on drop, so that it stays correct even after a panic.
-struct Served<'a>(&'a Metrics);
+struct SessionGaugeGuard<'a>(&'a Metrics);
 
-impl Drop for Served<'_> {
+impl Drop for SessionGaugeGuard<'_> {
     fn drop(&mut self) {
         self.0.api.sessions.dec();
     }

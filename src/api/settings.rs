@@ -25,7 +25,7 @@ pub(super) async fn run(
         Failure::new(Code::NotFound, message, "ask a node that was started with --config")
     })?;
     let is_admin = *access.caller().visibility() == Visibility::Admin;
-    let taken_up = match verb {
+    let is_reload = match verb {
         ConfigVerb::Show => {
             return Ok(CommandResult::Settings(Box::new(report::show(&live, is_admin))));
         }
@@ -45,22 +45,22 @@ pub(super) async fn run(
         }
     };
     let file = Arc::clone(&live);
-    let read = move || if taken_up { file.reload() } else { file.compare() };
+    let read = move || if is_reload { file.reload() } else { file.compare() };
     // A timeout does not cancel a reload, which still takes effect if the disk responds later. So
     // report a reload that timed out as having an unknown outcome.
-    let overdue = if taken_up { Code::UnknownOutcome } else { Code::Busy };
-    let changes = alone(lock, deadline, overdue, read).await?;
+    let overdue = if is_reload { Code::UnknownOutcome } else { Code::Busy };
+    let changes = read_exclusively(lock, deadline, overdue, read).await?;
     let changes = changes.map_err(|error| match error.without_tenants() {
         Some(hidden) if !is_admin => Failure::from(&hidden),
         _ => Failure::from(&error),
     })?;
-    let report = report::changes(&live, &changes, taken_up, is_admin);
-    Ok(CommandResult::SettingChanges { report, taken_up })
+    let report = report::changes(&live, &changes, is_reload, is_admin);
+    Ok(CommandResult::SettingChanges { report, taken_up: is_reload })
 }
 
 type Read = Result<Vec<Change>, SettingsError>;
 
-async fn alone(
+async fn read_exclusively(
     lock: &Arc<Mutex<()>>,
     deadline: Instant,
     overdue: Code,
@@ -103,7 +103,7 @@ mod tests {
     async fn a_request_that_is_not_polled_holds_up_no_other() {
         let lock = Arc::new(Mutex::new(()));
         let deadline = Instant::now() + Duration::from_secs(20);
-        let request = || Box::pin(alone(&lock, deadline, Code::Busy, || Ok(Vec::new())));
+        let request = || Box::pin(read_exclusively(&lock, deadline, Code::Busy, || Ok(Vec::new())));
         let (busy, mut parked) = (lock.lock().await, request());
         assert!(futures::poll!(&mut parked).is_pending());
         drop(busy);

@@ -4,7 +4,7 @@
 //! A backup is encoded from memory as it is sent. It does not block writes or use the node's disk.
 
 use super::access::Access;
-use super::executor::{Attempt, COPIES_MAX, Executor, failure, in_time};
+use super::executor::{Attempt, BACKUPS_MAX, Executor, failure, with_deadline};
 use super::node::{Backend, Reads};
 use super::{send, status};
 use crate::node::observe::node_status::NodeStatus;
@@ -20,11 +20,11 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 /// How many chunks of a backup, of about 1 MiB each, may be queued for sending.
-const PARTS_WAITING: usize = 1;
+const QUEUED_CHUNKS_MAX: usize = 1;
 
 /// Returns the error for a backup requested with a pseudo-terminal, which would corrupt the file by
 /// translating line endings.
-pub(super) fn with_terminal() -> Failure {
+pub(super) fn terminal_error() -> Failure {
     let message = "a backup cannot pass through a terminal, and ssh has asked for one";
     Failure::usage(message, "leave out -t, or give ssh the flag -T")
 }
@@ -76,7 +76,7 @@ pub(super) async fn save<B: Backend>(
         Err(failure) => return Ok(Err(failure)),
     };
     let lost = permit.lost.clone();
-    let (parts, mut made) = mpsc::channel(PARTS_WAITING);
+    let (parts, mut made) = mpsc::channel(QUEUED_CHUNKS_MAX);
     // Use a blocking thread, for two reasons. Encoding a chunk takes a millisecond. Also, the
     // snapshot retains the old values of keys that are overwritten during the backup, and freeing
     // those values at the end takes much longer still.
@@ -113,15 +113,16 @@ async fn begin<B: Backend>(
     consistency: Consistency,
     deadline: Instant,
 ) -> Result<(OldView<SnapshotStream>, Loan), Failure> {
-    access.back_up()?;
+    access.check_backup()?;
     let permit =
-        executor.copies.take(access.tenant(), CancellationToken::new()).ok_or_else(|| {
-            let message = format!("{COPIES_MAX} clients copy the store of this node already");
+        executor.backups.take(access.tenant(), CancellationToken::new()).ok_or_else(|| {
+            let message = format!("{BACKUPS_MAX} clients copy the store of this node already");
             Failure::new(Code::Busy, message, "try again later, or ask another node")
         })?;
     let backend = executor.backend();
     let overdue = || RequestError::NoQuorum("the node did not answer a read".to_owned());
-    let taken = in_time(deadline, backend.take_snapshot(consistency, deadline), overdue).await;
+    let taken =
+        with_deadline(deadline, backend.take_snapshot(consistency, deadline), overdue).await;
     let stream = taken.map_err(|error| failure(error, Attempt::Read))?.ok_or_else(|| {
         let status = backend.status();
         let message = format!("{} keeps no store, so it has nothing to copy", status.node);

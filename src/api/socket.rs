@@ -83,11 +83,11 @@ impl Socket {
             return true;
         }
         let user = stream.peer_cred().map(|peer| peer.uid());
-        let is_welcome = user.as_ref().is_ok_and(|user| is_owner(*user));
-        if !is_welcome {
+        let is_allowed = user.as_ref().is_ok_and(|user| is_owner(*user));
+        if !is_allowed {
             tracing::warn!(?user, "refused on the local socket: neither root nor its owner");
         }
-        is_welcome
+        is_allowed
     }
 }
 

@@ -2,7 +2,7 @@
 //! number, or a key to trace that key's latest write. Both forms require the admin permission.
 
 use super::access::Access;
-use super::executor::{Attempt, Executor, failure, in_time};
+use super::executor::{Attempt, Executor, failure, with_deadline};
 use super::node::{Backend, Reads};
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::recorder::EVENTS_MAX;
@@ -28,7 +28,7 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<CommandResult, Failure> {
         access.check_admin(ACTION)?;
-        let traced = in_time(deadline, self.backend().trace(slot, deadline), overdue).await;
+        let traced = with_deadline(deadline, self.backend().trace(slot, deadline), overdue).await;
         let traced = traced.map_err(|error| failure(error, Attempt::Other))?;
         let status = self.backend().status();
         let report =
@@ -55,11 +55,12 @@ impl<B: Backend> Executor<B> {
         }
         // After a linearizable read, this node has applied every write that was acknowledged.
         let view = self.view(Consistency::Linearizable, deadline).await?;
-        let record = in_time(deadline, view.get(&key), overdue).await;
+        let record = with_deadline(deadline, view.get(&key), overdue).await;
         let record = record.map_err(|error| failure(error, Attempt::Other))?;
         let revision = record.ok_or_else(|| not_found(&key))?.revision;
         drop(view);
-        let slot = in_time(deadline, self.backend().find_slot(revision, deadline), overdue).await;
+        let slot =
+            with_deadline(deadline, self.backend().find_slot(revision, deadline), overdue).await;
         let slot = slot.map_err(|error| failure(error, Attempt::Other))?;
         let slot = slot.ok_or_else(|| unknown_slot(&key, revision, &status))?;
         self.trace(access, slot.0, deadline).await

@@ -180,7 +180,7 @@ impl Shared {
     }
 
     /// Sends a small request directly if the writer task is idle. Returns whether it was sent.
-    fn send_at_once(&self, id: u64, timeout: Duration, call: &ClientRequest) -> bool {
+    fn send_directly(&self, id: u64, timeout: Duration, call: &ClientRequest) -> bool {
         let bytes = REQUEST_BYTES + call.request.bytes();
         self.shortcut.as_ref().is_some_and(|shortcut| {
             bytes <= SHORTCUT_BYTES_MAX && {
@@ -383,7 +383,7 @@ impl RpcClient {
         // This guard unregisters the call on every exit path, including cancellation.
         let _entry = Entry { shared: &self.shared, id };
         let reply = poll_fn(|context| self.shared.poll_reply(id, context));
-        if is_alone && self.shared.send_at_once(id, timeout, &call) {
+        if is_alone && self.shared.send_directly(id, timeout, &call) {
             return reply.await;
         }
         match self.queue.try_send(Framed { id, timeout, client_request: call.into_owned() }) {

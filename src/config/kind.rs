@@ -160,17 +160,17 @@ impl Kind {
                 *field(settings) = within(size(text).ok_or(None)?, bounds, size_text)?;
             }
             Kind::Http(field) => {
-                *field(settings) = match yaml::truth(text) {
+                *field(settings) = match yaml::parse_bool(text) {
                     Some(false) => None,
                     _ => Some(text.parse().map_err(|_| None)?),
                 };
             }
             Kind::LogLevel(field) => {
-                let text = if yaml::truth(text) == Some(false) { "off" } else { text };
+                let text = if yaml::parse_bool(text) == Some(false) { "off" } else { text };
                 logging::check(text).map_err(|why| Some(format!("is {text:?}: {why}")))?;
                 *field(settings) = text.to_owned();
             }
-            Kind::Switch(field) => *field(settings) = yaml::truth(text).ok_or(None)?,
+            Kind::Switch(field) => *field(settings) = yaml::parse_bool(text).ok_or(None)?,
             Kind::Autopilot(field) => {
                 *field(settings) = AutopilotMode::read(text).ok_or(None)?;
             }

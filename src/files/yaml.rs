@@ -302,7 +302,7 @@ impl Composer {
 /// Parses a YAML 1.1 boolean, such as `true`, `yes` or `off`. All spellings must be accepted,
 /// because tools convert between them. For example, Helm rewrites `off` as `false` when it
 /// generates a settings file.
-pub(crate) fn truth(text: &str) -> Option<bool> {
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "on" | "yes" | "y" => Some(true),
         "false" | "off" | "no" | "n" => Some(false),

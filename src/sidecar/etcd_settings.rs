@@ -2,7 +2,7 @@
 //! authentication.
 
 use super::settings::{AWAIT_IMPORT, Given, SidecarSettings, TRUST_NETWORK, Values};
-use crate::api::http::preferences::truth;
+use crate::api::http::preferences::parse_bool;
 use crate::api::socket::Access;
 use crate::etcd::members::{MEMBERS_MAX, member_url};
 use crate::etcd::ports::{Listen, Networks};
@@ -124,7 +124,7 @@ impl Values {
         let login = self.login(&listens)?;
         let names = self.given("etcd-client-cert-auth");
         let trusts_names =
-            truth(names.text.as_bytes()).ok_or_else(|| names.wrong("write true or false"))?;
+            parse_bool(names.text.as_bytes()).ok_or_else(|| names.wrong("write true or false"))?;
         let advertised = self.optional("etcd-advertise", |given| {
             let url = url(given, &given.text)?;
             let is_served = listens.iter().any(|it| url.starts_with(it.scheme()));

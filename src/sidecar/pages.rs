@@ -5,7 +5,7 @@ use super::cluster::Cluster;
 use super::http::allow;
 use super::metrics::Metrics;
 use super::target::{Observed, Resource, resource};
-use crate::api::health_http::{METHODS, NO_PAGE, metrics_page, probe_page};
+use crate::api::health_http::{METHODS, NOT_FOUND_BODY, metrics_page, probe_page};
 use crate::api::http::{self, Answer, Request, Response, Service, StatusCode};
 use std::future::ready;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ impl Service for Pages {
     fn answer(&self, request: Request) -> Answer<'_> {
         Box::pin(ready(match resource(request.uri().path()) {
             Ok(Resource::Observed(what)) => self.page(what, &request),
-            _ => http::text(StatusCode::NOT_FOUND, NO_PAGE),
+            _ => http::text(StatusCode::NOT_FOUND, NOT_FOUND_BODY),
         }))
     }
 }

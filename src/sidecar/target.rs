@@ -3,7 +3,7 @@
 //! Paths are percent-decoded once and never normalised, so a key can contain any bytes, including
 //! `/`, `%`, `..` and invalid UTF-8. Malformed input is rejected with a specific error.
 
-use crate::api::http::preferences::truth;
+use crate::api::http::preferences::parse_bool;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::printable;
 use crate::wire::show::probe::Probe;
@@ -116,7 +116,7 @@ impl Query {
     /// `usage` if the value is not a boolean.
     pub(crate) fn switch(&self, name: &str) -> Result<bool, Failure> {
         let Some(value) = self.get(name) else { return Ok(false) };
-        truth(value).ok_or_else(|| {
+        parse_bool(value).ok_or_else(|| {
             let message = format!("\"{}\" is no value for {name}", printable(value));
             Failure::usage(message, "write true or false")
         })

@@ -20,7 +20,7 @@ use super::{calls, keys};
 use crate::api::exec::dialect_of;
 use crate::api::exec::read_value;
 use crate::api::send_failure;
-use crate::api::{complain, finish, send, send_all};
+use crate::api::{finish, send, send_all, send_stderr};
 use crate::client::TIMEOUT_MAX;
 use crate::client::backoff::Backoff;
 use crate::client::command::Command;
@@ -356,7 +356,7 @@ async fn relay(
         loop {
             let sent = match queued.recv().await? {
                 ChannelEvent::Stdout(bytes) => send(output, bytes).await,
-                ChannelEvent::Stderr(bytes) => complain(output, bytes).await,
+                ChannelEvent::Stderr(bytes) => send_stderr(output, bytes).await,
                 ChannelEvent::Exit(exit) => return Some(u8::try_from(exit).unwrap_or(1)),
                 ChannelEvent::Closed(reason) => {
                     tracing::debug!(reason, "a command lost its node");

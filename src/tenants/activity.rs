@@ -248,7 +248,7 @@ impl Activity {
     }
 
     /// Records that this tenant was evicted from `resource` to free capacity for other tenants.
-    pub(crate) fn displaced(&self, resource: Resource) {
+    pub(crate) fn evicted(&self, resource: Resource) {
         resource.count_full();
         let why = "lost a place: the pool is full, and this tenant holds most of it";
         self.refused_by(resource.name(), &why);

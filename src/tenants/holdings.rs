@@ -181,7 +181,7 @@ impl Holdings {
             let Some(heaviest) = connections.max_by_key(|it| it.weigh(&tenant)) else { return };
             *lock(&heaviest.open) = None;
             heaviest.cut.cancel();
-            Activity::of(&tenant).displaced(Resource::Buffers);
+            Activity::of(&tenant).evicted(Resource::Buffers);
         }
     }
 }

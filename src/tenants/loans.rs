@@ -72,7 +72,7 @@ impl Loans {
         let newest = state.permits.range(..=last).next_back()?.0.clone();
         state.permits.remove(&newest)?.cancel();
         state.shares.remove(&newest.0, 1);
-        Activity::of(&newest.0).displaced(self.resource);
+        Activity::of(&newest.0).evicted(self.resource);
         Some(())
     }
 

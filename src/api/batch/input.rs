@@ -111,8 +111,8 @@ pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Inf
         reserved,
     };
     let input = Arc::new(Mutex::new(input));
-    let taker = Arc::clone(&input);
-    stdin.divert(move |chunk| lock(&taker).take(chunk));
+    let consumer = Arc::clone(&input);
+    stdin.divert(move |chunk| lock(&consumer).take(chunk));
     loop {
         lock(&input).begin_lines();
         // If the client has disconnected, do not treat that as a normal end of input. Doing so

@@ -39,7 +39,7 @@ impl Job {
     /// Parses a line. Returns `None` for a line that needs no response, such as an empty line.
     pub(super) fn new(line: InputLine, options: BatchOptions) -> Option<Job> {
         let number = LineId::Number(line.number);
-        if line.is_cut {
+        if line.is_truncated {
             let id = request::split_id(&line.bytes).ok().and_then(|(id, _)| id);
             let id = id.map_or(number, LineId::Given);
             let message = format!("the line has more than {LINE_BYTES_MAX} bytes");

@@ -12,9 +12,9 @@ const HEAD_BYTES: usize = 256;
 pub(super) struct InputLine {
     /// The line number, starting at 1.
     pub(super) number: u64,
-    /// The line without its line feed. For an overlong line (`is_cut`), only the beginning.
+    /// The line without its line feed. For an overlong line (`is_truncated`), only the beginning.
     pub(super) bytes: Vec<u8>,
-    pub(super) is_cut: bool,
+    pub(super) is_truncated: bool,
     /// Whether the input was detected as text, because it is UTF-16 or has a byte-order mark. Lines
     /// of text are checked for encoding errors. Lines of other input may contain any bytes, as they
     /// could in the first release.
@@ -26,12 +26,12 @@ pub(super) struct Lines {
     decoder: Decoder,
     buffer: Vec<u8>,
     /// The number of bytes at the start of `buffer` that belong to lines already returned.
-    given: usize,
+    consumed: usize,
     /// The offset of the next line feed, or the length of `buffer` if there is none. Searching
     /// resumes here, so no byte is scanned twice.
     searched: usize,
     /// Whether the next line is overlong and has been truncated.
-    is_cut: bool,
+    is_truncated: bool,
     number: u64,
     pub(super) has_ended: bool,
 }
@@ -44,7 +44,7 @@ impl Lines {
 
     /// Returns the number of buffered bytes that have not been returned as lines yet.
     pub(super) fn waiting_bytes(&self) -> usize {
-        self.buffer.len() - self.given
+        self.buffer.len() - self.consumed
     }
 
     pub(super) fn has_line(&self) -> bool {
@@ -52,7 +52,7 @@ impl Lines {
     }
 
     pub(super) fn push(&mut self, chunk: &[u8]) {
-        self.drop_given();
+        self.drop_consumed();
         self.decoder.push(chunk, &mut self.buffer);
         self.search();
     }
@@ -69,33 +69,34 @@ impl Lines {
 
     /// Shrinks the buffer after a long line.
     pub(super) fn shrink(&mut self) {
-        self.drop_given();
+        self.drop_consumed();
         self.buffer.shrink_to_fit();
     }
 
-    fn drop_given(&mut self) {
-        self.buffer.drain(..self.given);
-        self.searched -= std::mem::take(&mut self.given);
+    fn drop_consumed(&mut self) {
+        self.buffer.drain(..self.consumed);
+        self.searched -= std::mem::take(&mut self.consumed);
     }
 
     fn search(&mut self) {
         let rest = &self.buffer[self.searched..];
         self.searched += memchr::memchr(b'\n', rest).unwrap_or(rest.len());
-        self.is_cut |= self.searched - self.given > LINE_BYTES_MAX;
-        if self.is_cut {
-            self.buffer.drain(self.given + HEAD_BYTES..self.searched);
-            self.searched = self.given + HEAD_BYTES;
+        self.is_truncated |= self.searched - self.consumed > LINE_BYTES_MAX;
+        if self.is_truncated {
+            self.buffer.drain(self.consumed + HEAD_BYTES..self.searched);
+            self.searched = self.consumed + HEAD_BYTES;
         }
     }
 
     pub(super) fn next(&mut self) -> Option<InputLine> {
-        let bytes = self.has_line().then(|| self.buffer[self.given..self.searched].to_vec())?;
-        let (is_cut, is_text) = (std::mem::take(&mut self.is_cut), self.decoder.is_text());
+        let bytes = self.has_line().then(|| self.buffer[self.consumed..self.searched].to_vec())?;
+        let (is_truncated, is_text) =
+            (std::mem::take(&mut self.is_truncated), self.decoder.is_text());
         self.number += 1;
         self.searched += 1;
-        self.given = self.searched;
+        self.consumed = self.searched;
         self.search();
-        Some(InputLine { number: self.number, bytes, is_cut, is_text })
+        Some(InputLine { number: self.number, bytes, is_truncated, is_text })
     }
 }
 
@@ -117,7 +118,8 @@ mod tests {
             }
             lines.end();
             got.extend(std::iter::from_fn(|| lines.next()));
-            let got: Vec<_> = got.iter().map(|line| (line.bytes.len(), line.is_cut)).collect();
+            let got: Vec<_> =
+                got.iter().map(|line| (line.bytes.len(), line.is_truncated)).collect();
             assert_eq!(got, [(3, false), (0, false), (most, false), cut, (5, false), cut]);
         }
     }

@@ -82,7 +82,7 @@ pub(super) struct Window {
     /// Whether responses are being rendered or written. No new request starts during that time.
     pub(super) is_writing: bool,
     /// Whether more input lines are waiting to start. While this is set, a response must not bypass
-    /// the writer through `send_at_once`, because the writer is what wakes the reader to start
+    /// the writer through `send_directly`, because the writer is what wakes the reader to start
     /// those lines.
     has_more: bool,
     has_ended: bool,
@@ -249,7 +249,7 @@ impl<B: Backend> Batch<B> {
             self.executor.count(call.name, call.started, result.as_ref().err());
         }
         let size = result.as_ref().map(Size::of_answer).unwrap_or_default();
-        if is_alone && self.send_at_once(&entry.id, &result, RESPONSE_BYTES + size.total()) {
+        if is_alone && self.send_directly(&entry.id, &result, RESPONSE_BYTES + size.total()) {
             window.pop();
             return;
         }
@@ -266,7 +266,7 @@ impl<B: Backend> Batch<B> {
         }
     }
 
-    fn send_at_once(
+    fn send_directly(
         &self,
         id: &LineId,
         result: &Result<CommandResult, Failure>,
@@ -286,7 +286,9 @@ impl<B: Backend> Batch<B> {
             let window = &mut *self.lock();
             let entries = (window.ticket..).zip(&window.entries);
             let calls = entries.filter_map(|(ticket, entry)| Some((ticket, entry.call.as_ref()?)));
-            window.alarm.ring(now, calls.map(|(ticket, it)| (it.overdue, (ticket, it.writes))))
+            window
+                .alarm
+                .take_overdue(now, calls.map(|(ticket, it)| (it.overdue, (ticket, it.writes))))
         };
         for (ticket, writes) in late {
             self.complete(ticket, Err(data::no_response(writes)));

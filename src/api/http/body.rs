@@ -23,7 +23,7 @@ const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 /// A multi-chunk or streaming response body. It is carried in the response's extensions, because
 /// the `Response` type holds only a single buffer.
 #[derive(Clone)]
-pub(super) enum Later {
+pub(super) enum DeferredBody {
     Chunks(Vec<Bytes>),
     Stream(Arc<Mutex<Option<mpsc::Receiver<Vec<Bytes>>>>>),
 }

@@ -1,7 +1,7 @@
 //! Serves the requests of one HTTP/1.1 connection in order, and decides when to close the
 //! connection.
 
-use super::body::{self, Later, Outgoing};
+use super::body::{self, DeferredBody, Outgoing};
 use super::peer::{Filler, Peer};
 use super::{EVENT_STREAM, Grace, Limits, Request, Response, Service, text, with_header};
 use crate::api::connections::HttpPermit;
@@ -44,7 +44,7 @@ const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(75);
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
 /// The state shared by all requests on one connection.
-pub(super) struct Served {
+pub(super) struct HttpConnection {
     pub(super) peer: Peer,
     pub(super) service: Arc<dyn Service>,
     pub(super) limits: Limits,
@@ -60,13 +60,13 @@ pub(super) struct Served {
     pub(super) busy: Arc<()>,
 }
 
-pub(super) async fn serve(served: Served) {
-    let Served { peer, permit, grace, stop, .. } = &served;
+pub(super) async fn serve(state: HttpConnection) {
+    let HttpConnection { peer, permit, grace, stop, .. } = &state;
     permit.set_idle_after(grace.before_first);
     let serving = async {
         tokio::select! {
             biased;
-            () = converse(&served) => {}
+            () = serve_http(&state) => {}
             () = peer.gone() => return tracing::debug!("an HTTP client left before its answer"),
         }
         permit.set_idle_after(grace.between);
@@ -76,22 +76,22 @@ pub(super) async fn serve(served: Served) {
         biased;
         () = serving => {}
         () = permit.lost() => tracing::debug!("an idle HTTP connection made room"),
-        () = served.unread.blocks_others() => {}
+        () = state.unread.blocks_others() => {}
     }
 }
 
-async fn converse(served: &Served) {
-    let service = service_fn(|request| handle(served, request));
+async fn serve_http(state: &HttpConnection) {
+    let service = service_fn(|request| handle(state, request));
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_WAIT_MAX)
         .max_buf_size(HEAD_BYTES_MAX)
         .half_close(true)
-        .serve_connection(TokioIo::new(served.peer.clone()), service);
+        .serve_connection(TokioIo::new(state.peer.clone()), service);
     let mut connection = pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        limit = must_close(served) => {
+        limit = must_close(state) => {
             connection.as_mut().graceful_shutdown();
             let last = tokio::time::timeout(limit, connection).await;
             last.unwrap_or(Ok(()))
@@ -104,10 +104,10 @@ async fn converse(served: &Served) {
 
 /// Resolves when the connection must close, and returns how long the current request may still
 /// take.
-async fn must_close(served: &Served) -> Duration {
+async fn must_close(state: &HttpConnection) -> Duration {
     let mut wait = CONNECTION_TIME_MAX;
-    while tokio::time::timeout(wait, served.stop.cancelled()).await.is_err() {
-        if Arc::strong_count(&served.busy) == 1 {
+    while tokio::time::timeout(wait, state.stop.cancelled()).await.is_err() {
+        if Arc::strong_count(&state.busy) == 1 {
             return LAST_RESPONSE_TIMEOUT;
         }
         wait = BUSY_POLL_INTERVAL;
@@ -116,40 +116,40 @@ async fn must_close(served: &Served) -> Duration {
 }
 
 async fn handle(
-    served: &Served,
+    state: &HttpConnection,
     request: hyper::Request<Incoming>,
 ) -> Result<hyper::Response<Outgoing>, Infallible> {
-    let (version, busy) = (request.version(), Arc::clone(&served.busy));
-    let mut response = respond(served, request).await;
+    let (version, busy) = (request.version(), Arc::clone(&state.busy));
+    let mut response = respond(state, request).await;
     // If another client is waiting because of the connection limit, close this connection to make
     // room. Announce the close in this response. Otherwise the current client might send a further
     // request, which would be lost.
-    if served.permit.is_waited_for() {
+    if state.permit.has_waiter() {
         response = with_header(response, CONNECTION, "close");
     }
     let (mut head, whole) = response.into_parts();
-    let chunks = match head.extensions.remove::<Later>() {
-        Some(Later::Stream(messages)) => {
+    let chunks = match head.extensions.remove::<DeferredBody>() {
+        Some(DeferredBody::Stream(messages)) => {
             let messages = messages.lock().ok().and_then(|mut messages| messages.take());
             let is_events = head.headers.get(CONTENT_TYPE).is_some_and(|it| it == EVENT_STREAM);
-            served.peer.waits(Some(Filler::of_stream(version, is_events)));
-            let body = messages.map(|messages| forward(served, messages, busy));
+            state.peer.set_filler(Some(Filler::of_stream(version, is_events)));
+            let body = messages.map(|messages| forward(state, messages, busy));
             return Ok(hyper::Response::from_parts(head, body.unwrap_or_default()));
         }
-        Some(Later::Chunks(chunks)) => chunks,
+        Some(DeferredBody::Chunks(chunks)) => chunks,
         None => vec![whole],
     };
-    served.peer.waits(None);
-    let body = Outgoing::whole(chunks, &served.permit, served.grace.between);
+    state.peer.set_filler(None);
+    let body = Outgoing::whole(chunks, &state.permit, state.grace.between);
     Ok(hyper::Response::from_parts(head, body))
 }
 
-async fn respond(served: &Served, request: hyper::Request<Incoming>) -> Response {
-    let Served { service, permit, .. } = served;
+async fn respond(state: &HttpConnection, request: hyper::Request<Incoming>) -> Response {
+    let HttpConnection { service, permit, .. } = state;
     let (mut head, body) = request.into_parts();
-    let memory = (served.limits.body_bytes_max, &served.requests);
+    let memory = (state.limits.body_bytes_max, &state.requests);
     let (status, why) =
-        match body::read(&head, body, memory, permit, served.grace.before_first).await {
+        match body::read(&head, body, memory, permit, state.grace.before_first).await {
             Ok(_) if !permit.set_used() => {
                 (StatusCode::SERVICE_UNAVAILABLE, "there are too many connections".to_owned())
             }
@@ -158,8 +158,8 @@ async fn respond(served: &Served, request: hyper::Request<Incoming>) -> Response
                 return text(StatusCode::OK, "");
             }
             Ok(body) => {
-                served.peer.waits(Some(Filler::StatusLine));
-                head.extensions.insert(Arc::clone(&served.unread));
+                state.peer.set_filler(Some(Filler::StatusLine));
+                head.extensions.insert(Arc::clone(&state.unread));
                 return service.answer(Request::from_parts(head, body)).await;
             }
             Err(refusal) => refusal,
@@ -177,9 +177,13 @@ async fn respond(served: &Served, request: hyper::Request<Incoming>) -> Response
 ///
 /// A separate task is needed to enforce a timeout on a client that has stopped reading. hyper does
 /// not poll the body while the client reads nothing, so a timeout inside the body would never fire.
-fn forward(served: &Served, mut messages: mpsc::Receiver<Vec<Bytes>>, busy: Arc<()>) -> Outgoing {
+fn forward(
+    state: &HttpConnection,
+    mut messages: mpsc::Receiver<Vec<Bytes>>,
+    busy: Arc<()>,
+) -> Outgoing {
     let (pass, passed) = mpsc::channel(1);
-    tokio::spawn(served.stop.clone().run_until_cancelled_owned(async move {
+    tokio::spawn(state.stop.clone().run_until_cancelled_owned(async move {
         let _busy = busy;
         loop {
             let message = tokio::select! {

@@ -17,7 +17,7 @@ pub(crate) mod preferences;
 
 use super::connections::Connections;
 use crate::tenants::memory::Account;
-use body::Later;
+use body::DeferredBody;
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 pub use hyper::{HeaderMap, Method, StatusCode, header};
@@ -181,7 +181,7 @@ pub(crate) async fn serve_within<L: Listener>(
                     () = stop.cancelled() => break,
                     permit = connections.enter() => permit,
                 };
-                tokio::spawn(connection::serve(connection::Served {
+                tokio::spawn(connection::serve(connection::HttpConnection {
                     peer: Peer::new(stream, L::HIDES_CLOSE),
                     service: Arc::clone(&service),
                     limits,
@@ -215,7 +215,7 @@ pub(crate) fn stream(media_type: &'static str, messages: mpsc::Receiver<Vec<Byte
         (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
         UNBUFFERED,
     ]);
-    response.extensions_mut().insert(Later::Stream(Arc::new(Mutex::new(Some(messages)))));
+    response.extensions_mut().insert(DeferredBody::Stream(Arc::new(Mutex::new(Some(messages)))));
     response
 }
 
@@ -225,7 +225,7 @@ pub(crate) fn in_chunks(media_type: &'static str, mut chunks: Vec<Bytes>) -> Res
         return with_type(StatusCode::OK, media_type, chunks.pop().unwrap_or_default());
     }
     let mut response = with_type(StatusCode::OK, media_type, Bytes::new());
-    response.extensions_mut().insert(Later::Chunks(chunks));
+    response.extensions_mut().insert(DeferredBody::Chunks(chunks));
     response
 }
 

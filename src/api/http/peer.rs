@@ -47,7 +47,7 @@ pub(crate) enum Filler {
     /// Leading zeros for the size of the next chunk.
     ChunkSize,
     /// Spaces before the next JSON line. Used for HTTP/1.0, which has no chunks.
-    Blanks,
+    Spaces,
     /// Empty lines between server-sent events. Used for HTTP/1.0.
     EmptyLines,
 }
@@ -57,7 +57,7 @@ impl Filler {
     pub(crate) fn of_stream(version: Version, is_events: bool) -> Filler {
         match (version, is_events) {
             (Version::HTTP_10, true) => Filler::EmptyLines,
-            (Version::HTTP_10, false) => Filler::Blanks,
+            (Version::HTTP_10, false) => Filler::Spaces,
             _ => Filler::ChunkSize,
         }
     }
@@ -66,7 +66,7 @@ impl Filler {
         match self {
             Filler::StatusLine => b"HTTP/1.",
             Filler::ChunkSize => b"0000000",
-            Filler::Blanks => b"       ",
+            Filler::Spaces => b"       ",
             Filler::EmptyLines => b"\n\n\n\n\n\n\n",
         }
     }
@@ -119,7 +119,7 @@ impl Peer {
     }
 
     /// Sets the filler to use while the client waits. Pass `None` when the response is complete.
-    pub(crate) fn waits(&self, filler: Option<Filler>) {
+    pub(crate) fn set_filler(&self, filler: Option<Filler>) {
         let mut state = self.state();
         (state.filler, state.filled, state.silent_since) = (filler, 0, Instant::now());
     }
@@ -127,8 +127,8 @@ impl Peer {
     /// Resolves when a client disconnects while it is waiting for output.
     ///
     /// The caller must poll this future after each poll of the HTTP connection. Polling the
-    /// connection may call [`Peer::waits`] to mark the client as waiting, and that call does not
-    /// wake this future.
+    /// connection may call [`Peer::set_filler`] to mark the client as waiting, and that call does
+    /// not wake this future.
     pub(crate) async fn gone(&self) {
         poll_fn(|context| self.state().poll_end_of_input(context)).await;
         loop {

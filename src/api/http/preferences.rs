@@ -55,7 +55,7 @@ fn split_outside_quotes(text: &str, separator: char) -> impl Iterator<Item = &st
 
 /// Parses a boolean query parameter, accepting the common spellings of programming languages and
 /// HTML forms. An empty value means true.
-pub(crate) fn truth(value: &[u8]) -> Option<bool> {
+pub(crate) fn parse_bool(value: &[u8]) -> Option<bool> {
     match value.to_ascii_lowercase().as_slice() {
         b"" | b"1" | b"t" | b"true" | b"y" | b"yes" | b"on" => Some(true),
         b"0" | b"f" | b"false" | b"n" | b"no" | b"off" => Some(false),

@@ -22,8 +22,8 @@ pub(in crate::api) struct Reader {
 }
 
 impl Reader {
-    pub(in crate::api) fn new(holder: &ConnectionBudget) -> Reader {
-        Reader { decoder: FrameDecoder::new(), held: holder.hold(0) }
+    pub(in crate::api) fn new(budget: &ConnectionBudget) -> Reader {
+        Reader { decoder: FrameDecoder::new(), held: budget.hold(0) }
     }
 
     pub(in crate::api) fn next(&mut self, input: &mut &[u8]) -> Result<Option<Bytes>, Failure> {

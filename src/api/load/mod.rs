@@ -25,6 +25,6 @@ pub(super) const LISTS_MAX: usize = 32;
 
 /// Returns whether a channel must stop accepting requests until it has sent some responses. `bytes`
 /// is the total size of the channel's running requests and unsent responses.
-pub(super) fn is_full(bytes: usize, holder: &ConnectionBudget) -> bool {
-    bytes >= TIGHT_CHANNEL_BYTES_MAX && (bytes >= CHANNEL_BYTES_MAX || holder.is_tight())
+pub(super) fn is_full(bytes: usize, budget: &ConnectionBudget) -> bool {
+    bytes >= TIGHT_CHANNEL_BYTES_MAX && (bytes >= CHANNEL_BYTES_MAX || budget.is_tight())
 }

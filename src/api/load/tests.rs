@@ -166,10 +166,10 @@ impl Node {
     async fn open(&self, command: &str) -> Attachment {
         let metrics = Arc::new(Metrics::new("local", "node1"));
         let (source, request) = (([127, 0, 0, 1], 0).into(), ExecRequest::Exec(command.into()));
-        let (session, far) = ExecSession::detached(Principal::Local, source, request);
+        let (session, client) = ExecSession::detached(Principal::Local, source, request);
         Api::new(self.clone(), metrics, "/nonexistent/paxos.log".into()).start(session);
         settle().await;
-        far
+        client
     }
 
     /// Completes each pending read with a separately allocated value, as if the key were
@@ -186,12 +186,12 @@ impl Node {
     }
 
     /// Closes the input and collects all output, completing reads as they arrive.
-    async fn output(&self, far: &mut Attachment) -> Vec<u8> {
+    async fn output(&self, client: &mut Attachment) -> Vec<u8> {
         let mut out = Vec::new();
-        far.end();
+        client.end();
         loop {
             self.complete_reads();
-            match tokio::time::timeout(Duration::from_millis(1), far.next()).await {
+            match tokio::time::timeout(Duration::from_millis(1), client.next()).await {
                 Ok(Some(OutputEvent::Stdout(bytes))) => out.extend_from_slice(&bytes),
                 Ok(other) => break assert_eq!(other, Some(OutputEvent::Exit(0))),
                 Err(_nothing_yet) => {}
@@ -229,9 +229,9 @@ fn put(value: &[u8]) -> Request {
 #[tokio::test]
 async fn a_renewal_passes_the_requests_that_wait_in_a_full_channel() {
     let node = Node::default();
-    let far = node.open(RPC_SUBSYSTEM).await;
+    let client = node.open(RPC_SUBSYSTEM).await;
     let renewal = Request::RenewLease(LeaseId(i64::MAX));
-    far.push(&frames((0..2000).map(|_| put(b"")).chain([renewal.clone()]))).await;
+    client.push(&frames((0..2000).map(|_| put(b"")).chain([renewal.clone()]))).await;
     settle().await;
     let requests = node.requests.lock().unwrap();
     assert_eq!((requests.len(), &requests.last().unwrap().0), (1025, &renewal));
@@ -240,9 +240,9 @@ async fn a_renewal_passes_the_requests_that_wait_in_a_full_channel() {
 #[tokio::test]
 async fn a_large_frame_is_not_decoded_where_it_arrives_and_keeps_its_place() {
     let node = Node::default();
-    let far = node.open(RPC_SUBSYSTEM).await;
+    let client = node.open(RPC_SUBSYSTEM).await;
     let sent = [put(&vec![0; 100_000]), put(b"small")];
-    far.push(&frames(sent.clone())).await;
+    client.push(&frames(sent.clone())).await;
     assert!(node.requests.lock().unwrap().is_empty());
     while node.requests.lock().unwrap().len() < 2 {
         tokio::task::yield_now().await;
@@ -254,15 +254,15 @@ async fn a_large_frame_is_not_decoded_where_it_arrives_and_keeps_its_place() {
 /// has completed them all. Returns the output.
 async fn read_late(command: &str, input: &[u8]) -> Vec<u8> {
     let node = Node::default();
-    let mut far = node.open(command).await;
-    far.push(input).await;
+    let mut client = node.open(command).await;
+    client.push(input).await;
     settle().await;
     let values = node.complete_reads();
     settle().await;
     let kept = values.iter().filter(|value| value.strong_count() > 0).count();
     assert_eq!(values.len(), 100);
     assert!(kept * VALUE_BYTES <= 9 << 20, "{kept} values are kept");
-    node.output(&mut far).await
+    node.output(&mut client).await
 }
 
 #[tokio::test]
@@ -286,9 +286,9 @@ async fn unread_answers_of_a_batch_keep_few_values_and_all_arrive_in_order() {
 #[tokio::test]
 async fn a_page_of_short_keys_fits_into_a_frame() {
     let node = Node::default();
-    let mut far = node.open(RPC_SUBSYSTEM).await;
-    far.push(&frames([Request::List(Scan::default())])).await;
-    let responses = responses(&node.output(&mut far).await);
+    let mut client = node.open(RPC_SUBSYSTEM).await;
+    client.push(&frames([Request::List(Scan::default())])).await;
+    let responses = responses(&node.output(&mut client).await);
     let [Response::Listed(page)] = &responses[..] else { panic!("no list") };
     assert_eq!((page.items.len(), page.more), (128 * 1024, true));
 }

@@ -8,7 +8,7 @@
 //! have reached their connection limit.
 
 use super::credentials::Credentials;
-use super::{ACCEPT_PAUSE, CONNECTIONS_MAX, converse};
+use super::{ACCEPT_PAUSE, CONNECTIONS_MAX, serve_connection};
 use crate::api::access::{Access, LocalClient};
 use crate::api::fail;
 use crate::api::http::Listener;
@@ -33,11 +33,11 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 /// The connection limit per account. It is enough for a few terminals, locks and watches.
-pub(crate) const OF_ACCOUNT_MAX: usize = 16;
+pub(crate) const PER_ACCOUNT_MAX: usize = 16;
 
 /// The total connection limit for all accounts except root and the node's own account. It bounds
 /// memory use, because each connection may buffer a command line of up to 1 MiB.
-pub(crate) const OF_ALL_MAX: usize = 128;
+pub(crate) const ALL_ACCOUNTS_MAX: usize = 128;
 
 /// A client that exceeds a connection limit is sent an error message. This is the maximum number of
 /// such clients that are handled at once. Further connections are closed without a message.
@@ -66,12 +66,12 @@ pub(crate) struct Host {
 }
 
 /// A connected account, with the permissions that it had when it connected.
-struct Guest {
+struct ConnectedAccount {
     credentials: Credentials,
     allowance: Allowance,
 }
 
-impl Login for Guest {
+impl Login for ConnectedAccount {
     fn at(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH
     }
@@ -98,7 +98,7 @@ impl AccountSocket {
     pub(crate) async fn serve<B: Backend>(self, api: Api<B>) {
         let permits = |count| Arc::new(Semaphore::new(count));
         let [of_owners, of_all, refusals] =
-            [CONNECTIONS_MAX, OF_ALL_MAX, REFUSALS_MAX].map(permits);
+            [CONNECTIONS_MAX, ALL_ACCOUNTS_MAX, REFUSALS_MAX].map(permits);
         let mut of_accounts: BTreeMap<u32, Weak<Semaphore>> = BTreeMap::new();
         loop {
             let accepted = self.socket.accept().await;
@@ -117,13 +117,14 @@ impl AccountSocket {
             } else {
                 of_accounts.retain(|_, permits| permits.strong_count() > 0);
                 let entry = of_accounts.entry(credentials.user).or_default();
-                let own = entry.upgrade().unwrap_or_else(|| permits(OF_ACCOUNT_MAX));
+                let own = entry.upgrade().unwrap_or_else(|| permits(PER_ACCOUNT_MAX));
                 *entry = Arc::downgrade(&own);
                 take(&own).and_then(|permit| Some((permit, Some(take(&of_all)?))))
             };
             if let Some(permits) = taken {
-                let talk = Arc::clone(&self.host).talk(stream, credentials, api.clone());
-                tokio::spawn(async move { (talk.await, permits) });
+                let serving =
+                    Arc::clone(&self.host).serve_account(stream, credentials, api.clone());
+                tokio::spawn(async move { (serving.await, permits) });
             } else if let Some(permit) = take(&refusals) {
                 let refusal = tokio::time::timeout(REFUSAL_WAIT_MAX, refuse(stream));
                 tokio::spawn(async move { (refusal.await, permit) });
@@ -133,7 +134,12 @@ impl AccountSocket {
 }
 
 impl Host {
-    async fn talk<B: Backend>(self: Arc<Self>, stream: UnixStream, peer: Credentials, api: Api<B>) {
+    async fn serve_account<B: Backend>(
+        self: Arc<Self>,
+        stream: UnixStream,
+        peer: Credentials,
+        api: Api<B>,
+    ) {
         let (changes, cut) = (self.trust.changes(), CancellationToken::new());
         let (name, is_owner) = (account_user(peer.user, &self.node), socket::is_owner(peer.user));
         let (allowance, client) = if is_owner {
@@ -148,11 +154,11 @@ impl Host {
             let access = Access::of_local(&session.principal, LocalClient { login, account });
             api.start_as(access, session);
         };
-        let guest = Guest { credentials: peer, allowance };
+        let connected = ConnectedAccount { credentials: peer, allowance };
         tokio::select! {
-            _ended = converse(stream, client, start, READ_AHEAD_BYTES) => {}
+            _ended = serve_connection(stream, client, start, READ_AHEAD_BYTES) => {}
             () = cut.cancelled() => {}
-            why = self.trust.until_disowned(changes, &guest) => {
+            why = self.trust.until_disowned(changes, &connected) => {
                 tracing::info!(principal = name, "the connection is closed: {why}");
             }
         }
@@ -166,7 +172,7 @@ fn person(name: String, allowance: &Allowance) -> Principal {
 
 async fn refuse(stream: UnixStream) {
     let message = format!(
-        "this node serves {OF_ACCOUNT_MAX} commands of an account at once, and {OF_ALL_MAX} of all"
+        "this node serves {PER_ACCOUNT_MAX} commands of an account at once, and {ALL_ACCOUNTS_MAX} of all"
     );
     let failure = Failure::new(Code::Busy, message, "end some of them, or use sudo");
     let start = |session: ExecSession, _login| {
@@ -175,6 +181,6 @@ async fn refuse(stream: UnixStream) {
         let format = parsed.map_or_else(|(_, format)| format, |it| it.format.unwrap_or_default());
         tokio::spawn(async move { fail(session.output, &failure, format).await });
     };
-    let nobody = (person(String::new(), &Allowance::Nothing), ConnectionBudget::default());
-    let _gone = converse(stream, nobody, start, READ_AHEAD_BYTES).await;
+    let anonymous = (person(String::new(), &Allowance::Nothing), ConnectionBudget::default());
+    let _gone = serve_connection(stream, anonymous, start, READ_AHEAD_BYTES).await;
 }

@@ -13,7 +13,7 @@ pub(super) struct Credentials {
 impl Credentials {
     pub(super) fn of(stream: &UnixStream) -> io::Result<Credentials> {
         let peer = stream.peer_cred()?;
-        let mut groups = further_groups(stream)?;
+        let mut groups = supplementary_groups(stream)?;
         groups.push(peer.gid());
         Ok(Credentials { user: peer.uid(), groups })
     }
@@ -22,7 +22,7 @@ impl Credentials {
 /// Returns the peer's supplementary groups using `SO_PEERGROUPS`, which requires Linux 4.13.
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "neither rustix nor nix has this option")]
-fn further_groups(stream: &UnixStream) -> io::Result<Vec<u32>> {
+fn supplementary_groups(stream: &UnixStream) -> io::Result<Vec<u32>> {
     use nix::libc::{ENOPROTOOPT, ERANGE, SO_PEERGROUPS, SOL_SOCKET, getsockopt, socklen_t};
     use std::os::fd::AsRawFd;
     let mut groups: Vec<u32> = Vec::new();
@@ -47,6 +47,6 @@ fn further_groups(stream: &UnixStream) -> io::Result<Vec<u32>> {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn further_groups(_: &UnixStream) -> io::Result<Vec<u32>> {
+fn supplementary_groups(_: &UnixStream) -> io::Result<Vec<u32>> {
     Ok(Vec::new())
 }

@@ -126,7 +126,7 @@ impl LocalSocket {
                     beat.busy(Work::Admitting);
                     let (start, ahead) = (start.clone(), self.read_ahead);
                     tokio::spawn(async move {
-                        if let Err(error) = converse(
+                        if let Err(error) = serve_connection(
                             stream,
                             (Principal::Local, ConnectionBudget::default()),
                             start,
@@ -149,7 +149,7 @@ impl LocalSocket {
     }
 }
 
-async fn converse(
+async fn serve_connection(
     stream: UnixStream,
     (principal, holder): (Principal, ConnectionBudget),
     start: impl FnOnce(ExecSession, Option<LoginName>),
@@ -160,12 +160,12 @@ async fn converse(
     let (login, command) = opening.await??;
     let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
     let request = ExecRequest::Exec(command);
-    let (session, mut far) = ExecSession::detached_for(principal, nowhere, request, holder);
+    let (session, mut attachment) = ExecSession::detached_for(principal, nowhere, request, holder);
     start(session, login);
-    let (input, mut output) = far.streams();
+    let (input, mut output) = attachment.streams();
     // Reading needs no timeout. A client may pause indefinitely, and if it exits, the kernel closes
     // its end of the socket.
-    let give = async {
+    let read_input = async {
         loop {
             // The end of the stream means that the client has exited and needs no response.
             let Some((kind, mut left)) = read_header(&mut from).await? else { return Ok(()) };
@@ -185,7 +185,7 @@ async fn converse(
             }
         }
     };
-    let take = async {
+    let write_output = async {
         while let Some(event) = output.next().await {
             let written = tokio::time::timeout(WRITE_WAIT_MAX, write_event(&mut to, event));
             if written.await.map_err(io::Error::from)?? {
@@ -195,8 +195,8 @@ async fn converse(
         Ok(())
     };
     tokio::select! {
-        given = give => given,
-        taken = take => taken,
+        given = read_input => given,
+        taken = write_output => taken,
         () = input.cut_off() => Ok(()),
     }
 }

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_dear_requests_come_first_among_thousands_of_tenants() {
+    fn a_few_expensive_requests_rank_first_among_thousands_of_tenants() {
         for (count, is_cut) in [(10_000, false), (30_000, true)] {
             let node = |name: &str| {
                 let plain =

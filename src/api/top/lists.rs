@@ -3,9 +3,9 @@
 
 use super::views::in_background;
 use crate::api::access::Access;
-use crate::api::executor::{Attempt, Executor, failure, in_time};
+use crate::api::executor::{Attempt, Executor, failure, with_deadline};
 use crate::api::node::{Backend, Reads};
-use crate::api::protocol::Show;
+use crate::api::protocol::EventFormatter;
 use crate::node::state::applied::StoreView;
 use crate::node::state::events::RequestError;
 use crate::store::events::Position;
@@ -62,15 +62,19 @@ pub(super) async fn protocol(
     access: &Access,
     deadline: Instant,
 ) -> Result<Vec<ProtocolEvent>, Failure> {
-    access.see_protocol()?;
+    access.check_protocol_events()?;
     let newest = async {
         let end = backend.recall(u64::MAX).await?.end;
         backend.recall(end.saturating_sub(ROWS_MAX as u64)).await
     };
     let recalled =
-        in_time(deadline, newest, overdue).await.map_err(|it| failure(it, Attempt::Other))?;
-    let show = Show::new(Format::Json, backend.status());
-    Ok((recalled.first..).zip(recalled.events).take(ROWS_MAX).map(|it| show.event(&it)).collect())
+        with_deadline(deadline, newest, overdue).await.map_err(|it| failure(it, Attempt::Other))?;
+    let formatter = EventFormatter::new(Format::Json, backend.status());
+    Ok((recalled.first..)
+        .zip(recalled.events)
+        .take(ROWS_MAX)
+        .map(|it| formatter.event(&it))
+        .collect())
 }
 
 pub(super) async fn keys<B: Backend>(
@@ -79,16 +83,16 @@ pub(super) async fn keys<B: Backend>(
     prefix: &[u8],
     deadline: Instant,
 ) -> Result<Keys, Failure> {
-    let prefix = Bytes::from(access.prefix_to_see(prefix)?);
+    let prefix = Bytes::from(access.visible_prefix(prefix)?);
     let view = executor.view(Consistency::Local, deadline).await?;
-    let found = in_time(deadline, view.list(&prefix, None, ROWS_MAX, false), overdue).await;
+    let found = with_deadline(deadline, view.list(&prefix, None, ROWS_MAX, false), overdue).await;
     let found = found.map_err(|error| failure(error, Attempt::Other))?;
     let rows = found.records.into_iter().map(|record| {
         let value = record.value.unwrap_or_default();
-        let (key, revision) = (cut(&record.key, visible), record.revision);
+        let (key, revision) = (truncated(&record.key, visible), record.revision);
         let whole_key_base64 =
             (key.as_bytes() != record.key).then(|| BASE64_STANDARD.encode(&record.key));
-        let (value, bytes) = (cut(&value, visible_value), value.len());
+        let (value, bytes) = (truncated(&value, visible_value), value.len());
         KeyRow { key, value, bytes, revision, whole_key_base64 }
     });
     let (prefix, revision) = (visible(&prefix), found.revision);
@@ -103,7 +107,7 @@ pub(super) async fn key<B: Backend>(
 ) -> Result<Option<KeyDetail>, Failure> {
     access.check_read(key)?;
     let view = executor.view(Consistency::Local, deadline).await?;
-    let found = in_time(deadline, view.get(&Bytes::copy_from_slice(key)), overdue).await;
+    let found = with_deadline(deadline, view.get(&Bytes::copy_from_slice(key)), overdue).await;
     let Some(record) = found.map_err(|error| failure(error, Attempt::Other))? else {
         return Ok(None);
     };
@@ -157,7 +161,7 @@ pub(super) async fn locks<B: Backend>(
     prefix: &[u8],
     deadline: Instant,
 ) -> Result<Locks, Failure> {
-    access.prefix_to_see(b"")?;
+    access.visible_prefix(b"")?;
     let here = match executor.backend().status().revision {
         Some(_) => executor.view(Consistency::Local, deadline).await?.here(),
         None => None,
@@ -236,12 +240,12 @@ fn contenders(
         let (_, id) = lock_of(key).filter(|(of, _)| *of == name)?;
         let id = lease_of.get(key).copied().unwrap_or(id);
         Some(Contender {
-            lock: cut(name, visible),
+            lock: truncated(name, visible),
             place: position,
             token: stored.create_revision,
             lease: id.to_string(),
             remaining_seconds: store.lease(id)?.remaining_seconds,
-            value: cut(&stored.value, visible_value),
+            value: truncated(&stored.value, visible_value),
             holder: holder(store, access, id),
         })
     });
@@ -253,7 +257,7 @@ fn lease_row(store: &StoreView, access: &Access, lease: &LeaseInfo, keys: &[Byte
         id: lease.id.to_string(),
         ttl_seconds: lease.ttl_seconds,
         remaining_seconds: lease.remaining_seconds,
-        keys: keys.iter().take(LEASE_KEYS_MAX).map(|key| cut(key, visible)).collect(),
+        keys: keys.iter().take(LEASE_KEYS_MAX).map(|key| truncated(key, visible)).collect(),
         holder: holder(store, access, lease.id),
     }
 }
@@ -268,7 +272,7 @@ fn holder(store: &StoreView, access: &Access, id: LeaseId) -> HolderReport {
     })
 }
 
-fn cut(bytes: &[u8], escape: fn(&[u8]) -> String) -> String {
+fn truncated(bytes: &[u8], escape: fn(&[u8]) -> String) -> String {
     let shown = beginning(bytes, SHOWN_BYTES_MAX);
     escape(shown) + if shown.len() < bytes.len() { "…" } else { "" }
 }

@@ -16,7 +16,7 @@ pub(super) mod views;
 use super::access::Access;
 use super::executor::Executor;
 use super::node::Backend;
-use super::{complain, send};
+use super::{send, send_stderr};
 use crate::top::report::{Event, Report};
 use crate::top::{self, Input, Screen, Source};
 use crate::transport::server::session::{Output, Pty, Stdin};
@@ -31,28 +31,28 @@ use tokio_util::sync::CancellationToken;
 use views::{VIEWS_MAX, in_background};
 
 /// The timeout for reading a tab's data. It is short because the next refresh is due soon.
-const LIST_LIMIT: Duration = Duration::from_secs(1);
+const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn stopping() -> Failure {
     let hint = "connect to another node; `paxos-ctl top` changes nodes by itself";
     Failure::new(Code::NoQuorum, "this node is stopping", hint)
 }
 
-fn displaced() -> Failure {
+fn evicted() -> Failure {
     let message = "you have most of this node's views, and another user wants one";
     Failure::new(Code::Busy, message, "close some, or connect to another node")
 }
 
 /// The data source of one view. It returns only the data that the view's client is permitted to
 /// see.
-struct ForClient<'a, B> {
+struct NodeSource<'a, B> {
     executor: &'a Executor<B>,
     access: &'a Access,
 }
 
-impl<B: Backend> Source for ForClient<'_, B> {
+impl<B: Backend> Source for NodeSource<'_, B> {
     async fn report(&self, query: &TopQuery) -> Result<Report, Failure> {
-        let ForClient { executor, access } = *self;
+        let NodeSource { executor, access } = *self;
         let moment =
             |at: SystemTime| Moment::since_epoch(at.duration_since(UNIX_EPOCH).unwrap_or_default());
         // Collecting statistics takes a lock that all views share, so do it in a separate task. The
@@ -74,7 +74,7 @@ impl<B: Backend> Source for ForClient<'_, B> {
             users: None,
             refused: None,
         };
-        let (prefix, deadline) = (&query.prefix, Instant::now() + LIST_LIMIT);
+        let (prefix, deadline) = (&query.prefix, Instant::now() + LIST_TIMEOUT);
         let filled = match query.tab {
             Tab::Overview => Ok(()),
             Tab::Protocol => {
@@ -125,7 +125,7 @@ impl Screen for Remote<'_> {
             biased;
             () = self.output.gone() => Input::End(Ok(Code::Interrupted.exit())),
             () = self.stopping.cancelled() => Input::End(Err(stopping())),
-            () = self.lost.cancelled() => Input::End(Err(displaced())),
+            () = self.lost.cancelled() => Input::End(Err(evicted())),
             Ok(()) = self.pty.size.changed() => Input::Resized,
             keys = self.stdin.next() => keys.map_or(Input::End(Ok(0)), Input::Keys),
         }
@@ -157,7 +157,7 @@ pub(super) async fn serve<B: Backend>(
     stdin: Stdin,
     output: &Output,
 ) -> Result<u8, Failure> {
-    let (node, views) = (ForClient { executor, access }, &executor.views);
+    let (node, views) = (NodeSource { executor, access }, &executor.views);
     if format == Format::Json {
         let _gone = send(output, top::json(&node, query).await?.into()).await;
         return Ok(0);
@@ -177,7 +177,7 @@ pub(super) async fn serve<B: Backend>(
     let _gone = send(output, top::one_frame(&node, query).await?.into()).await;
     if pty.is_none() {
         let note = b"paxos: this is one frame; for the live view use ssh -t\n";
-        let _gone = complain(output, Bytes::from_static(note)).await;
+        let _gone = send_stderr(output, Bytes::from_static(note)).await;
     }
     Ok(0)
 }

@@ -20,11 +20,11 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
 /// How long collected statistics are cached.
-pub(super) const SHARED_FOR: Duration = Duration::from_millis(500);
+pub(super) const CACHE_TTL: Duration = Duration::from_millis(500);
 
 /// How long one refresh of the statistics waits for the peers' responses. This is enough for an SSH
 /// login on a local network. A response that arrives later is shown by the next refresh.
-const PEERS_LIMIT: Duration = Duration::from_millis(300);
+const PEERS_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The maximum number of peers queried per refresh. It exceeds the number of voters in any cluster.
 const PEERS_MAX: usize = 16;
@@ -35,7 +35,7 @@ const PEERS_MAX: usize = 16;
 const CENSUS_PEERS_MAX: usize = 64;
 
 /// How many times a census queries a peer that has not responded. Each attempt waits up to
-/// `PEERS_LIMIT`.
+/// `PEERS_TIMEOUT`.
 ///
 /// A census is more patient than a regular refresh for two reasons. It has no next refresh that
 /// could show a late response. And it is typically requested when the cluster is under load, so
@@ -118,7 +118,7 @@ impl Samples {
             if !targets.is_empty()
                 && let Some(links) = &mut self.gathered.lock().await.links
             {
-                samples.extend(links.fetch(&targets, PEERS_LIMIT).await);
+                samples.extend(links.fetch(&targets, PEERS_TIMEOUT).await);
                 targets.retain(|peer| samples[&peer.name].is_empty());
             }
         }
@@ -128,7 +128,7 @@ impl Samples {
     /// Returns this node's sample and the samples of the peers that responded.
     pub(super) async fn of_cluster(&self, backend: &impl Backend) -> (Sample, Vec<Sample>) {
         let Gathered { links, last } = &mut *self.gathered.lock().await;
-        if let Some((_, own, peers)) = last.as_ref().filter(|last| last.0.elapsed() < SHARED_FOR) {
+        if let Some((_, own, peers)) = last.as_ref().filter(|last| last.0.elapsed() < CACHE_TTL) {
             return (own.clone(), peers.clone());
         }
         let (own, status) = (self.own(backend), backend.status());
@@ -140,7 +140,7 @@ impl Samples {
             status.members.iter().filter(is_target).take(PEERS_MAX).map(address).collect();
         let mut peers = Vec::new();
         if let Some(links) = links {
-            for (name, bytes) in links.fetch(&targets, PEERS_LIMIT).await {
+            for (name, bytes) in links.fetch(&targets, PEERS_TIMEOUT).await {
                 let sample = serde_json::from_slice::<Sample>(&bytes).ok();
                 peers.extend(sample.filter(|sample| sample.status.node == name));
             }

@@ -5,9 +5,9 @@
 //! another certificate.
 
 use super::census::{Census, NodeTenants};
-use super::samples::{SHARED_FOR, Samples};
+use super::samples::{CACHE_TTL, Samples};
 use crate::api::access::Access;
-use crate::api::executor::{Executor, in_time};
+use crate::api::executor::{Executor, with_deadline};
 use crate::api::node::Backend;
 use crate::node::state::caller::Caller;
 use crate::store::leases::filter::LeaseCount;
@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
 /// The timeout for counting leases. If it expires, the report omits the lease counts.
-const LEASES_LIMIT: Duration = Duration::from_millis(1200);
+const LEASES_TIMEOUT: Duration = Duration::from_millis(1200);
 
 impl<B: Backend> Executor<B> {
     /// Returns the busiest tenants that the client may see.
@@ -41,7 +41,7 @@ impl<B: Backend> Executor<B> {
         let gathering = tokio::spawn(async move { shared_census(&samples, &backend).await });
         let late = || Failure::new(Code::Busy, "the users were not counted in time", "try again");
         let census = async { gathering.await.ok().flatten().ok_or_else(late) };
-        let census = in_time(deadline, census, late).await?;
+        let census = with_deadline(deadline, census, late).await?;
         let is_admin = *access.caller().visibility() == Visibility::Admin;
         let own = (!is_admin).then(|| access.tenant().to_string());
         let rows_max = if is_admin { rows_max } else { ROWS_MAX };
@@ -69,10 +69,10 @@ impl<B: Backend> Executor<B> {
     }
 }
 
-/// Returns a recent census. Concurrent callers share one result, which is cached for `SHARED_FOR`.
+/// Returns a recent census. Concurrent callers share one result, which is cached for `CACHE_TTL`.
 async fn shared_census(samples: &Samples, backend: &impl Backend) -> Option<Arc<Census>> {
     let mut last = samples.census.lock().await;
-    if let Some((_, census)) = last.as_ref().filter(|(at, _)| at.elapsed() < SHARED_FOR) {
+    if let Some((_, census)) = last.as_ref().filter(|(at, _)| at.elapsed() < CACHE_TTL) {
         return Some(Arc::clone(census));
     }
     let (peers, leases) = tokio::join!(samples.of_all_peers(backend), count_leases(backend));
@@ -97,10 +97,10 @@ async fn shared_census(samples: &Samples, backend: &impl Backend) -> Option<Arc<
 /// itself. If the cost were attributed to the operator who requests the report, the report would
 /// show that operator as the busiest tenant.
 async fn count_leases(backend: &impl Backend) -> Option<Vec<LeaseCount>> {
-    let ((sender, response), deadline) = (oneshot::channel(), Instant::now() + LEASES_LIMIT);
+    let ((sender, response), deadline) = (oneshot::channel(), Instant::now() + LEASES_TIMEOUT);
     let reply = |response| drop(sender.send(response));
     backend.start_request(&Caller::named(""), Request::CountLeases.into(), deadline, reply);
-    match tokio::time::timeout(LEASES_LIMIT, response).await.ok()?.ok()? {
+    match tokio::time::timeout(LEASES_TIMEOUT, response).await.ok()?.ok()? {
         Ok(Ok(Response::LeaseCounts(counts))) => Some(counts),
         _ => None,
     }

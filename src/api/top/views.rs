@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) const VIEWS_MAX: usize = 64;
 
 /// How long a node waits during shutdown, so that each view can restore the user's terminal.
-const CLOSE_LIMIT: Duration = Duration::from_millis(100);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The open views of a node.
 #[derive(Debug)]
@@ -40,14 +40,14 @@ impl Views {
         let are_open = !self.permits.is_unused();
         self.stopping.cancel();
         if are_open {
-            tokio::time::sleep(CLOSE_LIMIT).await;
+            tokio::time::sleep(CLOSE_TIMEOUT).await;
         }
     }
 }
 
 /// The timeout for a job on the rendering thread. It is long because the thread has the lowest
 /// priority, and gets about 1% of the CPU on a busy machine.
-const BACKGROUND_LIMIT: Duration = Duration::from_secs(60);
+const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// After each job, the rendering thread sleeps `COOLDOWN_FACTOR` times as long as the job took, but
 /// at most for `COOLDOWN_MAX`. With that cap, the thread can still render one frame per second for
@@ -89,5 +89,5 @@ pub(super) async fn in_background<T: Send + 'static>(
         QUEUE.send(Box::new(move || drop(done.send(work())))).await.ok()?;
         result.await.ok()
     };
-    tokio::time::timeout(BACKGROUND_LIMIT, working).await.ok().flatten()
+    tokio::time::timeout(BACKGROUND_TIMEOUT, working).await.ok().flatten()
 }

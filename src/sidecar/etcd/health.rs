@@ -3,7 +3,7 @@
 use super::bodies::{Input, ResponseBody, Sink};
 use super::member::VERSION;
 use super::{Etcd, POLL_INTERVAL};
-use crate::api::http::preferences::truth;
+use crate::api::http::preferences::parse_bool;
 use crate::etcd::messages::{HealthRequest, HealthResponse};
 use crate::etcd::status::{NOT_FOUND, Status};
 use crate::store::request::Consistency;
@@ -48,7 +48,7 @@ impl Etcd {
         let mut parameters = target.query().unwrap_or_default().split('&');
         let is_local = parameters.any(|part| {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
-            name == "serializable" && truth(value.as_bytes()) == Some(true)
+            name == "serializable" && parse_bool(value.as_bytes()) == Some(true)
         });
         let consistency = if is_local { Consistency::Local } else { Consistency::Linearizable };
         let is_ready = || self.is_ready(consistency);

@@ -218,7 +218,7 @@ async fn attend(peer: Peer, connection: Arc<Connection>, distrusted: BoxFuture<'
     let serving = async {
         tokio::select! {
             biased;
-            () = converse(&peer, &connection) => {}
+            () = serve_http(&peer, &connection) => {}
             () = peer.gone() => return,
         }
         etcd.stop.run_until_cancelled(peer.clone().linger()).await;
@@ -242,21 +242,21 @@ async fn handle(
     let version = request.version();
     let is_http1 = version != Version::HTTP_2;
     if is_http1 {
-        peer.waits(Some(Filler::StatusLine));
+        peer.set_filler(Some(Filler::StatusLine));
     }
     let mut response = calls::handle(Arc::clone(&connection), request).await;
     if is_http1 {
         let is_stream = response.body().size_hint().exact().is_none();
-        peer.waits(is_stream.then(|| Filler::of_stream(version, false)));
+        peer.set_filler(is_stream.then(|| Filler::of_stream(version, false)));
         response.headers_mut().extend(is_stream.then_some(UNBUFFERED));
-        if connection.permit.is_waited_for() {
+        if connection.permit.has_waiter() {
             response = with_header(response, CONNECTION, "close");
         }
     }
     Ok(response)
 }
 
-async fn converse(peer: &Peer, connection: &Arc<Connection>) {
+async fn serve_http(peer: &Peer, connection: &Arc<Connection>) {
     let mut builder = Builder::new(TokioExecutor::new());
     // There is no idle timeout. An idle connection is evicted only when the connection limit is
     // reached.

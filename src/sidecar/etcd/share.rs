@@ -63,7 +63,7 @@ impl Share {
         let (tenant, cut) = (etcd.tenant.clone(), cut.clone());
         tokio::spawn(watched.clone().run_until_cancelled_owned(async move {
             unread.stalled(reserve, STALL_MAX, || !all.has_capacity()).await;
-            Activity::of(&tenant).displaced(Resource::Buffers);
+            Activity::of(&tenant).evicted(Resource::Buffers);
             cut.cancel();
         }));
         Share {
@@ -126,7 +126,7 @@ async fn hold_permit(door: Arc<Door>, user: Arc<Etcd>, protected: CancellationTo
             }
             None => Resource::Connections.count_full(),
         }
-        door.connections.crowded().await;
+        door.connections.contended().await;
         permit = door.of_users.take(&user.tenant, CancellationToken::new());
         if permit.is_none() {
             return;

@@ -21,7 +21,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The timeout for listing the agent's keys, which needs no user interaction.
-const LIST_LIMIT: Duration = Duration::from_secs(5);
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for signing. The user may have to find and touch a security key.
 const SIGN_LIMIT: Duration = Duration::from_secs(60);
@@ -80,7 +80,7 @@ impl Agent {
     /// # Errors
     /// Returns a message for the user if the agent is not running or does not respond.
     pub fn look(socket: &Path) -> Result<Agent, String> {
-        let response = send_request(socket, &[REQUEST_IDENTITIES], LIST_LIMIT)?;
+        let response = send_request(socket, &[REQUEST_IDENTITIES], LIST_TIMEOUT)?;
         let keys = match response.split_first() {
             Some((&IDENTITIES_ANSWER, list)) => identities(list),
             _ => None,

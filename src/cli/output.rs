@@ -52,7 +52,7 @@ pub fn stdout(bytes: &[u8]) -> Written {
         let mut out = io::stdout().lock();
         out.write_all(bytes).and_then(|()| out.flush())
     };
-    match progress_view::beside(write) {
+    match progress_view::suspend(write) {
         Ok(()) => Written::Done,
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Written::Unread,
         Err(error) => {
@@ -64,19 +64,19 @@ pub fn stdout(bytes: &[u8]) -> Written {
 
 /// Completes when the reader of standard output closes the pipe. Without this, an idle command such
 /// as a watch would only notice at its next write.
-pub(super) async fn unread() {
-    static IS_UNREAD: LazyLock<CancellationToken> = LazyLock::new(|| {
-        let is_unread = CancellationToken::new();
-        let found = is_unread.clone();
+pub(super) async fn stdout_closed() {
+    static IS_CLOSED: LazyLock<CancellationToken> = LazyLock::new(|| {
+        let is_closed = CancellationToken::new();
+        let found = is_closed.clone();
         // If the thread cannot be started, the next write still detects the closed pipe.
         let _may_fail = std::thread::Builder::new().spawn(move || {
             if has_reader_left() {
                 found.cancel();
             }
         });
-        is_unread
+        is_closed
     });
-    IS_UNREAD.cancelled().await;
+    IS_CLOSED.cancelled().await;
 }
 
 /// Blocks until the reader of standard output closes its end, then returns true. Returns false
@@ -93,13 +93,13 @@ fn has_reader_left() -> bool {
 
 /// Writes to standard error. Write errors are ignored, because there is nowhere to report them.
 pub fn stderr(bytes: &[u8]) {
-    progress_view::beside(|| {
+    progress_view::suspend(|| {
         let mut err = io::stderr().lock();
         // With `stty tostop`, a background process that writes to the terminal gets SIGTTOU. If the
         // process has a handler for that signal, the write is restarted and raises the signal
         // again, forever. With SIGTTOU blocked, the write succeeds instead.
         let before = SigSet::from(Signal::SIGTTOU).thread_swap_mask(SigmaskHow::SIG_BLOCK);
-        let _nobody_left = err.write_all(bytes).and_then(|()| err.flush());
+        let _unreportable = err.write_all(bytes).and_then(|()| err.flush());
         let _is_valid = before.and_then(|mask| mask.thread_set_mask());
     });
 }

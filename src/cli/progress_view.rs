@@ -2,7 +2,7 @@
 //! the current action, the elapsed time and the progress of a binary upload.
 //!
 //! The display is drawn on standard error, and only if that is a terminal with cursor movement.
-//! `NO_COLOR` and `TERM=dumb` disable it. All other output must go through [`beside`], which hides
+//! `NO_COLOR` and `TERM=dumb` disable it. All other output must go through [`suspend`], which hides
 //! the display during the write, so that the two do not get mixed up.
 //!
 //! An error in drawing the display never fails the command.
@@ -39,7 +39,7 @@ fn shown() -> MutexGuard<'static, Option<MultiProgress>> {
 }
 
 /// Runs `write` with the display temporarily hidden.
-pub(super) fn beside<T>(write: impl FnOnce() -> T) -> T {
+pub(super) fn suspend<T>(write: impl FnOnce() -> T) -> T {
     let lines = shown().clone();
     match lines {
         Some(lines) => lines.suspend(write),
@@ -48,7 +48,7 @@ pub(super) fn beside<T>(write: impl FnOnce() -> T) -> T {
 }
 
 /// Removes the display permanently, before the process exits.
-pub(super) fn take_away() {
+pub(super) fn remove() {
     if let Some(lines) = shown().take() {
         let _ignored = lines.clear();
         lines.set_draw_target(ProgressDrawTarget::hidden());
@@ -63,7 +63,7 @@ pub(super) fn is_wanted() -> bool {
 }
 
 /// The progress display for the current step.
-pub(super) struct Foot {
+pub(super) struct LiveDisplay {
     lines: MultiProgress,
     styles: LineStyles,
     /// The line that shows the step itself.
@@ -75,25 +75,25 @@ pub(super) struct Foot {
     nodes: BTreeMap<String, ProgressBar>,
 }
 
-impl Drop for Foot {
+impl Drop for LiveDisplay {
     fn drop(&mut self) {
         self.clear();
         *shown() = None;
     }
 }
 
-impl Foot {
+impl LiveDisplay {
     /// Creates a display on standard error. The node names determine the column width.
-    pub(super) fn on_terminal(names: &[String]) -> Foot {
-        Foot::on(Box::<Terminal>::default(), names)
+    pub(super) fn on_terminal(names: &[String]) -> LiveDisplay {
+        LiveDisplay::on(Box::<Terminal>::default(), names)
     }
 
-    fn on(terminal: Box<dyn TermLike>, names: &[String]) -> Foot {
+    fn on(terminal: Box<dyn TermLike>, names: &[String]) -> LiveDisplay {
         let target = ProgressDrawTarget::term_like_with_hz(terminal, DRAWN_PER_SECOND);
         let lines = MultiProgress::with_draw_target(target);
         *shown() = Some(lines.clone());
         let styles = LineStyles::new(names);
-        Foot { lines, styles, step: None, of_node: None, nodes: BTreeMap::new() }
+        LiveDisplay { lines, styles, step: None, of_node: None, nodes: BTreeMap::new() }
     }
 
     /// Removes the lines of the current step.
@@ -199,13 +199,13 @@ impl LineStyles {
 /// terminal may have been closed.
 #[derive(Debug, Default)]
 struct Terminal {
-    kept: Mutex<String>,
+    buffer: Mutex<String>,
 }
 
 impl Terminal {
     fn keep(&self, text: std::fmt::Arguments<'_>) -> io::Result<()> {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.write_fmt(text).map_err(io::Error::other)
+        let mut buffer = self.buffer.lock().unwrap_or_else(PoisonError::into_inner);
+        buffer.write_fmt(text).map_err(io::Error::other)
     }
 
     fn size(&self) -> (u16, u16) {
@@ -254,15 +254,15 @@ impl TermLike for Terminal {
     }
 
     fn flush(&self) -> io::Result<()> {
-        let mut kept =
-            std::mem::take(&mut *self.kept.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut buffer =
+            std::mem::take(&mut *self.buffer.lock().unwrap_or_else(PoisonError::into_inner));
         // Move the cursor to the start of the line. If the cursor stayed at the right edge and the
         // user pressed Ctrl-C, the terminal would echo `^C` on a new line. That would leave a line
         // on the screen that is never cleared.
-        kept.push('\r');
+        buffer.push('\r');
         let mut terminal = io::stderr().lock();
         // Ignore write errors, because indicatif stops drawing after an error.
-        let _ignored = terminal.write_all(kept.as_bytes()).and_then(|()| terminal.flush());
+        let _ignored = terminal.write_all(buffer.as_bytes()).and_then(|()| terminal.flush());
         Ok(())
     }
 }
@@ -285,9 +285,9 @@ mod tests {
 
     /// Records what is drawn instead of showing it.
     #[derive(Debug, Clone, Default)]
-    struct Paper(Arc<Mutex<String>>);
+    struct FakeTerminal(Arc<Mutex<String>>);
 
-    impl TermLike for Paper {
+    impl TermLike for FakeTerminal {
         fn width(&self) -> u16 {
             100
         }
@@ -318,10 +318,10 @@ mod tests {
         }
     }
 
-    impl Paper {
+    impl FakeTerminal {
         /// Forces a redraw, and returns what was drawn since the last call.
-        fn drawn(&self, foot: &Foot) -> String {
-            for line in foot.step.iter().chain(foot.nodes.values()) {
+        fn drawn(&self, display: &LiveDisplay) -> String {
+            for line in display.step.iter().chain(display.nodes.values()) {
                 line.force_draw();
             }
             std::mem::take(&mut self.0.lock().unwrap())
@@ -330,14 +330,14 @@ mod tests {
 
     #[test]
     fn each_host_has_its_line_with_what_it_does_and_its_bytes() {
-        let (paper, names) = (Paper::default(), ["n1", "node20"].map(str::to_owned));
-        let mut foot = Foot::on(Box::new(paper.clone()), &names);
-        foot.step(None, "send the program to n1, node20");
-        foot.begins("n1", "send the program");
-        foot.begins("node20", "send the program");
-        foot.sent("n1", 3 << 20, 12 << 20);
-        foot.sent("node20", 12 << 20, 12 << 20);
-        let drawn = paper.drawn(&foot);
+        let (terminal, names) = (FakeTerminal::default(), ["n1", "node20"].map(str::to_owned));
+        let mut display = LiveDisplay::on(Box::new(terminal.clone()), &names);
+        display.step(None, "send the program to n1, node20");
+        display.begins("n1", "send the program");
+        display.begins("node20", "send the program");
+        display.sent("n1", 3 << 20, 12 << 20);
+        display.sent("node20", 12 << 20, 12 << 20);
+        let drawn = terminal.drawn(&display);
         assert!(drawn.contains("0s send the program to n1, node20"), "{drawn}");
         assert!(
             drawn.contains("n1     send the program [=====") && drawn.contains("=>"),
@@ -345,19 +345,19 @@ mod tests {
         );
         assert!(drawn.contains(" 3.00 MiB/12.00 MiB"), "{drawn}");
         assert!(drawn.contains(" 12.00 MiB/12.00 MiB"), "{drawn}");
-        foot.ends("n1");
-        foot.step(Some("n1"), "restart");
-        let drawn = paper.drawn(&foot);
+        display.ends("n1");
+        display.step(Some("n1"), "restart");
+        let drawn = terminal.drawn(&display);
         assert!(drawn.contains("n1     restart  "), "{drawn}");
-        foot.begins("n1", "stop it");
-        let drawn = paper.drawn(&foot);
+        display.begins("n1", "stop it");
+        let drawn = terminal.drawn(&display);
         assert!(drawn.contains("n1     restart: stop it"), "{drawn}");
         assert!(!drawn.contains("node20"), "its step is over: {drawn}");
-        foot.sent("nobody", 1, 2);
-        foot.ends("nobody");
-        let written = beside(|| 7);
+        display.sent("nobody", 1, 2);
+        display.ends("nobody");
+        let written = suspend(|| 7);
         assert_eq!(written, 7);
-        drop(foot);
+        drop(display);
         assert!(shown().is_none(), "what is written now is written as it is");
     }
 }

@@ -47,7 +47,7 @@ pub(super) fn run<T: Serialize>(args: &[OsString], read: fn(&Path, &LogOwner) ->
 pub(super) fn remains(data: &Path, owner: &LogOwner) -> Outcome<Remains> {
     let directory = data.join("log");
     let recovered = survey(&directory, owner)?;
-    Ok(Remains { idle: written(&directory), ..Remains::of(&recovered) })
+    Ok(Remains { idle: idle_time(&directory), ..Remains::of(&recovered) })
 }
 
 /// Returns the highest cluster version (the version of the cluster's data formats) recorded in the
@@ -85,7 +85,7 @@ fn version_in(record: &Record<Bytes>) -> Option<u16> {
 }
 
 /// Returns the time since the most recent modification of any file in the directory.
-fn written(directory: &Path) -> Option<Duration> {
+fn idle_time(directory: &Path) -> Option<Duration> {
     let entries = fs::read_dir(directory).ok()?.flatten();
     let newest = entries.filter_map(|entry| entry.metadata().ok()?.modified().ok()).max()?;
     SystemTime::now().duration_since(newest).ok()

@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, mpsc};
 
 /// The timeout for connecting to a node.
-const DIAL_LIMIT: Duration = Duration::from_secs(5);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for one node's report. To build a report, the node queries its peers and its store.
 /// This timeout is more than twice the node's own timeout for those queries.
@@ -88,7 +88,7 @@ impl Nodes {
     async fn open_from(&self, index: usize) -> Result<(usize, OpenEndpoint), Failure> {
         let at = |offset: usize| (index + offset) % self.endpoints.len();
         let rotated = (0..self.endpoints.len()).map(|offset| &self.endpoints[at(offset)]);
-        let dials: Vec<_> = rotated.map(|it| it.open(it.with_start_time(DIAL_LIMIT))).collect();
+        let dials: Vec<_> = rotated.map(|it| it.open(it.with_start_time(DIAL_TIMEOUT))).collect();
         let First { opened, closed } = Box::pin(first(dials)).await;
         opened.map(|(offset, open)| (at(offset), open)).ok_or_else(|| {
             let why: Vec<String> = closed.iter().map(|(_, error)| error.to_string()).collect();
@@ -216,7 +216,7 @@ pub(super) fn of_cluster(
 ) -> Result<u8, Failure> {
     let (nodes, client) = (cluster.named_nodes(names)?, cluster.node_client()?);
     let endpoints = nodes.into_iter().map(|node| client.endpoint(&Contact::of(node))).collect();
-    client.run(run(endpoints, query, DIAL_LIMIT + REPORT_TIMEOUT, format))
+    client.run(run(endpoints, query, DIAL_TIMEOUT + REPORT_TIMEOUT, format))
 }
 
 /// Runs the live view, or prints one frame if the output is not interactive. Returns the exit

@@ -17,7 +17,7 @@ use crate::wire::words::recipe::UndoPlan;
 use bytes::Bytes;
 
 /// The maximum number of keys listed in an error message.
-const NAMED_MAX: usize = 10;
+const LISTED_MAX: usize = 10;
 
 /// The number of keys with each outcome. In a preview, these are the expected outcomes.
 #[derive(Default)]
@@ -179,11 +179,11 @@ async fn write(
 }
 
 fn conflict(changed: &[Bytes]) -> Failure {
-    let named = changed.iter().take(NAMED_MAX).map(|key| format!("\"{}\"", printable(key)));
+    let named = changed.iter().take(LISTED_MAX).map(|key| format!("\"{}\"", printable(key)));
     let mut names = named.collect::<Vec<_>>().join(", ");
     match changed.len() {
         0 => names += "a key",
-        count if count > NAMED_MAX => names += &format!(" and {} more", count - NAMED_MAX),
+        count if count > LISTED_MAX => names += &format!(" and {} more", count - LISTED_MAX),
         _ => {}
     }
     let hint = paxos_hint!("see who did it with {}; --skip-changed does the rest", "history KEY");

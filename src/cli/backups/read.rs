@@ -1,6 +1,6 @@
 //! Checks and reads a backup on this machine.
 
-use super::unpack::{self, Unpacked, unread};
+use super::unpack::{self, Unpacked, read_error};
 use crate::disk::engine::MemoryEngine;
 use crate::disk::snapshots::backup::{digest_text, store_in};
 use crate::disk::snapshots::reader::{Contents, Purpose, SnapshotError, read_whole};
@@ -59,8 +59,8 @@ pub(crate) fn check(path: &Path) -> Result<CheckedFile, Failure> {
 
 /// Reads and verifies a backup in an open, uncompressed file.
 pub(super) fn check_open(path: &Path, file: &File) -> Result<CheckedFile, Failure> {
-    let file = file.try_clone().map_err(|error| unread(path, &error))?;
-    let bytes = file.metadata().map_err(|error| unread(path, &error))?.len();
+    let file = file.try_clone().map_err(|error| read_error(path, &error))?;
+    let bytes = file.metadata().map_err(|error| read_error(path, &error))?.len();
     let Contents { loaded, revision, totals, taken } =
         read_whole(path, Arc::new(file), Purpose::Check).map_err(|error| failure(path, error))?;
     let head = loaded.head;
@@ -112,7 +112,7 @@ fn failure(path: &Path, error: SnapshotError) -> Failure {
             let message = format!("{} is damaged at byte {offset}: {why}", path.display());
             Failure::new(Code::Corrupt, message, "use another backup")
         }
-        SnapshotError::Io { source, .. } => unread(path, source),
+        SnapshotError::Io { source, .. } => read_error(path, source),
         _ => Failure::of(Code::BadSettings, &error),
     }
 }

@@ -13,10 +13,10 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// The path that stands for standard input or output.
-pub(super) const STANDARD: &str = "-";
+pub(super) const STDIO_PATH: &str = "-";
 
 /// The magic bytes of each compression format, and the tool that decompresses it with `-dc`.
-const PACKERS: [(&[u8], &str); 5] = [
+const COMPRESSORS: [(&[u8], &str); 5] = [
     (b"\x1f\x8b", "gzip"),
     (b"\x28\xb5\x2f\xfd", "zstd"),
     (b"\xfd7zXZ\0", "xz"),
@@ -25,7 +25,7 @@ const PACKERS: [(&[u8], &str); 5] = [
 ];
 
 /// File formats that users mistake for a backup, as (offset, magic bytes, description, hint).
-const OTHERS: [(usize, &[u8], &str, &str); 8] = [
+const OTHER_FORMATS: [(usize, &[u8], &str, &str); 8] = [
     (0, b"PK\x03\x04", "a zip archive", "unpack it first"),
     (257, b"ustar", "a tar archive", "unpack it first"),
     (0, b"age-encryption.org/", "encrypted", DECRYPT),
@@ -52,8 +52,8 @@ pub(super) struct Unpacked {
 }
 
 pub(super) fn open(path: &Path) -> Result<Unpacked, Failure> {
-    let failed = |error: io::Error| unread(path, &error);
-    let mut file = if path == Path::new(STANDARD) {
+    let failed = |error: io::Error| read_error(path, &error);
+    let mut file = if path == Path::new(STDIO_PATH) {
         io::stdin().as_fd().try_clone_to_owned().map(File::from).map_err(failed)?
     } else {
         File::open(path).map_err(failed)?
@@ -64,21 +64,21 @@ pub(super) fn open(path: &Path) -> Result<Unpacked, Failure> {
         return Err(Failure::usage(format!("{} is {what}", path.display()), "name a backup file"));
     }
     let start = start_of(&mut file).map_err(failed)?;
-    let packer = PACKERS.iter().find(|(magic, _)| start.starts_with(magic));
-    if packer.is_none() {
+    let compressor = COMPRESSORS.iter().find(|(magic, _)| start.starts_with(magic));
+    if compressor.is_none() {
         must_be_backup(path, &start)?;
     }
     if !kind.is_file() {
         file = spool(path, start.as_slice().chain(file))?;
     }
-    if let Some((_, program)) = packer {
+    if let Some((_, program)) = compressor {
         file.rewind().map_err(failed)?;
         return Ok(Unpacked { file: unpack(path, file, program)?, is_copy: true });
     }
     // Even a regular file cannot be reopened by its path if that path is only meaningful in this
     // process, such as `-` for redirected standard input.
-    let is_passing = path == Path::new(STANDARD) || path.canonicalize().is_err();
-    Ok(Unpacked { file, is_copy: !kind.is_file() || is_passing })
+    let is_transient = path == Path::new(STDIO_PATH) || path.canonicalize().is_err();
+    Ok(Unpacked { file, is_copy: !kind.is_file() || is_transient })
 }
 
 /// Returns whether the file starts with the magic bytes of a backup.
@@ -105,7 +105,7 @@ fn must_be_backup(path: &Path, start: &[u8]) -> Result<(), Failure> {
     let is_it = |(at, magic, ..): &&(usize, &[u8], &str, &str)| {
         start.get(*at..).is_some_and(|rest| rest.starts_with(magic))
     };
-    let (what, hint) = match OTHERS.iter().find(is_it) {
+    let (what, hint) = match OTHER_FORMATS.iter().find(is_it) {
         Some((.., what, hint)) => (*what, *hint),
         None if start.is_empty() => ("empty", "check the command that wrote it"),
         None => ("no backup, or damaged at byte 0", "if it is packed or encrypted, undo that"),
@@ -122,7 +122,7 @@ fn unpack(path: &Path, packed: File, program: &str) -> Result<File, Failure> {
         Failure::new(Code::Internal, message, format!("install {program}, or unpack the file"))
     })?;
     let mut output = child.stdout.take().expect("it was piped");
-    let start = start_of(&mut output).map_err(|error| unread(path, &error));
+    let start = start_of(&mut output).map_err(|error| read_error(path, &error));
     let copied = start.and_then(|start| {
         // If the output is empty, the tool probably failed. Its exit status is checked below.
         if !start.is_empty() {
@@ -162,7 +162,7 @@ pub(super) fn temporary() -> Result<File, Failure> {
     })
 }
 
-pub(super) fn unread(path: &Path, error: &io::Error) -> Failure {
+pub(super) fn read_error(path: &Path, error: &io::Error) -> Failure {
     let is_missing = error.kind() == io::ErrorKind::NotFound;
     let code = if is_missing { Code::NotFound } else { Code::Internal };
     let message = format!("cannot read {}: {error}", path.display());

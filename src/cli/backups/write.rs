@@ -2,7 +2,7 @@
 
 use super::folder;
 use super::read::{CheckedFile, check_open};
-use super::unpack::{STANDARD, is_backup, temporary};
+use super::unpack::{STDIO_PATH, is_backup, temporary};
 use crate::cli::output;
 use crate::files::file_lock::FileLock;
 use crate::wire::error::{Code, Failure};
@@ -59,7 +59,7 @@ impl Saved {
     }
 
     /// Prints the report to standard error, for use when the backup went to standard output.
-    pub(crate) fn report_aside(&self, format: Format) {
+    pub(crate) fn report_to_stderr(&self, format: Format) {
         if !is_stderr_stdout() {
             output::stderr(self.rendered(format).as_bytes());
         }
@@ -114,17 +114,17 @@ pub(crate) fn private_stdout() -> Result<File, Failure> {
         if found.len() > 0 {
             return Err(refused(path, "its file is not empty", "redirect it with >, not with >>"));
         }
-        // This fails for another user's file and on some file systems. `warn_if_open` then warns
-        // the user.
+        // This fails for another user's file and on some file systems. `warn_if_readable` then
+        // warns the user.
         let _warned = stdout.set_permissions(Permissions::from_mode(0o600));
         if !is_stderr_stdout() {
-            warn_if_open(path, &stdout);
+            warn_if_readable(path, &stdout);
         }
     }
     Ok(stdout)
 }
 
-fn warn_if_open(path: &Path, file: &File) {
+fn warn_if_readable(path: &Path, file: &File) {
     if file.metadata().is_ok_and(|found| found.mode() & 0o077 != 0) {
         let path = path.display();
         output::stderr(format!("warning: others can read {path}; it has no mode 600\n").as_bytes());
@@ -157,7 +157,7 @@ impl Destination {
             |found: &fs::Metadata| metadata_of(io::stdout()).is_ok_and(|out| is_same(found, &out));
         let is_device =
             |found: fs::Metadata| found.file_type().is_char_device() && !io::stdout().is_terminal();
-        let takes_stdout = path == Path::new(STANDARD) || found.as_ref().is_ok_and(is_stdout);
+        let takes_stdout = path == Path::new(STDIO_PATH) || found.as_ref().is_ok_and(is_stdout);
         if takes_stdout && metadata_of(io::stdout()).is_ok_and(is_device) {
             return Err(refused(path, "standard output is a device", "name a file or a pipe"));
         }
@@ -185,7 +185,7 @@ impl Destination {
 
     fn file(path: PathBuf, part: PathBuf, keep: Option<u64>) -> Result<Destination, Failure> {
         must_be_replaceable(&path)?;
-        let (file, _lock) = claim(&part)?;
+        let (file, _lock) = create_locked(&part)?;
         Ok(Destination { path, part: file, delivery: Delivery::Rename { part, _lock, keep } })
     }
 
@@ -210,7 +210,7 @@ impl Destination {
         let mut is_stored = true;
         match &mut self.delivery {
             Delivery::Stream { to, .. } => {
-                is_stored = pass_on(&mut self.part, to).map_err(unwritten(&path))?;
+                is_stored = copy_to_stream(&mut self.part, to).map_err(unwritten(&path))?;
             }
             Delivery::Rename { part, keep, .. } => {
                 if let Some((aside, why)) = set_aside(&path, &checked).map_err(unwritten(&path))? {
@@ -219,10 +219,10 @@ impl Destination {
                     json["kept"] = json!(aside.to_string_lossy());
                 }
                 rename(part, &path).map_err(unwritten(&path))?;
-                warn_if_open(&path, &self.part);
+                warn_if_readable(&path, &self.part);
                 warn_of_suffix(&path);
                 let pruned = keep.map(|keep| folder::prune(&path, &checked.report, keep));
-                for old in pruned.transpose().map_err(unpruned(&path))?.unwrap_or_default() {
+                for old in pruned.transpose().map_err(prune_error(&path))?.unwrap_or_default() {
                     text.push_str(&format!("deleted {}\n", old.display()));
                 }
             }
@@ -234,7 +234,7 @@ impl Destination {
 impl Drop for Destination {
     fn drop(&mut self) {
         if let Delivery::Rename { part, .. } = &self.delivery
-            && is_named(&self.part, part)
+            && is_at_path(&self.part, part)
         {
             // Ignore a cleanup error, because the error that aborted the backup matters more.
             let _left_behind = fs::remove_file(part);
@@ -242,12 +242,12 @@ impl Drop for Destination {
     }
 }
 
-fn is_named(file: &File, path: &Path) -> bool {
+fn is_at_path(file: &File, path: &Path) -> bool {
     let both = file.metadata().and_then(|open| Ok((open, fs::symlink_metadata(path)?)));
     both.is_ok_and(|(open, named)| is_same(&open, &named))
 }
 
-fn unpruned(path: &Path) -> impl Fn(io::Error) -> Failure {
+fn prune_error(path: &Path) -> impl Fn(io::Error) -> Failure {
     move |error| {
         let message = format!("{} is saved, but older backups stay: {error}", path.display());
         Failure::new(Code::Internal, message, "check the owner and the mode of its folder")
@@ -271,7 +271,7 @@ fn open_pipe(path: &Path) -> Result<File, Failure> {
 }
 
 /// Copies the backup to `to`, and returns whether `to` is a regular file.
-fn pass_on(backup: &mut File, to: &mut File) -> io::Result<bool> {
+fn copy_to_stream(backup: &mut File, to: &mut File) -> io::Result<bool> {
     backup.rewind()?;
     io::copy(backup, to)?;
     if to.metadata()?.is_file() { to.sync_all().map(|()| true) } else { Ok(false) }
@@ -298,7 +298,7 @@ fn must_be_replaceable(path: &Path) -> Result<(), Failure> {
 ///
 /// A leftover file is deleted instead of reused, because it may have a different owner or mode, or
 /// be a symlink.
-fn claim(part: &Path) -> Result<(File, Option<FileLock>), Failure> {
+fn create_locked(part: &Path) -> Result<(File, Option<FileLock>), Failure> {
     let busy = || {
         let message = format!("another backup is being written to {}", part.display());
         Failure::new(Code::Busy, message, "wait for its end, or give another file")
@@ -326,7 +326,7 @@ fn claim(part: &Path) -> Result<(File, Option<FileLock>), Failure> {
     let lock = lock(file.try_clone())?;
     // Check that the path still refers to our file. The file was unlocked for a moment after we
     // created it, so a concurrent backup may have mistaken it for a leftover and deleted it.
-    if is_named(&file, part) { Ok((file, lock)) } else { Err(busy()) }
+    if is_at_path(&file, part) { Ok((file, lock)) } else { Err(busy()) }
 }
 
 /// Protects the existing backup at `path` from being overwritten, if it may contain data that the

@@ -6,10 +6,10 @@ use super::foreign;
 use super::k8s::K8sVerb;
 use super::logs::LogArgs;
 use super::member_args::MemberArgs;
-use super::positional::{NodeArgs, Runs, Whole};
+use super::positional::{InventoryArg, NodeArgs, RunArgs};
 use super::recover::RecoverArgs;
 use super::reply::Reply;
-use super::scale::VotersOf;
+use super::scale::ScaleArgs;
 use crate::cli::command_groups::with_grouped_commands;
 use crate::cli::exit;
 use crate::cli::keys::KeysVerb;
@@ -99,13 +99,13 @@ pub(super) enum ClusterVerb {
     /// Checks each host's clock, disk, directories, limits and port, and its connection to every
     /// other host. It sends the program to hosts over ssh, to the place where deploy puts it,
     /// and changes nothing else.
-    Check(Whole),
+    Check(InventoryArg),
     /// Shows what deploy would do; exit 2 if changes are pending
-    Plan(Whole),
+    Plan(InventoryArg),
     /// Changes the cluster to match the inventory, and starts stopped nodes
     Deploy {
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
         /// Shows the plan and changes nothing
         #[arg(long)]
         dry_run: bool,
@@ -122,14 +122,14 @@ pub(super) enum ClusterVerb {
     /// Shows the plan and asks first. For inventories whose groups assign no roles.
     Scale {
         #[command(flatten)]
-        words: VotersOf,
+        words: ScaleArgs,
         #[command(flatten)]
         force: Force,
     },
     /// Installs another program on all nodes, one at a time, the leader last
     Upgrade {
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
         /// The program: a paxos or paxos-ctl built for the hosts [default: this one]
         #[arg(long, value_name = "FILE")]
         binary: Option<PathBuf>,
@@ -142,21 +142,21 @@ pub(super) enum ClusterVerb {
     /// Returns to the program that the nodes ran before
     Rollback {
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
         #[command(flatten)]
         force: Force,
     },
     /// Continues an interrupted or failed run: the one with work left, or the one named
     Resume {
         #[command(flatten)]
-        words: Runs,
+        words: RunArgs,
         #[command(flatten)]
         force: Force,
     },
     /// Runs a command on the hosts over their own sshd; exit 0 if it was 0 on all of them
     Exec {
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
         /// Only these nodes' hosts: names and groups, as for Ansible (web*,!web3)
         #[arg(long, value_name = "PATTERN")]
         limit: Option<String>,
@@ -168,11 +168,11 @@ pub(super) enum ClusterVerb {
         command: Vec<String>,
     },
     /// Shows the state of the cluster and its nodes; exit 0 healthy, 2 degraded, 69 no quorum
-    Status(Whole),
+    Status(InventoryArg),
     /// Runs eight checks of the Paxos roles; exit 0 if all pass, else 1
     Verify {
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
         /// Skips the checks that need an election
         #[arg(long)]
         passive: bool,
@@ -225,11 +225,11 @@ pub(super) enum ClusterVerb {
         args: LogArgs,
     },
     /// Lists earlier runs of paxos-ctl on this cluster, or shows one
-    Audit(Runs),
+    Audit(RunArgs),
     /// Prints an ssh_config with which OpenSSH reaches every node
     SshConfig {
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
         /// With the credentials of this person or application
         #[arg(long, value_name = "NAME", default_value = OPERATOR)]
         person: String,
@@ -265,7 +265,7 @@ pub(super) enum ClusterVerb {
     /// Deletes the cluster: its processes, its data and its credentials
     Destroy {
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
         /// The cluster's name, as a confirmation
         #[arg(long, value_name = "CLUSTER")]
         confirm: Option<String>,
@@ -289,7 +289,7 @@ impl ClusterVerb {
     }
 
     /// Returns whether the command handles Ctrl-C itself.
-    pub(super) fn listens_itself(&self) -> bool {
+    pub(super) fn handles_ctrl_c(&self) -> bool {
         use ClusterVerb::{Exec, Logs, Top, Verify};
         matches!(self, Exec { .. } | Logs { .. } | Top { .. } | Verify { .. })
     }
@@ -360,22 +360,22 @@ pub(super) fn usage_failure(error: &clap::Error) -> Failure {
 /// Returns the positional arguments: the inventory, node names or run IDs.
 pub(super) fn positional_args(verb: &ClusterVerb) -> &[String] {
     match verb {
-        ClusterVerb::Check(Whole { words })
-        | ClusterVerb::Plan(Whole { words })
-        | ClusterVerb::Status(Whole { words })
-        | ClusterVerb::SshConfig { words: Whole { words }, .. }
-        | ClusterVerb::Deploy { words: Whole { words }, .. }
-        | ClusterVerb::Upgrade { words: Whole { words }, .. }
-        | ClusterVerb::Rollback { words: Whole { words }, .. }
-        | ClusterVerb::Exec { words: Whole { words }, .. }
-        | ClusterVerb::Verify { words: Whole { words }, .. }
-        | ClusterVerb::Recover(RecoverArgs { words: Whole { words }, .. })
-        | ClusterVerb::Destroy { words: Whole { words }, .. }
+        ClusterVerb::Check(InventoryArg { words })
+        | ClusterVerb::Plan(InventoryArg { words })
+        | ClusterVerb::Status(InventoryArg { words })
+        | ClusterVerb::SshConfig { words: InventoryArg { words }, .. }
+        | ClusterVerb::Deploy { words: InventoryArg { words }, .. }
+        | ClusterVerb::Upgrade { words: InventoryArg { words }, .. }
+        | ClusterVerb::Rollback { words: InventoryArg { words }, .. }
+        | ClusterVerb::Exec { words: InventoryArg { words }, .. }
+        | ClusterVerb::Verify { words: InventoryArg { words }, .. }
+        | ClusterVerb::Recover(RecoverArgs { words: InventoryArg { words }, .. })
+        | ClusterVerb::Destroy { words: InventoryArg { words }, .. }
         | ClusterVerb::Start(NodeArgs { words })
         | ClusterVerb::Stop(NodeArgs { words })
-        | ClusterVerb::Audit(Runs { words })
-        | ClusterVerb::Resume { words: Runs { words }, .. }
-        | ClusterVerb::Scale { words: VotersOf { words }, .. }
+        | ClusterVerb::Audit(RunArgs { words })
+        | ClusterVerb::Resume { words: RunArgs { words }, .. }
+        | ClusterVerb::Scale { words: ScaleArgs { words }, .. }
         | ClusterVerb::Restart { words: NodeArgs { words }, .. }
         | ClusterVerb::Kill { words: NodeArgs { words }, .. }
         | ClusterVerb::Top { words: NodeArgs { words }, .. }

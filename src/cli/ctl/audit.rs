@@ -1,8 +1,8 @@
 //! Records each run (one invocation of a `paxos-ctl` command) in a journal file, and implements
 //! `paxos-ctl audit`, which shows the journals.
 
-use super::interrupt::Working;
-use super::progress::{Speaker, StepEnd};
+use super::interrupt::RunGuard;
+use super::progress::{ProgressReporter, StepEnd};
 use super::reply::Reply;
 use crate::cli::{exit, output};
 use crate::controller::apply::deploy::resume::how_to_go_on;
@@ -22,7 +22,7 @@ pub(crate) fn journaled<T>(
     cluster: &Cluster,
     verb: &str,
     args: &[String],
-    speaker: &mut Speaker,
+    reporter: &mut ProgressReporter,
     work: impl FnOnce(Say<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let unable = |error: std::io::Error| {
@@ -35,9 +35,9 @@ pub(crate) fn journaled<T>(
     // report it at the end.
     let mut lost = None;
     let run = journal.id.clone();
-    let go_on = how_to_go_on(verb, &run, &cluster.file);
+    let resume_hint = how_to_go_on(verb, &run, &cluster.file);
     let on_step = |step: &str| lost = journal.step(step).err().or(lost.take());
-    let result = with_progress(cluster, speaker, Some(&run), go_on, on_step, work);
+    let result = with_progress(cluster, reporter, Some(&run), resume_hint, on_step, work);
     if let Some(error) = journal.end(result.as_ref().err()).err().or(lost) {
         output::stderr(
             format!("paxos-ctl: the journal of this run is cut short: {error}\n").as_bytes(),
@@ -79,24 +79,24 @@ pub(crate) fn try_journaled<T>(
 }
 
 /// Runs `work` and reports its progress, calling `on_step` before each step. A signal stops the
-/// work between two steps, and the error then includes `go_on`, a hint on how to resume.
+/// work between two steps, and the error then includes `resume_hint`, a hint on how to resume.
 pub(crate) fn with_progress<T>(
     cluster: &Cluster,
-    speaker: &mut Speaker,
+    reporter: &mut ProgressReporter,
     run: Option<&str>,
-    go_on: String,
+    resume_hint: String,
     mut on_step: impl FnMut(&str),
     work: impl FnOnce(Say<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let mut working = Working::begin(go_on);
-    let mut progress = speaker.begin(run, cluster.node_names());
+    let mut guard = RunGuard::begin(resume_hint);
+    let mut progress = reporter.begin(run, cluster.node_names());
     let result = work(&mut |step| {
-        working.may_begin(step)?;
+        guard.may_begin(step)?;
         on_step(step);
         progress.step(step);
         Ok(())
     });
-    let result = result.map_err(|failure| working.explain(failure));
+    let result = result.map_err(|failure| guard.explain(failure));
     progress.end(StepEnd::of(&result));
     result
 }
@@ -123,7 +123,7 @@ pub(crate) fn audit(cluster: &Cluster, runs: &[String]) -> Result<Reply, Failure
         [id] => {
             let lines = journal::lines(&cluster.keys_dir, id);
             let lines = lines.map_err(|error| unable(&format!("run {id}"), &error))?;
-            let text = lines.iter().map(shown).collect();
+            let text = lines.iter().map(format_record).collect();
             Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "lines": lines}) })
         }
         [_, extra, ..] => {
@@ -134,7 +134,7 @@ pub(crate) fn audit(cluster: &Cluster, runs: &[String]) -> Result<Reply, Failure
 }
 
 /// Formats a journal record as a single line, escaping any control characters.
-fn shown(line: &journal::Record) -> String {
+fn format_record(line: &journal::Record) -> String {
     let text = match line {
         journal::Record::Begin { at, verb, by, version, words } => {
             let words = words.iter().map(|word| format!(" {}", shell_words::quote(word)));
@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn control_characters_in_a_journal_are_escaped() {
         let begin = |words: &[&str]| {
-            shown(&journal::Record::Begin {
+            format_record(&journal::Record::Begin {
                 at: "T".to_owned(),
                 verb: "keys revoke".to_owned(),
                 by: "ada@vm".to_owned(),
@@ -180,6 +180,6 @@ mod tests {
             error: Some("no\nway".to_owned()),
             interrupted: false,
         };
-        assert!(shown(&failed).ends_with(": no\\nway\n"));
+        assert!(format_record(&failed).ends_with(": no\\nway\n"));
     }
 }

@@ -1,7 +1,7 @@
 //! `paxos-ctl backup` saves a cluster's data to a file, and `paxos-ctl restore` forms a new cluster
 //! from such a file.
 
-use super::deploy::{Invocation, after_repair, carry_out, show};
+use super::deploy::{Invocation, execute_plan, plan_with_repair, show_and_confirm};
 use super::plan::plan_reply;
 use super::reply::Reply;
 use crate::cli::backups::read::{CheckedFile, check};
@@ -42,7 +42,7 @@ const CANNOT_JUMP: &str = "the program in paxos_binary is too old to make revisi
 
 /// A backup's file, and the inventory unless it is given otherwise.
 #[derive(Args)]
-pub(crate) struct FileOf {
+pub(crate) struct BackupFileArgs {
     /// The backup: a file, a pipe or -; one that is saved may also go into a folder
     #[arg(value_name = "FILE")]
     first: String,
@@ -55,7 +55,7 @@ pub(crate) struct FileOf {
 #[derive(Args)]
 pub(crate) struct BackupArgs {
     #[command(flatten)]
-    pub(crate) words: FileOf,
+    pub(crate) words: BackupFileArgs,
     /// Copies one node's data, which may lack the newest writes; works without a quorum
     #[arg(long)]
     local: bool,
@@ -77,7 +77,7 @@ pub(crate) struct BackupArgs {
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
-    pub(crate) words: FileOf,
+    pub(crate) words: BackupFileArgs,
     /// The revision to continue at [default: the microseconds since 2026]
     #[arg(long, value_name = "N")]
     pub(crate) revision: Option<u64>,
@@ -86,7 +86,7 @@ pub(crate) struct RestoreArgs {
     pub(crate) dry_run: bool,
 }
 
-impl FileOf {
+impl BackupFileArgs {
     /// Returns whether the first argument is the inventory instead of the backup file. This happens
     /// if the user swapped the two arguments or omitted the backup file.
     fn inventory_is_first(&self) -> bool {
@@ -140,7 +140,7 @@ pub(crate) fn backup(
         confirm_at(cluster);
     }
     if saved.took_stdout {
-        saved.report_aside(format);
+        saved.report_to_stderr(format);
         return Ok(Reply { exit: exit::DONE, text: String::new(), json: Value::Null });
     }
     Ok(Reply { exit: exit::DONE, text: saved.text, json: saved.json })
@@ -216,7 +216,7 @@ pub(super) fn restore(
         return Err(Failure::usage(CANNOT_JUMP, hint));
     }
     let (mut plan, facts) = plan_restore(cluster, given, is_dry_run)?;
-    plan.notes.extend(too_small(&checked, restore::planned_limit(cluster)));
+    plan.notes.extend(memory_warning(&checked, restore::planned_limit(cluster)));
     let plan = &plan;
     let heading = format!(
         "a new cluster from {}: {} keys, revision {stored}, taken {}\n",
@@ -230,12 +230,12 @@ pub(super) fn restore(
         reply.json["restored"] = checked.to_json();
         return Ok(reply);
     }
-    show(cluster, plan, given, &heading)?;
+    show_and_confirm(cluster, plan, given, &heading)?;
     if let Some(copy) = checked.copy.take() {
         keep(copy, &unpacked)?;
     }
     let operation = Operation::Restore { file, revision: given.revision };
-    let mut reply = carry_out(cluster, given, &operation, plan, &facts)?;
+    let mut reply = execute_plan(cluster, given, &operation, plan, &facts)?;
     let _usually_missing = fs::remove_file(unpacked);
     reply.json["restored"] = checked.to_json();
     let revision = cluster.state()?.and_then(|state| state.revision);
@@ -244,7 +244,7 @@ pub(super) fn restore(
         Some(revision) => format!("revisions continue at {revision}\n{LOCKS_UNKNOWN}"),
         None => format!("{CANNOT_JUMP}: those after the backup are given out again\n"),
     };
-    if let Some(warning) = too_small(&checked, restore::reported_limit(cluster)) {
+    if let Some(warning) = memory_warning(&checked, restore::reported_limit(cluster)) {
         lines.push_str(&format!("warning: {warning}\n"));
         reply.json["warning"] = json!(warning);
     }
@@ -253,7 +253,7 @@ pub(super) fn restore(
 }
 
 /// Returns a warning if the backup's data would use more than 90% of the store's memory limit.
-fn too_small(backup: &CheckedFile, limit: Option<u64>) -> Option<String> {
+fn memory_warning(backup: &CheckedFile, limit: Option<u64>) -> Option<String> {
     let limit = limit.filter(|limit| backup.memory_bytes > limit - limit / 10)?;
     let when = if backup.memory_bytes < limit { "soon " } else { "" };
     Some(format!(
@@ -294,5 +294,5 @@ fn plan_restore(
     if is_dry_run {
         return make();
     }
-    after_repair(cluster, given, make).map(|(plan, facts, _)| (plan, facts))
+    plan_with_repair(cluster, given, make).map(|(plan, facts, _)| (plan, facts))
 }

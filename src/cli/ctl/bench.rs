@@ -5,7 +5,7 @@ use super::audit::with_progress;
 use super::deploy::{Invocation, confirm};
 use super::interrupt;
 use super::positional::NodeArgs;
-use super::progress::speaker;
+use super::progress::reporter;
 use super::reply::Reply;
 use crate::cli::{exit, output};
 use crate::controller::facts::cluster::{Cluster, Say};
@@ -35,7 +35,7 @@ const KEYS_MAX: u64 = 1_000_000;
 const DATA_BYTES_MAX: u64 = 1 << 30;
 
 /// The minimum for `--duration`. Shorter runs do not give meaningful results.
-const LENGTH_MIN: Duration = Duration::from_secs(1);
+const DURATION_MIN: Duration = Duration::from_secs(1);
 
 /// Measures throughput and latency; this slows other clients down
 ///
@@ -75,7 +75,7 @@ pub(crate) struct BenchArgs {
 }
 
 fn length(text: &str) -> Result<Duration, String> {
-    let length = parse_timeout(text.as_bytes()).ok().filter(|length| *length >= LENGTH_MIN);
+    let length = parse_timeout(text.as_bytes()).ok().filter(|length| *length >= DURATION_MIN);
     length.ok_or_else(|| "write it as 30s, 2m or plain seconds; 1s to 1h".to_owned())
 }
 
@@ -114,14 +114,14 @@ pub(super) fn bench(
     given: Invocation<'_>,
 ) -> Result<Reply, Failure> {
     let options = args.options()?;
-    let mut speaker = speaker(given.format);
+    let mut reporter = reporter(given.format);
     let again = ctl_hint!(
         "give the same command again; if keys are left under {PREFIX}, delete them with \"{}\"",
         "bench --clean"
     );
     if args.clean {
         let clean = |on_step: Say<'_>| clean_up(cluster, names, on_step);
-        let deleted = with_progress(cluster, &mut speaker, None, again, |_step| {}, clean)?;
+        let deleted = with_progress(cluster, &mut reporter, None, again, |_step| {}, clean)?;
         let text = format!("deleted {deleted} keys under {PREFIX}\n");
         return Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "deleted": deleted}) });
     }
@@ -130,7 +130,7 @@ pub(super) fn bench(
     }
     let bench =
         |on_step: Say<'_>| bench::run(cluster, names, &options, interrupt::stop_requested, on_step);
-    let report = with_progress(cluster, &mut speaker, None, again, |_step| {}, bench)?;
+    let report = with_progress(cluster, &mut reporter, None, again, |_step| {}, bench)?;
     let exit = match (report.interrupted, &report.left) {
         (true, _) => Code::Interrupted.exit(),
         (false, Some(_)) => Code::Internal.exit(),

@@ -3,7 +3,7 @@
 
 use super::audit::{journaled, with_progress};
 use super::plan::{REPAIR, make_plan, plan_json, plan_text};
-use super::progress::speaker;
+use super::progress::reporter;
 use super::reply::Reply;
 use crate::advice::with_invocation;
 use crate::cli::{exit, output};
@@ -45,9 +45,9 @@ pub(super) fn deploy(
     options: DeployOptions,
 ) -> Result<Reply, Failure> {
     let (plan, facts, is_repaired) =
-        after_repair(cluster, given, || make_plan(cluster, given.desired, &options))?;
-    show(cluster, &plan, given, "")?;
-    let mut reply = carry_out(cluster, given, &Operation::Deploy(options), &plan, &facts)?;
+        plan_with_repair(cluster, given, || make_plan(cluster, given.desired, &options))?;
+    show_and_confirm(cluster, &plan, given, "")?;
+    let mut reply = execute_plan(cluster, given, &Operation::Deploy(options), &plan, &facts)?;
     reply.json["changed"] = json!(is_repaired || !plan.is_empty());
     Ok(reply)
 }
@@ -55,7 +55,7 @@ pub(super) fn deploy(
 /// Calls `make` to build a plan. If a host's binary is missing or damaged, this function first asks
 /// for confirmation, [repairs](Plan::repair) the binary, and builds the plan again. The returned
 /// flag is true if a repair was attempted.
-pub(super) fn after_repair(
+pub(super) fn plan_with_repair(
     cluster: &Cluster,
     given: Invocation<'_>,
     make: impl Fn() -> Result<(Plan, Facts), Failure>,
@@ -63,9 +63,9 @@ pub(super) fn after_repair(
     let (plan, facts) = make()?;
     let Some(step) = plan.repair(&facts) else { return Ok((plan, facts, false)) };
     let repair = Plan { steps: vec![step], notes: vec![REPAIR.into()], ..Plan::default() };
-    show(cluster, &repair, given, "")?;
+    show_and_confirm(cluster, &repair, given, "")?;
     let work = |progress: Say<'_>| apply(cluster, "repair", &repair, &facts, None, progress);
-    match journaled(cluster, "repair", &[], &mut speaker(given.format), work) {
+    match journaled(cluster, "repair", &[], &mut reporter(given.format), work) {
         Err(failure) if matches!(failure.code, Code::Interrupted | Code::Busy) => Err(failure),
         // Plan again even if the repair failed for another reason. The new plan retries the repair,
         // and skips the affected node if necessary.
@@ -96,7 +96,7 @@ fn change_program(
 ) -> Result<Reply, Failure> {
     cluster.binary = Some(change.binary.clone());
     let make = || make_plan(cluster, given.desired, &DeployOptions::default());
-    let (mut plan, mut facts, _) = after_repair(cluster, given, make)?;
+    let (mut plan, mut facts, _) = plan_with_repair(cluster, given, make)?;
     cluster.binary = None;
     // Do not raise the cluster version as part of this plan. A higher version enables formats that
     // the previous binary may not support, which would rule out a rollback.
@@ -108,9 +108,9 @@ fn change_program(
         heading.push_str(&format!("rollback will not return to the old program: {why}\n"));
     }
     let plan = &plan;
-    show(cluster, plan, given, &heading)?;
+    show_and_confirm(cluster, plan, given, &heading)?;
     change.commit(cluster, &mut facts)?;
-    let mut reply = carry_out(cluster, given, &operation, plan, &facts)?;
+    let mut reply = execute_plan(cluster, given, &operation, plan, &facts)?;
     reply.json["program"] = json!(program);
     Ok(reply)
 }
@@ -144,7 +144,7 @@ pub(super) fn raise(
         output::stderr(warning.as_bytes());
         confirm()?;
     }
-    let mut progress = speaker(given.format);
+    let mut progress = reporter(given.format);
     // Write the explicit target version to the journal from which an interrupted command is
     // resumed. If the journal said "the next version", resuming could raise the version twice.
     let operation = Operation::Raise(Some(version));
@@ -157,7 +157,7 @@ pub(super) fn raise(
 }
 
 /// Shows a plan and asks for confirmation, unless the plan is empty or `--yes` was given.
-pub(super) fn show(
+pub(super) fn show_and_confirm(
     cluster: &Cluster,
     plan: &Plan,
     given: Invocation<'_>,
@@ -177,14 +177,14 @@ pub(super) fn show(
     if prompts { confirm() } else { Ok(()) }
 }
 
-pub(super) fn carry_out(
+pub(super) fn execute_plan(
     cluster: &Cluster,
     given: Invocation<'_>,
     operation: &Operation,
     plan: &Plan,
     facts: &Facts,
 ) -> Result<Reply, Failure> {
-    let mut progress = speaker(given.format);
+    let mut progress = reporter(given.format);
     let verb = operation.verb();
     let apply = |progress: Say<'_>| apply(cluster, verb, plan, facts, given.revision, progress);
     // The journal records operations so that an interrupted one can be resumed. An empty plan

@@ -4,7 +4,7 @@
 //! these effects:
 //!
 //! * The first SIGINT, SIGTERM or SIGHUP lets the current step finish. The run stops when it calls
-//!   [`Working::may_begin`] for the next step. It then releases its locks, and records the
+//!   [`RunGuard::may_begin`] for the next step. It then releases its locks, and records the
 //!   interruption in its journal.
 //! * If the current step is waiting for nodes, the first signal does not let it finish. Instead,
 //!   [`wait`] cancels the step, and the step is repeated when the run is resumed.
@@ -42,42 +42,42 @@ const FINAL_MESSAGE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The state of the run in progress. It holds the hint that tells the user how to resume the run,
 /// and the name of the first signal, if one has arrived.
 struct ActiveRun {
-    go_on: String,
+    resume_hint: String,
     stop_signal: Option<&'static str>,
 }
 
-static WORK: Mutex<Option<ActiveRun>> = Mutex::new(None);
+static ACTIVE_RUN: Mutex<Option<ActiveRun>> = Mutex::new(None);
 
 fn work() -> MutexGuard<'static, Option<ActiveRun>> {
-    WORK.lock().expect("no holder of this lock panics")
+    ACTIVE_RUN.lock().expect("no holder of this lock panics")
 }
 
 /// A guard that marks a run as in progress. While it exists, the first signal does not terminate
 /// the process.
-pub(crate) struct Working {
+pub(crate) struct RunGuard {
     /// The current step.
     step: Option<String>,
 }
 
-impl Drop for Working {
+impl Drop for RunGuard {
     fn drop(&mut self) {
         *work() = None;
     }
 }
 
-impl Working {
-    /// Begins a run; `go_on` is the hint on how to continue it.
-    pub(crate) fn begin(go_on: String) -> Working {
+impl RunGuard {
+    /// Begins a run; `resume_hint` is the hint on how to continue it.
+    pub(crate) fn begin(resume_hint: String) -> RunGuard {
         wait::set_stop(None);
-        *work() = Some(ActiveRun { go_on, stop_signal: None });
-        Working { step: None }
+        *work() = Some(ActiveRun { resume_hint, stop_signal: None });
+        RunGuard { step: None }
     }
 
     /// Records that `step` is about to begin. Fails instead if a signal has asked the run to stop.
     pub(super) fn may_begin(&mut self, step: &str) -> Result<(), Failure> {
         let stop_signal =
-            work().as_ref().and_then(|work| Some((work.stop_signal?, work.go_on.clone())));
-        let Some((signal, go_on)) = stop_signal else {
+            work().as_ref().and_then(|work| Some((work.stop_signal?, work.resume_hint.clone())));
+        let Some((signal, resume_hint)) = stop_signal else {
             self.step = Some(step.to_owned());
             return Ok(());
         };
@@ -85,21 +85,21 @@ impl Working {
             Some(done) => format!("stopped by {signal} after this step: {done}"),
             None => format!("stopped by {signal} before the first step; nothing was changed"),
         };
-        Err(Failure::new(Code::Interrupted, message, go_on))
+        Err(Failure::new(Code::Interrupted, message, resume_hint))
     }
 
     /// Returns the error to report for a failed run. If the run failed only because a signal
     /// cancelled a waiting step, the error describes the signal. Otherwise it is `failure`.
     pub(super) fn explain(&self, failure: Failure) -> Failure {
         let stop_signal =
-            work().as_ref().and_then(|work| Some((work.stop_signal?, work.go_on.clone())));
-        let (Some((signal, go_on)), Some(step), true) =
+            work().as_ref().and_then(|work| Some((work.stop_signal?, work.resume_hint.clone())));
+        let (Some((signal, resume_hint)), Some(step), true) =
             (stop_signal, &self.step, wait::was_cut_short())
         else {
             return failure;
         };
         let message = format!("stopped by {signal} while it waited in this step: {step}");
-        Failure::new(Code::Interrupted, message, go_on)
+        Failure::new(Code::Interrupted, message, resume_hint)
     }
 }
 
@@ -135,7 +135,7 @@ fn start_listening(format: Format) -> io::Result<()> {
     std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
         runtime.block_on(async {
             loop {
-                heed(next(&mut signals).await, format);
+                handle_signal(next(&mut signals).await, format);
             }
         });
     })?;
@@ -147,7 +147,7 @@ async fn next(signals: &mut [(&'static str, Signal)]) -> &'static str {
     select_all(signals).await.0
 }
 
-fn heed(signal: &'static str, format: Format) {
+fn handle_signal(signal: &'static str, format: Format) {
     let mut active = work();
     let failure = match active.as_mut() {
         Some(work) if work.stop_signal.is_none() && signal != "SIGQUIT" => {
@@ -161,7 +161,7 @@ fn heed(signal: &'static str, format: Format) {
         }
         Some(work) => {
             let message = format!("ended at once by {signal}, in the middle of a step");
-            Failure::new(Code::Interrupted, message, work.go_on.clone())
+            Failure::new(Code::Interrupted, message, work.resume_hint.clone())
         }
         None => {
             let message = format!("ended by {signal}");
@@ -185,7 +185,7 @@ fn acknowledge(signal: &str) {
     reason = "somebody insists, and the step in hand may take minutes"
 )]
 fn exit_now(failure: Failure, format: Format) -> ! {
-    let was_prompting = passphrase::leave_terminal_for_good();
+    let was_prompting = passphrase::restore_terminal_on_exit();
     child::end_all();
     login::forget_shared();
     // Print on another thread and with a timeout, because a thread that is blocked writing to a
@@ -195,9 +195,9 @@ fn exit_now(failure: Failure, format: Format) -> ! {
         if was_prompting {
             output::stderr(b"\n");
         }
-        progress_view::take_away();
+        progress_view::remove();
         fail(&failure, format);
-        let _nobody_waits = sender.send(());
+        let _receiver_gone = sender.send(());
     });
     let _too_late = printed.recv_timeout(FINAL_MESSAGE_TIMEOUT);
     crate::ctrl_c::die_if_pressed();

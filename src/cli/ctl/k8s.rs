@@ -1,7 +1,7 @@
 //! `paxos-ctl k8s`: manifests for a cluster whose hosts are pods, and for applications that use it.
 
 use super::deploy::{Invocation, deploy};
-use super::positional::Whole;
+use super::positional::InventoryArg;
 use super::reply::Reply;
 use crate::cli::keys::renew::renew_into;
 use crate::cli::{exit, output};
@@ -20,7 +20,7 @@ pub(crate) enum K8sVerb {
     /// Prints the Kubernetes manifests of a cluster whose hosts are pods
     Render {
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
         /// The image of the nodes [default: that of k8s/base]
         #[arg(long, value_name = "IMAGE")]
         image: Option<String>,
@@ -37,7 +37,7 @@ pub(crate) enum K8sVerb {
         #[arg(value_name = "APPLICATION")]
         application: String,
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
         /// The name of the Secret
         #[arg(long, value_name = "NAME", default_value = "paxos-client")]
         name: String,
@@ -54,7 +54,7 @@ pub(crate) enum K8sVerb {
     /// The chart's Job runs this.
     Reconcile {
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
         /// Gives an application a certificate with these rights, in this Secret; may be repeated
         #[arg(long = "application", value_name = "NAME=SECRET=RIGHTS")]
         applications: Vec<Application>,

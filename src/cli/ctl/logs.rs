@@ -158,12 +158,12 @@ fn events(
     format: Format,
 ) -> Result<Reply, Failure> {
     let style = LineStyle::new(cluster, format);
-    let (mut lines, mut troubles) = (Vec::new(), Vec::new());
+    let (mut lines, mut errors) = (Vec::new(), Vec::new());
     let mut show = |shown: Shown| {
         match shown {
             Shown::Line(line) if query.wants(&style.line(&line)) => lines.push(line),
             Shown::Line(_) => {}
-            Shown::ConnectError(text) => troubles.push(text),
+            Shown::ConnectError(text) => errors.push(text),
         }
         true
     };
@@ -182,8 +182,8 @@ fn events(
         *left = left.saturating_sub(1);
         *left < query.lines
     });
-    for trouble in &troubles {
-        output::stderr(format!("paxos-ctl: {trouble}\n").as_bytes());
+    for error in &errors {
+        output::stderr(format!("paxos-ctl: {error}\n").as_bytes());
     }
     let text = lines.iter().map(|line| style.line(line)).collect();
     let event = |line: &NodeLine| match &line.body {
@@ -191,7 +191,7 @@ fn events(
         Body::Line(_) => None,
     };
     let events: Vec<Value> = lines.iter().filter_map(event).collect();
-    let json = json!({"ok": true, "events": events, "unreachable": troubles});
+    let json = json!({"ok": true, "events": events, "unreachable": errors});
     Ok(Reply { exit: exit::DONE, text, json })
 }
 

@@ -6,10 +6,10 @@
 //! one per line, before that result.
 //!
 //! * `arguments`, `positional` and `member_args` define the commands and their arguments. `open`
-//!   loads the inventory, and this file dispatches the command. `foreign` and `other_forms` give
-//!   hints to users who try the commands or inventory formats of other tools.
+//!   loads the inventory, and this file dispatches the command. `foreign` and `unsupported_formats`
+//!   give hints to users who try the commands or inventory formats of other tools.
 //! * Each command or group of commands has its own file: `backup`, `bench`, `check`, `deploy`,
-//!   `exec`, `k8s`, `life`, `local_inventory` (`init`), `logs`, `plan`, `recover`, `resume`,
+//!   `exec`, `k8s`, `lifecycle`, `local_inventory` (`init`), `logs`, `plan`, `recover`, `resume`,
 //!   `scale`, `start`.
 //! * While a command runs, `audit` writes its journal, `progress` reports its steps, and
 //!   `interrupt` handles signals. `reply` prints the result.
@@ -24,12 +24,11 @@ mod exec;
 mod foreign;
 pub(crate) mod interrupt;
 mod k8s;
-mod life;
+mod lifecycle;
 mod local_inventory;
 mod logs;
 mod member_args;
 mod open;
-mod other_forms;
 pub(crate) mod plan;
 pub(crate) mod positional;
 pub(crate) mod progress;
@@ -38,6 +37,7 @@ pub(crate) mod reply;
 mod resume;
 mod scale;
 mod start;
+mod unsupported_formats;
 
 use super::{exit, output};
 use crate::advice::with_invocation;
@@ -63,7 +63,9 @@ use clap::FromArgMatches;
 use deploy::{Invocation, deploy, raise, rollback, upgrade};
 use exec::exec;
 use k8s::k8s;
-use life::{destroy, halt, kill, restart, start_with_sidecars, status, stop_with_sidecars, verify};
+use lifecycle::{
+    destroy, halt, kill, restart, start_with_sidecars, status, stop_with_sidecars, verify,
+};
 use open::{open, split};
 use plan::show_plan;
 use recover::recover;
@@ -99,16 +101,20 @@ fn dispatch(parsed: &Arguments, format: Format) -> Result<Reply, Failure> {
         Verb::Init { hosts, local, cluster } => local_inventory::init(cluster, hosts, *local),
         Verb::Completions { shell } => Ok(completions(*shell)),
         Verb::OfCluster(verb) => {
-            if !verb.listens_itself() {
+            if !verb.handles_ctrl_c() {
                 interrupt::listen(format)?;
             }
-            let reply = act(parsed, verb, format)?;
+            let reply = run_on_cluster(parsed, verb, format)?;
             Ok(if verb.is_redacted() { redacted(reply) } else { reply })
         }
     }
 }
 
-fn act(parsed: &Arguments, verb: &ClusterVerb, format: Format) -> Result<Reply, Failure> {
+fn run_on_cluster(
+    parsed: &Arguments,
+    verb: &ClusterVerb,
+    format: Format,
+) -> Result<Reply, Failure> {
     let words = positional_args(verb);
     let (file, names) = split(parsed, words)?;
     let (mut cluster, ref desired) = open(parsed, &file)?;

@@ -1,8 +1,8 @@
 //! Finds the inventory among the arguments, and opens its cluster.
 
 use super::arguments::Arguments;
-use super::other_forms;
-use super::progress::Onlooker;
+use super::progress::HostProgress;
+use super::unsupported_formats;
 use crate::advice::with_invocation;
 use crate::cli::keys::passphrase;
 use crate::controller::desired::problem::InventoryError;
@@ -52,7 +52,7 @@ pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired)
     let sources =
         files::gather(file).map_err(|problem| InventoryError { problems: vec![*problem] })?;
     let desired = Desired::from_sources(&sources, &state_directory()).map_err(|error| {
-        other_forms::refusal(file, &sources.text).unwrap_or_else(|| error.into())
+        unsupported_formats::refusal(file, &sources.text).unwrap_or_else(|| error.into())
     })?;
     let topology = desired.topology.clone();
     let bad = |what: &str, path: &Path, error: std::io::Error| {
@@ -67,7 +67,7 @@ pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired)
     record_flags(typed, (keys_dir != usual).then_some(keys_dir.as_path()));
     let tool = std::env::current_exe();
     let tool = tool.map_err(|error| bad("the program itself", Path::new("paxos-ctl"), error))?;
-    let host = Arc::new(HostPool::watched(Watched::by(Arc::new(Onlooker))));
+    let host = Arc::new(HostPool::watched(Watched::by(Arc::new(HostProgress))));
     let ask = passphrase::prompt;
     let (binary, backup, force) = (None, None, false);
     Ok((

@@ -10,14 +10,14 @@ pub(crate) struct NodeArgs {
 }
 
 #[derive(Args)]
-pub(crate) struct Runs {
+pub(crate) struct RunArgs {
     /// The inventory, and the name of a run
     #[arg(value_name = "INVENTORY|RUN")]
     pub(super) words: Vec<String>,
 }
 
 #[derive(Args)]
-pub(crate) struct Whole {
+pub(crate) struct InventoryArg {
     /// The inventory
     #[arg(value_name = "INVENTORY")]
     pub(crate) words: Vec<String>,

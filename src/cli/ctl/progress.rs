@@ -11,7 +11,7 @@
 //! pipe that is full.
 
 use crate::cli::output;
-use crate::cli::progress_view::{self, Foot};
+use crate::cli::progress_view::{self, LiveDisplay};
 use crate::controller::facts::journal::short;
 use crate::controller::host::wait::was_cut_short;
 use crate::controller::host::watch::Watch;
@@ -38,7 +38,7 @@ fn run() -> MutexGuard<'static, Option<ShownRun>> {
 }
 
 /// Reports the progress of runs.
-pub(crate) struct Speaker {
+pub(crate) struct ProgressReporter {
     format: Format,
 }
 
@@ -65,26 +65,26 @@ impl StepEnd {
     }
 }
 
-impl Speaker {
-    pub(crate) fn new(format: Format) -> Speaker {
-        Speaker { format }
+impl ProgressReporter {
+    pub(crate) fn new(format: Format) -> ProgressReporter {
+        ProgressReporter { format }
     }
 
     /// Starts reporting a run. `id` is the run's journal ID, and `nodes` lists the cluster's node
     /// names.
     pub(crate) fn begin(&mut self, id: Option<&str>, nodes: Vec<String>) -> RunProgress {
-        let form = match self.format {
+        let mode = match self.format {
             Format::Json => {
                 EVENTS.store(true, Ordering::Relaxed);
-                Form::Events
+                OutputMode::Events
             }
             Format::Table if progress_view::is_wanted() => {
-                Form::Moving(Box::new(Foot::on_terminal(&nodes)))
+                OutputMode::Live(Box::new(LiveDisplay::on_terminal(&nodes)))
             }
-            Format::Table => Form::Lines,
+            Format::Table => OutputMode::Lines,
         };
         let id = id.map(str::to_owned);
-        *run() = Some(ShownRun { id, nodes, form, step: None, reported: BTreeMap::new() });
+        *run() = Some(ShownRun { id, nodes, mode, step: None, reported: BTreeMap::new() });
         RunProgress
     }
 }
@@ -117,7 +117,7 @@ impl Drop for RunProgress {
 
 /// Prints an `interrupted` event if the output format is JSON.
 pub(crate) fn interrupted(signal: &str) {
-    if let Some(ShownRun { form: Form::Events, id, .. }) = run().as_ref() {
+    if let Some(ShownRun { mode: OutputMode::Events, id, .. }) = run().as_ref() {
         event(&json!({"event": "interrupted", "run": id, "signal": signal}));
     }
 }
@@ -135,10 +135,10 @@ fn event(event: &Value) {
     let _unread = output::stdout(format!("{event}\n").as_bytes());
 }
 
-enum Form {
+enum OutputMode {
     Lines,
     Events,
-    Moving(Box<Foot>),
+    Live(Box<LiveDisplay>),
 }
 
 struct OpenStep {
@@ -150,7 +150,7 @@ struct OpenStep {
 struct ShownRun {
     id: Option<String>,
     nodes: Vec<String>,
-    form: Form,
+    mode: OutputMode,
     step: Option<OpenStep>,
     /// When the progress of each node's upload was last reported.
     reported: BTreeMap<String, Instant>,
@@ -171,10 +171,10 @@ impl ShownRun {
     fn begin(&mut self, step: &str) {
         let (node, what) = self.split(step);
         let begun = Instant::now();
-        match &mut self.form {
-            Form::Lines => _ = output::stdout(format!("- {step}\n").as_bytes()),
-            Form::Events => event(&step_event(self.id.as_deref(), node, what, "begun")),
-            Form::Moving(foot) => foot.step(node, what),
+        match &mut self.mode {
+            OutputMode::Lines => _ = output::stdout(format!("- {step}\n").as_bytes()),
+            OutputMode::Events => event(&step_event(self.id.as_deref(), node, what, "begun")),
+            OutputMode::Live(display) => display.step(node, what),
         }
         self.step = Some(OpenStep { node: node.map(str::to_owned), what: what.to_owned(), begun });
         self.reported.clear();
@@ -183,9 +183,9 @@ impl ShownRun {
     fn end(&mut self, ended: StepEnd) {
         let Some(OpenStep { node, what, begun }) = self.step.take() else { return };
         let seconds = begun.elapsed().as_secs_f64();
-        match &mut self.form {
-            Form::Lines => {}
-            Form::Events => {
+        match &mut self.mode {
+            OutputMode::Lines => {}
+            OutputMode::Events => {
                 let state = match ended {
                     StepEnd::Done => "done",
                     StepEnd::Failed => "failed",
@@ -194,8 +194,8 @@ impl ShownRun {
                 reported["seconds"] = json!(seconds);
                 event(&reported);
             }
-            Form::Moving(foot) => {
-                foot.clear();
+            OutputMode::Live(display) => {
+                display.clear();
                 let node = node.map_or(String::new(), |node| format!("{node}: "));
                 let failed = if ended == StepEnd::Failed { "failed after " } else { "" };
                 let line = format!("- {node}{what} ({failed}{})\n", short(seconds));
@@ -205,10 +205,10 @@ impl ShownRun {
     }
 
     fn sent(&mut self, node: &str, sent: u64, total: u64) {
-        match &mut self.form {
-            Form::Lines => {}
-            Form::Moving(foot) => foot.sent(node, sent, total),
-            Form::Events => {
+        match &mut self.mode {
+            OutputMode::Lines => {}
+            OutputMode::Live(display) => display.sent(node, sent, total),
+            OutputMode::Events => {
                 let last = self.reported.get(node);
                 if sent < total && last.is_some_and(|last| last.elapsed() < UPLOAD_EVENT_INTERVAL) {
                     return;
@@ -225,18 +225,18 @@ fn step_event(run: Option<&str>, node: Option<&str>, what: &str, state: &str) ->
 }
 
 /// Forwards the activity on each host to the progress report.
-pub(crate) struct Onlooker;
+pub(crate) struct HostProgress;
 
-impl Watch for Onlooker {
+impl Watch for HostProgress {
     fn begins(&self, node: &str, what: &str) {
-        if let Some(ShownRun { form: Form::Moving(foot), .. }) = run().as_mut() {
-            foot.begins(node, what);
+        if let Some(ShownRun { mode: OutputMode::Live(display), .. }) = run().as_mut() {
+            display.begins(node, what);
         }
     }
 
     fn ends(&self, node: &str) {
-        if let Some(ShownRun { form: Form::Moving(foot), .. }) = run().as_mut() {
-            foot.ends(node);
+        if let Some(ShownRun { mode: OutputMode::Live(display), .. }) = run().as_mut() {
+            display.ends(node);
         }
     }
 
@@ -247,8 +247,8 @@ impl Watch for Onlooker {
     }
 }
 
-pub(crate) fn speaker(format: Format) -> Speaker {
-    Speaker::new(format)
+pub(crate) fn reporter(format: Format) -> ProgressReporter {
+    ProgressReporter::new(format)
 }
 
 #[cfg(test)]
@@ -258,8 +258,8 @@ mod tests {
     #[test]
     fn steps_with_and_without_a_node_are_distinguished() {
         let nodes = ["n1", "n2"].map(str::to_owned).into();
-        let (form, reported) = (Form::Lines, BTreeMap::new());
-        let run = ShownRun { id: None, nodes, form, step: None, reported };
+        let (mode, reported) = (OutputMode::Lines, BTreeMap::new());
+        let run = ShownRun { id: None, nodes, mode, step: None, reported };
         assert_eq!(run.split("n2: install executable: x"), (Some("n2"), "install executable: x"));
         for step in ["left out: n1: cannot log in", "n3: start", "send the program to n1", ""] {
             assert_eq!(run.split(step), (None, step));

@@ -3,8 +3,8 @@
 
 use super::audit::journaled;
 use super::plan::CHANGES_PENDING;
-use super::positional::Whole;
-use super::progress::speaker;
+use super::positional::InventoryArg;
+use super::progress::reporter;
 use super::reply::Reply;
 use crate::advice::Command;
 use crate::cli::exit;
@@ -25,7 +25,7 @@ use std::path::Path;
 #[derive(Args)]
 pub(crate) struct RecoverArgs {
     #[command(flatten)]
-    pub(crate) words: Whole,
+    pub(crate) words: InventoryArg,
     /// Nodes that are lost for good [default without --confirm: those whose hosts do not answer or
     /// have no log]
     #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
@@ -57,7 +57,7 @@ pub(crate) fn recover(
     let RecoverArgs { lost, from, confirm, revision, .. } = args;
     let name = &cluster.topology.cluster;
     let Some(confirm) = confirm else {
-        return Ok(shown(cluster, file, *revision, &inspect_survivors(cluster, lost)?));
+        return Ok(preview(cluster, file, *revision, &inspect_survivors(cluster, lost)?));
     };
     if confirm != name {
         let message = format!("the cluster is {name}, but {confirm} was confirmed");
@@ -83,11 +83,11 @@ pub(super) fn carry_out(
     let operation = Operation::Recover { from: from.to_owned(), lost: lost.to_vec(), revision };
     let (verb, args) = (operation.verb(), operation.args());
     let work = |on_step: Say<'_>| recover::recover(cluster, from, lost, revision, on_step);
-    let recovered = journaled(cluster, verb, &args, &mut speaker(format), work)?;
+    let recovered = journaled(cluster, verb, &args, &mut reporter(format), work)?;
     Ok(report(cluster, lost, &recovered))
 }
 
-fn shown(cluster: &Cluster, file: &Path, revision: Option<u64>, found: &SurvivorReport) -> Reply {
+fn preview(cluster: &Cluster, file: &Path, revision: Option<u64>, found: &SurvivorReport) -> Reply {
     let name = &cluster.topology.cluster;
     let lost = found.lost.join(",");
     let row = |survivor: &Survivor| {

@@ -3,7 +3,7 @@
 
 use super::backup::restore;
 use super::deploy::{Invocation, deploy, raise, rollback, upgrade};
-use super::life::restart;
+use super::lifecycle::restart;
 use super::recover;
 use super::reply::Reply;
 use super::scale::scale_to;

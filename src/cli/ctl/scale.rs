@@ -1,7 +1,7 @@
 //! `paxos-ctl scale`: sets how many of the inventory's nodes are voters, and applies the change as
 //! a deployment.
 
-use super::deploy::{Invocation, after_repair, carry_out, show};
+use super::deploy::{Invocation, execute_plan, plan_with_repair, show_and_confirm};
 use super::reply::Reply;
 use crate::controller::apply::deploy::member_steps::save_voters;
 use crate::controller::apply::deploy::operation::Operation;
@@ -14,7 +14,7 @@ use clap::Args;
 use serde_json::json;
 
 #[derive(Args)]
-pub(crate) struct VotersOf {
+pub(crate) struct ScaleArgs {
     /// The inventory, and the number of voters
     #[arg(value_name = "INVENTORY|VOTERS")]
     pub(crate) words: Vec<String>,
@@ -34,7 +34,7 @@ pub(super) fn scale_to(
     given: Invocation<'_>,
     voters: usize,
 ) -> Result<Reply, Failure> {
-    let (mut plan, facts, _) = after_repair(cluster, given, || {
+    let (mut plan, facts, _) = plan_with_repair(cluster, given, || {
         // Pass an empty set so that no sidecar (client proxy) is inspected. A sidecar's settings
         // list all nodes, whether or not they vote, so scaling does not change those settings.
         let mut facts = gather(cluster, given.desired, Default::default(), Some(&[].into()))?;
@@ -47,10 +47,10 @@ pub(super) fn scale_to(
     super::plan::note_program(cluster, &facts, &mut plan);
     super::plan::note_unfinished(cluster, &mut plan);
     let plan = &plan;
-    show(cluster, plan, given, &heading(voters))?;
+    show_and_confirm(cluster, plan, given, &heading(voters))?;
     // Save the number, so that later deployments use it too.
     save_voters(cluster, voters)?;
-    let mut reply = carry_out(cluster, given, &Operation::Scale(voters), plan, &facts)?;
+    let mut reply = execute_plan(cluster, given, &Operation::Scale(voters), plan, &facts)?;
     reply.json["voters"] = json!(voters);
     Ok(reply)
 }

@@ -2,7 +2,7 @@
 //! Unlike `deploy`, it does not apply changes that were made to the inventory.
 
 use super::audit::journaled;
-use super::progress::speaker;
+use super::progress::reporter;
 use super::reply::Reply;
 use crate::cli::exit;
 use crate::controller::apply::deploy::apply;
@@ -40,7 +40,7 @@ pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Resu
     let started: Vec<String> = started.flat_map(|step| step.nodes.clone()).collect();
     if !started.is_empty() || !plan.blockers.is_empty() {
         let work = |on_step: Say<'_>| apply(cluster, "start", &plan, &facts, None, on_step);
-        journaled(cluster, "start", names, &mut speaker(format), work)?;
+        journaled(cluster, "start", names, &mut reporter(format), work)?;
     }
     Ok(started_reply("started", &started))
 }

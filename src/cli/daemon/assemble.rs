@@ -3,7 +3,7 @@
 
 use super::instruments::Instruments;
 use super::internal;
-use super::open::Ground;
+use super::open::StartupState;
 use super::sd_notify::LogProgress;
 use crate::api::server::Api;
 use crate::config::{PeerHint, Settings};
@@ -94,7 +94,7 @@ fn rebuild(
     progress: &LogProgress,
 ) -> Result<DiskDriver, Failure> {
     let begun = Instant::now();
-    progress.applies();
+    progress.begin_applying();
     let driver = Driver::new(parts).map_err(|error| Failure::of(error.failure_code(), &error))?;
     progress.end();
     info!(took = ?begun.elapsed(), "what follows the snapshot was applied");
@@ -140,11 +140,12 @@ async fn bind(
 
 pub(super) async fn assemble(
     settings: &Settings,
-    ground: Ground,
+    startup: StartupState,
     instruments: Instruments,
     server_runtime: &Handle,
 ) -> Result<Assembled, Failure> {
-    let Ground { keyring, log, recovered, snapshots, loaded, inbox, watchdog, progress } = ground;
+    let StartupState { keyring, log, recovered, snapshots, loaded, inbox, watchdog, progress } =
+        startup;
     let Instruments { metrics, counters, http, .. } = instruments;
     let gossip = GossipTask::new(metrics.gossip.clone());
     let arrivals = Arc::new(Arrivals::new(inbox.clone(), gossip.inbox(), metrics.clone()));
@@ -223,8 +224,8 @@ fn follow_published(mut bundles: watch::Receiver<Option<Published>>, keyring: &A
             let Some(newest) = bundles.borrow_and_update().clone() else { continue };
             let keyring = Arc::clone(&keyring);
             // Activating a bundle writes a file, so keep it off the async runtime's threads.
-            let taken_up = tokio::task::spawn_blocking(move || keyring.take_published(newest));
-            if let Err(error) = taken_up.await {
+            let activated = tokio::task::spawn_blocking(move || keyring.take_published(newest));
+            if let Err(error) = activated.await {
                 error!(%error, "the trust bundle in the log was not activated");
             }
         }

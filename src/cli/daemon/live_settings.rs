@@ -20,21 +20,21 @@ use tracing::warn;
 
 /// The settings of this process, and the log filter that they control.
 #[derive(Clone)]
-pub(crate) struct Live {
+pub(crate) struct SettingsReloader {
     file: Arc<LiveSettings>,
     log: LogFilter,
 }
 
-impl Live {
+impl SettingsReloader {
     /// Reads the initial settings and configures logging from them.
-    pub(crate) fn open(config: &Path, log: LogFilter) -> Result<Live, SettingsError> {
+    pub(crate) fn open(config: &Path, log: LogFilter) -> Result<SettingsReloader, SettingsError> {
         let file = Arc::new(LiveSettings::open(config, Environment::of_process())?);
         let current = file.standing();
         let settings = &current.loaded.settings;
         set_log_level(&log, settings);
         let path = settings.data_dir.join(log_file::OF_NODE);
         log_lines::rotate(&path, settings.log_file_bytes_max as u64);
-        Ok(Live { file, log })
+        Ok(SettingsReloader { file, log })
     }
 
     /// Returns the settings that are currently in effect.

@@ -49,7 +49,7 @@ use crate::wire::start_lines::{READY, STARTS};
 use crate::wire::words::request::Format;
 use assemble::{Assembled, assemble, follow_members, hints};
 use instruments::Instruments;
-use live_settings::Live;
+use live_settings::SettingsReloader;
 use open::{prepare, wait_for_keys, wait_for_log};
 use sd_notify::{LogProgress, Notifier, REPORT_INTERVAL};
 use std::path::Path;
@@ -83,36 +83,36 @@ pub fn run_on(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8
 }
 
 fn run_node(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
-    refuse_huge_pages();
+    disable_huge_pages();
     let log = match logging::init(LogFormat::Text, "info") {
         Ok(log) => log,
-        Err(error) => return complain(&Failure::of(Code::BadSettings, &error)),
+        Err(error) => return report_failure(&Failure::of(Code::BadSettings, &error)),
     };
     let in_pod = |failure, is_of_settings| match waits_for_keys && is_in_pod() {
         true => pod::with_hint_for_pods(failure, is_of_settings),
         false => failure,
     };
-    let start = match Live::open(config, log) {
+    let start = match SettingsReloader::open(config, log) {
         Ok(live) => Ok(live),
-        Err(error) => match pod::of_others(config).filter(|_| waits_for_keys) {
-            Some(of_others) => Err(of_others),
-            None => return complain(&in_pod(no_settings(&error), true)),
+        Err(error) => match pod::hostless_settings(config).filter(|_| waits_for_keys) {
+            Some(hostless) => Err(hostless),
+            None => return report_failure(&in_pod(settings_failure(&error), true)),
         },
     };
     let threads = match Threads::start() {
         Ok(threads) => threads,
         Err(error) => {
-            return complain(&in_pod(internal("cannot start the runtime", &error), false));
+            return report_failure(&in_pod(internal("cannot start the runtime", &error), false));
         }
     };
     let outcome = match start {
         Ok(live) => threads.run(serve(&threads, live, waits_for_keys, disk)),
-        Err(of_others) => threads.run(pod::wait_to_be_named(config, &of_others)),
+        Err(hostless) => threads.run(pod::wait_for_membership(config, &hostless)),
     };
     threads.shut_down();
     match outcome {
         Ok(()) => 0,
-        Err(failure) => complain(&in_pod(failure, false)),
+        Err(failure) => report_failure(&in_pod(failure, false)),
     }
 }
 
@@ -121,12 +121,12 @@ fn run_node(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
 ///
 /// Only daemons call this function. Child processes inherit the setting, so in a client command it
 /// would also affect the user's programs.
-pub(super) fn refuse_huge_pages() {
+pub(super) fn disable_huge_pages() {
     #[cfg(target_os = "linux")]
     let _costs_only_memory = nix::sys::prctl::set_thp_disable(true);
 }
 
-fn complain(failure: &Failure) -> u8 {
+fn report_failure(failure: &Failure) -> u8 {
     error!("{}", failure.message);
     // Write out the queued log lines first. `print_failure` bypasses that queue, so its message
     // would otherwise appear before them.
@@ -137,7 +137,7 @@ fn complain(failure: &Failure) -> u8 {
 /// Converts a settings error into a failure. The failure's exit code tells the supervisor whether
 /// to restart the node. The node is restarted only if a transient disk error prevented it from
 /// reading the settings.
-fn no_settings(error: &SettingsError) -> Failure {
+fn settings_failure(error: &SettingsError) -> Failure {
     match error {
         SettingsError::Read { path, source } if may_pass(source) => {
             let what = format!("cannot read the settings {}: {source}", path.display());
@@ -184,7 +184,7 @@ async fn begin(
 
 async fn serve(
     threads: &Threads,
-    live: Live,
+    live: SettingsReloader,
     waits_for_keys: bool,
     disk: Arc<dyn Storage>,
 ) -> Result<(), Failure> {
@@ -202,12 +202,12 @@ async fn serve(
     notifier.status("reads its log");
     wait_for_log(&settings.data_dir.join("log")).await;
     let waited = begun.elapsed();
-    let ground = prepare(&settings, &instruments, progress, disk)?;
+    let startup = prepare(&settings, &instruments, progress, disk)?;
     let read = begun.elapsed() - waited;
     info!(waited = ?waited, took = ?read, "the log was read");
-    let (inbox, watchdog) = (Arc::clone(&ground.inbox), ground.watchdog.clone());
-    let keyring = Arc::clone(&ground.keyring);
-    let assembled = assemble(&settings, ground, instruments, threads.server()).await?;
+    let (inbox, watchdog) = (Arc::clone(&startup.inbox), startup.watchdog.clone());
+    let keyring = Arc::clone(&startup.keyring);
+    let assembled = assemble(&settings, startup, instruments, threads.server()).await?;
     let Assembled { handle, api, server, links, runner, contacts } = assembled;
     let socket = sockets::bind_own(&settings, threads)?;
     let accounts = sockets::bind_for_accounts(&settings, &keyring, &server, threads);
@@ -216,7 +216,7 @@ async fn serve(
     let watcher =
         watchdog.start().map_err(|error| internal("cannot start the watchdog", &error))?;
     spread_and_watch(&server, threads, &watchdog);
-    threads.workers().spawn(take_up_files(hangup, Arc::clone(&keyring), live));
+    threads.workers().spawn(reload_on_sighup(hangup, Arc::clone(&keyring), live));
     let node = spawn_vital(async move {
         let driver = Box::pin(runner.run()).await;
         // Dropping the driver flushes the write-ahead log, which blocks on the disk.
@@ -280,13 +280,13 @@ pub(super) fn listen_for(kind: SignalKind) -> Result<Signal, Failure> {
 
 /// Reloads keys and settings on each SIGHUP, which `paxos-ctl` sends after it delivers new files.
 /// The result appears in the log, the status and the metrics.
-async fn take_up_files(mut hangup: Signal, keyring: Arc<Keyring>, live: Live) {
+async fn reload_on_sighup(mut hangup: Signal, keyring: Arc<Keyring>, live: SettingsReloader) {
     while hangup.recv().await.is_some() {
         let (keyring, live) = (Arc::clone(&keyring), live.clone());
         // Reloading does blocking file I/O, so keep it off the async runtime's threads.
-        let taken_up =
+        let reloaded =
             tokio::task::spawn_blocking(move || (keyring.reload().is_ok(), live.reload()));
-        if let Err(error) = taken_up.await {
+        if let Err(error) = reloaded.await {
             error!(%error, "keys and settings were not loaded");
         }
     }
@@ -301,7 +301,7 @@ mod tests {
     fn a_transient_error_in_reading_settings_allows_a_restart() {
         let unread = |kind: io::ErrorKind| {
             let (path, source) = ("config.yaml".into(), kind.into());
-            no_settings(&SettingsError::Read { path, source }).code
+            settings_failure(&SettingsError::Read { path, source }).code
         };
         assert_eq!(unread(io::ErrorKind::TimedOut), Code::Internal);
         assert_eq!(unread(io::ErrorKind::NotFound), Code::BadSettings);

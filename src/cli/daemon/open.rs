@@ -38,7 +38,7 @@ use tracing::warn;
 /// The supervisor does not restart a node that exits with [`Code::Corrupt`] or
 /// [`Code::BadSettings`]. Transient errors therefore get other codes. For example, the disk may be
 /// full, or the node's previous process may be stuck in a disk write and still hold the log's lock.
-fn no_log(error: &LogError) -> Failure {
+fn log_failure(error: &LogError) -> Failure {
     let code = match error {
         LogError::Corrupt { .. } | LogError::Record { .. } => Code::Corrupt,
         LogError::InUse { .. } => Code::Busy,
@@ -50,10 +50,10 @@ fn no_log(error: &LogError) -> Failure {
 
 /// The capacity of the channel on which startup waits for the log's first record to become durable.
 /// Only a few events are expected: disk full, space available again, and record durable.
-const FOUNDING_EVENTS_MAX: usize = 8;
+const STARTUP_EVENTS_MAX: usize = 8;
 
 /// The data that is read before the node is assembled.
-pub(crate) struct Ground {
+pub(crate) struct StartupState {
     pub(super) keyring: Arc<Keyring>,
     pub(crate) log: DiskLog,
     pub(crate) recovered: Recovered<Bytes>,
@@ -123,7 +123,7 @@ pub(crate) fn prepare(
     instruments: &Instruments,
     progress: Arc<LogProgress>,
     disk: Arc<dyn Storage>,
-) -> Result<Ground, Failure> {
+) -> Result<StartupState, Failure> {
     let keyring = Keyring::open(&settings.keys_dir, &settings.data_dir);
     let keyring = keyring.map_err(|error| match &error {
         // The disk error may be transient, so use a code that makes the supervisor restart the
@@ -146,8 +146,8 @@ pub(crate) fn prepare(
     let inbox = Arc::new(Inbox::default());
     // Startup may append records to the log, and waits on this channel until they are durable. The
     // receiver is dropped afterwards.
-    let (founded, founding_events) = mpsc::sync_channel(FOUNDING_EVENTS_MAX);
-    let on_event = log_events(Arc::clone(&inbox), founded);
+    let (startup_sender, startup_events) = mpsc::sync_channel(STARTUP_EVENTS_MAX);
+    let on_event = log_events(Arc::clone(&inbox), startup_sender);
     let metrics = &instruments.metrics;
     let directory = settings.data_dir.join("log");
     let watchdog = Watchdog::new(metrics.loops.clone());
@@ -156,34 +156,34 @@ pub(crate) fn prepare(
     let how = LogSettings { segment_bytes: settings.log_segment as u64 };
     let counts = metrics.log.clone();
     let opened = log::open_with(&directory, owner, how, Arc::clone(&disk), counts, beat, on_event);
-    let (mut log, mut recovered) = opened.map_err(|error| no_log(&error))?;
+    let (mut log, mut recovered) = opened.map_err(|error| log_failure(&error))?;
     let me = settings.node_id();
     let here = (settings.data_dir.as_path(), me);
-    genesis::found(here, &mut log, &mut recovered, &founding_events, &disk)
+    genesis::found(here, &mut log, &mut recovered, &startup_events, &disk)
         .map_err(|error| Failure::of(error.failure_code(), &error))?;
-    progress.loads();
+    progress.begin_loading();
     // Open the snapshots before applying any unsafe recovery (a forced recovery from quorum loss).
     // Opening deletes the snapshots that extend past the log's last chosen slot. The recovery may
     // choose new values for those later slots, and the snapshots would then contradict the log.
     let (snapshots, loaded) = open_snapshots(settings, &recovered, disk, &watchdog, &inbox)?;
-    unsafe_recovery::take_up(&settings.data_dir, me, &mut log, &mut recovered, &founding_events)
+    unsafe_recovery::take_up(&settings.data_dir, me, &mut log, &mut recovered, &startup_events)
         .map_err(|error| Failure::of(error.failure_code(), &error))?;
-    drop(founding_events);
+    drop(startup_events);
     keyring.set_members(member_names(&recovered));
     let keyring = Arc::new(keyring);
     keyring.show_in(metrics);
-    Ok(Ground { keyring, log, recovered, snapshots, loaded, inbox, watchdog, progress })
+    Ok(StartupState { keyring, log, recovered, snapshots, loaded, inbox, watchdog, progress })
 }
 
 /// Returns a callback that forwards the log's events to the node's inbox. During startup, it also
-/// sends them to `founded`.
+/// sends them to `startup_sender`.
 fn log_events(
     inbox: Arc<Inbox>,
-    founded: mpsc::SyncSender<LogEvent>,
+    startup_sender: mpsc::SyncSender<LogEvent>,
 ) -> impl Fn(LogEvent) + Send + Sync + 'static {
     move |event| {
         if !matches!(event, LogEvent::ReadBack(_)) {
-            let _nobody_listens = founded.try_send(event.clone());
+            let _receiver_gone = startup_sender.try_send(event.clone());
         }
         inbox.push_news(match event {
             LogEvent::Durable { position, took } => Event::Persisted(position, took),
@@ -217,8 +217,8 @@ fn open_snapshots(
         watchdog.watch(thread::watched()),
         move |event| events.push_news(Event::Snapshot(event)),
     );
-    let snapshots = snapshots.map_err(|error| no_snapshots(&error))?;
-    snapshots.remove_after(recovered.chosen).map_err(|error| no_snapshots(&error))?;
+    let snapshots = snapshots.map_err(|error| snapshot_failure(&error))?;
+    snapshots.remove_after(recovered.chosen).map_err(|error| snapshot_failure(&error))?;
     let loaded = match snapshots.load_newest(recovered.chosen) {
         // Continue without a snapshot, because the log may still be complete. If entries are
         // missing, startup fails later with an error that identifies the required snapshot.
@@ -230,15 +230,15 @@ fn open_snapshots(
             warn!(%error, "the store is rebuilt from the log alone");
             None
         }
-        loaded => loaded.map_err(|error| no_snapshots(&error))?,
+        loaded => loaded.map_err(|error| snapshot_failure(&error))?,
     };
     Ok((Box::new(snapshots), loaded))
 }
 
-/// Converts a snapshot error into a failure, choosing the code by the same rule as [`no_log`].
-fn no_snapshots(error: &SnapshotError) -> Failure {
+/// Converts a snapshot error into a failure, choosing the code by the same rule as [`log_failure`].
+fn snapshot_failure(error: &SnapshotError) -> Failure {
     let code = match error {
-        SnapshotError::Directory(error) => return no_log(error),
+        SnapshotError::Directory(error) => return log_failure(error),
         SnapshotError::Io { source, .. } if may_pass(source) => Code::Internal,
         _ => Code::BadSettings,
     };
@@ -259,17 +259,17 @@ mod tests {
     fn a_transient_error_in_opening_the_log_allows_a_restart() {
         let path = || PathBuf::from("log");
         let io = |kind: io::ErrorKind| {
-            no_log(&LogError::Io { action: "open", path: path(), source: kind.into() }).code
+            log_failure(&LogError::Io { action: "open", path: path(), source: kind.into() }).code
         };
         assert_eq!(io(io::ErrorKind::StorageFull), Code::Internal);
         assert_eq!(io(io::ErrorKind::Other), Code::Internal);
         assert_eq!(io(io::ErrorKind::PermissionDenied), Code::BadSettings);
         let in_use = LogError::InUse { path: path(), holder: Some("process 7".to_owned()) };
-        assert_eq!(no_log(&in_use).code, Code::Busy);
+        assert_eq!(log_failure(&in_use).code, Code::Busy);
         let damaged = LogError::Corrupt { path: path(), offset: 1, why: "it is short".to_owned() };
-        assert_eq!(no_log(&damaged).code, Code::Corrupt);
+        assert_eq!(log_failure(&damaged).code, Code::Corrupt);
         assert_eq!(
-            no_log(&LogError::Exposed { path: path(), mode: 0o777 }).code,
+            log_failure(&LogError::Exposed { path: path(), mode: 0o777 }).code,
             Code::BadSettings
         );
     }

@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Loads the settings without requiring this host to be in their member list. Returns `None` if the
 /// settings are invalid for another reason, or list no members.
-pub(super) fn of_others(config: &Path) -> Option<Settings> {
+pub(super) fn hostless_settings(config: &Path) -> Option<Settings> {
     let loaded = Loaded::read(config, &Environment::of_no_host()).ok()?;
     (!loaded.settings.members.is_empty()).then_some(loaded.settings)
 }
@@ -36,11 +36,11 @@ pub(super) fn of_others(config: &Path) -> Option<Settings> {
 /// Serves the health probes until the settings list this host as a member, then re-executes the
 /// binary. Returns on SIGTERM. The signal needs an explicit handler, because the node is PID 1 in
 /// its container, and PID 1 ignores SIGTERM by default.
-pub(super) async fn wait_to_be_named(config: &Path, of_others: &Settings) -> Result<(), Failure> {
+pub(super) async fn wait_for_membership(config: &Path, hostless: &Settings) -> Result<(), Failure> {
     let mut terminate = super::listen_for(SignalKind::terminate())?;
     let node = Environment::of_process().host.unwrap_or_default();
     let why = format!("{node} is not among the members in {}", config.display());
-    let settings = Settings { node, ..of_others.clone() };
+    let settings = Settings { node, ..hostless.clone() };
     let _served = Instruments::start(&settings, Stage::WaitsForKeys(why.clone()));
     info!(why, "waits to be added");
     let note = format!(

@@ -36,7 +36,7 @@ use tracing::{info, warn};
 const VARIABLE: &str = "NOTIFY_SOCKET";
 
 /// The send timeout, which applies when the supervisor's socket buffer is full.
-const SEND_LIMIT: Duration = Duration::from_secs(5);
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The longest interval between progress reports. It is far shorter than the [`START_TIMEOUT`] that
 /// each report grants, so losing several reports is harmless. It is long enough that a startup of
@@ -75,24 +75,24 @@ impl Notifier {
             _ => return Err(io::Error::other("it is neither a path nor begins with @")),
         };
         let socket = UnixDatagram::unbound()?;
-        socket.set_write_timeout(Some(SEND_LIMIT))?;
+        socket.set_write_timeout(Some(SEND_TIMEOUT))?;
         Ok(Notifier { to: Some((socket, to)) })
     }
 
     /// Sends a human-readable status.
     pub(crate) fn status(&self, text: &str) {
-        self.send(&format!("STATUS={}", flat(text)));
+        self.send(&format!("STATUS={}", single_line(text)));
     }
 
     /// Reports startup progress and extends the startup timeout.
     fn progress(&self, text: &str) {
         let micros = START_TIMEOUT.as_micros();
-        self.send(&format!("EXTEND_TIMEOUT_USEC={micros}\nSTATUS={}", flat(text)));
+        self.send(&format!("EXTEND_TIMEOUT_USEC={micros}\nSTATUS={}", single_line(text)));
     }
 
     /// Reports that the node is listening.
     pub(crate) fn ready(&self, text: &str) {
-        self.send(&format!("READY=1\nSTATUS={}", flat(text)));
+        self.send(&format!("READY=1\nSTATUS={}", single_line(text)));
     }
 
     /// Reports that the node is stopping on request.
@@ -109,7 +109,7 @@ impl Notifier {
 }
 
 /// Makes the text one line: a second line would be parsed as another protocol field.
-fn flat(text: &str) -> String {
+fn single_line(text: &str) -> String {
     text.replace(['\n', '\r'], " ")
 }
 
@@ -145,12 +145,12 @@ impl LogProgress {
     }
 
     /// Advances to the second step: loading the newest snapshot.
-    pub(super) fn loads(&self) {
+    pub(super) fn begin_loading(&self) {
         self.begin(1);
     }
 
     /// Advances to the third step: applying the log entries after the snapshot.
-    pub(super) fn applies(&self) {
+    pub(super) fn begin_applying(&self) {
         self.begin(2);
     }
 
@@ -180,7 +180,7 @@ impl LogProgress {
 
     /// Records that reading has reached offset `byte` out of `bytes`, and sends a report if one is
     /// due.
-    fn came_to(&self, byte: u64, bytes: u64) {
+    fn advance_to(&self, byte: u64, bytes: u64) {
         if self.has_ended() {
             return;
         }
@@ -308,7 +308,7 @@ impl Handle for ObservedFile {
 
     fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         self.file.read(buffer, offset)?;
-        self.progress.came_to(self.begins + offset + buffer.len() as u64, self.bytes);
+        self.progress.advance_to(self.begins + offset + buffer.len() as u64, self.bytes);
         Ok(())
     }
 
@@ -330,7 +330,7 @@ mod tests {
     use super::*;
     use crate::disk::files::Kernel;
 
-    fn heard(socket: &UnixDatagram) -> String {
+    fn received(socket: &UnixDatagram) -> String {
         socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
         let mut buffer = [0; 256];
         let length = socket.recv(&mut buffer).unwrap();
@@ -346,9 +346,9 @@ mod tests {
         notifier.status("reads\nREADY=1");
         notifier.ready("listens");
         notifier.stopping();
-        assert_eq!(heard(&socket), "STATUS=reads READY=1");
-        assert_eq!(heard(&socket), "READY=1\nSTATUS=listens");
-        assert_eq!(heard(&socket), "STOPPING=1\nSTATUS=stopping");
+        assert_eq!(received(&socket), "STATUS=reads READY=1");
+        assert_eq!(received(&socket), "READY=1\nSTATUS=listens");
+        assert_eq!(received(&socket), "STOPPING=1\nSTATUS=stopping");
     }
 
     #[test]
@@ -357,19 +357,19 @@ mod tests {
         let address = SocketAddr::from_abstract_name(&name).unwrap();
         let socket = UnixDatagram::bind_addr(&address).unwrap();
         Notifier::new(OsStr::new(&format!("@{name}"))).unwrap().ready("listens");
-        assert_eq!(heard(&socket), "READY=1\nSTATUS=listens");
+        assert_eq!(received(&socket), "READY=1\nSTATUS=listens");
     }
 
     /// A fixture with two log segments of 100 and 300 bytes, and a socket that receives the
     /// progress reports.
-    struct Scene {
+    struct Fixture {
         folder: tempfile::TempDir,
         socket: UnixDatagram,
         disk: ObservedDisk,
     }
 
-    impl Scene {
-        fn new(every: Duration) -> Scene {
+    impl Fixture {
+        fn new(every: Duration) -> Fixture {
             let folder = tempfile::tempdir().unwrap();
             let path = folder.path().join("notify");
             let socket = UnixDatagram::bind(&path).unwrap();
@@ -380,7 +380,7 @@ mod tests {
             let progress = LogProgress::new(notifier, every);
             let disk = ObservedDisk { disk: Arc::new(Kernel), progress };
             disk.list(folder.path()).unwrap();
-            Scene { folder, socket, disk }
+            Fixture { folder, socket, disk }
         }
 
         /// Reads `bytes` bytes at `offset`, and returns whether the read succeeded.
@@ -389,7 +389,7 @@ mod tests {
             file.read(&mut vec![0; bytes], offset).is_ok()
         }
 
-        fn heard(&self) -> Option<String> {
+        fn received(&self) -> Option<String> {
             self.socket.set_nonblocking(true).unwrap();
             let mut buffer = [0; 256];
             let length = self.socket.recv(&mut buffer).ok()?;
@@ -400,34 +400,34 @@ mod tests {
     #[test]
     fn a_start_is_extended_when_the_disk_returned_data_and_only_then() {
         let report = |text: &str| Some(format!("EXTEND_TIMEOUT_USEC=600000000\nSTATUS={text}"));
-        let scene = Scene::new(Duration::ZERO);
-        assert_eq!(scene.heard(), None, "nothing was read");
-        assert!(scene.read("1.log", 40, 0));
-        assert_eq!(scene.heard(), report("reading the log, 10 %"));
-        assert_eq!(scene.disk.progress.describe(), "reading the log, 10 %");
-        assert!(!scene.read("2.log", 40, 290), "the disk does not return that");
-        assert_eq!(scene.heard(), None, "no progress, and no more time");
-        assert!(scene.read("2.log", 100, 0));
-        assert_eq!(scene.heard(), report("reading the log, 50 %"));
-        scene.disk.progress.loads();
-        std::fs::write(scene.folder.path().join("7.snapshot"), [0; 50]).unwrap();
-        assert!(scene.read("7.snapshot", 10, 0));
-        assert_eq!(scene.heard(), report("reading the snapshot, 20 %"));
-        scene.disk.progress.applies();
-        assert!(scene.read("2.log", 300, 0));
-        assert_eq!(scene.heard(), report("applying the log, 100 %"));
-        let open = scene.disk.open(&scene.folder.path().join("1.log")).unwrap();
-        scene.disk.progress.end();
-        assert!(scene.read("1.log", 40, 0) && open.read(&mut [0; 9], 0).is_ok());
-        assert_eq!(scene.heard(), None, "the node has started");
+        let fixture = Fixture::new(Duration::ZERO);
+        assert_eq!(fixture.received(), None, "nothing was read");
+        assert!(fixture.read("1.log", 40, 0));
+        assert_eq!(fixture.received(), report("reading the log, 10 %"));
+        assert_eq!(fixture.disk.progress.describe(), "reading the log, 10 %");
+        assert!(!fixture.read("2.log", 40, 290), "the disk does not return that");
+        assert_eq!(fixture.received(), None, "no progress, and no more time");
+        assert!(fixture.read("2.log", 100, 0));
+        assert_eq!(fixture.received(), report("reading the log, 50 %"));
+        fixture.disk.progress.begin_loading();
+        std::fs::write(fixture.folder.path().join("7.snapshot"), [0; 50]).unwrap();
+        assert!(fixture.read("7.snapshot", 10, 0));
+        assert_eq!(fixture.received(), report("reading the snapshot, 20 %"));
+        fixture.disk.progress.begin_applying();
+        assert!(fixture.read("2.log", 300, 0));
+        assert_eq!(fixture.received(), report("applying the log, 100 %"));
+        let open = fixture.disk.open(&fixture.folder.path().join("1.log")).unwrap();
+        fixture.disk.progress.end();
+        assert!(fixture.read("1.log", 40, 0) && open.read(&mut [0; 9], 0).is_ok());
+        assert_eq!(fixture.received(), None, "the node has started");
     }
 
     #[test]
     fn progress_is_reported_once_in_each_interval() {
-        let scene = Scene::new(Duration::from_secs(3_600));
-        assert!(scene.read("1.log", 40, 0) && scene.read("1.log", 60, 40));
-        assert!(scene.heard().is_some());
-        assert_eq!(scene.heard(), None);
+        let fixture = Fixture::new(Duration::from_secs(3_600));
+        assert!(fixture.read("1.log", 40, 0) && fixture.read("1.log", 60, 40));
+        assert!(fixture.received().is_some());
+        assert_eq!(fixture.received(), None);
         // The timeout extension must be much longer than the report interval.
         assert!(10 * REPORT_INTERVAL <= START_TIMEOUT);
     }

@@ -82,7 +82,7 @@ impl Running {
 /// The signals that stop a node. In a container the node is PID 1, which ignores these signals
 /// unless it has handlers. The handlers are therefore installed early in startup.
 pub(crate) struct StopSignals {
-    came: JoinHandle<()>,
+    received: JoinHandle<()>,
     runs: Arc<AtomicBool>,
 }
 
@@ -95,7 +95,7 @@ impl StopSignals {
         let mut interrupt = listen_for(SignalKind::interrupt())?;
         let runs = Arc::new(AtomicBool::new(false));
         let node_runs = Arc::clone(&runs);
-        let came = workers.spawn(async move {
+        let received = workers.spawn(async move {
             tokio::select! {
                 _ = terminate.recv() => info!("stopping (SIGTERM)"),
                 _ = interrupt.recv() => info!("stopping (SIGINT)"),
@@ -110,13 +110,13 @@ impl StopSignals {
                 exit_process(Code::Internal.exit());
             });
         });
-        Ok(StopSignals { came, runs })
+        Ok(StopSignals { received, runs })
     }
 
     /// Switches to graceful shutdown, and returns a task that completes when a stop signal arrives.
     pub(super) fn node_runs(self) -> JoinHandle<()> {
         self.runs.store(true, Ordering::SeqCst);
-        self.came
+        self.received
     }
 }
 

@@ -26,7 +26,7 @@ const WAIT_MIN: Duration = Duration::from_millis(200);
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// After a node has run for this long, the restart delay is reset.
-const RAN_WELL: Duration = Duration::from_secs(60);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// How often the supervisor checks whether the log file has been rotated, and if so opens the new
 /// file. The old file's disk space cannot be freed while the supervisor has it open.
@@ -75,7 +75,7 @@ async fn watch(program: &OsString, args: &[OsString]) -> std::io::Result<u8> {
                         status = child.wait() => break status?,
                         _ = terminate.recv() => return stop_child(&mut child).await,
                         _ = interrupt.recv() => return stop_child(&mut child).await,
-                        _ = hangup.recv() => hang_up(&child),
+                        _ = hangup.recv() => forward_sighup(&child),
                         () = tokio::time::sleep(LOG_REOPEN_INTERVAL) => follow_log(),
                     }
                 };
@@ -87,7 +87,7 @@ async fn watch(program: &OsString, args: &[OsString]) -> std::io::Result<u8> {
                 format!("ended with {status}")
             }
         };
-        if started.elapsed() >= RAN_WELL {
+        if started.elapsed() >= BACKOFF_RESET_AFTER {
             wait = WAIT_MIN;
         }
         log_line(&format!("the node {ended}; it is started again in {wait:?}"));
@@ -115,7 +115,7 @@ fn final_exit_status(status: ExitStatus) -> Option<u8> {
 ///
 /// The signal is dropped if the node has not installed its handler yet, because it would kill the
 /// node. Nothing is lost: the node is still starting, and will read the new keys anyway.
-fn hang_up(child: &Child) {
+fn forward_sighup(child: &Child) {
     if let Some(pid) = child.id().filter(|pid| process::catches_hangup(*pid))
         && let Some(pid) = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw)
     {

@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tracing::error;
 
 /// The number of CPUs reserved for the node's thread and the log writer.
-const BUSY_PROCESSORS: usize = 2;
+const RESERVED_CPUS: usize = 2;
 
 /// The minimum and maximum number of client threads. One thread is started per spare CPU, or none
 /// if that would be fewer than the minimum.
@@ -39,7 +39,7 @@ impl Threads {
     pub(crate) fn start() -> io::Result<Threads> {
         let node = Builder::new_current_thread().enable_all().build()?;
         let workers = Builder::new_multi_thread().enable_all().build()?;
-        let spare = workers.metrics().num_workers().saturating_sub(BUSY_PROCESSORS);
+        let spare = workers.metrics().num_workers().saturating_sub(RESERVED_CPUS);
         let (least, most) = CLIENT_THREADS;
         let clients =
             (spare >= least).then(|| ClientThreads::start(spare.min(most), node.handle()));
@@ -61,9 +61,9 @@ impl Threads {
         self.clients.as_ref()
     }
 
-    /// Runs the tasks of the node's thread until the future `life` completes.
-    pub(crate) fn run<T>(&self, life: impl Future<Output = T>) -> T {
-        self.node.block_on(life)
+    /// Runs the tasks of the node's thread until the future `future` completes.
+    pub(crate) fn run<T>(&self, future: impl Future<Output = T>) -> T {
+        self.node.block_on(future)
     }
 
     /// Shuts down both runtimes, cancelling their tasks.

@@ -26,7 +26,7 @@ pub(super) fn diagnose(
 ) -> Result<Reply, Failure> {
     let trust = cluster.existing_keys()?.trust(&cluster.keys_dir, &desired.people);
     let trust = trust?.with_user_cas(desired.logins.user_cas.clone());
-    let read = beside(file);
+    let read = presented_file(file);
     let text = encoding::read_to_string(&read).map_err(|error| {
         let message = format!("cannot read {}: {error}", read.display());
         Failure::new(Code::NotFound, message, "give the path of a key or of a certificate")
@@ -44,7 +44,7 @@ pub(super) fn diagnose(
 
 /// Returns the file that `ssh` would present: `FILE-cert.pub` if it exists, and otherwise `file`
 /// itself.
-fn beside(file: &Path) -> PathBuf {
+fn presented_file(file: &Path) -> PathBuf {
     let mut certificate = file.as_os_str().to_owned();
     certificate.push("-cert.pub");
     let certificate = PathBuf::from(certificate);

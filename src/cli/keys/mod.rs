@@ -13,8 +13,8 @@ pub(crate) mod rotate;
 
 use super::exit;
 use crate::cli::ctl::audit::journaled;
-use crate::cli::ctl::positional::{NodeArgs, Whole};
-use crate::cli::ctl::progress::speaker;
+use crate::cli::ctl::positional::{InventoryArg, NodeArgs};
+use crate::cli::ctl::progress::reporter;
 use crate::cli::ctl::reply::Reply;
 use crate::cli::output::warn;
 use crate::controller::apply::rotation::commands::KeyManager;
@@ -34,7 +34,7 @@ use crate::wire::show::report::table;
 use crate::wire::words::request::Format;
 use clap::{Args, Subcommand};
 use renew::{PeopleArgs, schedule};
-use rotate::{What, stage};
+use rotate::{RotationArgs, stage};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -51,14 +51,14 @@ pub(super) enum KeysVerb {
     /// Creates the root key, the CAs and the trust bundle, and deploys nothing
     Init {
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
     },
     /// Issues a certificate to a person or an application
     Issue(Issue),
     /// Lists issued certificates and revocations
     List {
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
     },
     /// Revokes a certificate or a key on every node, and closes its connections
     Revoke {
@@ -68,7 +68,7 @@ pub(super) enum KeysVerb {
         #[arg(value_name = "NAME|SERIAL|KEYFILE")]
         what: String,
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
         /// The reason, for the list of revocations
         #[arg(long, value_name = "TEXT", default_value = "")]
         reason: String,
@@ -92,7 +92,7 @@ pub(super) enum KeysVerb {
     /// Prints a systemd service and timer that renew certificates every day on this machine
     Schedule {
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
         #[command(flatten)]
         people: PeopleArgs,
         /// Writes the units into this directory, such as /etc/systemd/system
@@ -103,9 +103,9 @@ pub(super) enum KeysVerb {
     /// runs
     Rotate {
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
         #[command(flatten)]
-        what: What,
+        what: RotationArgs,
         /// Stops when all nodes trust the new CA (learned), or when it signs (switched)
         #[arg(long, value_name = "STAGE", conflicts_with_all = NOT_STAGED, value_parser = stage())]
         until: Option<Goal>,
@@ -116,7 +116,7 @@ pub(super) enum KeysVerb {
     /// Returns to the CA from before a rotation, while every node still trusts it
     Rollback {
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
         /// Does not wait for these nodes, separated by commas
         #[arg(long, value_name = "NODE", value_delimiter = ',')]
         force: Vec<String>,
@@ -125,7 +125,7 @@ pub(super) enum KeysVerb {
     /// rotation
     Resume {
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
         /// Does not wait for these nodes, separated by commas, even if that causes an outage
         #[arg(long, value_name = "NODE", value_delimiter = ',')]
         force: Vec<String>,
@@ -140,7 +140,7 @@ pub(super) enum KeysVerb {
         #[arg(value_name = "KEYFILE")]
         file: PathBuf,
         #[command(flatten)]
-        words: Whole,
+        words: InventoryArg,
         /// Assumes that the client connects from this address
         #[arg(long, value_name = "ADDRESS")]
         from: Option<IpAddr>,
@@ -152,7 +152,7 @@ pub(super) struct Issue {
     /// The name of the person or application
     name: String,
     #[command(flatten)]
-    words: Whole,
+    words: InventoryArg,
     /// Rights, separated by commas: admin, write, read, write:app1/, backup, compact
     #[arg(long, value_name = "RIGHTS")]
     role: String,
@@ -255,7 +255,7 @@ impl KeysCommand<'_> {
         work: impl FnOnce(KeyManager<'_>, Say<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let args = operation.args(self.cluster)?;
-        journaled(self.cluster, operation.verb(), &args, &mut speaker(self.format), |on_step| {
+        journaled(self.cluster, operation.verb(), &args, &mut reporter(self.format), |on_step| {
             let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
             let done = work(manager, on_step)?;
             manager.deliver_to_sidecars(on_step).map(|()| done)

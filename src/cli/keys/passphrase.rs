@@ -37,7 +37,7 @@ const PASSPHRASE_BYTES_MAX: usize = 1024;
 const POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
 /// The terminal modes that are off while a passphrase is typed: echo, line editing and signals.
-const LOUD: LocalModes = LocalModes::ECHO
+const PROMPT_DISABLED_MODES: LocalModes = LocalModes::ECHO
     .union(LocalModes::ECHONL)
     .union(LocalModes::ICANON)
     .union(LocalModes::ISIG)
@@ -50,7 +50,7 @@ enum Echo {
     /// Echo is disabled. Holds the terminal and the settings to restore.
     Off(File, Box<Termios>),
     /// The process is exiting, so the terminal must not be changed again.
-    ForGood,
+    Exiting,
 }
 
 static ECHO: Mutex<Echo> = Mutex::new(Echo::On);
@@ -61,14 +61,14 @@ fn echo() -> MutexGuard<'static, Echo> {
 }
 
 /// Returns the error that aborts a prompt when the process is exiting. It is never displayed.
-fn over() -> io::Error {
+fn exiting_error() -> io::Error {
     io::ErrorKind::Other.into()
 }
 
 /// Blocks forever if the signal handling thread is terminating the process. That thread prints the
 /// final error message, so this thread must not print a second one.
-fn wait_if_over() {
-    while matches!(*echo(), Echo::ForGood) {
+fn park_if_exiting() {
+    while matches!(*echo(), Echo::Exiting) {
         std::thread::park();
     }
 }
@@ -114,10 +114,10 @@ fn via_askpass(program: &OsString, message: &str) -> Result<Passphrase, Unasked>
     let output = child.stdout.take();
     let mut child = Tethered::new(child);
     let mut output = output.ok_or_else(|| failed(&"has no output"))?;
-    let typed = line_of(&mut output, |_| Key::Other, || Ok(()));
+    let typed = read_line(&mut output, |_| Key::Other, || Ok(()));
     if let Ok(TypedLine::Typed(_)) = typed {
         // Discard any further output, then check the program's exit status.
-        while let Ok(TypedLine::Typed(_)) = line_of(&mut output, |_| Key::Other, || Ok(())) {}
+        while let Ok(TypedLine::Typed(_)) = read_line(&mut output, |_| Key::Other, || Ok(())) {}
         if interrupt::stop_requested() {
             return Err(Unasked::Interrupted);
         } else {
@@ -126,54 +126,54 @@ fn via_askpass(program: &OsString, message: &str) -> Result<Passphrase, Unasked>
     }
     match typed {
         Ok(TypedLine::Typed(line)) => Ok(line),
-        Ok(TypedLine::GivenUp) => Err(Unasked::Interrupted),
+        Ok(TypedLine::Aborted) => Err(Unasked::Interrupted),
         Ok(TypedLine::None) => Err(failed(&"gave none")),
         Err(error) => Err(failed(&format!("gave none: {error}"))),
     }
 }
 
 fn on_terminal(mut terminal: File, message: &str) -> Result<Passphrase, Unasked> {
-    let typed = progress_view::beside(|| -> io::Result<TypedLine> {
-        let quiet = be_quiet(&terminal)?;
+    let typed = progress_view::suspend(|| -> io::Result<TypedLine> {
+        let quiet = disable_echo(&terminal)?;
         terminal.write_all(message.as_bytes())?;
         let codes = quiet.special_codes.clone();
         let key = |byte| match byte {
             // The terminal settings use the code 0 for a disabled control key. Handle NUL first, so
             // that it is not mistaken for such a key below.
             0 => Key::Nothing,
-            _ if byte == codes[SpecialCodeIndex::VINTR] => Key::GiveUp,
-            _ if byte == codes[SpecialCodeIndex::VQUIT] => Key::GiveUp,
-            _ if byte == codes[SpecialCodeIndex::VEOF] => Key::GiveUp,
+            _ if byte == codes[SpecialCodeIndex::VINTR] => Key::Abort,
+            _ if byte == codes[SpecialCodeIndex::VQUIT] => Key::Abort,
+            _ if byte == codes[SpecialCodeIndex::VEOF] => Key::Abort,
             _ if byte == codes[SpecialCodeIndex::VERASE] || byte == 8 => Key::Erase,
-            _ if byte == codes[SpecialCodeIndex::VKILL] => Key::Anew,
+            _ if byte == codes[SpecialCodeIndex::VKILL] => Key::ClearLine,
             // Ctrl-W normally erases one word. Here it clears the whole line, because the user
             // could not see how much was erased.
-            _ if byte == codes[SpecialCodeIndex::VWERASE] => Key::Anew,
+            _ if byte == codes[SpecialCodeIndex::VWERASE] => Key::ClearLine,
             _ if byte == codes[SpecialCodeIndex::VSUSP] => Key::Nothing,
             _ => Key::Other,
         };
         let mut shown = terminal.try_clone()?;
-        line_of(&mut terminal, key, || {
+        read_line(&mut terminal, key, || {
             let echo = echo();
-            if let Echo::ForGood = *echo {
-                return Err(over());
+            if let Echo::Exiting = *echo {
+                return Err(exiting_error());
             }
             // If echo is on again, the process was suspended and the shell reset the terminal. In
             // that case, disable echo and repeat the prompt.
-            if !tcgetattr(&shown)?.local_modes.intersects(LOUD) {
+            if !tcgetattr(&shown)?.local_modes.intersects(PROMPT_DISABLED_MODES) {
                 return Ok(());
             }
-            make(&shown, &quiet)?;
+            set_modes(&shown, &quiet)?;
             drop(echo);
             shown.write_all(message.as_bytes())?;
             Err(io::ErrorKind::Interrupted.into())
         })
     });
-    leave_terminal();
-    wait_if_over();
+    restore_terminal();
+    park_if_exiting();
     match typed {
         Ok(TypedLine::Typed(line)) => Ok(line),
-        Ok(TypedLine::GivenUp | TypedLine::None) => Err(Unasked::Interrupted),
+        Ok(TypedLine::Aborted | TypedLine::None) => Err(Unasked::Interrupted),
         // The terminal has hung up.
         Err(error) if error.raw_os_error() == Some(Errno::IO.raw_os_error()) => {
             Err(Unasked::Interrupted)
@@ -182,34 +182,34 @@ fn on_terminal(mut terminal: File, message: &str) -> Result<Passphrase, Unasked>
     }
 }
 
-/// Turns the echo off until [`leave_terminal`], and discards pending input.
-fn be_quiet(terminal: &File) -> io::Result<Termios> {
+/// Turns the echo off until [`restore_terminal`], and discards pending input.
+fn disable_echo(terminal: &File) -> io::Result<Termios> {
     let mut echo = echo();
-    if let Echo::ForGood = *echo {
-        return Err(over());
+    if let Echo::Exiting = *echo {
+        return Err(exiting_error());
     }
     let before = tcgetattr(terminal)?;
     let mut quiet = before.clone();
-    quiet.local_modes.remove(LOUD);
+    quiet.local_modes.remove(PROMPT_DISABLED_MODES);
     quiet.input_modes.remove(InputModes::IXON);
     quiet.special_codes[SpecialCodeIndex::VMIN] = 1;
     quiet.special_codes[SpecialCodeIndex::VTIME] = 0;
     // Save the old settings before changing them, so that the signal handling thread can restore
     // them whenever a signal arrives.
     *echo = Echo::Off(terminal.try_clone()?, Box::new(before));
-    make(terminal, &quiet)?;
+    set_modes(terminal, &quiet)?;
     Ok(quiet)
 }
 
 /// Sets the modes of a terminal and discards pending input, without waiting for pending output.
-fn make(terminal: &File, modes: &Termios) -> io::Result<()> {
+fn set_modes(terminal: &File, modes: &Termios) -> io::Result<()> {
     tcflush(terminal, QueueSelector::IFlush)?;
     Ok(tcsetattr(terminal, OptionalActions::Now, modes)?)
 }
 
 /// Restores the terminal's echo and discards pending input.
-fn leave_terminal() {
-    if let Some(mut terminal) = take_back(Echo::On) {
+fn restore_terminal() {
+    if let Some(mut terminal) = restore_modes(Echo::On) {
         // Print the newline that was not echoed when the user pressed Enter.
         let _gone = terminal.write_all(b"\n");
     }
@@ -217,13 +217,13 @@ fn leave_terminal() {
 
 /// Restores the terminal's echo before the process exits, and prevents further prompts. Returns
 /// whether a prompt was active. Does not wait for terminal output, which may be paused.
-pub(crate) fn leave_terminal_for_good() -> bool {
-    take_back(Echo::ForGood).is_some()
+pub(crate) fn restore_terminal_on_exit() -> bool {
+    restore_modes(Echo::Exiting).is_some()
 }
 
-fn take_back(next: Echo) -> Option<File> {
+fn restore_modes(next: Echo) -> Option<File> {
     let mut echo = echo();
-    if let Echo::ForGood = *echo {
+    if let Echo::Exiting = *echo {
         return None;
     }
     let Echo::Off(terminal, before) = std::mem::replace(&mut *echo, next) else { return None };
@@ -232,23 +232,23 @@ fn take_back(next: Echo) -> Option<File> {
     if tcgetpgrp(terminal.as_fd())
         .is_ok_and(|group| Some(group) == crate::cli::process_group::own_group())
     {
-        let _gone = make(&terminal, &before);
+        let _gone = set_modes(&terminal, &before);
     }
     Some(terminal)
 }
 
 /// The meaning of a typed byte.
 enum Key {
-    GiveUp,
+    Abort,
     Erase,
-    Anew,
+    ClearLine,
     Nothing,
     Other,
 }
 
 enum TypedLine {
     Typed(Passphrase),
-    GivenUp,
+    Aborted,
     /// The input ended before a line was complete.
     None,
 }
@@ -262,7 +262,7 @@ fn before_last(line: &[u8]) -> usize {
 ///
 /// `before_read` is called before each read. If it returns [`io::ErrorKind::Interrupted`], the
 /// input so far is discarded, and reading continues.
-fn line_of(
+fn read_line(
     source: &mut (impl Read + AsFd),
     key: impl Fn(u8) -> Key,
     mut before_read: impl FnMut() -> io::Result<()>,
@@ -274,7 +274,7 @@ fn line_of(
     loop {
         let ready = poll(&mut [PollFd::new(source, PollFlags::IN)], Some(&POLL_INTERVAL));
         if interrupt::stop_requested() {
-            return Ok(TypedLine::GivenUp);
+            return Ok(TypedLine::Aborted);
         }
         match before_read() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {
@@ -293,9 +293,9 @@ fn line_of(
             (_, _) if ended && length == 0 => return Ok(TypedLine::None),
             (b'\n' | b'\r', _) => break,
             (_, _) if ended => break,
-            (_, Key::GiveUp) => return Ok(TypedLine::GivenUp),
+            (_, Key::Abort) => return Ok(TypedLine::Aborted),
             (_, Key::Erase) => length = before_last(&line[..length.min(PASSPHRASE_BYTES_MAX)]),
-            (_, Key::Anew) => length = 0,
+            (_, Key::ClearLine) => length = 0,
             (_, Key::Nothing) => {}
             (byte, Key::Other) => {
                 // A line that is too long is discarded, but read to its end.

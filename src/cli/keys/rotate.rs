@@ -23,7 +23,7 @@ use serde_json::json;
 /// What is to be rotated.
 #[derive(Args)]
 #[group(required = true, multiple = false)]
-pub(crate) struct What {
+pub(crate) struct RotationArgs {
     /// Replaces this CA
     #[arg(long, alias = "authority", value_name = "ROLE", value_parser = ca_role())]
     ca: Option<CaRole>,
@@ -53,13 +53,13 @@ pub(crate) fn stage() -> impl TypedValueParser<Value = Goal> {
 }
 
 impl KeysCommand<'_> {
-    pub(super) fn rotate_what(self, what: &What, goal: Goal) -> Result<Reply, Failure> {
+    pub(super) fn rotate_what(self, what: &RotationArgs, goal: Goal) -> Result<Reply, Failure> {
         match what {
-            What { ca: Some(role), .. } => self.rotate(*role, goal),
-            What { node: Some(node), .. } => self.rotate_node(node),
-            What { hosts: true, .. } => self.renew_all(CaRole::Host),
-            What { peers: true, .. } => self.renew_all(CaRole::Peer),
-            What { .. } => self.renew_all(CaRole::Operator),
+            RotationArgs { ca: Some(role), .. } => self.rotate(*role, goal),
+            RotationArgs { node: Some(node), .. } => self.rotate_node(node),
+            RotationArgs { hosts: true, .. } => self.renew_all(CaRole::Host),
+            RotationArgs { peers: true, .. } => self.renew_all(CaRole::Peer),
+            RotationArgs { .. } => self.renew_all(CaRole::Operator),
         }
     }
 

@@ -9,8 +9,8 @@
 //! * On SIGTSTP, the ear resumes the group, because a suspended command would hold the lock and the
 //!   terminal forever.
 
-use super::spawn::{self, HELPER_TIMEOUT, YES};
-use super::terminal::WANTED;
+use super::spawn::{self, ACK, HELPER_TIMEOUT};
+use super::terminal::FOREGROUND_REQUEST;
 use crate::ctrl_c::Interrupts;
 use nix::sys::signal::{SigSet, Signal};
 use rustix::process::{self, Pid, getppid, kill_current_process_group, kill_process};
@@ -34,7 +34,7 @@ impl Ear {
     }
 
     /// Tells the ear to exit, and returns whether it observed Ctrl-C.
-    pub(super) async fn has_heard(mut self) -> bool {
+    pub(super) async fn saw_ctrl_c(mut self) -> bool {
         let query = async { self.0.shutdown().await.is_ok() && spawn::read_ack(&mut self.0).await };
         tokio::time::timeout(HELPER_TIMEOUT, query).await.unwrap_or(false)
     }
@@ -63,7 +63,7 @@ fn listen() -> io::Result<()> {
             let _may_be_gone = if signal == Signal::SIGTSTP as i32 {
                 kill_current_process_group(process::Signal::CONT)
             } else {
-                kill_process(parent, WANTED)
+                kill_process(parent, FOREGROUND_REQUEST)
             };
         }
     })?;
@@ -75,7 +75,7 @@ fn listen() -> io::Result<()> {
     // sent does not count. A SIGINT from any other process does count, because the command may be
     // another `paxos lock` that received the Ctrl-C and forwarded it to this process group.
     if interrupts.pending().any(|origin| origin.process.is_none_or(|from| from.pid != parent)) {
-        link.write_all(YES)?;
+        link.write_all(ACK)?;
     }
     Ok(())
 }

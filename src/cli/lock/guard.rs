@@ -10,8 +10,8 @@
 //! `paxos` and exits.
 
 use super::leftovers;
-use super::nesting::{Inners, Outer};
-use super::spawn::{self, YES};
+use super::nesting::{InnerGuards, OuterGuard};
+use super::spawn::{self, ACK};
 use crate::cli::process_group::is_gone;
 use crate::recipes::clock::Moment;
 use futures::future::OptionFuture;
@@ -131,33 +131,33 @@ pub(crate) fn run(args: &[OsString]) -> u8 {
 async fn serve(name: &OsStr) -> io::Result<()> {
     // Block all signals, so that the guard survives a signal sent to all of the job's processes.
     SigSet::all().thread_block()?;
-    let (inners, outer) = (Inners::listen(name)?, Outer::join().await?);
+    let (inners, outer) = (InnerGuards::listen(name)?, OuterGuard::join().await?);
     let lines = BufReader::new(spawn::for_runtime(spawn::ready()?)?).lines();
-    let mut duty = Duty { lines, outer, inners };
-    let first = duty.lines.next_line().await.ok().flatten().and_then(|it| Orders::parse(&it));
+    let mut state = GuardState { lines, outer, inners };
+    let first = state.lines.next_line().await.ok().flatten().and_then(|it| Orders::parse(&it));
     let is_all_gone = match first {
-        Some(orders) => duty.watch_over(orders).await,
+        Some(orders) => state.enforce_deadline(orders).await,
         None => true,
     };
     if is_all_gone {
-        if let Some(outer) = &mut duty.outer {
+        if let Some(outer) = &mut state.outer {
             outer.report_gone().await;
         }
-        duty.lines.get_mut().write_all(YES).await?;
+        state.lines.get_mut().write_all(ACK).await?;
     }
     Ok(())
 }
 
-struct Duty {
+struct GuardState {
     /// The messages from `paxos`.
     lines: Lines<BufReader<UnixStream>>,
-    outer: Option<Outer>,
-    inners: Inners,
+    outer: Option<OuterGuard>,
+    inners: InnerGuards,
 }
 
-impl Duty {
+impl GuardState {
     /// Enforces the deadline, and returns whether the group and all inner groups have exited.
-    async fn watch_over(&mut self, mut orders: Orders) -> bool {
+    async fn enforce_deadline(&mut self, mut orders: Orders) -> bool {
         let (mut is_orphan, mut was_killed, mut has_gone) = (false, false, false);
         loop {
             let outer = self.outer.as_ref().map_or(orders.deadline, |outer| outer.deadline);
@@ -184,7 +184,7 @@ impl Duty {
                         }
                     }
                 },
-                Some(()) = OptionFuture::from(self.outer.as_mut().map(Outer::changed)) => {}
+                Some(()) = OptionFuture::from(self.outer.as_mut().map(OuterGuard::changed)) => {}
                 () = self.inners.changed() => {}
                 () = Moment::reach(|| deadline), if !was_killed && !has_gone => {}
                 () = tokio::time::sleep(POLL_INTERVAL), if is_orphan => {}

@@ -7,11 +7,11 @@
 use super::ear::Ear;
 use super::gate::GATE;
 use super::guard::{Guard, KILLED_WAIT_MAX, Orders, POLL_INTERVAL};
-use super::terminal::{Terminal, WANTED};
+use super::terminal::{FOREGROUND_REQUEST, Terminal};
 use super::{leftovers, nesting, spawn};
 use crate::cli::output;
 use crate::cli::paxos::child::{Child, Reaper};
-use crate::cli::paxos::signals::{STOPPING, Sender, Signals, TERMINATING};
+use crate::cli::paxos::signals::{SUSPENDING, Sender, Signals, TERMINATING};
 use crate::cli::process_group::is_gone;
 use crate::recipes::clock::Moment;
 use crate::recipes::lease::{HeldLease, lost};
@@ -62,7 +62,7 @@ impl Job {
         reaper: Reaper,
         signals: Signals,
     ) -> Result<Job, Failure> {
-        let signals = signals.and(Signals::of(&[Signal::CHILD, Signal::TSTP, WANTED])?);
+        let signals = signals.and(Signals::of(&[Signal::CHILD, Signal::TSTP, FOREGROUND_REQUEST])?);
         Job::spawn(holder, plan, reaper, signals).await.map_err(|error| {
             let message = format!("cannot start the command: {error}");
             Failure::new(Code::Internal, message, "check the limits on open files and processes")
@@ -146,7 +146,7 @@ impl Job {
     async fn check_ctrl_c(&mut self) {
         let was_lent = self.terminal.as_ref().is_some_and(|terminal| terminal.was_lent);
         if let Some(ear) = self.ear.take().filter(|_| was_lent)
-            && ear.has_heard().await
+            && ear.saw_ctrl_c().await
         {
             crate::ctrl_c::went_elsewhere();
         }
@@ -182,26 +182,26 @@ impl Job {
             }
             self.offer_terminal();
             let pause = if self.terminal.is_some() { TERMINAL_RETRY } else { Duration::MAX };
-            self.attend(pause).await?;
+            self.handle_event(pause).await?;
         };
         self.take_terminal_back();
         self.check_ctrl_c().await;
         let until = Moment::now().plus(LINGER);
         while !self.is_over() {
-            let signal = self.attend(POLL_INTERVAL).await?;
+            let signal = self.handle_event(POLL_INTERVAL).await?;
             if until.left().is_zero() || signal.is_some_and(|signal| TERMINATING.contains(&signal))
             {
-                self.name_leftovers();
+                self.report_leftovers();
                 break;
             }
         }
         Ok(exit)
     }
 
-    /// Waits for one event, with `most` as the timeout, and handles it. A signal is forwarded to
+    /// Waits for one event, with `timeout` as the timeout, and handles it. A signal is forwarded to
     /// the command, and also returned. After a lease renewal, the guard is sent the new deadline
     /// for killing the group.
-    async fn attend(&mut self, most: Duration) -> Result<Option<Signal>, Failure> {
+    async fn handle_event(&mut self, timeout: Duration) -> Result<Option<Signal>, Failure> {
         tokio::select! {
             (signal, sender) = self.signals.next_with_sender() => {
                 self.pass_on(signal, sender);
@@ -217,7 +217,7 @@ impl Job {
                     return Err(lost("its guard process has ended"));
                 }
             }
-            () = tokio::time::sleep(most) => {}
+            () = tokio::time::sleep(timeout) => {}
         }
         Ok(None)
     }
@@ -229,11 +229,13 @@ impl Job {
             || (sender == Sender::EnclosingLock && signal == Signal::INT);
         match signal {
             Signal::CHILD | Signal::TSTP => {}
-            WANTED => self.terminal.iter_mut().for_each(|terminal| terminal.is_wanted = true),
+            FOREGROUND_REQUEST => {
+                self.terminal.iter_mut().for_each(|terminal| terminal.is_wanted = true)
+            }
             // The terminal sent SIGTTIN or SIGTTOU to the process group of `paxos`, because one of
             // its members, such as another pipeline stage, accessed the terminal. The command has
             // its own group, so do not forward the signal.
-            _ if is_of_terminal && STOPPING.contains(&signal) => {}
+            _ if is_of_terminal && SUSPENDING.contains(&signal) => {}
             _ if self.signals_group || is_of_terminal || is_second => self.signal(signal),
             _ => self.command.signal(signal),
         }
@@ -244,13 +246,13 @@ impl Job {
         }
     }
 
-    fn name_leftovers(&mut self) {
+    fn report_leftovers(&mut self) {
         if self.is_over() {
             return;
         }
         let unnamed =
             if self.has_group_gone { "the command of an inner lock" } else { "processes" };
-        let names = leftovers::named(self.group).unwrap_or_else(|| unnamed.to_owned());
+        let names = leftovers::describe(self.group).unwrap_or_else(|| unnamed.to_owned());
         let note = format!(
             "paxos: the command has ended; stopping what it left running: {names}; let the command \
              wait for them, or start them with setsid to run without the lock\n"

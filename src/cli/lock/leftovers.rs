@@ -6,7 +6,7 @@ use rustix::process::Pid;
 use std::fs;
 
 /// The maximum number of processes listed in a message, to keep it readable.
-const NAMED_MAX: usize = 10;
+const LISTED_MAX: usize = 10;
 
 /// A member of a process group.
 #[derive(Debug, PartialEq, Eq)]
@@ -30,11 +30,11 @@ pub(super) fn are_all_dead(group: Pid) -> bool {
 
 /// Lists the live processes of a group, as in `gzip (pid 7), sleep (pid 9)`. Returns `None` if no
 /// process is found.
-pub(super) fn named(group: Pid) -> Option<String> {
+pub(super) fn describe(group: Pid) -> Option<String> {
     let running = members(group).filter(|member| !member.is_zombie);
     let mut names: Vec<String> = running.map(|member| member.name).collect();
-    let more = names.len().saturating_sub(NAMED_MAX);
-    names.truncate(NAMED_MAX);
+    let more = names.len().saturating_sub(LISTED_MAX);
+    names.truncate(LISTED_MAX);
     names.extend((more > 0).then(|| format!("and {more} more")));
     (!names.is_empty()).then(|| names.join(", "))
 }

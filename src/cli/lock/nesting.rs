@@ -14,7 +14,7 @@
 //!
 //! Abstract sockets exist only on Linux, so on other systems the guards are not connected.
 
-use super::spawn::{self, HELPER_TIMEOUT, YES};
+use super::spawn::{self, ACK, HELPER_TIMEOUT};
 use crate::recipes::clock::Moment;
 use nix::unistd::{Pid, getsid};
 use std::ffi::OsStr;
@@ -51,16 +51,16 @@ fn is_of_our_session(link: &UnixStream) -> Option<bool> {
 }
 
 /// The connection to the guard of the enclosing lock.
-pub(super) struct Outer {
+pub(super) struct OuterGuard {
     lines: Lines<BufReader<UnixStream>>,
     pub(super) deadline: Moment,
     is_closed: bool,
 }
 
-impl Outer {
+impl OuterGuard {
     /// Connects to the outer guard. Returns `None` if there is no enclosing lock or its guard has
     /// exited.
-    pub(super) async fn join() -> io::Result<Option<Outer>> {
+    pub(super) async fn join() -> io::Result<Option<OuterGuard>> {
         let address = std::env::var_os(VARIABLE).and_then(|name| address(&name));
         let Some(Ok(link)) = address.as_ref().map(net::UnixStream::connect_addr) else {
             return Ok(None);
@@ -72,7 +72,7 @@ impl Outer {
         let mut lines = BufReader::new(link).lines();
         let first = tokio::time::timeout(HELPER_TIMEOUT, lines.next_line()).await?;
         let deadline = first.ok().flatten().and_then(|line| Moment::parse(&line));
-        Ok(deadline.map(|deadline| Outer { lines, deadline, is_closed: false }))
+        Ok(deadline.map(|deadline| OuterGuard { lines, deadline, is_closed: false }))
     }
 
     /// Waits for a new deadline. If the outer guard disconnects, the outer lock is considered lost
@@ -86,13 +86,13 @@ impl Outer {
     }
 
     pub(super) async fn report_gone(&mut self) {
-        let _may_have_ended = self.lines.get_mut().write_all(YES).await;
+        let _may_have_ended = self.lines.get_mut().write_all(ACK).await;
     }
 }
 
 /// The connections from the guards of nested locks. Their number is bounded by the file descriptor
 /// limit.
-pub(super) struct Inners {
+pub(super) struct InnerGuards {
     listener: Option<UnixListener>,
     deadline: watch::Sender<Moment>,
     links: JoinSet<bool>,
@@ -100,14 +100,14 @@ pub(super) struct Inners {
     pub(super) has_lost_one: bool,
 }
 
-impl Inners {
-    pub(super) fn listen(name: &OsStr) -> io::Result<Inners> {
+impl InnerGuards {
+    pub(super) fn listen(name: &OsStr) -> io::Result<InnerGuards> {
         let bind = |address| {
             let listener = net::UnixListener::bind_addr(&address)?;
             listener.set_nonblocking(true)?;
             UnixListener::from_std(listener)
         };
-        Ok(Inners {
+        Ok(InnerGuards {
             listener: address(name).map(bind).transpose()?,
             deadline: watch::Sender::new(Moment::now()),
             links: JoinSet::new(),

@@ -20,7 +20,7 @@ pub(super) const HELPER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The only message that helpers send. Every helper sends it once to report that it is ready. A
 /// helper may send it again later to report an event that is specific to its job, such as having
 /// received an interrupt.
-pub(super) const YES: &[u8] = b"y";
+pub(super) const ACK: &[u8] = b"y";
 
 /// Builds the command that starts a helper in a new process group.
 pub(super) fn command(subcommand: &str) -> io::Result<Command> {
@@ -61,6 +61,6 @@ pub(super) fn for_runtime(link: net::UnixStream) -> io::Result<UnixStream> {
 /// the socket that connects the two.
 pub(super) fn ready() -> io::Result<net::UnixStream> {
     let mut link = net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    link.write_all(YES)?;
+    link.write_all(ACK)?;
     Ok(link)
 }

@@ -12,7 +12,7 @@ use std::io::{self, IsTerminal};
 /// The signal that asks `paxos lock` to move its child command to the foreground. For example, a
 /// nested `paxos lock` sends it to the outer one. Processes ignore SIGURG by default, so the signal
 /// is harmless if it reaches another program.
-pub(super) const WANTED: Signal = Signal::URG;
+pub(super) const FOREGROUND_REQUEST: Signal = Signal::URG;
 
 pub(super) struct Terminal {
     file: File,
@@ -48,7 +48,7 @@ impl Terminal {
         self.was_lent |= has_passed;
         let lacks_it = self.is_wanted && !self.was_lent;
         if let Some(lock) = crate::ctrl_c::enclosing_lock().filter(|_| lacks_it) {
-            let _may_have_ended = kill_process(lock, WANTED);
+            let _may_have_ended = kill_process(lock, FOREGROUND_REQUEST);
         }
         has_passed
     }

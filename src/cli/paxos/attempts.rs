@@ -19,7 +19,7 @@ use std::time::Duration;
 /// The timeout for `paxos health`, with which the client checks whether an older node has a quorum.
 /// The timeout can be short because a node responds from memory. If the check times out, the user's
 /// command is sent to the node anyway.
-const HEALTH_LIMIT: Duration = Duration::from_secs(1);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum amount of output to buffer. An error message is only a few lines long.
 const REFUSAL_BYTES_MAX: usize = 64 << 10;
@@ -28,7 +28,7 @@ const REFUSAL_BYTES_MAX: usize = 64 << 10;
 const JSON_FAILURE: &[u8] = b"{\"ok\":false";
 
 /// The reason why a node was skipped.
-pub(super) enum Unused {
+pub(super) enum SkipReason {
     Closed(AskError),
     /// The node has no quorum, so the request would only wait for a leader until its deadline.
     NoQuorum,
@@ -41,14 +41,14 @@ pub(super) async fn send_command(
     limit: Duration,
     needs_quorum: bool,
     printer: &mut Printer,
-) -> Result<CommandStream, Unused> {
+) -> Result<CommandStream, SkipReason> {
     if !needs_quorum || matches!(opened, OpenEndpoint::Socket(..)) {
-        return opened.ask(command, limit).await.map_err(Unused::Closed);
+        return opened.ask(command, limit).await.map_err(SkipReason::Closed);
     }
     let deadline = tokio::time::Instant::now() + limit;
     let mut stream =
-        opened.ask(&[IF_QUORUM, command].concat(), limit).await.map_err(Unused::Closed)?;
-    let broken = |reason| Unused::Closed(AskError::Broken(reason));
+        opened.ask(&[IF_QUORUM, command].concat(), limit).await.map_err(SkipReason::Closed)?;
+    let broken = |reason| SkipReason::Closed(AskError::Broken(reason));
     let late = |_| broken(format!("it did not take the command within {limit:?}"));
     let mut is_first = true;
     let status = loop {
@@ -70,12 +70,12 @@ pub(super) async fn send_command(
     let no_quorum = u32::from(Code::NoQuorum.exit());
     let StreamOutput::Ssh(_, connection) = stream.output else { unreachable!("it is no socket") };
     if status == no_quorum
-        || tokio::time::timeout(HEALTH_LIMIT.min(limit / 4), health(&connection)).await
+        || tokio::time::timeout(HEALTH_TIMEOUT.min(limit / 4), health(&connection)).await
             == Ok(Some(no_quorum))
     {
-        return Err(Unused::NoQuorum);
+        return Err(SkipReason::NoQuorum);
     }
-    OpenEndpoint::Node(connection).ask(command, limit).await.map_err(Unused::Closed)
+    OpenEndpoint::Node(connection).ask(command, limit).await.map_err(SkipReason::Closed)
 }
 
 /// Runs `paxos health` on the node and returns the exit status.
@@ -137,7 +137,7 @@ impl HintAt {
 pub(super) struct Printer {
     hint: HintAt,
     /// The buffered standard output and standard error, or `None` once buffering has stopped.
-    kept: Option<(Vec<u8>, Vec<u8>)>,
+    buffer: Option<(Vec<u8>, Vec<u8>)>,
     /// Whether any output has been printed. If so, the request cannot be retried.
     pub(super) was_shown: bool,
 }
@@ -150,13 +150,13 @@ impl Printer {
             (verb, Some(Format::Json)) if !verb.is_batch() => HintAt::FailureField,
             _ => HintAt::Nowhere,
         };
-        Printer { hint, kept: keeps_refusal.then(Default::default), was_shown: false }
+        Printer { hint, buffer: keeps_refusal.then(Default::default), was_shown: false }
     }
 
     pub(super) fn stdout(&mut self, bytes: &Bytes) -> Written {
-        if let Some((kept, _)) = &mut self.kept {
-            kept.extend_from_slice(bytes);
-            let is_failure = kept.starts_with(JSON_FAILURE) && kept.len() < REFUSAL_BYTES_MAX;
+        if let Some((buffer, _)) = &mut self.buffer {
+            buffer.extend_from_slice(bytes);
+            let is_failure = buffer.starts_with(JSON_FAILURE) && buffer.len() < REFUSAL_BYTES_MAX;
             return if is_failure { Written::Done } else { self.flush() };
         }
         self.was_shown = true;
@@ -170,8 +170,10 @@ impl Printer {
     }
 
     pub(super) fn stderr(&mut self, bytes: &Bytes) {
-        match &mut self.kept {
-            Some((_, kept)) if kept.len() < REFUSAL_BYTES_MAX => kept.extend_from_slice(bytes),
+        match &mut self.buffer {
+            Some((_, buffer)) if buffer.len() < REFUSAL_BYTES_MAX => {
+                buffer.extend_from_slice(bytes)
+            }
             _ => {
                 self.flush();
                 self.was_shown = true;
@@ -181,13 +183,13 @@ impl Printer {
     }
 
     /// Returns whether all output so far is still buffered.
-    pub(super) fn is_kept(&self) -> bool {
-        self.kept.is_some()
+    pub(super) fn is_buffered(&self) -> bool {
+        self.buffer.is_some()
     }
 
     /// Prints the buffered output and stops buffering.
     pub(super) fn flush(&mut self) -> Written {
-        let Some((stdout, stderr)) = self.kept.take() else { return Written::Done };
+        let Some((stdout, stderr)) = self.buffer.take() else { return Written::Done };
         self.was_shown |= !(stdout.is_empty() && stderr.is_empty());
         output::stderr(&with_flags(&stderr));
         self.show(&stdout)

@@ -34,7 +34,7 @@ pub(super) fn save(nodes: &[NodeEndpoint], to: &SaveTo, format: Format) -> Resul
         runtime.block_on(confirm(nodes));
     }
     if saved.took_stdout {
-        saved.report_aside(format);
+        saved.report_to_stderr(format);
         return Ok(0);
     }
     Ok(print(&saved.rendered(format)))

@@ -4,7 +4,7 @@
 //! This code must run on a single-threaded runtime. Otherwise, another thread could reap a child
 //! just before we signal it, and the signal could reach an unrelated process that reused the PID.
 
-use super::signals::{STOPPING, Sender, Signals, TERMINATING};
+use super::signals::{SUSPENDING, Sender, Signals, TERMINATING};
 use crate::cli::{exit, output};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::printable;
@@ -118,7 +118,7 @@ pub(in crate::cli) fn cannot_run(program: &[u8], error: &io::Error) -> u8 {
 pub(super) fn forward(child: Option<&Child>, (signal, sender): (Signal, Sender)) {
     let is_shared = sender == Sender::Terminal
         && !(signal == Signal::HUP && nix::unistd::getsid(None) == Ok(nix::unistd::getpid()));
-    if is_shared && STOPPING.contains(&signal) {
+    if is_shared && SUSPENDING.contains(&signal) {
         // A stop signal such as Ctrl-Z has suspended the other processes in the group, but this
         // process caught it. Suspend this process too, so that the shell sees a stopped job and can
         // resume it.

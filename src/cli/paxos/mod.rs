@@ -276,7 +276,7 @@ fn endpoints(route: &Route) -> Result<Vec<NodeEndpoint>, Failure> {
             ctl_hint!("give -F FILE or set PAXOS_SSH_CONFIG; {} prints the file", "ssh-config"),
         )),
         Route { socket: Some(path), .. } => Ok(vec![NodeEndpoint::Socket(path.clone())]),
-        Route { cluster, .. } => sockets::here(cluster.as_deref()),
+        Route { cluster, .. } => sockets::local_endpoints(cluster.as_deref()),
     }
 }
 

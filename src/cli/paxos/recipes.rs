@@ -159,7 +159,7 @@ pub(super) fn run(
         let only_reads = matches!(recipe, Recipe::Watch(_) | Recipe::Observe { .. });
         let exit = tokio::select! {
             exit = command::run(&client, recipe, Style::Lines(format), &terminal) => exit?,
-            () = output::unread(), if only_reads => exit::DONE,
+            () = output::stdout_closed(), if only_reads => exit::DONE,
         };
         Ok(Some(terminal.exit.into_inner()).filter(|exit| *exit > 0).unwrap_or(exit))
     });

@@ -11,7 +11,7 @@
 //! The relay runs on one thread and writes output synchronously. A slow reader therefore pauses
 //! reads from the connection, which applies backpressure to the node without extra buffering.
 
-use super::attempts::{self, Printer, Unused};
+use super::attempts::{self, Printer, SkipReason};
 use crate::cli::{exit, output};
 use crate::client::backoff::Backoff;
 use crate::client::dialling::failure_at_bastion;
@@ -35,7 +35,7 @@ const RESPONSE_GRACE: Duration = Duration::from_secs(2);
 
 /// The minimum time that a connected node gets to accept the command. It allows for one round trip
 /// on a slow link.
-const TAKEN_LIMIT_MIN: Duration = Duration::from_secs(1);
+const ACCEPT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// The client makes another pass over the endpoints only if this much of the request's timeout
 /// remains. That is enough for one or two SSH handshakes.
@@ -69,7 +69,7 @@ enum AttemptOutcome {
     /// The node has no quorum. Its error message is buffered and has not been printed.
     Refused(Printer),
     /// The reader of standard output closed the pipe.
-    Unread,
+    StdoutClosed,
     /// The connection closed or timed out before an exit status arrived.
     Lost {
         reason: String,
@@ -109,53 +109,54 @@ async fn send_request(
         request.timeout = if is_endless { timeout } else { left.max(Duration::from_millis(1)) };
         let mut printer =
             Printer::new(&request, request.verb.needs_quorum() && endpoints.len() > 1);
-        let (line, limit) = (request.to_line(), left.max(TAKEN_LIMIT_MIN));
+        let (line, limit) = (request.to_line(), left.max(ACCEPT_TIMEOUT_MIN));
         let needs_quorum = search.wants_quorum && !endpoint.forces_command();
-        let stream =
-            match attempts::send_command(opened, &line, limit, needs_quorum, &mut printer).await {
-                Ok(stream) => stream,
-                Err(why) => {
-                    search.has_passed_over |= matches!(why, Unused::NoQuorum);
-                    let error = match why {
-                        Unused::Closed(error) => error,
-                        Unused::NoQuorum => AskError::Unreachable("it has no quorum".to_owned()),
-                    };
-                    search.trouble.record(endpoint, error, &request.verb)?;
-                    continue;
-                }
-            };
+        let stream = match attempts::send_command(opened, &line, limit, needs_quorum, &mut printer)
+            .await
+        {
+            Ok(stream) => stream,
+            Err(why) => {
+                search.has_skipped |= matches!(why, SkipReason::NoQuorum);
+                let error = match why {
+                    SkipReason::Closed(error) => error,
+                    SkipReason::NoQuorum => AskError::Unreachable("it has no quorum".to_owned()),
+                };
+                search.errors.record(endpoint, error, &request.verb)?;
+                continue;
+            }
+        };
         let given = value.clone().map(Input::Value).or_else(|| input.take());
         // Open-ended commands, such as a batch or `logs --follow`, have no overall timeout. SSH
         // detects a dead node, and the user can press Ctrl-C.
         let limit = (!is_endless).then_some(left + RESPONSE_GRACE);
         let end = tokio::select! {
-            end = converse(stream, given.unwrap_or(Input::Nothing), limit, printer) => end,
-            () = output::unread(), if matches!(request.verb, Verb::Logs(_)) => AttemptOutcome::Unread,
+            end = relay_streams(stream, given.unwrap_or(Input::Nothing), limit, printer) => end,
+            () = output::stdout_closed(), if matches!(request.verb, Verb::Logs(_)) => AttemptOutcome::StdoutClosed,
         };
         match end {
             AttemptOutcome::Exit(exit) => return Ok(exit),
-            AttemptOutcome::Unread => return unread(&request.verb),
-            AttemptOutcome::Refused(response) => search.trouble.refusal = Some(response),
+            AttemptOutcome::StdoutClosed => return closed_stdout_result(&request.verb),
+            AttemptOutcome::Refused(response) => search.errors.refusal = Some(response),
             AttemptOutcome::Lost { reason, was_shown } => {
                 let reason = format!("{}: {reason}", endpoint.name());
                 if was_shown || !request.verb.is_repeatable() {
                     return Err(lost(&reason, request.verb.is_write()));
                 }
-                search.trouble.begin_anew();
-                search.trouble.may_be_applied |= request.verb.is_write();
-                search.trouble.reasons.push(reason);
+                search.errors.reset_round();
+                search.errors.may_be_applied |= request.verb.is_write();
+                search.errors.reasons.push(reason);
             }
         }
     }
     if search.is_interrupted {
-        return search.trouble.interrupted();
+        return search.errors.interrupted();
     }
-    search.trouble.into_result(endpoints, search.started.elapsed())
+    search.errors.into_result(endpoints, search.started.elapsed())
 }
 
 /// Returns the result for a closed standard output. This is a success for `paxos list | head`, but
 /// an error for a backup, which would be incomplete.
-fn unread(verb: &Verb) -> Result<u8, Failure> {
+fn closed_stdout_result(verb: &Verb) -> Result<u8, Failure> {
     if matches!(verb, Verb::Snapshot(SnapshotCommand::Save { .. })) {
         let message = "the backup is incomplete: standard output was closed";
         return Err(Failure::new(Code::Internal, message, "check the command that reads it"));
@@ -173,25 +174,25 @@ struct Search<'a> {
     /// Whether to skip nodes that have no quorum.
     wants_quorum: bool,
     /// Whether this round has skipped a node that had no quorum.
-    has_passed_over: bool,
+    has_skipped: bool,
     is_interrupted: bool,
     backoff: Backoff,
-    trouble: Trouble,
+    errors: AttemptErrors,
 }
 
 impl<'a> Search<'a> {
     fn new(endpoints: &'a [NodeEndpoint], request: &ParsedCommand) -> Search<'a> {
-        let is_picky = request.verb.needs_quorum() || request.verb.is_batch();
+        let prefers_quorum = request.verb.needs_quorum() || request.verb.is_batch();
         Search {
             endpoints,
             waiting: endpoints.iter().collect(),
             started: Instant::now(),
             timeout: request.timeout,
-            wants_quorum: is_picky && endpoints.len() > 1,
-            has_passed_over: false,
+            wants_quorum: prefers_quorum && endpoints.len() > 1,
+            has_skipped: false,
             is_interrupted: false,
             backoff: Backoff::default(),
-            trouble: Trouble::default(),
+            errors: AttemptErrors::default(),
         }
     }
 
@@ -211,7 +212,7 @@ impl<'a> Search<'a> {
             };
             let mut tried: Vec<usize> = closed.iter().map(|(index, _)| *index).collect();
             for (index, error) in closed {
-                self.trouble.record(self.waiting[index], error, verb)?;
+                self.errors.record(self.waiting[index], error, verb)?;
             }
             if let Some((index, opened)) = opened {
                 let endpoint = self.waiting[index];
@@ -228,21 +229,21 @@ impl<'a> Search<'a> {
     /// Backs off and starts the next round. Returns false if the search should give up.
     async fn next_round(&mut self, verb: &Verb) -> bool {
         let (wait, elapsed) = (self.backoff.next_wait(), self.started.elapsed());
-        (self.trouble.is_over, self.waiting) = (true, self.endpoints.iter().collect());
-        let has_passed_over = std::mem::take(&mut self.has_passed_over);
+        (self.errors.is_over, self.waiting) = (true, self.endpoints.iter().collect());
+        let has_skipped = std::mem::take(&mut self.has_skipped);
         // After half the timeout, send the request even to a node that has no quorum. That node can
         // hold the request until a leader is elected, or return an error that explains the outage.
         // A batch is sent to such a node after only one round, because the batch may consist of
         // local reads, which need no quorum.
-        if has_passed_over && (verb.is_batch() || elapsed + wait >= self.timeout / 2) {
+        if has_skipped && (verb.is_batch() || elapsed + wait >= self.timeout / 2) {
             self.wants_quorum = false;
             return true;
         }
-        let is_hopeless = !verb.wants_keys() || self.trouble.denied == self.endpoints.len();
+        let is_hopeless = !verb.wants_keys() || self.errors.denied == self.endpoints.len();
         // Do not start a new round just before the deadline. Its connection attempts would time
         // out, and those timeouts would replace the more useful errors collected so far.
         let is_late = elapsed + wait + ROUND_MIN >= self.timeout;
-        if !has_passed_over && (is_hopeless || is_late || self.trouble.refusal.is_some()) {
+        if !has_skipped && (is_hopeless || is_late || self.errors.refusal.is_some()) {
             return false;
         }
         self.is_interrupted = unless_interrupted(tokio::time::sleep(wait)).await.is_none();
@@ -287,7 +288,7 @@ fn take_value(verb: &mut Verb) -> Option<Bytes> {
 
 /// The errors collected from the endpoints.
 #[derive(Default)]
-struct Trouble {
+struct AttemptErrors {
     reasons: Vec<String>,
     denied: usize,
     may_be_applied: bool,
@@ -298,7 +299,7 @@ struct Trouble {
     refusal: Option<Printer>,
 }
 
-impl Trouble {
+impl AttemptErrors {
     fn record(
         &mut self,
         endpoint: &NodeEndpoint,
@@ -306,7 +307,7 @@ impl Trouble {
         verb: &Verb,
     ) -> Result<(), Failure> {
         let reason = format!("{}: {error}", endpoint.name());
-        self.begin_anew();
+        self.reset_round();
         match error {
             AskError::Unreachable(_) => {}
             AskError::Denied(_) => self.denied += 1,
@@ -322,7 +323,7 @@ impl Trouble {
 
     /// Clears the previous round's errors if a new round has started. `may_be_applied` is kept,
     /// because an earlier attempt may still have taken effect.
-    fn begin_anew(&mut self) {
+    fn reset_round(&mut self) {
         if std::mem::take(&mut self.is_over) {
             self.reasons.clear();
             self.denied = 0;
@@ -400,7 +401,7 @@ fn lost(reason: &str, is_write: bool) -> Failure {
 }
 
 /// Relays input and output until the command exits, the user interrupts it, or `limit` expires.
-async fn converse(
+async fn relay_streams(
     stream: CommandStream,
     given: Input,
     limit: Option<Duration>,
@@ -417,13 +418,13 @@ async fn converse(
             event = from.next() => match event {
                 ChannelEvent::Stdout(bytes) => match printer.stdout(&bytes) {
                     Written::Done => {}
-                    Written::Unread => return AttemptOutcome::Unread,
+                    Written::Unread => return AttemptOutcome::StdoutClosed,
                     Written::Failed => return AttemptOutcome::Exit(Code::Internal.exit()),
                 },
                 ChannelEvent::Stderr(bytes) => printer.stderr(&bytes),
                 ChannelEvent::Exit(status) => {
                     let exit = exit::from_remote(status);
-                    if exit == Code::NoQuorum.exit() && printer.is_kept() && !is_stopping {
+                    if exit == Code::NoQuorum.exit() && printer.is_buffered() && !is_stopping {
                         return AttemptOutcome::Refused(printer);
                     }
                     let is_written = printer.flush() != Written::Failed;
@@ -458,7 +459,7 @@ async fn converse(
 }
 
 /// Sends the command's input, and forwards an interrupt if one occurs. A failure to send is
-/// ignored, because `converse` detects a lost connection when it reads the command's output.
+/// ignored, because `relay_streams` detects a lost connection when it reads the command's output.
 async fn feed(mut input: StreamInput, given: Input, interrupted: &Notify) {
     let giving = async {
         match given {
@@ -475,13 +476,13 @@ async fn feed(mut input: StreamInput, given: Input, interrupted: &Notify) {
     let gave = tokio::select! {
         gave = giving => gave,
         () = interrupted.notified() => {
-            let _nobody_listens = input.interrupt().await;
+            let _may_be_closed = input.interrupt().await;
             return;
         }
     };
     if gave.is_ok() {
         interrupted.notified().await;
-        let _nobody_listens = input.interrupt().await;
+        let _may_be_closed = input.interrupt().await;
     }
 }
 

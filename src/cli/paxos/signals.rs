@@ -15,7 +15,7 @@ pub(crate) const RELOADING: [Signal; 2] = [Signal::USR1, Signal::USR2];
 /// Job control signals that some servers, such as gunicorn, use as commands. `paxos` catches these
 /// signals and forwards them to the command that it runs. Their default action would suspend
 /// `paxos`, which would then stop renewing its lease.
-pub(crate) const STOPPING: [Signal; 2] = [Signal::TTIN, Signal::TTOU];
+pub(crate) const SUSPENDING: [Signal; 2] = [Signal::TTIN, Signal::TTOU];
 
 /// The signals that a terminal can send to a whole process group.
 const OF_TERMINAL: [Signal; 6] =
@@ -48,7 +48,7 @@ impl Signals {
 
     /// Installs handlers for all signals that `paxos` forwards to a command that it runs.
     pub(crate) fn forwarded() -> Result<Signals, Failure> {
-        Signals::of(&[&TERMINATING[..], &RELOADING, &STOPPING, &[Signal::WINCH]].concat())
+        Signals::of(&[&TERMINATING[..], &RELOADING, &SUSPENDING, &[Signal::WINCH]].concat())
     }
 
     /// Installs handlers for `signals`. Skips signals that are already ignored, such as SIGHUP

@@ -33,7 +33,7 @@ pub(super) fn claim_own_login() {
 /// Searches the default locations for the sockets of the cluster named `wanted`, or of any cluster
 /// if `wanted` is `None`. Fails if several clusters match, because the user must choose between
 /// them.
-pub(super) fn here(wanted: Option<&str>) -> Result<Vec<NodeEndpoint>, Failure> {
+pub(super) fn local_endpoints(wanted: Option<&str>) -> Result<Vec<NodeEndpoint>, Failure> {
     let is_wanted = |found: &Found| wanted.is_none_or(|wanted| found.cluster == wanted);
     let mut clusters: Vec<Found> = in_data_directories().into_iter().filter(is_wanted).collect();
     // Private sockets take precedence, for backward compatibility. If none was found, search the

@@ -93,7 +93,7 @@ pub struct Syncs {
 
 /// The timeout for a test connection, including the SSH handshake and login. Latency within a
 /// cluster is well below a second, so a host that takes this long is considered unreachable.
-pub const DIAL_LIMIT: Duration = Duration::from_secs(3);
+pub const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The target of a test connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,7 +141,7 @@ pub enum Outcome {
     /// The connection was refused, because no process listens on the port or a firewall rejected
     /// it.
     Refused,
-    /// There was no response within [`DIAL_LIMIT`].
+    /// There was no response within [`DIAL_TIMEOUT`].
     Silent,
     /// The target's host name could not be resolved.
     Unresolved(String),

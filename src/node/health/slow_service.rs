@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The status lists the latencies of at most this many nodes, followed by the number of other slow
 /// nodes.
-const NAMED_MAX: usize = 9;
+const LISTED_MAX: usize = 9;
 
 /// Roughly how many consecutive steps (disk syncs and network round trips) a request needs.
 ///
@@ -28,7 +28,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     pub(crate) fn report_slow_service(&self, status: &mut NodeStatus) {
         let shown = |(id, _): &(NodeId, _)| *id == self.node.id() || self.leads();
         let mut slow = self.conditions().filter(shown).filter_map(|(id, it)| self.times(id, it));
-        let mut parts: Vec<String> = slow.by_ref().take(NAMED_MAX).collect();
+        let mut parts: Vec<String> = slow.by_ref().take(LISTED_MAX).collect();
         if parts.is_empty() || status.health == Health::NoQuorum {
             return;
         }

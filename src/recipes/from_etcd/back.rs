@@ -5,7 +5,7 @@
 //! give the key that same revision, the client's compare-and-swap would wrongly succeed. The export
 //! therefore starts only if etcd's revision is at least as high as the cluster's.
 
-use super::source::{Source, unread};
+use super::source::{Source, read_error};
 use crate::etcd::messages::{Done, PutRequest, RequestOp, TxnRequest};
 use crate::etcd::methods::Method;
 use crate::recipes::watch::Pages;
@@ -111,7 +111,7 @@ async fn copy(
             etcd.request::<Done>(Method::Txn.grpc_path(), &batch).await.map_err(|status| {
                 let message = format!("cannot write to etcd: {}", one_line(&status.message));
                 let hint = "check etcd's health and limits, and its user's permissions";
-                Failure::new(unread(etcd.plan, &status).code, message, hint)
+                Failure::new(read_error(etcd.plan, &status).code, message, hint)
             })?;
         }
     }

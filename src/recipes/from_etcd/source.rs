@@ -66,7 +66,7 @@ fn item(KeyValue { key, create_revision, mod_revision, version, value, lease }: 
     Item { key, value, revision, create_revision, version, lease }
 }
 
-pub(super) fn unread(plan: &EtcdSource, status: &Status) -> Failure {
+pub(super) fn read_error(plan: &EtcdSource, status: &Status) -> Failure {
     let (code, hint) = match status.code {
         _ if [Status::NO_USER, Status::WRONG_PASSWORD].contains(status) => {
             (Code::Denied, "give a user of etcd with --user and --password-file")
@@ -84,7 +84,7 @@ pub(super) fn unread(plan: &EtcdSource, status: &Status) -> Failure {
 /// Converts a connection error into a failure. At this stage, `INVALID_ARGUMENT` means a bad TLS
 /// file or certificate.
 fn unconnected(plan: &EtcdSource, status: &Status) -> Failure {
-    let failure = unread(plan, status);
+    let failure = read_error(plan, status);
     if status.code != INVALID_ARGUMENT {
         return failure;
     }
@@ -138,7 +138,7 @@ impl Source<'_> {
             login = Some(AuthenticateRequest { name, password });
         }
         let source = Source { plan, client: Mutex::new(client), login, leases: BTreeMap::new() };
-        source.log_in().await.map_err(|status| unread(plan, &status))?;
+        source.log_in().await.map_err(|status| read_error(plan, &status))?;
         Ok(source)
     }
 
@@ -180,7 +180,9 @@ impl Source<'_> {
     }
 
     async fn call<A: Message>(&self, method: Method, request: &impl Message) -> Result<A, Failure> {
-        self.request(method.grpc_path(), request).await.map_err(|status| unread(self.plan, &status))
+        self.request(method.grpc_path(), request)
+            .await
+            .map_err(|status| read_error(self.plan, &status))
     }
 
     /// Creates a cursor that reads at `revision`, where 0 means the latest revision.
@@ -204,7 +206,7 @@ impl Source<'_> {
                 let newest = RangeRequest { revision: 0, ..request.clone() };
                 page = self.request(Method::Range.grpc_path(), &newest).await;
             }
-            let page: RangeResponse = page.map_err(|status| unread(self.plan, &status))?;
+            let page: RangeResponse = page.map_err(|status| read_error(self.plan, &status))?;
             if reader.revision == 0 {
                 reader.revision = page.header.map_or(0, |header| header.revision);
             }

@@ -4,7 +4,7 @@
 //! The conversion never grants more access than etcd does. A permission without an exact equivalent
 //! is omitted, and a comment in the output explains why.
 
-use super::source::{Source, unread};
+use super::source::{Source, read_error};
 use crate::etcd::members::{USER_BYTES_MAX, USERS_MAX};
 use crate::etcd::messages::{Empty, NameList, Named, Permission, Role};
 use crate::etcd::status::{Status, UNAVAILABLE};
@@ -130,7 +130,7 @@ async fn list(source: &Source<'_>) -> Result<Users, Status> {
 
 pub(super) async fn report(source: &Source<'_>) -> Result<Users, Failure> {
     match list(source).await {
-        Err(status) if status.code == UNAVAILABLE => Err(unread(source.plan, &status)),
+        Err(status) if status.code == UNAVAILABLE => Err(read_error(source.plan, &status)),
         Err(status) if status == Status::DENIED => {
             let text = "# Users are not imported. Only etcd's root may list them.".to_owned();
             Ok(Users { text: Some(text), is_partial: true, ..Users::default() })

@@ -13,7 +13,7 @@
 use super::trial_login::event_loop;
 use crate::controller::host::NodePaths;
 use crate::controller::host::error::HostError;
-use crate::controller::host::probed::DIAL_LIMIT;
+use crate::controller::host::probed::DIAL_TIMEOUT;
 use crate::paxos::ballot::{ClusterId, NodeId};
 use crate::telemetry::watchdog::Watchdog;
 use crate::transport::counters::Counters;
@@ -152,7 +152,7 @@ fn options(
     let trust = Trust::from_bundle(bundle, people.collect::<Result<_, Box<dyn Error>>>()?);
     let options = ServerOptions {
         local: LocalNode { id: nobody, cluster: cluster.to_owned(), cluster_id: String::new() },
-        settings: Settings { login_grace: DIAL_LIMIT, ..Settings::default() },
+        settings: Settings { login_grace: DIAL_TIMEOUT, ..Settings::default() },
         trust: Arc::new(LiveTrust::new(trust)),
         keys: Arc::new(ArcSwap::from_pointee(keys)),
         peers: Arc::new(Nobody),

@@ -15,7 +15,7 @@
 //! hosts, one in each direction.
 
 use crate::controller::host::error::HostError;
-use crate::controller::host::probed::{DIAL_LIMIT, Dial, Dialled, Outcome};
+use crate::controller::host::probed::{DIAL_TIMEOUT, Dial, Dialled, Outcome};
 use crate::controller::host::{NodePaths, names};
 use crate::transport::client::{ClientIdentity, DialError, Endpoint, HostCheck, PROBE, dial};
 use crate::transport::pki::certify::{self, PrivateKey, PublicKey};
@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 
 /// The maximum number of concurrent connection attempts from one host. It is high enough for one
 /// call of `dial_all` to test a few hundred hosts. With many more, the handshakes would compete for
-/// the CPU and could exceed their timeout, [`DIAL_LIMIT`].
+/// the CPU and could exceed their timeout, [`DIAL_TIMEOUT`].
 const DIALS_AT_ONCE: usize = 32;
 
 /// The minimum time to wait for the peer to acknowledge the large packets of the MTU test.
@@ -60,7 +60,7 @@ pub fn dial_all(paths: &NodePaths, to: &[Dial]) -> Result<Vec<Dialled>, HostErro
     };
     let runtime = event_loop().map_err(|e| unable(format!("cannot start an event loop: {e}")))?;
     let caller = CALLER.as_ref().map_err(|reason| unable(reason.clone()))?;
-    let settings = Settings { dial_timeout: DIAL_LIMIT, ..Settings::default() };
+    let settings = Settings { dial_timeout: DIAL_TIMEOUT, ..Settings::default() };
     let keys = paths.open().and_then(|directory| directory.folder(names::KEYS)).ok();
     let own = keys.and_then(|keys| NodeKeys::load_confined(&keys).ok());
     let dials = to.iter().map(|dial| {
@@ -101,7 +101,7 @@ async fn try_one(
     let mut loses_large_packets = false;
     let outcome = match dial(&endpoint, &identity, settings).await {
         Ok(connection) => {
-            let left = DIAL_LIMIT.saturating_sub(started.elapsed()).max(PROBE_LIMIT_MIN);
+            let left = DIAL_TIMEOUT.saturating_sub(started.elapsed()).max(PROBE_LIMIT_MIN);
             match tokio::time::timeout(left, connection.receipt(&PROBE)).await {
                 Ok(true) => {
                     connection.close().await;
@@ -137,7 +137,7 @@ fn classify_error(error: &DialError, known: bool, may_log_in: bool) -> Outcome {
         }
         DialError::Timeout { stage: "connecting", .. } => Outcome::Silent,
         DialError::Timeout { stage, .. } => {
-            Outcome::Broken(format!("it did not finish {stage} within {DIAL_LIMIT:?}"))
+            Outcome::Broken(format!("it did not finish {stage} within {DIAL_TIMEOUT:?}"))
         }
         DialError::Host { .. } if !known => Outcome::Answered,
         DialError::Host { reason, .. } => Outcome::Stranger(reason.clone()),
@@ -153,7 +153,7 @@ fn classify_error(error: &DialError, known: bool, may_log_in: bool) -> Outcome {
 /// Returns the source address that the kernel would use for a connection to `host`. Sends no
 /// packets to `host`.
 async fn source(host: &str, port: u16) -> Option<IpAddr> {
-    let looked_up = tokio::time::timeout(DIAL_LIMIT, crate::names::look_up(host, port));
+    let looked_up = tokio::time::timeout(DIAL_TIMEOUT, crate::names::look_up(host, port));
     let address = *looked_up.await.ok()?.ok()?.first()?;
     let any: IpAddr = match address.ip() {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -292,7 +292,7 @@ mod tests {
             let connection = dial(&endpoint, &identity, &Settings::default()).await.unwrap();
             if let Ok(mut channel) = connection.exec("paxos status").await {
                 use crate::transport::client::ChannelEvent::{Closed, Exit};
-                let event = tokio::time::timeout(DIAL_LIMIT, channel.next()).await;
+                let event = tokio::time::timeout(DIAL_TIMEOUT, channel.next()).await;
                 assert!(matches!(event, Ok(Closed(_) | Exit(1..))), "{event:?}");
             }
             assert!(connection.subsystem("paxos-consensus").await.is_err(), "it is no node");
@@ -305,7 +305,7 @@ mod tests {
         let port = silent.local_addr().unwrap().port();
         let started = Instant::now();
         assert!(matches!(outcome(dial_to(port, "")), Outcome::Broken(_)));
-        assert!(started.elapsed() < DIAL_LIMIT * 3, "it has an end");
+        assert!(started.elapsed() < DIAL_TIMEOUT * 3, "it has an end");
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use super::report::{Grade, Row, span};
 use crate::controller::desired::NodeSpec;
 use crate::controller::host::error::HostError;
-use crate::controller::host::probed::{DIAL_LIMIT, Dialled, Outcome};
+use crate::controller::host::probed::{DIAL_TIMEOUT, Dialled, Outcome};
 use std::net::IpAddr;
 
 /// The results of one host's connection attempts.
@@ -193,7 +193,7 @@ fn grade_link(node: &NodeSpec, from: &str, dialled: &Dialled) -> Row {
             ),
         ),
         Outcome::Silent => (
-            format!("{from} gets no answer from {address} within {} s", DIAL_LIMIT.as_secs()),
+            format!("{from} gets no answer from {address} within {} s", DIAL_TIMEOUT.as_secs()),
             open,
         ),
         Outcome::Unresolved(why) => (

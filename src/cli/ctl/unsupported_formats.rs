@@ -14,7 +14,7 @@ pub(crate) fn refusal(file: &Path, text: &str) -> Option<Failure> {
     let hint = format!(
         "convert it: ansible-inventory -i {} --list --yaml > {}",
         shell_words::quote(&path),
-        shell_words::quote(&beside(file).to_string_lossy())
+        shell_words::quote(&converted_path(file).to_string_lossy())
     );
     Some(Failure::new(Code::BadSettings, message, hint))
 }
@@ -22,7 +22,7 @@ pub(crate) fn refusal(file: &Path, text: &str) -> Option<Failure> {
 /// Returns the output path for the suggested command `ansible-inventory … > PATH`. The path must
 /// differ from `file`. Otherwise the shell's redirection would truncate the inventory before the
 /// command could read it.
-fn beside(file: &Path) -> PathBuf {
+fn converted_path(file: &Path) -> PathBuf {
     let converted = file.with_extension("yaml");
     if converted != file {
         return converted;
@@ -70,12 +70,12 @@ mod tests {
         let plugin = "# ours\nplugin: amazon.aws.aws_ec2\nregions: [eu]\n";
         assert_eq!(form(plugin), Some("the configuration of an inventory plugin"));
         assert_eq!(form("plugin:\n  hosts:\n"), None, "a group may have that name");
-        assert_eq!(beside(Path::new("a/hosts.ini")), Path::new("a/hosts.yaml"));
-        assert_eq!(beside(Path::new("hosts.yaml")), Path::new("hosts-converted.yaml"));
+        assert_eq!(converted_path(Path::new("a/hosts.ini")), Path::new("a/hosts.yaml"));
+        assert_eq!(converted_path(Path::new("hosts.yaml")), Path::new("hosts-converted.yaml"));
     }
 
     #[test]
-    fn the_older_form_is_known_by_its_first_line() {
+    fn ini_is_detected_by_its_first_line() {
         for text in [
             "[coord]\nn1 ansible_host=127.0.0.1\n",
             "; hosts\n\n[coord:children]\nweb\n",

@@ -1,7 +1,7 @@
 //! Commands for a deployed cluster: status, verify, stop, kill, restart, destroy.
 
 use super::audit::{journaled, try_journaled, with_progress};
-use super::progress::speaker;
+use super::progress::reporter;
 use super::reply::Reply;
 use super::start::{start, started_reply};
 use crate::cli::{exit, output};
@@ -130,7 +130,7 @@ pub(crate) fn restart(
     let restart = |on_step: Say<'_>| nodes::rolling_restart(cluster, names, on_step);
     let operation = Operation::Restart(names.to_vec());
     let (verb, args) = (operation.verb(), operation.args());
-    let done = journaled(cluster, verb, &args, &mut speaker(format), restart)?;
+    let done = journaled(cluster, verb, &args, &mut reporter(format), restart)?;
     let text = format!("restarted {}\n", done.join(", "));
     Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": done}) })
 }
@@ -180,7 +180,7 @@ pub(super) fn start_with_sidecars(
     }
     let args = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));
     let work = |on_step: Say<'_>| sidecar_control::start(cluster, &sidecars, restarts, on_step);
-    done.extend(journaled(cluster, verb, &args, &mut speaker(format), work)?);
+    done.extend(journaled(cluster, verb, &args, &mut reporter(format), work)?);
     Ok(started_reply(field, &done))
 }
 
@@ -197,7 +197,7 @@ pub(super) fn destroy(
     let was_known = is_known(cluster) || sidecars::are_deployed(cluster);
     let again = ctl_hint!("continue with: {}", "destroy --confirm {name}");
     let destroy = |on_step: Say<'_>| destroy::destroy_and_report(cluster, confirm, on_step);
-    let left = with_progress(cluster, &mut speaker(format), None, again, |_step| {}, destroy)?;
+    let left = with_progress(cluster, &mut reporter(format), None, again, |_step| {}, destroy)?;
     let mut text = if was_known {
         format!("cluster {name} is gone\n")
     } else {

@@ -30,7 +30,7 @@ use tokio::task::JoinSet;
 
 /// The minimum time given to an attempt on one node, or to a reconnect. It is longer than a leader
 /// election.
-const SHARE_MIN: Duration = Duration::from_millis(500);
+const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(500);
 
 /// A request's remaining time is divided among the nodes that it may try, so that one unresponsive
 /// node cannot use up all of that time. This is the maximum number of shares, even if there are
@@ -38,7 +38,7 @@ const SHARE_MIN: Duration = Duration::from_millis(500);
 const SHARES_MAX: usize = 3;
 
 /// The timeout for opening the renewal channel. It equals the longest request timeout.
-const OPEN_MAX: Duration = Duration::from_secs(60);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node to which an RPC channel can be opened.
 pub trait Opens: Send + Sync + 'static {
@@ -114,28 +114,28 @@ pub(super) enum NoChannel {
 }
 
 /// A retryable failure of one attempt.
-enum Refusal {
+enum RetryReason {
     /// The node reported that it is overloaded.
     Busy(Failure),
     /// No node responded, or none could serve the request. The string gives the reason.
     Unserved(String),
 }
 
-impl Refusal {
+impl RetryReason {
     fn reason(&self) -> &str {
         match self {
-            Refusal::Busy(failure) => &failure.message,
-            Refusal::Unserved(reason) => reason,
+            RetryReason::Busy(failure) => &failure.message,
+            RetryReason::Unserved(reason) => reason,
         }
     }
 }
 
 /// A set of nodes that is used like a single server.
 pub struct Cluster<N> {
-    /// The configured nodes (the first `given` entries), followed by those discovered from the
+    /// The configured nodes (the first `configured` entries), followed by those discovered from the
     /// cluster.
     nodes: ArcSwap<Vec<Arc<N>>>,
-    given: usize,
+    configured: usize,
     link: Arc<Link>,
 }
 
@@ -182,17 +182,17 @@ impl Link {
     /// necessary. Returns `None` if it is not available within `limit`.
     async fn renewals(
         &self,
-        (beside, connection): (&RpcClient, Option<&Arc<Connection>>),
+        (primary, connection): (&RpcClient, Option<&Arc<Connection>>),
         generation: u64,
         limit: Duration,
     ) -> Option<RpcClient> {
         let connection = connection?;
         let open = || {
-            let (connection, delegation) = (Arc::clone(connection), beside.delegation());
+            let (connection, delegation) = (Arc::clone(connection), primary.delegation());
             // Use a separate task, so that opening continues even if this renewal is cancelled.
             let opening = tokio::spawn(async move {
                 let opening = RpcClient::open_for(&connection, delegation);
-                tokio::time::timeout(OPEN_MAX, opening).await.ok()?.ok()
+                tokio::time::timeout(OPEN_TIMEOUT, opening).await.ok()?.ok()
             });
             opening.map(|opened| opened.ok().flatten()).boxed().shared()
         };
@@ -259,9 +259,9 @@ impl<N: Opens> Cluster<N> {
     /// If `nodes` is empty.
     pub fn new(nodes: Vec<N>) -> Cluster<N> {
         assert!(!nodes.is_empty(), "a cluster to call has at least one node");
-        let given = nodes.len();
+        let configured = nodes.len();
         let nodes = ArcSwap::from_pointee(nodes.into_iter().map(Arc::new).collect());
-        Cluster { nodes, given, link: Arc::default() }
+        Cluster { nodes, configured, link: Arc::default() }
     }
 
     /// Returns the cluster ID reported by the node that sent the latest response, or `None` if that
@@ -275,12 +275,14 @@ impl<N: Opens> Cluster<N> {
         self.nodes.load().iter().any(|node| holds(node))
     }
 
-    pub(super) fn given(&self) -> Vec<Arc<N>> {
-        self.nodes.load()[..self.given].to_vec()
+    pub(super) fn configured(&self) -> Vec<Arc<N>> {
+        self.nodes.load()[..self.configured].to_vec()
     }
 
-    pub(super) fn set_learned(&self, learned: impl Iterator<Item = N>) {
-        self.nodes.store(Arc::new(self.given().into_iter().chain(learned.map(Arc::new)).collect()));
+    pub(super) fn set_discovered(&self, discovered: impl Iterator<Item = N>) {
+        self.nodes.store(Arc::new(
+            self.configured().into_iter().chain(discovered.map(Arc::new)).collect(),
+        ));
     }
 
     /// Sends a request, retrying on other nodes until `timeout` expires.
@@ -323,9 +325,10 @@ impl<N: Opens> Cluster<N> {
         let deadline = Instant::now() + timeout;
         let mut backoff = Backoff::default();
         let mut may_be_applied = false;
-        let mut last: Option<Refusal> = None;
+        let mut last: Option<RetryReason> = None;
         loop {
-            let least = if last.is_none() { Duration::ZERO } else { SHARE_MIN.min(timeout / 4) };
+            let least =
+                if last.is_none() { Duration::ZERO } else { ATTEMPT_TIME_MIN.min(timeout / 4) };
             match self.channel(deadline, least).await {
                 // Another request may fail over and drop the shared connection. The reference in
                 // `connection` keeps it open until this attempt has finished.
@@ -334,11 +337,12 @@ impl<N: Opens> Cluster<N> {
                     // Divide a renewal's time into at least two shares, so that it can be retried
                     // on a new connection even if there is only one node.
                     let shares = self.nodes.load().len().max(1 + usize::from(slow.is_some()));
-                    let limit = if call.is_repeatable() { share(left, shares) } else { left };
+                    let limit =
+                        if call.is_repeatable() { attempt_timeout(left, shares) } else { left };
                     let result = if let Some(slow) = &mut slow {
                         let until = deadline - (left - limit);
-                        let beside = (&client, connection.as_ref());
-                        let own = self.link.renewals(beside, generation, limit).await;
+                        let primary = (&client, connection.as_ref());
+                        let own = self.link.renewals(primary, generation, limit).await;
                         let (client, call) = (own.unwrap_or(client), call.clone());
                         slow.attempt(client, connection, call, until, deadline).await
                     } else {
@@ -361,18 +365,18 @@ impl<N: Opens> Cluster<N> {
                 Err(NoChannel::Failed(reason)) if self.is_refused() => {
                     return Err(denied(&reason, may_be_applied));
                 }
-                Err(NoChannel::Failed(reason)) => last = Some(Refusal::Unserved(reason)),
+                Err(NoChannel::Failed(reason)) => last = Some(RetryReason::Unserved(reason)),
             }
             let wait = backoff.next_wait();
             // Do not retry a rate-limited write in the last quarter of its timeout. If the node
             // admitted the write just before the deadline, the response would arrive too late. The
             // caller would then get `unknown_outcome` instead of `busy`, which guarantees that
             // nothing was applied.
-            let is_throttled = matches!(&last, Some(Refusal::Busy(it)) if it.is_rate_limited());
+            let is_throttled = matches!(&last, Some(RetryReason::Busy(it)) if it.is_rate_limited());
             let reserve =
                 if is_throttled && !may_be_applied { timeout / 4 } else { Duration::ZERO };
             if Instant::now() + wait + reserve >= deadline {
-                return Err(given_up(last, may_be_applied));
+                return Err(final_error(last, may_be_applied));
             }
             tokio::time::sleep(wait).await;
         }
@@ -383,8 +387,8 @@ impl<N: Opens> Cluster<N> {
     pub(super) fn is_refused(&self) -> bool {
         let nodes = self.nodes.load();
         let refuse = |nodes: &[Arc<N>]| nodes.iter().all(|node| node.refused_key());
-        let (given, learned) = nodes.split_at(self.given);
-        refuse(given) || (!learned.is_empty() && refuse(learned))
+        let (configured, discovered) = nodes.split_at(self.configured);
+        refuse(configured) || (!discovered.is_empty() && refuse(discovered))
     }
 
     /// Classifies a failed attempt, and fails over if necessary. Returns `Ok` with the reason if
@@ -395,7 +399,7 @@ impl<N: Opens> Cluster<N> {
         error: RpcError,
         generation: u64,
         may_be_applied: &mut bool,
-    ) -> Result<Refusal, Failure> {
+    ) -> Result<RetryReason, Failure> {
         match error {
             RpcError::Lost(reason) | RpcError::NotSent(reason) if is_too_old(call, &reason) => {
                 let message =
@@ -407,16 +411,16 @@ impl<N: Opens> Cluster<N> {
                 Err(Failure::new(Code::ConditionFailed, message, hint))
             }
             RpcError::NotSent(reason) => {
-                self.leave(generation);
-                Ok(Refusal::Unserved(reason))
+                self.fail_over(generation);
+                Ok(RetryReason::Unserved(reason))
             }
             RpcError::Lost(reason) => {
-                self.leave(generation);
+                self.fail_over(generation);
                 if !call.is_repeatable() {
                     return Err(out_of_time(&reason, true));
                 }
                 *may_be_applied |= call.writes();
-                Ok(Refusal::Unserved(reason))
+                Ok(RetryReason::Unserved(reason))
             }
             RpcError::Failed(failure) => match failure.code {
                 // The request id belongs to an expired client session, so no node will accept it.
@@ -425,13 +429,13 @@ impl<N: Opens> Cluster<N> {
                 }
                 // Nothing was applied, and another node may be able to serve the request.
                 Code::NoQuorum | Code::SessionExpired => {
-                    self.leave(generation);
-                    Ok(Refusal::Unserved(failure.message))
+                    self.fail_over(generation);
+                    Ok(RetryReason::Unserved(failure.message))
                 }
-                Code::Busy => Ok(Refusal::Busy(failure)),
+                Code::Busy => Ok(RetryReason::Busy(failure)),
                 Code::UnknownOutcome if call.is_repeatable() => {
                     *may_be_applied |= call.writes();
-                    Ok(Refusal::Unserved(failure.message))
+                    Ok(RetryReason::Unserved(failure.message))
                 }
                 Code::Denied | Code::NoSpace if *may_be_applied => {
                     Err(out_of_time(&failure.message, true))
@@ -467,7 +471,7 @@ impl<N: Opens> Cluster<N> {
     }
 
     /// Fails over to the next node, unless the connection of `generation` was already replaced.
-    pub(super) fn leave(&self, generation: u64) {
+    pub(super) fn fail_over(&self, generation: u64) {
         let mut current = self.link.current();
         if current.generation == generation {
             (current.open, current.renewals) = (None, None);
@@ -488,12 +492,12 @@ fn is_too_old(call: &ClientRequest, reason: &str) -> bool {
 /// node that hangs therefore cannot use up all the time: with three or more nodes, at least a third
 /// remains even after two nodes have hung.
 ///
-/// `SHARES_MAX` and `SHARE_MIN` keep the share from becoming too short. Otherwise the client would
-/// give up on healthy nodes that are only waiting for a leader election.
-fn share(left: Duration, nodes: usize) -> Duration {
+/// `SHARES_MAX` and `ATTEMPT_TIME_MIN` keep the share from becoming too short. Otherwise the client
+/// would give up on healthy nodes that are only waiting for a leader election.
+fn attempt_timeout(left: Duration, nodes: usize) -> Duration {
     let nodes = nodes.clamp(1, SHARES_MAX);
     let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
-    (left / nodes).max(SHARE_MIN).min(left)
+    (left / nodes).max(ATTEMPT_TIME_MIN).min(left)
 }
 
 fn is_in_session(call: &ClientRequest) -> bool {
@@ -505,9 +509,9 @@ fn left_until(deadline: Instant) -> Duration {
 }
 
 /// Builds the error for a request that has no time left for another attempt.
-fn given_up(last: Option<Refusal>, may_be_applied: bool) -> Failure {
+fn final_error(last: Option<RetryReason>, may_be_applied: bool) -> Failure {
     match last {
-        Some(Refusal::Busy(failure)) if !may_be_applied => failure,
+        Some(RetryReason::Busy(failure)) if !may_be_applied => failure,
         Some(refusal) => out_of_time(refusal.reason(), may_be_applied),
         None => out_of_time("nothing was tried", may_be_applied),
     }
@@ -567,17 +571,21 @@ mod tests {
     /// not suggest that the cluster has lost its quorum.
     #[test]
     fn a_call_to_busy_nodes_ends_as_busy_unless_it_may_have_been_applied() {
-        let busy = || Some(Refusal::Busy(Failure::new(Code::Busy, "too many ids", "come again")));
-        let unserved = || Some(Refusal::Unserved("connection refused".to_owned()));
-        assert_eq!(given_up(busy(), false), Failure::new(Code::Busy, "too many ids", "come again"));
+        let busy =
+            || Some(RetryReason::Busy(Failure::new(Code::Busy, "too many ids", "come again")));
+        let unserved = || Some(RetryReason::Unserved("connection refused".to_owned()));
+        assert_eq!(
+            final_error(busy(), false),
+            Failure::new(Code::Busy, "too many ids", "come again")
+        );
         for (last, may_be_applied, code) in [
             (busy(), true, Code::UnknownOutcome),
             (unserved(), true, Code::UnknownOutcome),
             (unserved(), false, Code::NoQuorum),
             (None, false, Code::NoQuorum),
         ] {
-            let reason = last.as_ref().map_or("nothing was tried", Refusal::reason).to_owned();
-            let failure = given_up(last, may_be_applied);
+            let reason = last.as_ref().map_or("nothing was tried", RetryReason::reason).to_owned();
+            let failure = final_error(last, may_be_applied);
             assert_eq!(failure.code, code, "{failure:?}");
             assert!(failure.message.contains(&reason), "{failure:?}");
         }

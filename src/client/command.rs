@@ -54,7 +54,7 @@ impl<N: Opens> Cluster<N> {
                 Ok(Err(error @ ChannelError::Gone { .. })) => Some(error.to_string()),
                 Err(_elapsed) => Some(format!("the node did not take it within {limit:?}")),
             };
-            self.leave(generation);
+            self.fail_over(generation);
             if let Some(reason) = broken {
                 return Err(AskError::Broken(reason));
             }
@@ -64,6 +64,6 @@ impl<N: Opens> Cluster<N> {
 
     /// Fails over from the node that ran `command`, unless another caller has already done so.
     pub(super) fn fail_over_from(&self, command: &Command) {
-        self.leave(command.generation);
+        self.fail_over(command.generation);
     }
 }

@@ -21,12 +21,12 @@ use std::time::{Duration, Instant};
 /// For each failed login, sshd gives the source address a penalty of a few seconds, and it blocks
 /// the address if the penalties accumulate (`PerSourcePenalties`). This delay is twice the default
 /// penalty, so each penalty expires before the next is added.
-const REFUSAL_KEPT: Duration = Duration::from_secs(10);
+const REFUSAL_TTL: Duration = Duration::from_secs(10);
 
 /// The longest delay before a bastion login is retried. If several concurrent logins fail, sshd
-/// adds a penalty for each. Each failure therefore extends the delay by [`REFUSAL_KEPT`], up to
+/// adds a penalty for each. Each failure therefore extends the delay by [`REFUSAL_TTL`], up to
 /// this limit.
-const REFUSAL_KEPT_MAX: Duration = Duration::from_secs(30);
+const REFUSAL_TTL_MAX: Duration = Duration::from_secs(30);
 
 /// Error messages from `ssh` that indicate that a retry would fail too.
 const PERMANENT_ERRORS: [&str; 4] = [
@@ -56,8 +56,8 @@ fn recent_refusals() -> MutexGuard<'static, Refusals> {
 
 fn record_refusal(proxy: &[String], reason: &str) {
     let (mut refusals, now) = (recent_refusals(), Instant::now());
-    let until = refusals.get(proxy).map_or(now, |(until, _)| *until) + REFUSAL_KEPT;
-    refusals.insert(proxy.to_vec(), (until.min(now + REFUSAL_KEPT_MAX), reason.to_owned()));
+    let until = refusals.get(proxy).map_or(now, |(until, _)| *until) + REFUSAL_TTL;
+    refusals.insert(proxy.to_vec(), (until.min(now + REFUSAL_TTL_MAX), reason.to_owned()));
 }
 
 /// Connects and logs in.

@@ -29,7 +29,7 @@ const NEXT_AFTER: Duration = Duration::from_secs(1);
 /// A cluster of nine nodes still works with four nodes down, so five attempts are needed to be sure
 /// that one goes to a live node. A higher limit could overload a bastion, whose sshd starts
 /// dropping connections at ten concurrent logins.
-const AT_ONCE: usize = 5;
+const CONCURRENT_MAX: usize = 5;
 
 /// The result of the attempts: the first success, if any, and the failures before it.
 pub struct First<T, E> {
@@ -65,7 +65,7 @@ where
     let mut closed = Vec::new();
     let (silence, reached) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
     loop {
-        if trying.len() < AT_ONCE
+        if trying.len() < CONCURRENT_MAX
             && let Some((index, endpoint)) = waiting.next()
         {
             let endpoint = SILENCE.scope(Arc::clone(&silence), endpoint);
@@ -75,7 +75,7 @@ where
         if trying.is_empty() {
             return First { opened: None, closed };
         }
-        let has_next = waiting.peek().is_some() && trying.len() < AT_ONCE;
+        let has_next = waiting.peek().is_some() && trying.len() < CONCURRENT_MAX;
         let is_preferred = waiting.peek().is_some_and(|(index, _)| *index < preferred);
         tokio::select! {
             Some((index, outcome)) = trying.next() => match outcome {
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_slow_is_neither_waited_for_nor_given_up() {
+    async fn a_slow_attempt_continues_alongside_the_next() {
         let never = (1_000_000, true);
         let began = Instant::now();
         assert_eq!(indexes(&[never, never, (0, true)]).await, (Some(2), vec![]));
@@ -134,9 +134,9 @@ mod tests {
     #[tokio::test]
     async fn only_so_many_are_tried_at_once() {
         let never = (1_000_000, true);
-        let mut endpoints = vec![never; AT_ONCE];
+        let mut endpoints = vec![never; CONCURRENT_MAX];
         endpoints.push((0, true));
-        let limit = NEXT_AFTER * u32::try_from(AT_ONCE).unwrap() + NEXT_AFTER / 2;
+        let limit = NEXT_AFTER * u32::try_from(CONCURRENT_MAX).unwrap() + NEXT_AFTER / 2;
         assert!(tokio::time::timeout(limit, indexes(&endpoints)).await.is_err(), "a crowd");
     }
 }

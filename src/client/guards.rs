@@ -269,7 +269,7 @@ impl Client {
         plan.check()?;
         let ttl_seconds = ttl.map_or(LOCK_TTL_SECONDS, whole_seconds);
         let (stopped, (lost_tx, lost)) = (CancellationToken::new(), watch::channel(None));
-        let (client, stop, (give, held)) =
+        let (client, stop, (held_tx, held)) =
             (self.clone(), stopped.clone().drop_guard(), oneshot::channel());
         // Use a separate task, so that the client leaves the lock's queue even if this future is
         // dropped.
@@ -279,7 +279,8 @@ impl Client {
                 HeldLock::acquire(&client, &plan, ttl_seconds, &note, stopped.cancelled());
             let Some(mut holder) = acquired.await? else { return Ok(()) };
             let key = holder.entry.key().clone();
-            let _may_be_dropped = give.send((Arc::clone(&holder.lease), key, holder.entry.token));
+            let _may_be_dropped =
+                held_tx.send((Arc::clone(&holder.lease), key, holder.entry.token));
             lost_tx.send_replace(stopped.run_until_cancelled(holder.keep(&client)).await);
             // Do not release the lock until the guard is dropped, even if the lock was reported as
             // lost. The cluster may still consider the lock held. Releasing it would let the next

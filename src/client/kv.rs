@@ -8,7 +8,7 @@ use super::command::Command;
 use super::endpoint::{AskError, NodeEndpoint};
 use super::error::Error;
 use super::group::ConnectionGroup;
-use super::login::Login;
+use super::login::NodeConnector;
 use super::members::{self, Member};
 use super::session::{Session, random_id};
 use super::ssh_config::{ConfigError, HostBlock, Node, SshConfig};
@@ -64,12 +64,12 @@ const UNTRUSTED_WAIT_MAX: Duration = Duration::from_secs(30);
 /// ```
 #[derive(Clone)]
 pub struct Client {
-    cluster: Arc<Cluster<Login>>,
+    cluster: Arc<Cluster<NodeConnector>>,
     session: Arc<Session>,
     /// A guard that stops the background task that refreshes the member list when the last clone is
     /// dropped. The task starts with the client's first request. `None` if member discovery is
     /// disabled.
-    following: Option<Arc<OnceLock<DropGuard>>>,
+    discovery: Option<Arc<OnceLock<DropGuard>>>,
     timeout: Duration,
     request_id: Option<String>,
 }
@@ -111,7 +111,7 @@ impl Client {
     /// [`Error::Settings`] if the file or the keys cannot be used.
     pub fn open(ssh_config: impl AsRef<Path>) -> Result<Client, Error> {
         let nodes = Client::nodes(ssh_config.as_ref()).map_err(|it| Error::Settings(it.into()))?;
-        Ok(Client::of(nodes).following_members())
+        Ok(Client::of(nodes).with_discovery())
     }
 
     /// Loads the nodes listed in an ssh_config, with their credentials, and logs any warnings.
@@ -137,12 +137,14 @@ impl Client {
 
     /// Creates a client for `nodes`, which must not be empty.
     pub(crate) fn of(nodes: Vec<Node>) -> Client {
-        Client::over(nodes.into_iter().map(|node| NodeEndpoint::Node(Box::new(node))).collect())
+        Client::from_endpoints(
+            nodes.into_iter().map(|node| NodeEndpoint::Node(Box::new(node))).collect(),
+        )
     }
 
     /// Creates a client for `endpoints`, which can be SSH nodes or local sockets.
-    pub(crate) fn over(endpoints: Vec<NodeEndpoint>) -> Client {
-        Client::from_logins(endpoints.into_iter().map(Login::new).collect())
+    pub(crate) fn from_endpoints(endpoints: Vec<NodeEndpoint>) -> Client {
+        Client::from_logins(endpoints.into_iter().map(NodeConnector::new).collect())
     }
 
     /// Creates a client whose connections belong to `group`.
@@ -154,31 +156,32 @@ impl Client {
         group: &Arc<ConnectionGroup>,
         subsystem: Option<&Arc<str>>,
     ) -> Client {
-        let login =
-            |node: &Node| Login::at(node.clone(), subsystem.cloned(), Some(Arc::clone(group)));
+        let login = |node: &Node| {
+            NodeConnector::at(node.clone(), subsystem.cloned(), Some(Arc::clone(group)))
+        };
         Client::from_logins(nodes.iter().map(login).collect())
     }
 
-    fn from_logins(logins: Vec<Login>) -> Client {
+    fn from_logins(logins: Vec<NodeConnector>) -> Client {
         let cluster = Arc::new(Cluster::new(logins));
         let (session, timeout) = (Arc::default(), TIMEOUT_DEFAULT);
-        Client { cluster, session, following: None, timeout, request_id: None }
+        Client { cluster, session, discovery: None, timeout, request_id: None }
     }
 
     /// Enables periodic discovery of cluster members, which become additional failover targets.
-    pub(crate) fn following_members(self) -> Client {
-        Client { following: Some(Arc::default()), ..self }
+    pub(crate) fn with_discovery(self) -> Client {
+        Client { discovery: Some(Arc::default()), ..self }
     }
 
     /// Queries the member list once. A caller that does not use periodic discovery can pass the
-    /// result to [`Client::learn`].
+    /// result to [`Client::set_members`].
     pub(crate) async fn query_members(&self) -> Option<Vec<Member>> {
         self.cluster.query_members().await
     }
 
     /// Uses `members` as additional failover targets.
-    pub(crate) fn learn(&self, members: &[Member]) {
-        self.cluster.learn(members);
+    pub(crate) fn set_members(&self, members: &[Member]) {
+        self.cluster.set_members(members);
     }
 
     /// Returns a clone with a different timeout per call. The default is 5 seconds, and the maximum
@@ -318,8 +321,8 @@ impl Client {
         timeout: Duration,
     ) -> Result<Response, Failure> {
         call.check()?;
-        if let Some(following) = &self.following {
-            following.get_or_init(|| members::follow(Arc::downgrade(&self.cluster)));
+        if let Some(discovery) = &self.discovery {
+            discovery.get_or_init(|| members::start_discovery(Arc::downgrade(&self.cluster)));
         }
         if call.is_repeatable() {
             return self.cluster.send(call, timeout).await;
@@ -358,10 +361,10 @@ impl Client {
     /// Returns how long host key verification has been failing for all configured nodes. Returns
     /// `None` if any node is still trusted, including one that the client has discovered.
     pub(crate) fn untrusted_for(&self) -> Option<Duration> {
-        if self.cluster.any_node(Login::has_logged_in) {
+        if self.cluster.any_node(NodeConnector::has_logged_in) {
             return None;
         }
-        self.cluster.given().iter().map(|login| login.untrusted_for()).min().flatten()
+        self.cluster.configured().iter().map(|login| login.untrusted_for()).min().flatten()
     }
 }
 

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 const NOT_TRUSTED: &str = " is not trusted: ";
 
 /// A node's endpoint and the result of the last login there.
-pub(super) struct Login {
+pub(super) struct NodeConnector {
     endpoint: NodeEndpoint,
     name: String,
     refused_key: AtomicBool,
@@ -33,11 +33,11 @@ pub(super) struct Login {
     group: Option<Arc<ConnectionGroup>>,
 }
 
-impl Login {
+impl NodeConnector {
     /// Creates the state for `endpoint`, without connecting.
-    pub(super) fn new(endpoint: NodeEndpoint) -> Login {
+    pub(super) fn new(endpoint: NodeEndpoint) -> NodeConnector {
         let (refused_key, untrusted_since) = (AtomicBool::new(false), Mutex::default());
-        Login {
+        NodeConnector {
             name: endpoint.name(),
             endpoint,
             refused_key,
@@ -53,13 +53,17 @@ impl Login {
         node: Node,
         delegation: Option<Arc<str>>,
         group: Option<Arc<ConnectionGroup>>,
-    ) -> Login {
-        Login { delegation, group, ..Login::new(NodeEndpoint::Node(Box::new(node))) }
+    ) -> NodeConnector {
+        NodeConnector {
+            delegation,
+            group,
+            ..NodeConnector::new(NodeEndpoint::Node(Box::new(node)))
+        }
     }
 
-    /// Creates a `Login` for `node` that has the same `delegation` and `group` as `self`.
-    pub(super) fn for_node(&self, node: Node) -> Login {
-        Login::at(node, self.delegation.clone(), self.group.clone())
+    /// Creates a `NodeConnector` for `node` that has the same `delegation` and `group` as `self`.
+    pub(super) fn for_node(&self, node: Node) -> NodeConnector {
+        NodeConnector::at(node, self.delegation.clone(), self.group.clone())
     }
 
     async fn open_ssh(&self, node: &Node, limit: Duration) -> Result<Open, AskError> {
@@ -91,7 +95,7 @@ impl Login {
 
 /// Opens an RPC channel on a local socket. It tries version 2 of the RPC protocol, and falls back
 /// to version 1 if the server sends no greeting.
-async fn frames(socket: &NodeEndpoint, limit: Duration) -> Result<RpcClient, AskError> {
+async fn open_local_rpc(socket: &NodeEndpoint, limit: Duration) -> Result<RpcClient, AskError> {
     let start = |stream: CommandStream| RpcClient::start(stream.input, stream.output);
     let opening = async {
         let mut stream = socket.ask(SECOND_RPC_SUBSYSTEM.as_bytes(), limit).await?;
@@ -115,11 +119,13 @@ async fn frames(socket: &NodeEndpoint, limit: Duration) -> Result<RpcClient, Ask
     tokio::time::timeout(limit, opening).await.unwrap_or_else(late)
 }
 
-impl Opens for Login {
+impl Opens for NodeConnector {
     async fn open(&self, limit: Duration) -> Result<Open, String> {
         let opened = match &self.endpoint {
             NodeEndpoint::Node(node) => self.open_ssh(node, limit).await,
-            socket => frames(socket, limit).await.map(|client| Open { client, connection: None }),
+            socket => {
+                open_local_rpc(socket, limit).await.map(|client| Open { client, connection: None })
+            }
         };
         let refused = matches!(opened, Err(AskError::Denied(_)));
         self.refused_key.store(refused, Ordering::Relaxed);

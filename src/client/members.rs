@@ -7,7 +7,7 @@
 
 use super::cluster::Cluster;
 use super::endpoint::{ChannelEvent, NodeEndpoint};
-use super::login::Login;
+use super::login::NodeConnector;
 use super::ssh_config::Node;
 use serde::Deserialize;
 use std::sync::Weak;
@@ -27,7 +27,7 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// The maximum number of discovered members that are used in addition to the configured nodes. It
 /// exceeds the number of voters in any cluster.
-const LEARNED_MAX: usize = 16;
+const DISCOVERED_MAX: usize = 16;
 
 /// The fields that the client needs from the output of `paxos members`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -43,23 +43,23 @@ struct Members {
 }
 
 /// Spawns a task that refreshes the member list periodically, until the returned guard is dropped.
-pub(super) fn follow(cluster: Weak<Cluster<Login>>) -> DropGuard {
+pub(super) fn start_discovery(cluster: Weak<Cluster<NodeConnector>>) -> DropGuard {
     let dropped = CancellationToken::new();
     tokio::spawn(dropped.clone().run_until_cancelled_owned(poll_members(cluster)));
     dropped.drop_guard()
 }
 
-async fn poll_members(cluster: Weak<Cluster<Login>>) {
+async fn poll_members(cluster: Weak<Cluster<NodeConnector>>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let Some(cluster) = cluster.upgrade() else { return };
         if let Some(members) = cluster.query_members().await {
-            cluster.learn(&members);
+            cluster.set_members(&members);
         }
     }
 }
 
-impl Cluster<Login> {
+impl Cluster<NodeConnector> {
     /// Queries the member list. Returns `None` if no node responds or the list is empty.
     pub(super) async fn query_members(&self) -> Option<Vec<Member>> {
         // Skip discovery if the client reaches its nodes only through local sockets or proxies.
@@ -84,7 +84,7 @@ impl Cluster<Login> {
     /// Returns a configured node whose connection settings and credentials can be reused for other
     /// members.
     fn template(&self) -> Option<Node> {
-        self.given().iter().find_map(|login| match login.endpoint() {
+        self.configured().iter().find_map(|login| match login.endpoint() {
             endpoint @ NodeEndpoint::Node(node)
                 if node.endpoint.by_way_of.is_none() && !endpoint.forces_command() =>
             {
@@ -98,7 +98,7 @@ impl Cluster<Login> {
     /// ssh_config has a `Host` block for the member itself, this switches to the `RevokedHostKeys`
     /// of that block.
     fn with_own_revocations(&self, mut peer: Node) -> Node {
-        for login in self.given() {
+        for login in self.configured() {
             if let NodeEndpoint::Node(node) = login.endpoint()
                 && node.endpoint.host_principal == peer.endpoint.host_principal
             {
@@ -109,20 +109,20 @@ impl Cluster<Login> {
     }
 
     /// Replaces the previously discovered members with `members`.
-    pub(super) fn learn(&self, members: &[Member]) {
+    pub(super) fn set_members(&self, members: &[Member]) {
         let Some(template) = self.template() else { return };
         let mut members: Vec<&Member> = members.iter().filter(|it| !it.roles.is_empty()).collect();
         members.sort_by_key(|member| std::cmp::Reverse(member.roles.len()));
         let peers = members.into_iter().filter_map(|it| template.peer(&it.name, &it.address));
         let peers = peers.map(|peer| self.with_own_revocations(peer));
-        let given = self.given();
+        let configured = self.configured();
         let is_new = |peer: &Node| {
-            !given.iter().any(|login| {
+            !configured.iter().any(|login| {
                 matches!(login.endpoint(), NodeEndpoint::Node(node)
                     if node.endpoint.to_string() == peer.endpoint.to_string())
             })
         };
-        let learned = peers.filter(is_new).take(LEARNED_MAX);
-        self.set_learned(learned.map(|node| given[0].for_node(node)));
+        let discovered = peers.filter(is_new).take(DISCOVERED_MAX);
+        self.set_discovered(discovered.map(|node| configured[0].for_node(node)));
     }
 }

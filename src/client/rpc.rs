@@ -42,7 +42,7 @@ pub use crate::released::client_rpc::CallError;
 
 /// The capacity of the writer's queue. It equals the number of calls that a node runs concurrently
 /// per channel.
-const CALLS_WAITING: usize = 1024;
+const QUEUED_CALLS_MAX: usize = 1024;
 
 /// The writer combines requests into writes of about this many bytes.
 const WRITE_BYTES: usize = 64 << 10;
@@ -102,14 +102,14 @@ type RpcResult = Result<Response, RpcError>;
 
 /// A call whose caller has not collected the result yet.
 #[derive(Debug)]
-struct Waiting {
+struct PendingCall {
     /// The call's timeout and the resulting deadline.
     limit: (Duration, Instant),
     reply: Option<RpcResult>,
     caller: Option<Waker>,
 }
 
-impl Waiting {
+impl PendingCall {
     /// Stores the result unless there already is one, and wakes the caller.
     fn reply(&mut self, reply: RpcResult) {
         self.reply.get_or_insert(reply);
@@ -122,7 +122,7 @@ impl Waiting {
 #[derive(Debug, Default)]
 struct RpcState {
     next_id: u64,
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, PendingCall>,
     /// Requests that did not fit into the writer's queue. `refill` queues them later.
     ///
     /// The callers cannot simply await free space, because tokio reserves each freed queue entry
@@ -165,7 +165,7 @@ impl Shared {
             self.alarm_moved.notify_one();
         }
         state.next_id += 1;
-        let waiting = Waiting { limit: (limit, until), reply: None, caller: None };
+        let waiting = PendingCall { limit: (limit, until), reply: None, caller: None };
         state.waiting.insert(state.next_id, waiting);
         Ok((state.next_id, state.waiting.len() == 1))
     }
@@ -289,7 +289,7 @@ impl RpcClient {
             }
         });
         let shared = Arc::clone(&client.shared);
-        tokio::spawn(read(receiver, Reading(Arc::clone(&shared))));
+        tokio::spawn(read(receiver, ReaderGuard(Arc::clone(&shared))));
         let queue = (client.queue.clone(), requests);
         tokio::spawn(async move {
             write(&mut channel, queue, &shared).await;
@@ -302,7 +302,7 @@ impl RpcClient {
     pub fn start(mut sender: impl Sends, receiver: impl Receives) -> RpcClient {
         let (client, requests) = RpcClient::unconnected(None);
         let shared = Arc::clone(&client.shared);
-        tokio::spawn(read(receiver, Reading(Arc::clone(&shared))));
+        tokio::spawn(read(receiver, ReaderGuard(Arc::clone(&shared))));
         let queue = (client.queue.clone(), requests);
         tokio::spawn(async move { write(&mut sender, queue, &shared).await });
         client
@@ -319,7 +319,7 @@ impl RpcClient {
 
     /// Returns whether the server supports the requests of cluster version `version`, waiting up to
     /// `limit` for its greeting.
-    async fn reads_version(&self, version: u16, limit: Duration) -> Result<bool, RpcError> {
+    async fn supports_version(&self, version: u16, limit: Duration) -> Result<bool, RpcError> {
         if self.dialect == Dialect::First {
             return Ok(false);
         }
@@ -333,7 +333,7 @@ impl RpcClient {
 
     fn unconnected(shortcut: Option<Shortcut>) -> (RpcClient, mpsc::Receiver<Framed>) {
         let shared = Arc::new(Shared { shortcut, ..Shared::default() });
-        let (queue, requests) = mpsc::channel(CALLS_WAITING);
+        let (queue, requests) = mpsc::channel(QUEUED_CALLS_MAX);
         let open = shared.over.clone().drop_guard();
         (
             RpcClient {
@@ -370,7 +370,7 @@ impl RpcClient {
         let mut unknown = too_new(&call.request).filter(|_| self.dialect == Dialect::First);
         let version = call.request.facts().cluster_version;
         if version > rpc::EMPTY_GREETING_VERSION
-            && !Box::pin(self.reads_version(version, timeout)).await?
+            && !Box::pin(self.supports_version(version, timeout)).await?
         {
             unknown.get_or_insert("such requests");
         }
@@ -473,15 +473,15 @@ async fn write(
 
 /// Fails all calls when the reader task is dropped, as happens at runtime shutdown. That task
 /// enforces the timeouts, so without it the calls would wait forever.
-struct Reading(Arc<Shared>);
+struct ReaderGuard(Arc<Shared>);
 
-impl Drop for Reading {
+impl Drop for ReaderGuard {
     fn drop(&mut self) {
         self.0.finish("the client was closed");
     }
 }
 
-async fn read(receiver: impl Receives, reading: Reading) {
+async fn read(receiver: impl Receives, reading: ReaderGuard) {
     tokio::select! {
         () = read_to_end(receiver, &reading.0) => {}
         () = reading.0.expire_calls() => {}

@@ -48,7 +48,7 @@ pub(super) struct Session(Mutex<State>);
 
 /// The sequence number of a write in flight. Once this value is dropped, later writes may
 /// acknowledge the write, which lets the cluster forget its outcome.
-pub(super) struct Numbered<'a> {
+pub(super) struct SequencedWrite<'a> {
     session: &'a Session,
     numbers: ClientSequence,
     has_succeeded: bool,
@@ -64,7 +64,7 @@ impl Session {
     }
 
     /// Assigns the next sequence number. Returns `None` if the write must use a random id instead.
-    pub(super) fn next(&self, now: Instant) -> Option<Numbered<'_>> {
+    pub(super) fn next(&self, now: Instant) -> Option<SequencedWrite<'_>> {
         let state = &mut *self.lock();
         if state.open.as_ref().is_some_and(|open| now > open.used + IDLE_MAX) {
             *state = State::default();
@@ -93,11 +93,11 @@ impl Session {
                 ClientSequence { nonce, sequence: 0, acknowledged_below: 0 }
             }
         };
-        Some(Numbered { session: self, numbers, has_succeeded: false })
+        Some(SequencedWrite { session: self, numbers, has_succeeded: false })
     }
 }
 
-impl Numbered<'_> {
+impl SequencedWrite<'_> {
     pub(super) fn id(&self) -> String {
         self.numbers.id()
     }
@@ -119,7 +119,7 @@ impl Numbered<'_> {
     }
 }
 
-impl Drop for Numbered<'_> {
+impl Drop for SequencedWrite<'_> {
     fn drop(&mut self) {
         if self.numbers.sequence == 0 && !self.has_succeeded {
             return self.end_session();
@@ -149,7 +149,7 @@ mod tests {
         let now = Instant::now();
         let session = opened(now);
         let numbers =
-            |write: &Numbered<'_>| (write.numbers.sequence, write.numbers.acknowledged_below);
+            |write: &SequencedWrite<'_>| (write.numbers.sequence, write.numbers.acknowledged_below);
         let slow = session.next(now).unwrap();
         assert_eq!(numbers(&slow), (1, 1));
         for sequence in 2..=SPAN_MAX {

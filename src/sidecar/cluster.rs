@@ -408,7 +408,7 @@ impl Cluster {
         }
         let client = self.client();
         if let Some(members) = client.query_members().await {
-            client.learn(&members);
+            client.set_members(&members);
             *next = Instant::now() + PAUSE_FOR_EACH_MEMBER * members.len() as u32;
             self.members.store(Arc::new(members));
         }
@@ -470,7 +470,7 @@ impl Cluster {
         if !has_logged_in && old.is_valid_now() && !new.is_valid_now() {
             return Err("the certificate has expired or is not valid yet".to_owned());
         }
-        new.client.learn(&self.members.load());
+        new.client.set_members(&self.members.load());
         self.login.store(Arc::clone(&new));
         info!(file = %self.ssh_config.display(), "reloaded the credentials");
         if !Arc::ptr_eq(&old.connections, &new.connections) {

@@ -43,7 +43,7 @@ impl Delegate {
             members: Arc::default(),
         });
         if !Arc::ptr_eq(&kept.members, members) {
-            kept.client.learn(members);
+            kept.client.set_members(members);
             kept.members = Arc::clone(members);
         }
         kept.client.clone()

@@ -84,8 +84,8 @@ pub fn run(args: Vec<OsString>) -> u8 {
     let ended = prepare(words).and_then(|plan| match plan {
         Plan::Print(response) => Ok(output::print_response(&response, format)),
         Plan::Send(nodes, ParsedCommand { verb: Verb::Recipe(recipe, _), timeout, .. }) => {
-            let client = Client::over(nodes.endpoints);
-            let client = if nodes.are_chosen { client } else { client.following_members() };
+            let client = Client::from_endpoints(nodes.endpoints);
+            let client = if nodes.are_chosen { client } else { client.with_discovery() };
             recipes::run(client, &recipe, timeout, format)
         }
         Plan::Send(

@@ -62,27 +62,27 @@ impl Drop for Registration {
     }
 }
 
-const THERE: &str = "it is taken only at its end";
+const PRESENT_UNTIL_DROP: &str = "it is taken only at its end";
 
 impl Lease {
     /// See [`other::Lease::id`].
     pub fn id(&self) -> LeaseId {
-        self.0.as_ref().expect(THERE).id()
+        self.0.as_ref().expect(PRESENT_UNTIL_DROP).id()
     }
 
     /// See [`other::Lease::is_lost`].
     pub fn is_lost(&self) -> bool {
-        self.0.as_ref().expect(THERE).is_lost()
+        self.0.as_ref().expect(PRESENT_UNTIL_DROP).is_lost()
     }
 
     /// Blocks until the lease is lost, and returns the reason.
     pub fn lost(&self) -> Error {
-        self.1.wait(self.0.as_ref().expect(THERE).lost())
+        self.1.wait(self.0.as_ref().expect(PRESENT_UNTIL_DROP).lost())
     }
 
     /// See [`other::Lease::revoke`].
     pub fn revoke(mut self) -> Result<(), Error> {
-        self.1.wait(self.0.take().expect(THERE).revoke())
+        self.1.wait(self.0.take().expect(PRESENT_UNTIL_DROP).revoke())
     }
 }
 
@@ -95,32 +95,32 @@ impl Drop for Lease {
 impl Lock {
     /// See [`other::Lock::token`].
     pub fn token(&self) -> u64 {
-        self.0.as_ref().expect(THERE).token()
+        self.0.as_ref().expect(PRESENT_UNTIL_DROP).token()
     }
 
     /// See [`other::Lock::is_held`].
     pub fn is_held(&self) -> Compare {
-        self.0.as_ref().expect(THERE).is_held()
+        self.0.as_ref().expect(PRESENT_UNTIL_DROP).is_held()
     }
 
     /// See [`other::Lock::lease`].
     pub fn lease(&self) -> LeaseId {
-        self.0.as_ref().expect(THERE).lease()
+        self.0.as_ref().expect(PRESENT_UNTIL_DROP).lease()
     }
 
     /// See [`other::Lock::is_lost`].
     pub fn is_lost(&self) -> bool {
-        self.0.as_ref().expect(THERE).is_lost()
+        self.0.as_ref().expect(PRESENT_UNTIL_DROP).is_lost()
     }
 
     /// Blocks until the lock is lost, and returns the reason.
     pub fn lost(&self) -> Error {
-        self.1.wait(self.0.as_ref().expect(THERE).lost())
+        self.1.wait(self.0.as_ref().expect(PRESENT_UNTIL_DROP).lost())
     }
 
     /// See [`other::Lock::release`].
     pub fn release(mut self) -> Result<(), Error> {
-        self.1.wait(self.0.take().expect(THERE).release())
+        self.1.wait(self.0.take().expect(PRESENT_UNTIL_DROP).release())
     }
 }
 

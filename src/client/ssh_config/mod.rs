@@ -67,7 +67,7 @@ struct Files {
     certificates: Vec<PathBuf>,
     agent: Option<PathBuf>,
     /// The `IdentitiesOnly` option: if keys are listed, do not offer the agent's other keys.
-    is_named_only: bool,
+    identities_only: bool,
 }
 
 impl Node {
@@ -97,9 +97,9 @@ impl Node {
     pub(crate) fn files(&self) -> Vec<PathBuf> {
         let Some(files) = &self.files else { return Vec::new() };
         let keys = files.keys();
-        let beside = keys.iter().filter(|_| files.certificates.is_empty());
-        let beside: Vec<PathBuf> = beside.map(|key| with_suffix(key, "-cert.pub")).collect();
-        [files.known_hosts.clone(), keys, files.certificates.clone(), beside, self.revoked.paths()]
+        let implied = keys.iter().filter(|_| files.certificates.is_empty());
+        let implied: Vec<PathBuf> = implied.map(|key| with_suffix(key, "-cert.pub")).collect();
+        [files.known_hosts.clone(), keys, files.certificates.clone(), implied, self.revoked.paths()]
             .concat()
     }
 
@@ -142,7 +142,7 @@ impl Files {
             ([key], [certificate]) => all.push(load_identity(Some(key), Some(certificate), agent)),
             _ => all.extend(self.keys().iter().flat_map(|key| load(Some(key.as_path())))),
         }
-        if !self.keys.is_empty() && !self.is_named_only && all.iter().any(Result::is_ok) {
+        if !self.keys.is_empty() && !self.identities_only && all.iter().any(Result::is_ok) {
             all.extend(load(None));
         }
         all.sort_by_key(Result::is_err);
@@ -388,7 +388,7 @@ impl SshConfig {
             keys: paths("IdentityFile", &host.identity_files)?,
             certificates: paths("CertificateFile", &host.certificate_files)?,
             agent,
-            is_named_only: host.identities_only == Some(true),
+            identities_only: host.identities_only == Some(true),
         };
         let check = files.host_check(&alias).map_err(credentials)?;
         let (identity, others) = files.identities().map_err(credentials)?;

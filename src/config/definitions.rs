@@ -78,7 +78,7 @@ const fn bounds<T: Copy>(least: T, most: T, why: &'static str) -> Bounds<T> {
 }
 
 /// The upper bound for size settings: 1 TiB, or 1 GiB on 32-bit targets.
-const MEMORY_MOST: usize = 1 << (30 + (usize::BITS / 32 - 1) * 10);
+const SIZE_MAX: usize = 1 << (30 + (usize::BITS / 32 - 1) * 10);
 
 /// Every setting, in the order in which they are shown.
 pub static DEFINITIONS: &[Definition] = &[
@@ -191,7 +191,7 @@ pub static DEFINITIONS: &[Definition] = &[
         key: "log_file_bytes_max",
         kind: Kind::Size(
             |s| &mut s.log_file_bytes_max,
-            bounds(64 << 10, MEMORY_MOST, "a file should hold the lines of a whole start"),
+            bounds(64 << 10, SIZE_MAX, "a file should hold the lines of a whole start"),
         ),
         otherwise: Otherwise::Is("8MiB"),
         reloads: true,
@@ -295,7 +295,7 @@ pub static DEFINITIONS: &[Definition] = &[
             |s| &mut s.store_bytes_max,
             bounds(
                 1 << 20,
-                MEMORY_MOST,
+                SIZE_MAX,
                 "sessions and the request ids of the last minutes take some megabytes of it",
             ),
         ),
@@ -310,7 +310,7 @@ pub static DEFINITIONS: &[Definition] = &[
         key: "history_bytes_max",
         kind: Kind::Size(
             |s| &mut s.history_bytes_max,
-            bounds(64 << 10, MEMORY_MOST, "watchers and transactions need the last changes"),
+            bounds(64 << 10, SIZE_MAX, "watchers and transactions need the last changes"),
         ),
         otherwise: Otherwise::Is("256MiB"),
         reloads: true,

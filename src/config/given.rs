@@ -97,7 +97,7 @@ impl Environment {
 
 /// The raw value of a setting, and where it was found.
 #[derive(Debug)]
-pub(super) struct Given {
+pub(super) struct RawSetting {
     pub(super) node: Node,
     pub(super) source: Source,
     pub(super) location: Location,
@@ -105,19 +105,19 @@ pub(super) struct Given {
 
 /// Accumulates the raw values by setting name, and the errors found while collecting them.
 #[derive(Debug, Default)]
-pub(super) struct Finder {
-    pub(super) given: BTreeMap<&'static str, Given>,
+pub(super) struct RawSettings {
+    pub(super) given: BTreeMap<&'static str, RawSetting>,
     pub(super) problems: Vec<Problem>,
 }
 
-impl Finder {
+impl RawSettings {
     /// Parses the text of a settings file and adds its values.
     ///
     /// # Errors
     /// Fails only if the whole text is unusable: it is invalid YAML, not a mapping, or a Kubernetes
     /// manifest. No other error is worth reporting then. An error in an individual setting is added
     /// to `problems` instead.
-    pub(super) fn file(&mut self, text: &str) -> Result<(), Problem> {
+    pub(super) fn add_file(&mut self, text: &str) -> Result<(), Problem> {
         let root = yaml::parse(text)
             .map_err(|error| Problem::new(Location::Line(error.line), error.fault.to_string()))?;
         let entries = match root.value {
@@ -137,41 +137,45 @@ impl Finder {
                         \"config.yaml: |\" in it";
             return Err(Problem::new(Location::Line(entry.line), what));
         }
-        self.entries("", &entries);
+        self.add_entries("", &entries);
         Ok(())
     }
 
     /// Adds the entries of a section. `section` is the key prefix, and is empty at the top level.
-    pub(super) fn entries(&mut self, section: &str, entries: &[Entry]) {
+    pub(super) fn add_entries(&mut self, section: &str, entries: &[Entry]) {
         for entry in entries {
             let key = format!("{section}{}", entry.key);
             let location = Location::Line(entry.line);
             if let Some(definition) = named(&key) {
-                let given = Given { node: entry.node.clone(), source: Source::File, location };
+                let given = RawSetting { node: entry.node.clone(), source: Source::File, location };
                 self.add(definition, given);
                 continue;
             }
-            let parts = parts(&key);
+            let section_keys = section_keys(&key);
             let what = match &entry.node.value {
-                _ if parts.is_empty() => unknown(&key, |definition| definition.key.to_owned()),
+                _ if section_keys.is_empty() => {
+                    unknown_key_error(&key, |definition| definition.key.to_owned())
+                }
                 Value::Map(inner) => {
-                    self.entries(&format!("{key}."), inner);
+                    self.add_entries(&format!("{key}."), inner);
                     continue;
                 }
                 // The section is empty, for example because all its lines are commented out.
                 Value::Null => continue,
                 _ => {
-                    let parts = parts.join(", ");
-                    format!("{key} is a section; write its parts on lines of their own: {parts}")
+                    let section_keys = section_keys.join(", ");
+                    format!(
+                        "{key} is a section; write its parts on lines of their own: {section_keys}"
+                    )
                 }
             };
             self.problems.push(Problem::new(location, what));
         }
     }
 
-    fn add(&mut self, definition: &'static Definition, given: Given) {
+    fn add(&mut self, definition: &'static Definition, given: RawSetting) {
         let key = definition.key;
-        if let Some(Given { location: Location::Line(first), .. }) = self.given.get(key) {
+        if let Some(RawSetting { location: Location::Line(first), .. }) = self.given.get(key) {
             let what = format!("{key} stands here a second time, after line {first}; remove one");
             self.problems.push(Problem::new(given.location, what));
             return;
@@ -180,19 +184,19 @@ impl Finder {
     }
 
     /// Adds the environment variables, which override the file. Empty variables are ignored.
-    pub(super) fn environment(&mut self, environment: &Environment) {
+    pub(super) fn add_environment(&mut self, environment: &Environment) {
         for (name, value) in environment.variables.iter().filter(|(_, value)| !value.is_empty()) {
             let location = Location::Variable(name.clone());
             let key = name.strip_prefix(VARIABLE_PREFIX).unwrap_or(name);
             let key = key.replace("__", ".").to_lowercase();
             let Some(definition) = named(&key) else {
-                let what = unknown(&key, Definition::variable);
+                let what = unknown_key_error(&key, Definition::variable);
                 self.problems.push(Problem::new(location, what));
                 continue;
             };
             match value_of(definition, value) {
                 Ok(node) => {
-                    let given = Given { node, source: Source::Environment, location };
+                    let given = RawSetting { node, source: Source::Environment, location };
                     self.given.insert(definition.key, given);
                 }
                 Err(what) => self.problems.push(Problem::new(location, what)),
@@ -221,16 +225,16 @@ fn value_of(definition: &Definition, text: &str) -> Result<Node, String> {
 }
 
 /// Returns the names of the settings in `section`, or an empty list if there is no such section.
-fn parts(section: &str) -> Vec<&'static str> {
+fn section_keys(section: &str) -> Vec<&'static str> {
     let part =
         |definition: &&'static Definition| definition.key.strip_prefix(section)?.strip_prefix('.');
     DEFINITIONS.iter().filter_map(|definition| part(&definition)).collect()
 }
 
 /// Returns the error message for an unknown key.
-fn unknown(key: &str, shown: impl Fn(&Definition) -> String) -> String {
+fn unknown_key_error(key: &str, shown: impl Fn(&Definition) -> String) -> String {
     let name = key.escape_debug();
-    match meant(key) {
+    match suggest_setting(key) {
         Some(definition) => {
             format!("there is no setting \"{name}\"; did you mean {}?", shown(definition))
         }
@@ -240,7 +244,7 @@ fn unknown(key: &str, shown: impl Fn(&Definition) -> String) -> String {
 
 /// Suggests a setting for an unknown key: the setting with the same name in another section, or
 /// else the setting with the most similar name.
-pub fn meant(key: &str) -> Option<&'static Definition> {
+pub fn suggest_setting(key: &str) -> Option<&'static Definition> {
     let folded = key.to_lowercase().replace('-', "_");
     let last = |key: &str| key.rsplit('.').next().unwrap_or_default().to_owned();
     let part = last(&folded);

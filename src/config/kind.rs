@@ -122,17 +122,17 @@ impl Kind {
     /// Returns a message such as `is "x", but must be a path`. The caller prepends the setting's
     /// name.
     pub(super) fn read(&self, node: &Node, settings: &mut Settings) -> Result<(), String> {
-        let misfit = |text: &str| format!("is {text:?}, but must be {}", self.wanted());
+        let type_error = |text: &str| format!("is {text:?}, but must be {}", self.wanted());
         match self {
-            Kind::Addresses(field) => *field(settings) = addresses(node, &misfit)?,
-            Kind::Nodes(field) => *field(settings) = nodes(node, &misfit)?,
-            Kind::Zones(field) => *field(settings) = zones(node, &misfit)?,
-            Kind::Quotas => settings.tenants.quotas = tenants::quotas(node, &misfit)?,
-            Kind::Rates => settings.tenants.rates = tenants::rates(node, &misfit)?,
+            Kind::Addresses(field) => *field(settings) = addresses(node, &type_error)?,
+            Kind::Nodes(field) => *field(settings) = nodes(node, &type_error)?,
+            Kind::Zones(field) => *field(settings) = zones(node, &type_error)?,
+            Kind::Quotas => settings.tenants.quotas = tenants::quotas(node, &type_error)?,
+            Kind::Rates => settings.tenants.rates = tenants::rates(node, &type_error)?,
             _ => {
-                let text = single(node, &misfit)?;
+                let text = scalar_text(node, &type_error)?;
                 self.read_text(text, settings)
-                    .map_err(|why| why.unwrap_or_else(|| misfit(text)))?;
+                    .map_err(|why| why.unwrap_or_else(|| type_error(text)))?;
             }
         }
         Ok(())
@@ -150,14 +150,15 @@ impl Kind {
             Kind::Path(field) => *field(settings) = crate::files::home_path::resolved(text),
             Kind::Time(field, bounds) => {
                 let time = time(text)?;
-                *field(settings) = within(time, bounds, time_text)?;
+                *field(settings) = check_bounds(time, bounds, time_text)?;
             }
             Kind::Count(field, bounds) => {
                 let count = number(text).and_then(|number| usize::try_from(number).ok());
-                *field(settings) = within(count.ok_or(None)?, bounds, |count| count.to_string())?;
+                *field(settings) =
+                    check_bounds(count.ok_or(None)?, bounds, |count| count.to_string())?;
             }
             Kind::Size(field, bounds) => {
-                *field(settings) = within(size(text).ok_or(None)?, bounds, size_text)?;
+                *field(settings) = check_bounds(size(text).ok_or(None)?, bounds, size_text)?;
             }
             Kind::Http(field) => {
                 *field(settings) = match yaml::parse_bool(text) {
@@ -267,14 +268,14 @@ impl Kind {
 
 /// Returns the trimmed text of a scalar. Rejects text that the user is unlikely to mean literally:
 /// an empty value, invalid UTF-8, typographic quotes, or an unexpanded template.
-pub(super) fn single<'n>(
+pub(super) fn scalar_text<'n>(
     node: &'n Node,
-    misfit: &dyn Fn(&str) -> String,
+    type_error: &dyn Fn(&str) -> String,
 ) -> Result<&'n str, String> {
     let text = match &node.value {
         Value::Scalar(scalar) => scalar.text.trim(),
         Value::Null => "",
-        other => return Err(misfit(other.kind())),
+        other => return Err(type_error(other.kind())),
     };
     if text.is_empty() {
         return Err("has no value; give one, or remove the line".to_owned());
@@ -305,10 +306,10 @@ fn items(node: &Node) -> Vec<&Node> {
     }
 }
 
-fn addresses(node: &Node, misfit: &dyn Fn(&str) -> String) -> Result<Vec<String>, String> {
+fn addresses(node: &Node, type_error: &dyn Fn(&str) -> String) -> Result<Vec<String>, String> {
     let read = |item: &Node| {
-        let text = single(item, misfit)?;
-        host_port(text).ok_or_else(|| misfit(text))
+        let text = scalar_text(item, type_error)?;
+        host_port(text).ok_or_else(|| type_error(text))
     };
     let addresses: Vec<String> = items(node).into_iter().map(read).collect::<Result<_, _>>()?;
     if addresses.is_empty() {
@@ -320,22 +321,22 @@ fn addresses(node: &Node, misfit: &dyn Fn(&str) -> String) -> Result<Vec<String>
 
 fn host_port(text: &str) -> Option<String> {
     let (host, port) = text.rsplit_once(':')?;
-    let plain = !host.is_empty() && !host.contains(['/', '@']) && !has_blanks(host);
+    let plain = !host.is_empty() && !host.contains(['/', '@']) && !has_whitespace(host);
     (plain && port.parse::<u16>().is_ok()).then(|| text.to_owned())
 }
 
-fn has_blanks(text: &str) -> bool {
+fn has_whitespace(text: &str) -> bool {
     text.contains(|c: char| c.is_whitespace() || c.is_control())
 }
 
 /// The fields of each entry in a list of nodes.
-const NODE_PARTS: [&str; 3] = ["name", "id", "address"];
+const NODE_FIELDS: [&str; 3] = ["name", "id", "address"];
 
-fn nodes(node: &Node, misfit: &dyn Fn(&str) -> String) -> Result<Vec<PeerHint>, String> {
+fn nodes(node: &Node, type_error: &dyn Fn(&str) -> String) -> Result<Vec<PeerHint>, String> {
     let mut found: Vec<PeerHint> = Vec::new();
     let (mut names, mut ids, mut addresses) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     for (at, item) in items(node).iter().enumerate() {
-        let peer = peer(item, misfit)?;
+        let peer = peer(item, type_error)?;
         let earlier = [
             names.insert(peer.name.clone(), at),
             ids.insert(peer.id, at),
@@ -352,18 +353,22 @@ fn nodes(node: &Node, misfit: &dyn Fn(&str) -> String) -> Result<Vec<PeerHint>, 
     Ok(found)
 }
 
-fn peer(item: &Node, misfit: &dyn Fn(&str) -> String) -> Result<PeerHint, String> {
-    let Value::Map(entries) = &item.value else { return Err(misfit(item.value.kind())) };
-    if let Some(entry) = entries.iter().find(|entry| !NODE_PARTS.contains(&entry.key.as_str())) {
+fn peer(item: &Node, type_error: &dyn Fn(&str) -> String) -> Result<PeerHint, String> {
+    let Value::Map(entries) = &item.value else { return Err(type_error(item.value.kind())) };
+    if let Some(entry) = entries.iter().find(|entry| !NODE_FIELDS.contains(&entry.key.as_str())) {
         let key = entry.key.escape_debug();
-        let meant = nearest(&entry.key.to_lowercase(), NODE_PARTS.into_iter());
-        let meant = meant.map_or("name, id and address".to_owned(), |part| format!("{part} there"));
-        return Err(format!("has a node with \"{key}\" on line {}; write {meant}", entry.line));
+        let suggestion = nearest(&entry.key.to_lowercase(), NODE_FIELDS.into_iter());
+        let suggestion =
+            suggestion.map_or("name, id and address".to_owned(), |part| format!("{part} there"));
+        return Err(format!(
+            "has a node with \"{key}\" on line {}; write {suggestion}",
+            entry.line
+        ));
     }
     let part = |name: &str| {
         let mut values = entries.iter().filter(|entry| entry.key == name);
         match (values.next(), values.next()) {
-            (Some(entry), None) => single(&entry.node, misfit),
+            (Some(entry), None) => scalar_text(&entry.node, type_error),
             (None, _) => Err(format!("has a node without {name} on line {}; add it", item.line)),
             (_, Some(twice)) => {
                 Err(format!("has a node with two {name} on line {}; remove one", twice.line))
@@ -371,26 +376,29 @@ fn peer(item: &Node, misfit: &dyn Fn(&str) -> String) -> Result<PeerHint, String
         }
     };
     let (called, numbered, at) = (part("name")?, part("id")?, part("address")?);
-    let odd = |name: &str, text: &str, wanted: &str| {
+    let invalid = |name: &str, text: &str, wanted: &str| {
         format!("has a node with the {name} {text:?} on line {}; write {wanted}", item.line)
     };
     Ok(PeerHint {
-        name: name(called).ok_or_else(|| odd("name", called, NAME))?,
-        id: id(numbered).ok_or_else(|| odd("id", numbered, "a whole number from 1 on"))?,
-        address: host_port(at).ok_or_else(|| odd("address", at, "HOST:PORT"))?,
+        name: name(called).ok_or_else(|| invalid("name", called, NAME))?,
+        id: id(numbered).ok_or_else(|| invalid("id", numbered, "a whole number from 1 on"))?,
+        address: host_port(at).ok_or_else(|| invalid("address", at, "HOST:PORT"))?,
     })
 }
 
 /// Parses a list of `NODE=ZONE` pairs. One string may hold several comma-separated pairs.
-fn zones(node: &Node, misfit: &dyn Fn(&str) -> String) -> Result<BTreeMap<String, String>, String> {
+fn zones(
+    node: &Node,
+    type_error: &dyn Fn(&str) -> String,
+) -> Result<BTreeMap<String, String>, String> {
     let mut found = BTreeMap::new();
     for item in items(node) {
-        let Value::Scalar(scalar) = &item.value else { return Err(misfit(item.value.kind())) };
+        let Value::Scalar(scalar) = &item.value else { return Err(type_error(item.value.kind())) };
         for text in scalar.text.split(',') {
             let pair = text.split_once('=').map(|(node, zone)| (node.trim(), zone.trim()));
             let pair = pair.and_then(|(node, zone)| Some((name(node)?, zone.to_owned())));
             let Some((node, zone)) = pair.filter(|(_, zone)| !zone.is_empty()) else {
-                return Err(misfit(text.trim()));
+                return Err(type_error(text.trim()));
             };
             if found.contains_key(&node) {
                 return Err(format!("has {node} twice; give each node one zone"));
@@ -460,7 +468,7 @@ pub(super) fn size_text(bytes: usize) -> String {
     unit.map_or_else(|| bytes.to_string(), |(name, unit)| format!("{}{name}", bytes / unit))
 }
 
-fn within<T: PartialOrd + Copy>(
+fn check_bounds<T: PartialOrd + Copy>(
     value: T,
     bounds: &Bounds<T>,
     text: impl Fn(T) -> String,

@@ -62,7 +62,7 @@ pub struct Standing {
 }
 
 /// The hooks through which a reload updates the running node.
-struct Node {
+struct NodeHooks {
     /// Applies new settings to the node's components.
     apply: Box<dyn Fn(&Settings) + Send>,
     metrics: ConfigMetrics,
@@ -74,11 +74,11 @@ type Content = Result<Vec<u8>, String>;
 /// The reload state. Its mutex is held throughout a reload, so that reloads run one at a time.
 struct ReloadState {
     /// `None` until `LiveSettings::connect` is called during startup.
-    node: Option<Node>,
+    node: Option<NodeHooks>,
     /// The file content that was last applied or rejected.
     last_processed: Content,
     /// Changed content that has been read once, and still needs a second read to confirm it.
-    unsettled: Option<Content>,
+    unconfirmed: Option<Content>,
 }
 
 /// The reloadable settings of a running node.
@@ -99,7 +99,7 @@ impl LiveSettings {
             .map_err(|source| SettingsError::Read { path: path.to_owned(), source })?;
         let loaded = Loaded::parse(&bytes, &environment)
             .map_err(|problems| SettingsError::Mistakes { path: path.to_owned(), problems })?;
-        let state = ReloadState { node: None, last_processed: Ok(bytes), unsettled: None };
+        let state = ReloadState { node: None, last_processed: Ok(bytes), unconfirmed: None };
         Ok(LiveSettings {
             path: path.to_owned(),
             environment,
@@ -127,7 +127,7 @@ impl LiveSettings {
     pub fn connect(&self, metrics: ConfigMetrics, apply: impl Fn(&Settings) + Send + 'static) {
         let mut state = self.state();
         apply(&self.standing.load().loaded.settings);
-        state.node = Some(Node { apply: Box::new(apply), metrics });
+        state.node = Some(NodeHooks { apply: Box::new(apply), metrics });
     }
 
     fn state(&self) -> MutexGuard<'_, ReloadState> {
@@ -150,10 +150,10 @@ impl LiveSettings {
         // Two reads with the same result show that the file is stable only if there was a pause
         // between them. The watcher thread may have read the file a moment ago, so discard its
         // result and start with a new read.
-        state.unsettled = None;
+        state.unconfirmed = None;
         for _ in 0..RELOAD_READS_MAX {
-            if let Some(read) = self.read_settled(&mut state) {
-                return self.take_up(&mut state, read);
+            if let Some(read) = self.read_if_stable(&mut state) {
+                return self.apply_file(&mut state, read);
             }
             pause();
         }
@@ -190,33 +190,33 @@ impl LiveSettings {
     /// Polls the file once, and applies it if it has changed and is now stable.
     fn poll(&self) {
         let mut state = self.state();
-        match self.read_settled(&mut state) {
-            Some(read) if content(&read) == state.last_processed => state.unsettled = None,
-            // `take_up` already reports the result in the log, the status and the metrics.
-            Some(read) => _ = self.take_up(&mut state, read),
+        match self.read_if_stable(&mut state) {
+            Some(read) if content(&read) == state.last_processed => state.unconfirmed = None,
+            // `apply_file` already reports the result in the log, the status and the metrics.
+            Some(read) => _ = self.apply_file(&mut state, read),
             None => {}
         }
     }
 
     /// Reads the file. Returns `None` if the content has changed since the previous read, because
     /// the file may then be half-written.
-    fn read_settled(&self, state: &mut ReloadState) -> Option<io::Result<Vec<u8>>> {
+    fn read_if_stable(&self, state: &mut ReloadState) -> Option<io::Result<Vec<u8>>> {
         let read = read_file(&self.path);
         let content = content(&read);
-        if content == state.last_processed || state.unsettled.as_ref() == Some(&content) {
+        if content == state.last_processed || state.unconfirmed.as_ref() == Some(&content) {
             return Some(read);
         }
-        state.unsettled = Some(content);
+        state.unconfirmed = Some(content);
         None
     }
 
-    fn take_up(
+    fn apply_file(
         &self,
         state: &mut ReloadState,
         read: io::Result<Vec<u8>>,
     ) -> Result<Vec<Change>, SettingsError> {
         state.last_processed = content(&read);
-        state.unsettled = None;
+        state.unconfirmed = None;
         let path = || self.path.clone();
         let parsed = match read {
             Ok(bytes) => Loaded::parse(&bytes, &self.environment)
@@ -300,12 +300,12 @@ mod tests {
     use std::os::unix::fs::symlink;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    const NEEDED: &str = "cluster: c\nnode: n1\nid: 1\nlisten: ['127.0.0.1:1']\ndata_dir: /d\n";
+    const REQUIRED: &str = "cluster: c\nnode: n1\nid: 1\nlisten: ['127.0.0.1:1']\ndata_dir: /d\n";
 
     /// Writes a file with the required settings plus `more`, and opens it. Also returns a counter
     /// of how often the settings were applied.
     fn open(path: &Path, more: &str) -> (LiveSettings, Arc<AtomicUsize>) {
-        fs::write(path, format!("{NEEDED}{more}")).unwrap();
+        fs::write(path, format!("{REQUIRED}{more}")).unwrap();
         let live = LiveSettings::open(path, Environment::default()).unwrap();
         let applied: Arc<AtomicUsize> = Arc::default();
         let count = Arc::clone(&applied);
@@ -332,13 +332,13 @@ mod tests {
             "a reload without a change notifies no part of the node"
         );
 
-        fs::write(&path, format!("{NEEDED}log_level: debug\nconnections_max: none\n")).unwrap();
+        fs::write(&path, format!("{REQUIRED}log_level: debug\nconnections_max: none\n")).unwrap();
         assert!(live.reload_after(|| ()).is_err());
         assert_eq!((level(&live).as_str(), applied.load(Ordering::Relaxed)), ("info", 1));
         let refused = live.standing().refused.clone().unwrap();
         assert!(refused.contains("config.yaml:7: connections_max is \"none\""), "{refused}");
 
-        fs::write(&path, format!("{NEEDED}log_level: debug\nlog_segment: 32MiB\n")).unwrap();
+        fs::write(&path, format!("{REQUIRED}log_level: debug\nlog_segment: 32MiB\n")).unwrap();
         let changes = live.reload_after(|| ()).unwrap();
         let changed: Vec<&str> = changes.iter().map(|change| change.definition.key).collect();
         assert_eq!(changed, ["log_level", "log_segment"]);
@@ -358,9 +358,9 @@ mod tests {
         let (live, applied) = open(&path, "log_level: info\n");
         live.poll();
         // Simulate a half-written file. It parses without errors, but must not be applied.
-        fs::write(&path, NEEDED).unwrap();
+        fs::write(&path, REQUIRED).unwrap();
         live.poll();
-        fs::write(&path, format!("{NEEDED}log_level: warn\n")).unwrap();
+        fs::write(&path, format!("{REQUIRED}log_level: warn\n")).unwrap();
         live.poll();
         assert_eq!((level(&live).as_str(), applied.load(Ordering::Relaxed)), ("info", 1));
         live.poll();
@@ -370,7 +370,7 @@ mod tests {
         (0..3).for_each(|_| live.poll());
         assert!(live.standing().refused.clone().unwrap().contains("cannot read"));
         assert_eq!(level(&live), "warn");
-        fs::write(&path, format!("{NEEDED}log_level: warn\n")).unwrap();
+        fs::write(&path, format!("{REQUIRED}log_level: warn\n")).unwrap();
         (0..2).for_each(|_| live.poll());
         assert_eq!((&live.standing().refused, applied.load(Ordering::Relaxed)), (&None, 2));
     }
@@ -380,11 +380,11 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("config.yaml");
         let (live, applied) = open(&path, "log_level: info\n");
-        fs::write(&path, NEEDED).unwrap();
+        fs::write(&path, REQUIRED).unwrap();
         // This poll and the reload's first read see the same bytes. There is no pause between them,
         // so the reload must not conclude that the file is complete.
         live.poll();
-        let whole = format!("{NEEDED}log_level: warn\n");
+        let whole = format!("{REQUIRED}log_level: warn\n");
         let changes = live.reload_after(|| fs::write(&path, &whole).unwrap()).unwrap();
         assert_eq!((changes.len(), level(&live).as_str()), (1, "warn"));
 
@@ -404,10 +404,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("config.yaml");
         let (live, _) = open(&path, "");
-        fs::write(&path, format!("{NEEDED}quorum: {{phase1: 3, phase2: 1}}\n")).unwrap();
+        fs::write(&path, format!("{REQUIRED}quorum: {{phase1: 3, phase2: 1}}\n")).unwrap();
         let changes = live.reload_after(|| ()).unwrap();
-        for taken_up in [false, true] {
-            let report = crate::config::report::changes(&live, &changes, taken_up, true);
+        for was_reloaded in [false, true] {
+            let report = crate::config::report::changes(&live, &changes, was_reloaded, true);
             let shown: Vec<&str> = report.changes.iter().map(|one| one.in_force.as_str()).collect();
             assert_eq!(shown, ["never: the log decides"; 2]);
         }
@@ -421,7 +421,7 @@ mod tests {
         let at = |name: &str| folder.path().join(name);
         let swap = |version: &str, level: &str| {
             fs::create_dir(at(version)).unwrap();
-            let text = format!("{NEEDED}log_level: {level}\n");
+            let text = format!("{REQUIRED}log_level: {level}\n");
             fs::write(at(version).join("config.yaml"), text).unwrap();
             symlink(version, at("..data_tmp")).unwrap();
             fs::rename(at("..data_tmp"), at("..data")).unwrap();

@@ -2,7 +2,7 @@
 //! value, fills in the defaults, and checks that the settings are consistent with each other.
 
 use super::definitions::{DEFINITIONS, Definition, Otherwise};
-use super::given::{Environment, Finder, Location, Problem, Source};
+use super::given::{Environment, Location, Problem, RawSettings, Source};
 use super::memory::store_bytes_max;
 use super::{PeerHint, Settings, SettingsError, Timeouts, read_file};
 use crate::files::encoding;
@@ -41,11 +41,11 @@ impl Loaded {
     /// # Errors
     /// Returns all problems that were found. The list is never empty.
     pub fn parse(bytes: &[u8], environment: &Environment) -> Result<Loaded, Vec<Problem>> {
-        let mut finder = Finder::default();
-        finder.file(&encoding::decode_lossy(bytes)).map_err(|problem| vec![problem])?;
-        let is_empty = finder.given.is_empty() && finder.problems.is_empty();
-        finder.environment(environment);
-        let mut reader = Reader::new(finder);
+        let mut raw = RawSettings::default();
+        raw.add_file(&encoding::decode_lossy(bytes)).map_err(|problem| vec![problem])?;
+        let is_empty = raw.given.is_empty() && raw.problems.is_empty();
+        raw.add_environment(environment);
+        let mut reader = Reader::new(raw);
         let missing = reader.values();
         if is_empty && !missing.is_empty() {
             let what = "the file is empty, or was not written to its end; write it again";
@@ -53,25 +53,25 @@ impl Loaded {
         }
         for definition in missing {
             let what = format!("{} is missing: {}", definition.key, definition.kind.wanted());
-            reader.finder.problems.push(Problem::new(Location::File, what));
+            reader.raw.problems.push(Problem::new(Location::File, what));
         }
-        reader.follow(environment.memory);
-        reader.find_itself(environment.host.as_deref());
-        reader.compare();
-        let Reader { finder, settings } = reader;
-        if finder.problems.is_empty() {
-            let sources = finder.given.iter().map(|(key, given)| (*key, given.source));
+        reader.derive_defaults(environment.memory);
+        reader.find_own_member(environment.host.as_deref());
+        reader.check_consistency();
+        let Reader { raw, settings } = reader;
+        if raw.problems.is_empty() {
+            let sources = raw.given.iter().map(|(key, given)| (*key, given.source));
             Ok(Loaded { settings, sources: sources.collect() })
         } else {
-            Err(finder.problems)
+            Err(raw.problems)
         }
     }
 
     /// Returns the default settings. Settings that have no default are left empty.
     pub(super) fn defaults() -> Settings {
-        let mut reader = Reader::new(Finder::default());
+        let mut reader = Reader::new(RawSettings::default());
         let _all_that_is_needed = reader.values();
-        reader.follow(None);
+        reader.derive_defaults(None);
         reader.settings
     }
 
@@ -104,19 +104,19 @@ impl Loaded {
 /// # Errors
 /// Returns all problems that were found, each with the line number of its entry.
 pub fn read_some(entries: &[Entry]) -> Result<BTreeMap<&'static str, String>, Vec<Problem>> {
-    let mut finder = Finder::default();
-    finder.entries("", entries);
-    let mut reader = Reader::new(finder);
+    let mut raw = RawSettings::default();
+    raw.add_entries("", entries);
+    let mut reader = Reader::new(raw);
     let _not_among_these = reader.values();
-    reader.follow(None);
-    reader.compare();
-    let Reader { finder, mut settings } = reader;
-    if !finder.problems.is_empty() {
-        return Err(finder.problems);
+    reader.derive_defaults(None);
+    reader.check_consistency();
+    let Reader { raw, mut settings } = reader;
+    if !raw.problems.is_empty() {
+        return Err(raw.problems);
     }
     let mut texts = BTreeMap::new();
     for definition in DEFINITIONS {
-        let Some(given) = finder.given.get(definition.key) else { continue };
+        let Some(given) = raw.given.get(definition.key) else { continue };
         let text = match &given.node.value {
             Value::Scalar(scalar) => definition.kind.portable(scalar.text.trim(), &mut settings),
             _ => definition.kind.show(&mut settings),
@@ -143,14 +143,14 @@ const HTTP_PORT: u16 = 7023;
 ///
 /// Such nodes share one machine, so they cannot all use `HTTP_PORT`. Their SSH ports are adjacent,
 /// so a small offset would collide with the SSH port of another node.
-const HTTP_PORT_ABOVE: u16 = 1000;
+const HTTP_PORT_OFFSET: u16 = 1000;
 
 /// Returns the node's default HTTP address.
 ///
 /// Nodes may share a machine, so the SSH ports of all nodes in the cluster are skipped. A node
 /// binds its HTTP port before its SSH port. If two ports collided, the HTTP server would therefore
 /// get the port, and an SSH server would fail to start.
-fn http_beside(settings: &Settings) -> SocketAddr {
+fn default_http_address(settings: &Settings) -> SocketAddr {
     let listen = &settings.listen;
     let local = listen.iter().map(|address| {
         let address: Option<SocketAddr> = address.parse().ok();
@@ -158,7 +158,7 @@ fn http_beside(settings: &Settings) -> SocketAddr {
     });
     let port = match local.collect::<Option<Vec<u16>>>().as_deref() {
         Some([port, ..]) => {
-            port.checked_add(HTTP_PORT_ABOVE).unwrap_or_else(|| port - HTTP_PORT_ABOVE)
+            port.checked_add(HTTP_PORT_OFFSET).unwrap_or_else(|| port - HTTP_PORT_OFFSET)
         }
         _ => HTTP_PORT,
     };
@@ -171,7 +171,7 @@ fn http_beside(settings: &Settings) -> SocketAddr {
 
 /// Estimates how many nodes share this machine's memory, by counting the nodes with loopback
 /// addresses. Returns 1 unless this node listens only on loopback.
-fn nodes_here(settings: &Settings) -> u64 {
+fn colocated_nodes(settings: &Settings) -> u64 {
     let is_local = |address: &String| {
         address.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback())
     };
@@ -183,25 +183,25 @@ fn nodes_here(settings: &Settings) -> u64 {
 }
 
 struct Reader {
-    finder: Finder,
+    raw: RawSettings,
     settings: Settings,
 }
 
 impl Reader {
-    fn new(finder: Finder) -> Reader {
-        Reader { finder, settings: Settings::blank() }
+    fn new(raw: RawSettings) -> Reader {
+        Reader { raw, settings: Settings::blank() }
     }
 
     fn is_given(&self, key: &str) -> bool {
-        self.finder.given.contains_key(key)
+        self.raw.given.contains_key(key)
     }
 
     /// Records the error `what`, which concerns the settings in `keys`. The error points to the
     /// first of these settings that the user set explicitly.
     fn problem(&mut self, keys: &[&str], what: String) {
-        let given = keys.iter().find_map(|key| self.finder.given.get(key));
+        let given = keys.iter().find_map(|key| self.raw.given.get(key));
         let location = given.map_or(Location::File, |given| given.location.clone());
-        self.finder.problems.push(Problem::new(location, what));
+        self.raw.problems.push(Problem::new(location, what));
     }
 
     /// Parses the value or default of every setting. Returns the required settings that are
@@ -210,7 +210,7 @@ impl Reader {
         let mut missing = Vec::new();
         for definition in DEFINITIONS {
             let settings = &mut self.settings;
-            let read = match (self.finder.given.get(definition.key), definition.otherwise) {
+            let read = match (self.raw.given.get(definition.key), definition.otherwise) {
                 (Some(given), _) => definition.kind.read(&given.node, settings),
                 (None, Otherwise::Is(text)) => {
                     let scalar = Scalar { text: text.to_owned(), form: Form::Quoted };
@@ -231,7 +231,7 @@ impl Reader {
     }
 
     /// Fills in the defaults that are derived from other settings or from the available memory.
-    fn follow(&mut self, memory: Option<u64>) {
+    fn derive_defaults(&mut self, memory: Option<u64>) {
         let follows = Timeouts::from(self.settings.election_timeout);
         if !self.is_given("heartbeat_interval") {
             self.settings.heartbeat_interval = follows.heartbeat;
@@ -240,20 +240,20 @@ impl Reader {
             self.settings.request_timeout.max = follows.request.max;
         }
         if !self.is_given("http") {
-            self.settings.http = Some(http_beside(&self.settings));
+            self.settings.http = Some(default_http_address(&self.settings));
         }
         if !self.is_given("keys_dir") {
             self.settings.keys_dir = self.settings.data_dir.join("keys");
         }
         self.settings.is_store_limit_given = self.is_given("store_bytes_max");
         if !self.settings.is_store_limit_given {
-            let bytes = store_bytes_max(memory, nodes_here(&self.settings));
+            let bytes = store_bytes_max(memory, colocated_nodes(&self.settings));
             self.settings.store_bytes_max = usize::try_from(bytes).unwrap_or(usize::MAX);
         }
     }
 
     /// Finds this node in `members`, using the `node` setting or, if that is unset, the host name.
-    fn find_itself(&mut self, host: Option<&str>) {
+    fn find_own_member(&mut self, host: Option<&str>) {
         if !self.is_given("members") {
             for key in ["node", "id"] {
                 if !self.is_given(key) {
@@ -267,7 +267,7 @@ impl Reader {
         let Some(first) = members.first() else {
             // The list is either really empty or failed to parse. In the second case, an error has
             // already been reported.
-            if self.finder.problems.is_empty() {
+            if self.raw.problems.is_empty() {
                 self.problem(&["members"], "members is empty; list all nodes".to_owned());
             }
             return;
@@ -296,12 +296,12 @@ impl Reader {
             );
             return self.problem(&["node", "members"], what);
         };
-        self.be(me, &members);
+        self.adopt_member(me, &members);
     }
 
     /// Derives `node`, `id` and `peers` from the member list, in which this node is `me`. Reports
     /// explicit values that contradict the list.
-    fn be(&mut self, me: &PeerHint, members: &[PeerHint]) {
+    fn adopt_member(&mut self, me: &PeerHint, members: &[PeerHint]) {
         self.settings.node.clone_from(&me.name);
         if !self.is_given("id") {
             self.settings.id = me.id;
@@ -328,8 +328,8 @@ impl Reader {
     }
 
     /// Reports settings that contradict each other.
-    fn compare(&mut self) {
-        if !self.finder.problems.is_empty() {
+    fn check_consistency(&mut self) {
+        if !self.raw.problems.is_empty() {
             return;
         }
         let s = &self.settings;

@@ -12,7 +12,7 @@ use std::fs;
 use std::path::Path;
 
 /// `1 / OTHERS_PART` of the machine's memory is reserved for the kernel and other processes.
-const OTHERS_PART: u64 = 4;
+const RESERVED_DIVISOR: u64 = 4;
 
 /// The memory that an overloaded node needs in addition to its store: 64 MiB of log records queued
 /// for the disk, 64 MiB of pending writes, and the queued messages to peers.
@@ -23,12 +23,12 @@ const BUFFERS_BYTES: u64 = 192 << 20;
 /// * While the node writes a snapshot, it keeps the old version of every row that changes.
 /// * A node normally drops its store before it loads a peer's snapshot. But if the download stalls,
 ///   the node reloads the old store from disk, and keeps it while the download continues.
-const STORES: u64 = 2;
+const STORE_COPIES: u64 = 2;
 
 /// The store gets at least `1 / SMALL_NODE_PART` of the node's memory. On a node with little
 /// memory, subtracting `BUFFERS_BYTES` would otherwise leave almost nothing for the store.
 /// Reserving less for the buffers is acceptable there, because they are seldom full on such a node.
-const SMALL_NODE_PART: u64 = 4;
+const STORE_MIN_DIVISOR: u64 = 4;
 
 /// The amount of memory that is assumed if the system does not report it.
 const UNKNOWN_BYTES: u64 = 2 << 30;
@@ -61,9 +61,9 @@ fn available(root: &Path, total: Option<u64>) -> Option<u64> {
         let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
         kibibytes.checked_mul(1024)
     });
-    let machine = machine.or(total).map(|bytes| bytes - bytes / OTHERS_PART);
+    let machine = machine.or(total).map(|bytes| bytes - bytes / RESERVED_DIVISOR);
     let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
-    let limits = groups.lines().filter_map(|line| group_limit(root, line));
+    let limits = groups.lines().filter_map(|line| cgroup_limit(root, line));
     limits.chain(machine).min()
 }
 
@@ -72,7 +72,7 @@ fn available(root: &Path, total: Option<u64>) -> Option<u64> {
 /// `line` comes from `/proc/self/cgroup` and has the form `NUMBER:CONTROLLERS:PATH`. Inside a
 /// container, `PATH` may be a path that exists only on the host. The container's own limit is then
 /// found at the root of the mounted hierarchy.
-fn group_limit(root: &Path, line: &str) -> Option<u64> {
+fn cgroup_limit(root: &Path, line: &str) -> Option<u64> {
     let mut parts = line.splitn(3, ':').skip(1);
     let (controllers, path) = (parts.next()?, parts.next()?);
     let (top, files): (_, &[&str]) = match controllers {
@@ -94,8 +94,8 @@ fn group_limit(root: &Path, line: &str) -> Option<u64> {
 /// Returns the default store limit per node, when `nodes` nodes share `memory` bytes.
 pub(super) fn store_bytes_max(memory: Option<u64>, nodes: u64) -> u64 {
     let memory = memory.unwrap_or(UNKNOWN_BYTES) / nodes.max(1);
-    let beside_buffers = memory.saturating_sub(BUFFERS_BYTES) / STORES;
-    let bytes = beside_buffers.max(memory / SMALL_NODE_PART);
+    let per_copy = memory.saturating_sub(BUFFERS_BYTES) / STORE_COPIES;
+    let bytes = per_copy.max(memory / STORE_MIN_DIVISOR);
     (bytes / STEP_BYTES).max(1) * STEP_BYTES
 }
 

@@ -1,7 +1,7 @@
 //! Builds the reports of `paxos config`.
 
 use super::definitions::{DEFINITIONS, Definition, Otherwise, named};
-use super::given::meant;
+use super::given::suggest_setting;
 use super::kind::Kind;
 use super::live::{Change, LiveSettings};
 use super::{Environment, Loaded, SettingsError};
@@ -37,19 +37,19 @@ pub(crate) fn show(live: &LiveSettings, is_admin: bool) -> SettingsReport {
     }
 }
 
-/// Builds a report that lists each change and when it takes effect. `taken_up` is true if the file
-/// has been reloaded, and false if it was only compared with the settings in effect.
+/// Builds a report that lists each change and when it takes effect. `was_reloaded` is true if the
+/// file has been reloaded, and false if it was only compared with the settings in effect.
 pub(crate) fn changes(
     live: &LiveSettings,
     changes: &[Change],
-    taken_up: bool,
+    was_reloaded: bool,
     is_admin: bool,
 ) -> ChangesReport {
     let change = |change: &Change| ChangeReport {
         key: change.definition.key.to_owned(),
         before: shown(change.definition, change.before.clone(), is_admin),
         after: shown(change.definition, change.after.clone(), is_admin),
-        in_force: match (change.definition.reloads, taken_up) {
+        in_force: match (change.definition.reloads, was_reloaded) {
             _ if change.definition.is_only_compared() => "never: the log decides",
             (true, true) if change.definition.is_for_new_connections() => "for new connections",
             (true, true) => "now",
@@ -68,7 +68,7 @@ pub(crate) fn changes(
 /// Returns `not_found` for an unknown key. The hint suggests a similar key if there is one.
 pub(crate) fn explain(key: &str) -> Result<SettingHelp, Failure> {
     let Some(definition) = named(key) else {
-        let hint = match meant(key) {
+        let hint = match suggest_setting(key) {
             Some(definition) => format!("did you mean {}?", definition.key),
             None => paxos_hint!("docs/reference/settings.md and \"{}\" list them", "config show"),
         };

@@ -44,7 +44,7 @@ pub(crate) fn needs_capability(name: &str) -> bool {
 /// A name can be ambiguous, because both a key ID and a sidecar user's name may contain slashes.
 /// For example, `via:ca:company/a/b/c` can mean key ID `a` with user `b/c`, or key ID `a/b` with
 /// user `c`. Both tenants are returned.
-pub(crate) fn exactly(name: &str) -> Vec<Tenant> {
+pub(crate) fn resolve_literal(name: &str) -> Vec<Tenant> {
     let Some(path) = name.strip_prefix("via:") else { return vec![Tenant::named(name)] };
     let tenant = |(at, _): (usize, &str)| {
         let (certificate, user) = (&path[..at], LoginName::new(&path.as_bytes()[at + 1..])?);
@@ -54,8 +54,8 @@ pub(crate) fn exactly(name: &str) -> Vec<Tenant> {
     path.match_indices('/').filter_map(tenant).collect()
 }
 
-/// Like `exactly`, but for a name that was copied from a table or a log, where backslashes and
-/// unprintable characters are escaped.
-pub(crate) fn shown_as(name: &str) -> Vec<Tenant> {
-    from_visible(name).map_or_else(Vec::new, |name| exactly(&name))
+/// Like `resolve_literal`, but for a name that was copied from a table or a log, where backslashes
+/// and unprintable characters are escaped.
+pub(crate) fn resolve_escaped(name: &str) -> Vec<Tenant> {
+    from_visible(name).map_or_else(Vec::new, |name| resolve_literal(&name))
 }

@@ -2,7 +2,7 @@
 //! rate limits per tenant). A tenant is a user who connects either directly or through a sidecar
 //! proxy.
 
-use super::kind::{number, single, size, size_text};
+use super::kind::{number, scalar_text, size, size_text};
 use super::tenant_name;
 use crate::files::yaml::{self, Entry, Node, Value};
 use crate::wire::client_request::Tenant;
@@ -13,7 +13,7 @@ const WRITES: &str = "writes_per_second";
 const BYTES: &str = "bytes_per_second";
 
 /// A function that builds the error message for a value of the wrong type.
-type Misfit<'a> = &'a dyn Fn(&str) -> String;
+type TypeErrorFn<'a> = &'a dyn Fn(&str) -> String;
 
 /// Storage quotas and rate limits. By default there are none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl Rate {
     /// limit given for the exact name is used.
     pub(crate) fn by_tenant(rates: &BTreeMap<String, Rate>) -> BTreeMap<Tenant, Rate> {
         let mut found = BTreeMap::new();
-        for resolve in [tenant_name::shown_as, tenant_name::exactly] {
+        for resolve in [tenant_name::resolve_escaped, tenant_name::resolve_literal] {
             for (name, rate) in rates {
                 found.extend(resolve(name).into_iter().map(|tenant| (tenant, *rate)));
             }
@@ -74,7 +74,7 @@ fn text<T>(map: &BTreeMap<String, T>, show: impl Fn(&T) -> serde_json::Value) ->
 /// mapping, because environment variables arrive as strings.
 fn mapping<T>(
     node: &Node,
-    misfit: Misfit<'_>,
+    type_error: TypeErrorFn<'_>,
     read: impl Fn(&Entry) -> Result<T, String>,
 ) -> Result<BTreeMap<String, T>, String> {
     let entries = match &node.value {
@@ -82,9 +82,9 @@ fn mapping<T>(
         Value::Null => Vec::new(),
         Value::Scalar(scalar) => match yaml::parse(&scalar.text).map(|node| node.value) {
             Ok(Value::Map(entries)) => entries,
-            _ => return Err(misfit(&scalar.text)),
+            _ => return Err(type_error(&scalar.text)),
         },
-        other => return Err(misfit(other.kind())),
+        other => return Err(type_error(other.kind())),
     };
     let mut found = BTreeMap::new();
     for entry in &entries {
@@ -95,24 +95,30 @@ fn mapping<T>(
     Ok(found)
 }
 
-pub(super) fn quotas(node: &Node, misfit: Misfit<'_>) -> Result<BTreeMap<String, u64>, String> {
-    mapping(node, misfit, |Entry { key, node, .. }| {
-        let text = single(node, misfit)?;
+pub(super) fn quotas(
+    node: &Node,
+    type_error: TypeErrorFn<'_>,
+) -> Result<BTreeMap<String, u64>, String> {
+    mapping(node, type_error, |Entry { key, node, .. }| {
+        let text = scalar_text(node, type_error)?;
         let bytes = size(text).map(|bytes| bytes as u64);
         bytes.ok_or_else(|| format!("has {text:?} for {key:?}; write a size such as 200MiB"))
     })
 }
 
-pub(super) fn rates(node: &Node, misfit: Misfit<'_>) -> Result<BTreeMap<String, Rate>, String> {
-    mapping(node, misfit, |Entry { key: tenant, node, .. }| {
+pub(super) fn rates(
+    node: &Node,
+    type_error: TypeErrorFn<'_>,
+) -> Result<BTreeMap<String, Rate>, String> {
+    mapping(node, type_error, |Entry { key: tenant, node, .. }| {
         if !tenant_name::is_valid(tenant) {
             return Err(format!(
                 "has the invalid tenant name {tenant:?}; write NAME, ca:CA/KEY_ID, unix:UID@NODE \
                  or via:CERTIFICATE/NAME"
             ));
         }
-        let parts = mapping(node, misfit, |Entry { key, node, .. }| {
-            let text = single(node, misfit)?;
+        let parts = mapping(node, type_error, |Entry { key, node, .. }| {
+            let text = scalar_text(node, type_error)?;
             let (amount, wanted) = match key.as_str() {
                 WRITES => (number(text), "a whole number"),
                 BYTES => (size(text).map(|bytes| bytes as u64), "a size"),

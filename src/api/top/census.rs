@@ -169,7 +169,8 @@ impl Census {
             // A name in `limits` can match several tenants. For example, `via:ca:company/a/b/c` can
             // mean user `b/c` of certificate `ca:company/a`, or user `c` of `ca:company/a/b`. Add
             // an empty row only if none of the matching tenants has a row yet.
-            let tenants = [tenant_name::shown_as(name), tenant_name::exactly(name)].concat();
+            let tenants =
+                [tenant_name::resolve_escaped(name), tenant_name::resolve_literal(name)].concat();
             let has_row = tenants.iter().any(|tenant| rows.contains_key(tenant));
             if !has_row && let Some(tenant) = tenants.first() {
                 rows.insert(tenant.clone(), empty(tenant));

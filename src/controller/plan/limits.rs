@@ -6,7 +6,7 @@
 //! - A rate limit is for an unknown tenant (user). But the tenant may get a certificate later, or
 //!   may have one from another operator.
 
-use crate::config::tenant_name::{company_user, exactly, shown_as};
+use crate::config::tenant_name::{company_user, resolve_escaped, resolve_literal};
 use crate::controller::desired::sidecars::{SidecarSpec, key_name};
 use crate::controller::desired::{Desired, tuning};
 use crate::controller::facts::found::Facts;
@@ -62,7 +62,7 @@ impl<'a> KnownTenants<'a> {
     /// interpretations matches.
     fn warning(&self, name: &str) -> Option<String> {
         let mut reason = "the user's name is too long";
-        for tenant in shown_as(name).into_iter().chain(exactly(name)) {
+        for tenant in resolve_escaped(name).into_iter().chain(resolve_literal(name)) {
             reason = self.problem(&tenant)?;
         }
         let advice = match self.suggestion(name) {

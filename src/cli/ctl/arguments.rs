@@ -13,7 +13,7 @@ use super::scale::ScaleArgs;
 use crate::cli::command_groups::with_grouped_commands;
 use crate::cli::exit;
 use crate::cli::keys::KeysVerb;
-use crate::controller::apply::left_to_kubernetes::Task;
+use crate::controller::apply::left_to_kubernetes::UnsupportedTask;
 use crate::controller::desired::init::CLUSTER_DEFAULT;
 use crate::controller::keys::OPERATOR;
 use crate::wire::error::Failure;
@@ -296,15 +296,15 @@ impl ClusterVerb {
 
     /// If the command is unavailable for nodes that run in pods, returns what the command would do,
     /// such as stopping or upgrading a node. Such tasks must be done through Kubernetes instead.
-    pub(super) fn not_for_pods(&self) -> Option<Task> {
+    pub(super) fn not_for_pods(&self) -> Option<UnsupportedTask> {
         match self {
-            ClusterVerb::Stop(_) => Some(Task::Stop),
-            ClusterVerb::Kill { .. } => Some(Task::Kill),
+            ClusterVerb::Stop(_) => Some(UnsupportedTask::Stop),
+            ClusterVerb::Kill { .. } => Some(UnsupportedTask::Kill),
             ClusterVerb::Upgrade { raise: false, .. } | ClusterVerb::Rollback { .. } => {
-                Some(Task::Upgrade)
+                Some(UnsupportedTask::Upgrade)
             }
-            ClusterVerb::Recover(_) => Some(Task::Recover),
-            ClusterVerb::Destroy { .. } => Some(Task::Destroy),
+            ClusterVerb::Recover(_) => Some(UnsupportedTask::Recover),
+            ClusterVerb::Destroy { .. } => Some(UnsupportedTask::Destroy),
             _ => None,
         }
     }

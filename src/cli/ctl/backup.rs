@@ -10,7 +10,7 @@ use crate::cli::backups::write::{Destination, is_folder};
 use crate::cli::keys::renew::print_or_install;
 use crate::cli::{exit, output};
 use crate::controller::apply::deploy::operation::Operation;
-use crate::controller::apply::deploy::restore::{self, can_jump, form_from, is_begun};
+use crate::controller::apply::deploy::restore::{self, can_jump_revision, form_from, is_begun};
 use crate::controller::apply::deploy::revisions::next_revision;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::found::Facts;
@@ -208,7 +208,7 @@ pub(super) fn restore(
         let message = format!("{} is in order, but {}", typed.display(), failure.message);
         Failure { message, ..failure }
     })?;
-    let jumps = can_jump(cluster);
+    let jumps = can_jump_revision(cluster);
     if jumps && !is_begun(cluster)? {
         next_revision(given.revision, stored, SystemTime::now())?;
     } else if !jumps && given.revision.is_some() {

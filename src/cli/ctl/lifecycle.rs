@@ -8,9 +8,9 @@ use crate::cli::{exit, output};
 use crate::controller::apply::deploy::destroy;
 use crate::controller::apply::deploy::operation::Operation;
 use crate::controller::apply::deploy::sidecar_control;
-use crate::controller::apply::left_to_kubernetes::{Task, must_be_ours};
+use crate::controller::apply::left_to_kubernetes::{UnsupportedTask, reject_for_pods};
 use crate::controller::apply::nodes::guard::warnings_before_stop;
-use crate::controller::apply::nodes::stop::{Halting, stop};
+use crate::controller::apply::nodes::stop::{StoppedNode, stop};
 use crate::controller::apply::nodes::{self, NodeManager, stop};
 use crate::controller::apply::rotation::sidecars;
 use crate::controller::facts::cluster::{Cluster, Say};
@@ -91,7 +91,7 @@ pub(super) fn halt(
             ("killed", try_journaled(cluster, "kill", names, || stop::halt(cluster, &nodes, how))?)
         }
     };
-    let line = |halting: &Halting| halted_line(&halting.node, verb, halting.pid);
+    let line = |halting: &StoppedNode| halted_line(&halting.node, verb, halting.pid);
     let nodes: Vec<Value> = halted.iter().map(|h| json!({"name": h.node, "pid": h.pid})).collect();
     let text = halted.iter().map(line).collect();
     let mut json = json!({"ok": true, "nodes": nodes});
@@ -144,7 +144,7 @@ pub(super) fn stop_with_sidecars(
 ) -> Result<Reply, Failure> {
     let sidecars = sidecar_control::take_named(cluster, &mut names)?;
     if !names.is_empty() {
-        must_be_ours(cluster, &names, Task::Stop)?;
+        reject_for_pods(cluster, &names, UnsupportedTask::Stop)?;
     }
     let args = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));
     let pids = try_journaled(cluster, "stop", &args, || sidecar_control::stop(cluster, &sidecars))?;

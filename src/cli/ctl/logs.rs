@@ -5,7 +5,7 @@
 
 use super::reply::Reply;
 use crate::cli::{exit, output};
-use crate::controller::apply::left_to_kubernetes::{Task, must_be_ours};
+use crate::controller::apply::left_to_kubernetes::{UnsupportedTask, reject_for_pods};
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::tools::status::logs::{
     Body, LogRequest, LogsEnd, NodeLine, Shown, last_lines, merged_logs,
@@ -57,7 +57,7 @@ pub(crate) fn logs(
         node: None,
     };
     if query.follow && !query.protocol {
-        must_be_ours(cluster, names, Task::FollowLogs)?;
+        reject_for_pods(cluster, names, UnsupportedTask::FollowLogs)?;
     }
     match (query.follow, query.protocol) {
         (true, _) => followed(cluster, names, &query, format),

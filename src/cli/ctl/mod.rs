@@ -45,7 +45,7 @@ use crate::cli::keys::{keys, ssh_config};
 use crate::controller::apply::deploy::operation::DeployOptions;
 use crate::controller::apply::deploy::sidecar_control::is_sidecar;
 use crate::controller::apply::kubernetes::keys_secret::KeysSecret;
-use crate::controller::apply::left_to_kubernetes::must_be_ours;
+use crate::controller::apply::left_to_kubernetes::reject_for_pods;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::host::Halt;
 use crate::wire::error::Failure;
@@ -134,13 +134,13 @@ fn run_on_cluster(
             let restarts = matches!(verb, ClusterVerb::Restart { .. });
             start_with_sidecars(&cluster, names, restarts, format)
         }
-        _ => carry_out(cluster, verb, names, given),
+        _ => execute(cluster, verb, names, given),
     };
     let saved = secret.map_or(Ok(()), |secret| secret.save());
     reply.and_then(|reply| saved.map(|()| reply))
 }
 
-fn carry_out(
+fn execute(
     mut cluster: Cluster,
     verb: &ClusterVerb,
     names: Vec<String>,
@@ -148,7 +148,7 @@ fn carry_out(
 ) -> Result<Reply, Failure> {
     let format = given.format;
     if let Some(task) = verb.not_for_pods() {
-        must_be_ours(&cluster, &names, task)?;
+        reject_for_pods(&cluster, &names, task)?;
     }
     match verb {
         ClusterVerb::Check(_) => check(&cluster, format),

@@ -10,7 +10,7 @@ use crate::advice::Command;
 use crate::cli::exit;
 use crate::controller::apply::deploy::operation::Operation;
 use crate::controller::apply::recover::{
-    self, Carried, Recovered, Survivor, SurvivorReport, inspect_survivors,
+    self, Recovered, RecoveredSlots, Survivor, SurvivorReport, inspect_survivors,
 };
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::host::unit;
@@ -70,10 +70,10 @@ pub(crate) fn recover(
             ctl_hint!("{} without --confirm shows which node holds most: --from NODE", "recover");
         return Err(Failure::usage(message, hint));
     };
-    carry_out(cluster, from, lost, *revision, format)
+    execute(cluster, from, lost, *revision, format)
 }
 
-pub(super) fn carry_out(
+pub(super) fn execute(
     cluster: &Cluster,
     from: &str,
     lost: &[String],
@@ -147,7 +147,7 @@ fn report(cluster: &Cluster, lost: &[String], recovered: &Recovered) -> Reply {
     let mut text = format!(
         "cluster {name} continues from the log of {from}, configuration {number}: {members}\n"
     );
-    if let Some(Carried { last, taken_over, empty }) = recovered.carried {
+    if let Some(RecoveredSlots { last, taken_over, empty }) = recovered.carried {
         text.push_str(&format!(
             "log recovered up to slot {last}: {taken_over} entries from votes, {empty} empty \
              slots\n"

@@ -68,7 +68,7 @@ fn complete(
             restore(cluster, &file, Invocation { revision, ..given }, false)
         }
         Operation::Recover { from, lost, revision } => {
-            recover::carry_out(cluster, &from, &lost, revision, given.format)
+            recover::execute(cluster, &from, &lost, revision, given.format)
         }
     }
 }

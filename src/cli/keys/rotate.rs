@@ -6,7 +6,7 @@ use crate::cli::ctl::plan::steps_text;
 use crate::cli::ctl::reply::Reply;
 use crate::cli::output;
 use crate::controller::apply::rotation::commands::KeyManager;
-use crate::controller::apply::rotation::delivery::Reached;
+use crate::controller::apply::rotation::delivery::DeliveryState;
 use crate::controller::apply::rotation::operation::KeyOperation;
 use crate::controller::apply::rotation::rotate::{Goal, Rotated};
 use crate::controller::desired::PlainKey;
@@ -140,7 +140,7 @@ impl KeysCommand<'_> {
         let keys = self.cluster.existing_keys()?;
         let (role, epoch) = (rotated.role, keys.trust_bundle().epoch);
         let signer = certify::print(keys.signing_key(role)?);
-        let nodes = if rotated.delivered.iter().any(|one| one.reached == Reached::LeftOut) {
+        let nodes = if rotated.delivered.iter().any(|one| one.reached == DeliveryState::LeftOut) {
             "every node that was not left out"
         } else {
             "every node"

@@ -3,7 +3,7 @@
 //! For such nodes, Kubernetes installs the binary, starts and stops containers, and removes
 //! volumes.
 
-use super::deploy::destroy_check::must_be_meant;
+use super::deploy::destroy_check::check_destroy_target;
 use super::kubernetes::keys_secret::secret_of;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::host::pod::Pod;
@@ -11,7 +11,7 @@ use crate::wire::error::{Code, Failure};
 
 /// A task that `paxos-ctl` does not perform on pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Task {
+pub enum UnsupportedTask {
     Stop,
     Kill,
     /// An upgrade or a rollback.
@@ -22,17 +22,21 @@ pub enum Task {
 }
 
 /// Rejects `task` if any of the named nodes runs in a pod. An empty list means all nodes.
-pub(crate) fn must_be_ours(cluster: &Cluster, names: &[String], task: Task) -> Result<(), Failure> {
+pub(crate) fn reject_for_pods(
+    cluster: &Cluster,
+    names: &[String],
+    task: UnsupportedTask,
+) -> Result<(), Failure> {
     let nodes = cluster.named_nodes(names)?;
     let pod = nodes.iter().find_map(|node| Some((node.name.as_str(), node.connection.pod()?)));
     let Some((node, pod)) = pod else { return Ok(()) };
     let mut failure = refusal(node, pod, task);
-    if task == Task::Destroy {
+    if task == UnsupportedTask::Destroy {
         let pods = nodes.iter().filter_map(|node| node.connection.pod());
         let claims: Vec<String> = pods.map(|pod| format!("data-{}", pod.name)).collect();
         let volumes = pod.command(&format!("delete pvc {}", claims.join(" ")));
         let keys = cluster.keys_dir.display();
-        let keys = match must_be_meant(cluster, "") {
+        let keys = match check_destroy_target(cluster, "") {
             Ok(_) => {
                 let secret = secret_of(&cluster.keys_dir).map(|(_, name)| name);
                 let secret = secret.map(|name| pod.command(&format!("delete secret {name}")));
@@ -47,19 +51,19 @@ pub(crate) fn must_be_ours(cluster: &Cluster, names: &[String], task: Task) -> R
     Err(failure)
 }
 
-fn refusal(node: &str, pod: &Pod, task: Task) -> Failure {
+fn refusal(node: &str, pod: &Pod, task: UnsupportedTask) -> Failure {
     let in_pod = |what: &str| format!("{node} runs in a pod: {what}; nothing was changed");
     let (message, hint) = match task {
-        Task::Stop => (
+        UnsupportedTask::Stop => (
             in_pod("Kubernetes starts it again whenever it ends"),
             format!("to stop all pods: {}", pod.of_set("scale", " --replicas=0"))
                 + &ctl_hint!("; to restart one: {}", "restart {node}"),
         ),
-        Task::Kill => (
+        UnsupportedTask::Kill => (
             in_pod("the first process of a container cannot be killed from inside"),
             format!("kill the pod: {}", pod.to_command("delete --force --grace-period=0 pod")),
         ),
-        Task::Upgrade => (
+        UnsupportedTask::Upgrade => (
             in_pod("its program comes with the image"),
             ctl_hint!(
                 "change the image in your manifests and apply them, or: helm upgrade --set \
@@ -67,7 +71,7 @@ fn refusal(node: &str, pod: &Pod, task: Task) -> Failure {
                 "upgrade --raise"
             ),
         ),
-        Task::Recover => (
+        UnsupportedTask::Recover => (
             in_pod("its log cannot be read while its container runs, and not from outside"),
             ctl_hint!(
                 "save a survivor's data: {}; then restore it into new pods, as \
@@ -75,7 +79,7 @@ fn refusal(node: &str, pod: &Pod, task: Task) -> Failure {
                 "backup rescued.snapshot --local"
             ),
         ),
-        Task::FollowLogs => {
+        UnsupportedTask::FollowLogs => {
             let logs = pod.to_command(&format!("logs --follow --container {}", pod.container));
             let events = ctl_hint!("protocol events: {}", "logs --follow --protocol");
             (
@@ -83,7 +87,7 @@ fn refusal(node: &str, pod: &Pod, task: Task) -> Failure {
                 format!("follow it there: {logs}; {events}"),
             )
         }
-        Task::Destroy => (
+        UnsupportedTask::Destroy => (
             in_pod("Kubernetes removes its containers and volumes"),
             format!("delete the pods: {}", pod.of_set("delete", "")),
         ),
@@ -99,12 +103,21 @@ mod tests {
     #[test]
     fn each_refusal_names_the_command_that_does_it() {
         for (task, command) in [
-            (Task::Stop, "kubectl --namespace demo scale statefulset/paxos --replicas=0"),
-            (Task::Kill, "kubectl --namespace demo delete --force --grace-period=0 pod paxos-0"),
-            (Task::Upgrade, "change the image in your manifests"),
-            (Task::Recover, "backup rescued.snapshot --local"),
-            (Task::FollowLogs, "kubectl --namespace demo logs --follow --container paxos paxos-0"),
-            (Task::Destroy, "kubectl --namespace demo delete statefulset/paxos"),
+            (
+                UnsupportedTask::Stop,
+                "kubectl --namespace demo scale statefulset/paxos --replicas=0",
+            ),
+            (
+                UnsupportedTask::Kill,
+                "kubectl --namespace demo delete --force --grace-period=0 pod paxos-0",
+            ),
+            (UnsupportedTask::Upgrade, "change the image in your manifests"),
+            (UnsupportedTask::Recover, "backup rescued.snapshot --local"),
+            (
+                UnsupportedTask::FollowLogs,
+                "kubectl --namespace demo logs --follow --container paxos paxos-0",
+            ),
+            (UnsupportedTask::Destroy, "kubectl --namespace demo delete statefulset/paxos"),
         ] {
             let failure = refusal("n1", &pod(), task);
             assert!(failure.message.starts_with("n1 runs in a pod: "), "{}", failure.message);

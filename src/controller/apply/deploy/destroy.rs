@@ -4,9 +4,9 @@
 //! Before deleting anything, the command checks that the directories belong to this cluster and
 //! that the inventory describes it; see `destroy_check`.
 
-use super::destroy_check::must_be_meant;
+use super::destroy_check::check_destroy_target;
 use super::sidecars::remove_from_host;
-use crate::controller::apply::nodes::exclusive::Exclusive;
+use crate::controller::apply::nodes::exclusive::ClusterLock;
 use crate::controller::apply::nodes::stop::halt;
 use crate::controller::desired::{Connection, NodeSpec};
 use crate::controller::facts::cluster::{Cluster, Say};
@@ -33,7 +33,7 @@ fn default_folder<'a>(node: &'a NodeSpec, cluster: &str) -> Option<&'a Path> {
 }
 
 /// What `destroy` did not remove.
-pub(crate) struct Left {
+pub(crate) struct NotRemoved {
     /// Files that neither a node nor `paxos-ctl` created.
     pub(crate) files: Vec<PathBuf>,
     /// A description of each node that was left in place because the inventory does not give its
@@ -51,7 +51,7 @@ pub(crate) fn destroy_and_report(
     cluster: &Cluster,
     confirm: &str,
     on_step: Say<'_>,
-) -> Result<Left, Failure> {
+) -> Result<NotRemoved, Failure> {
     let name = &cluster.topology.cluster;
     let (confirmed, mark) = confirm.split_once(':').unwrap_or((confirm, ""));
     if confirmed != name {
@@ -62,14 +62,14 @@ pub(crate) fn destroy_and_report(
     let nodes = cluster.named_nodes(&[])?;
     must_be_here(cluster, &nodes)?;
     must_own_keys(cluster)?;
-    let strays = must_be_meant(cluster, mark)?;
+    let strays = check_destroy_target(cluster, mark)?;
     let _lock = match cluster.open_keys() {
         Ok(Some(_)) => Some(cluster.open_or_make_keys()?),
         // Opening the keys also locks their directory. If they cannot be opened, delete them
         // without that lock.
         _ => None,
     };
-    let _exclusive = Exclusive::of_all(cluster, "destroy")?;
+    let _exclusive = ClusterLock::of_all(cluster, "destroy")?;
     on_step("stop the nodes")?;
     if halt(cluster, &nodes, Halt::Gently).is_err() {
         // The graceful stop failed, so kill the nodes. If a host is unreachable, killing fails too,
@@ -91,18 +91,18 @@ pub(crate) fn destroy_and_report(
     on_step(&format!("remove {}", cluster.keys_dir.display()))?;
     let names = key_names();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let unable = |error| {
+    let remove_error = |error| {
         let message = format!("cannot remove {}: {error}", cluster.keys_dir.display());
         Failure::new(Code::Internal, message, "mend its permissions and destroy again")
     };
-    left.extend(remove_known(Confined::open_own(&cluster.keys_dir), &names).map_err(unable)?);
-    keys::ignored::forget(&cluster.keys_dir, &mut left).map_err(unable)?;
+    left.extend(remove_known(Confined::open_own(&cluster.keys_dir), &names).map_err(remove_error)?);
+    keys::ignored::forget(&cluster.keys_dir, &mut left).map_err(remove_error)?;
     // The keys directory has a folder with one record per installed sidecar. If a sidecar could not
     // be removed, its record is kept so that the next `destroy` can retry. Do not report the folder
     // as an unknown file in that case.
     left.retain(|path| sidecars.is_empty() || *path != folder(cluster));
     let nodes = strays.iter().map(ToString::to_string).collect();
-    Ok(Left { files: left, nodes, sidecars })
+    Ok(NotRemoved { files: left, nodes, sidecars })
 }
 
 /// Checks that the keys directory belongs to this cluster, according to its trust bundle or state

@@ -32,7 +32,7 @@ const MARK_BYTES: usize = 4;
 /// Returns the nodes that `destroy` will not remove, because they may exist at a location that is
 /// not in the inventory. Such nodes are normally former members. If a current member is among them,
 /// the operator must have confirmed with the mark.
-pub(crate) fn must_be_meant(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>, Failure> {
+pub(crate) fn check_destroy_target(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>, Failure> {
     let remembered = remembered_members(cluster);
     let members = reported_members(cluster).unwrap_or_else(|| remembered.clone());
     let strays = in_parallel(&members, |one| stray(cluster, &one.name, Some(&one.address)));
@@ -46,7 +46,7 @@ pub(crate) fn must_be_meant(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>,
         strays.append(&mut former);
     }
     if strays.iter().any(Stray::is_certain) {
-        return Err(not_described(cluster, &listed(&strays)));
+        return Err(inventory_mismatch(cluster, &listed(&strays)));
     }
     must_have_same_identities(cluster, &members, &remembered)?;
     must_be_confirmed(cluster, mark, &strays)?;
@@ -89,10 +89,10 @@ fn must_have_same_identities(
     if differences.is_empty() {
         return Ok(());
     }
-    Err(not_described(cluster, &differences.join("; ")))
+    Err(inventory_mismatch(cluster, &differences.join("; ")))
 }
 
-fn not_described(cluster: &Cluster, why: &str) -> Failure {
+fn inventory_mismatch(cluster: &Cluster, why: &str) -> Failure {
     let message = format!(
         "this inventory does not describe cluster {}, whose keys are in {}: {why}; nothing was \
          changed",

@@ -28,30 +28,30 @@ use std::time::{Duration, Instant};
 pub(super) const LEARNER: RoleSet = RoleSet { learner: true, acceptor: false, proposer: false };
 
 /// Timeout for a membership change, including any elections and leadership transfers.
-const CHANGE_LIMIT: Duration = Duration::from_secs(60);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long to keep retrying a change that the leader rejects. The leader may reject a change only
 /// because its information is outdated: it takes a few heartbeats to notice that a node is up and
 /// has caught up.
-const REFUSAL_LIMIT: Duration = Duration::from_secs(15);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long to wait for a node that is catching up, if its status shows no progress. The limit is
 /// generous because the status does not change while the node loads a snapshot, which can be
 /// several gigabytes.
-const STANDSTILL_LIMIT: Duration = Duration::from_secs(120);
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A removed node's data is deleted only after the remaining learners have caught up. If they show
 /// no progress for this long, the command fails and keeps the data.
 ///
 /// A learner that is loading a large snapshot can exceed this limit. That does no harm, because the
 /// operator can resume the command later.
-const STORED_LIMIT: Duration = Duration::from_secs(30);
+const LEARNER_TIMEOUT: Duration = Duration::from_secs(30);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The response to a membership change request.
 #[derive(Deserialize)]
-struct Changed {
+struct ChangeResponse {
     /// The member that must be restarted for the change to take effect, if any.
     #[serde(default)]
     restart: Option<String>,
@@ -60,9 +60,9 @@ struct Changed {
 }
 
 fn parse_response(node: &str, output: &CommandOutput) -> Result<Option<String>, Failure> {
-    match serde_json::from_slice::<Changed>(&output.stdout) {
-        Ok(Changed { error: Some(failure), .. }) => Err(failure.received()),
-        Ok(Changed { restart, .. }) => Ok(restart),
+    match serde_json::from_slice::<ChangeResponse>(&output.stdout) {
+        Ok(ChangeResponse { error: Some(failure), .. }) => Err(failure.received()),
+        Ok(ChangeResponse { restart, .. }) => Ok(restart),
         Err(error) => {
             let stderr = String::from_utf8_lossy(&output.stderr);
             let message = format!("{node} answered something else ({error}): {}", stderr.trim());
@@ -73,10 +73,10 @@ fn parse_response(node: &str, output: &CommandOutput) -> Result<Option<String>, 
 }
 
 /// Returns whether the failure may be temporary, so that the request should be retried.
-fn may_pass(failure: &Failure, waited: Duration) -> bool {
+fn is_retryable(failure: &Failure, waited: Duration) -> bool {
     match failure.code {
         Code::NoQuorum | Code::UnknownOutcome | Code::Busy => true,
-        Code::ConditionFailed => waited < REFUSAL_LIMIT,
+        Code::ConditionFailed => waited < REFUSAL_TIMEOUT,
         _ => false,
     }
 }
@@ -84,7 +84,7 @@ fn may_pass(failure: &Failure, waited: Duration) -> bool {
 /// Describes a shortage of up-to-date learners. Entries that were truncated from the logs survive
 /// only in the learners' stores, so enough learners must have applied them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Lack {
+struct LearnerShortage {
     /// The highest slot that any node has truncated from its log.
     dropped: u64,
     holding: usize,
@@ -105,11 +105,11 @@ struct Lack {
 /// logs. The required number of such learners is the size of a write (phase-2) quorum. If fewer
 /// learners remain, all of them must hold the data. If no log has been truncated, one learner with
 /// a store is enough.
-fn lacking_copies(
+fn learner_shortage(
     members: &Membership,
     responses: &BTreeMap<String, NodeResponse>,
     leaving: &str,
-) -> Option<Lack> {
+) -> Option<LearnerShortage> {
     let first_kept = responses.values().flatten().map(|status| status.log_first_slot).max();
     let dropped = first_kept.unwrap_or(0).saturating_sub(1);
     let mut staying = members.having("learner");
@@ -123,7 +123,7 @@ fn lacking_copies(
     let slots = behind.iter().map(|status| status.applied_slot.min(status.durable_slot)).sum();
     let transfers = behind.iter().filter_map(|status| status.snapshot_transfer.as_ref());
     let (holding, bytes) = (holding.len(), transfers.map(|t| t.received_bytes).sum());
-    (holding < needed).then_some(Lack {
+    (holding < needed).then_some(LearnerShortage {
         dropped,
         holding,
         needed,
@@ -137,25 +137,25 @@ impl NodeManager<'_> {
         let begun = Instant::now();
         let mut last = None;
         let poll = || match self.request(&change) {
-            Err(failure) if may_pass(&failure, begun.elapsed()) => {
+            Err(failure) if is_retryable(&failure, begun.elapsed()) => {
                 last = Some(failure);
                 Ok(None)
             }
             response => response.map(Some),
         };
-        let changed = poll_unless_stopped(STOP_GRACE, CHANGE_LIMIT, POLL_INTERVAL, poll)?;
+        let changed = poll_unless_stopped(STOP_GRACE, CHANGE_TIMEOUT, POLL_INTERVAL, poll)?;
         changed.ok_or_else(|| {
             let why = last.map_or_else(String::new, |failure| format!(": {}", failure.message));
-            let message = format!("the members were not changed within {CHANGE_LIMIT:?}{why}");
+            let message = format!("the members were not changed within {CHANGE_TIMEOUT:?}{why}");
             Failure::new(Code::NoQuorum, message, ctl_hint!("see {}, and continue then", "status"))
         })
     }
 
     /// Like [`NodeManager::change`], but sends the request only once and ignores temporary
     /// failures. The change may take effect later.
-    pub(super) fn change_soon(&self, change: &MemberChange) -> Result<(), Failure> {
+    pub(super) fn try_change_once(&self, change: &MemberChange) -> Result<(), Failure> {
         match self.request(change) {
-            Err(failure) if !may_pass(&failure, Duration::ZERO) => Err(failure),
+            Err(failure) if !is_retryable(&failure, Duration::ZERO) => Err(failure),
             _ => Ok(()),
         }
     }
@@ -205,7 +205,7 @@ impl NodeManager<'_> {
     /// caller stops the node either way.
     pub(super) fn transfer_leadership(&self, node: &NodeSpec) {
         if leader(&self.query_all()).as_ref() == Some(&node.name) {
-            let _leads_on = self.send(node, "paxos leader resign");
+            let _best_effort = self.send(node, "paxos leader resign");
         }
     }
 
@@ -271,7 +271,7 @@ impl NodeManager<'_> {
         }
         // The node must be restarted to open a store. At startup, it does so only if its own log
         // lists it as a learner. So wait until the promotion has reached the node's log.
-        self.follow(node, "learn its roles", |status| {
+        self.wait_with_progress(node, "learn its roles", |status| {
             status.roles.iter().any(|role| role == "learner")
         })?;
         let responses = self.client.query(&[node], QUERY_TIMEOUT);
@@ -294,11 +294,11 @@ impl NodeManager<'_> {
         if self.roles_of(&node.name)? == RoleSet::default() {
             return Ok(());
         }
-        self.follow(node, "catch up", |status| status.applied_slot >= chosen)
+        self.wait_with_progress(node, "catch up", |status| status.applied_slot >= chosen)
     }
 
     /// Polls a node's status until `is_done` holds. Fails if the node stops making progress.
-    fn follow(
+    fn wait_with_progress(
         &self,
         node: &NodeSpec,
         what: &str,
@@ -316,7 +316,7 @@ impl NodeManager<'_> {
                 let is_done = is_done(status);
                 Ok((is_done || (before.is_some() && reached != before)).then_some(is_done))
             };
-            match poll_unless_stopped(STOP_GRACE, STANDSTILL_LIMIT, POLL_INTERVAL, poll)? {
+            match poll_unless_stopped(STOP_GRACE, STALL_TIMEOUT, POLL_INTERVAL, poll)? {
                 Some(true) => return Ok(()),
                 Some(false) => {}
                 None if before.is_none() && reached.is_some() => {}
@@ -324,20 +324,18 @@ impl NodeManager<'_> {
             }
         }
         let slot = reached.map_or(0, |(chosen, ..)| chosen);
-        let message = format!(
-            "{} did not {what}: it stands at slot {slot} for {STANDSTILL_LIMIT:?}",
-            node.name
-        );
+        let message =
+            format!("{} did not {what}: it stands at slot {slot} for {STALL_TIMEOUT:?}", node.name);
         let hint = ctl_hint!("see why: {}; then continue", "logs" + node.name);
         Err(Failure::new(Code::Busy, message, hint))
     }
 
     /// Queries the members and returns the shortage of learners that removing `leaving` would
     /// cause.
-    fn lacking_copies(&self, leaving: &str) -> Option<Lack> {
+    fn learner_shortage(&self, leaving: &str) -> Option<LearnerShortage> {
         match self.query_members() {
-            Ok((Some(members), responses)) => lacking_copies(&members, &responses, leaving),
-            _ => Some(Lack::default()),
+            Ok((Some(members), responses)) => learner_shortage(&members, &responses, leaving),
+            _ => Some(LearnerShortage::default()),
         }
     }
 
@@ -346,8 +344,8 @@ impl NodeManager<'_> {
     /// the membership change if it could lose data.
     fn let_stores_catch_up(&self, leaving: &str) -> Result<(), Failure> {
         if self.roles_of(leaving).is_ok_and(|roles| roles.learner) {
-            let lack = || self.lacking_copies(leaving).map(|lack| lack.progress);
-            let _stands_still = poll_while_advancing(REFUSAL_LIMIT, POLL_INTERVAL, lack)?;
+            let shortage = || self.learner_shortage(leaving).map(|shortage| shortage.progress);
+            let _may_stall = poll_while_advancing(REFUSAL_TIMEOUT, POLL_INTERVAL, shortage)?;
         }
         Ok(())
     }
@@ -355,13 +353,13 @@ impl NodeManager<'_> {
     /// Waits until enough other learners have applied the truncated log entries, so that the data
     /// of `leaving` can be deleted.
     pub(super) fn wait_until_stored(&self, leaving: &str) -> Result<(), Failure> {
-        let mut last = Lack::default();
-        let lack = || {
-            last = self.lacking_copies(leaving)?;
+        let mut last = LearnerShortage::default();
+        let shortage = || {
+            last = self.learner_shortage(leaving)?;
             Some(last.progress)
         };
-        poll_while_advancing(STORED_LIMIT, POLL_INTERVAL, lack)?.map_err(|_| {
-            let Lack { dropped, holding, needed, .. } = last;
+        poll_while_advancing(LEARNER_TIMEOUT, POLL_INTERVAL, shortage)?.map_err(|_| {
+            let LearnerShortage { dropped, holding, needed, .. } = last;
             let message = format!(
                 "the data of {leaving} was not deleted: the logs have dropped the entries up to \
                  slot {dropped}, and only {holding} learners answer that hold them, of {} needed",
@@ -377,7 +375,7 @@ impl NodeManager<'_> {
     ///
     /// Each entry was stored by a quorum when it was chosen. But a member of that quorum may have
     /// been removed since, which can leave too few copies among the current acceptors.
-    pub(super) fn wait_until_held(&self) -> Result<(), Failure> {
+    pub(super) fn wait_until_durable(&self) -> Result<(), Failure> {
         let responses = self.query_all();
         let members = newest(&responses).into_iter().flat_map(|status| &status.members);
         let chosen = members.filter_map(|member| member.chosen_slot).max().unwrap_or(0);
@@ -390,9 +388,9 @@ impl NodeManager<'_> {
             let holding = members.having("acceptor").iter().filter(|name| holds(name)).count();
             Ok((holding >= members.phase2).then_some(()))
         };
-        poll_unless_stopped(STOP_GRACE, STANDSTILL_LIMIT, POLL_INTERVAL, held)?.ok_or_else(|| {
+        poll_unless_stopped(STOP_GRACE, STALL_TIMEOUT, POLL_INTERVAL, held)?.ok_or_else(|| {
             let message = format!(
-                "too few acceptors hold the log up to slot {chosen} after {STANDSTILL_LIMIT:?}; no \
+                "too few acceptors hold the log up to slot {chosen} after {STALL_TIMEOUT:?}; no \
                  node was stopped"
             );
             Failure::new(Code::Busy, message, ctl_hint!("see {}, and continue then", "status"))
@@ -442,7 +440,8 @@ mod tests {
                 ("l2", second.map(learner)),
             ];
             let responses = responses.into_iter().filter_map(|(n, s)| Some((n.to_owned(), Ok(s?))));
-            lacking_copies(&members, &responses.collect(), "gone").map(|lack| lack.holding)
+            learner_shortage(&members, &responses.collect(), "gone")
+                .map(|shortage| shortage.holding)
         };
         assert_eq!(holding(101, Some((100, 100, Some(9)))), None);
         assert_eq!(holding(101, None), Some(1), "it does not answer");
@@ -455,9 +454,9 @@ mod tests {
     #[test]
     fn a_refusal_is_taken_for_final_after_a_while() {
         let failure = |code| Failure::new(code, "m", "h");
-        assert!(may_pass(&failure(Code::ConditionFailed), Duration::ZERO));
-        assert!(!may_pass(&failure(Code::ConditionFailed), REFUSAL_LIMIT));
-        assert!(may_pass(&failure(Code::UnknownOutcome), CHANGE_LIMIT));
-        assert!(!may_pass(&failure(Code::Usage), Duration::ZERO));
+        assert!(is_retryable(&failure(Code::ConditionFailed), Duration::ZERO));
+        assert!(!is_retryable(&failure(Code::ConditionFailed), REFUSAL_TIMEOUT));
+        assert!(is_retryable(&failure(Code::UnknownOutcome), CHANGE_TIMEOUT));
+        assert!(!is_retryable(&failure(Code::Usage), Duration::ZERO));
     }
 }

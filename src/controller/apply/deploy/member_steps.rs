@@ -148,7 +148,7 @@ impl Deployer<'_> {
     /// With `purge`, also waits for the remaining learners to catch up, and then deletes the node's
     /// data.
     fn retire(&mut self, name: &str, purge: bool) -> Result<(), Failure> {
-        self.manager()?.wait_until_held()?;
+        self.manager()?.wait_until_durable()?;
         if purge {
             self.manager()?.wait_until_stored(name)?;
         }

@@ -37,7 +37,7 @@ mod superseded;
 pub(crate) mod upgrade;
 
 use super::nodes::NodeManager;
-use super::nodes::exclusive::Exclusive;
+use super::nodes::exclusive::ClusterLock;
 use super::rotation::commands::KeyManager;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::access::look_up;
@@ -58,8 +58,8 @@ use crate::controller::plan::step::{Action, Plan, SidecarAction, Step};
 use crate::transport::pki::{identity, logins};
 use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use rand::RngExt;
-use replaced::{Fetched, changes_any, to_copy};
-use restore::{can_jump, send_backup};
+use replaced::{FetchedBinary, changes_any, download_sources};
+use restore::{can_jump_revision, send_backup};
 use revisions::next_revision;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -121,33 +121,33 @@ pub(crate) fn apply(
     issuer.prepare_to_deploy(cluster, plan)?;
     let exclusive = match first.map(Step::of_sidecar) {
         None => None,
-        Some(None) => Some(Exclusive::of_all(cluster, what)?),
+        Some(None) => Some(ClusterLock::of_all(cluster, what)?),
         // Sidecar steps come last, so this plan has no other steps. Sidecars have no locks of their
         // own, so lock the hosts of the nodes.
-        Some(Some(_)) => Some(Exclusive::of_installed(cluster, what, false)?),
+        Some(Some(_)) => Some(ClusterLock::of_installed(cluster, what, false)?),
     };
     let state = cluster.state()?;
     if state != facts.state {
-        return Err(changed_since());
+        return Err(stale_plan_error());
     }
     let (failed, faults, moved, manager) = Default::default();
     let mut deployer =
         Deployer { cluster, facts, issuer, state, manager, failed, faults, moved, revision };
-    let path = deployer.carry_out(steps, exclusive.as_ref(), on_step);
+    let path = deployer.execute(steps, exclusive.as_ref(), on_step);
     // Even if the run was aborted, also report the nodes that failed earlier.
     let ended = path.as_ref().err().cloned();
     let blockers = plan.blockers.iter().map(Blocker::to_failure);
     let failures = ended.into_iter().chain(blockers).chain(deployer.failed.into_values());
-    together(failures.chain(deployer.faults).collect()).map_or(path, Err)
+    merge_failures(failures.chain(deployer.faults).collect()).map_or(path, Err)
 }
 
-fn changed_since() -> Failure {
+fn stale_plan_error() -> Failure {
     let message = "another paxos-ctl changed the cluster since the plan was made";
     Failure::new(Code::Busy, message, "look at the plan again, and deploy again")
 }
 
 /// Merges several failures into a single failure that has the code of the first.
-pub(crate) fn together(failures: Vec<Failure>) -> Option<Failure> {
+pub(crate) fn merge_failures(failures: Vec<Failure>) -> Option<Failure> {
     let code = failures.first()?.code;
     let join =
         |part: fn(&Failure) -> &str| failures.iter().map(part).collect::<Vec<_>>().join("\n");
@@ -155,10 +155,10 @@ pub(crate) fn together(failures: Vec<Failure>) -> Option<Failure> {
 }
 
 impl<'a> Deployer<'a> {
-    fn carry_out(
+    fn execute(
         &mut self,
         all_steps: &[Step],
-        mut exclusive: Option<&Exclusive>,
+        mut exclusive: Option<&ClusterLock>,
         on_step: Say<'_>,
     ) -> Result<PathBuf, Failure> {
         let (steps, of_sidecars) =
@@ -176,10 +176,10 @@ impl<'a> Deployer<'a> {
             }
             on_step(&step.to_string())?;
             if let Some(steps) = unprepared.take_if(|_| step.action.needs_links()) {
-                self.name_members(steps);
+                self.update_outbound_nodes(steps);
                 self.prepare_moves(steps)?;
             }
-            for (node, failure) in self.take(&step, on_step)? {
+            for (node, failure) in self.execute_step(&step, on_step)? {
                 let given_up = format!("{node}: given up: {}", failure.message);
                 self.failed.insert(node, failure);
                 on_step(&given_up)?;
@@ -190,7 +190,7 @@ impl<'a> Deployer<'a> {
             self.check_plan(all_steps)?;
         }
         if let Some(steps) = unprepared {
-            self.name_members(steps);
+            self.update_outbound_nodes(steps);
         }
         self.record_version(self.facts.version)?;
         if self.facts.reported.is_some() && self.facts.members_change() {
@@ -209,7 +209,11 @@ impl<'a> Deployer<'a> {
     ///
     /// Returns `Err` if the whole deployment must stop. For example, after a failed restart, the
     /// next node must not be stopped.
-    fn take(&mut self, step: &Step, on_step: Say<'_>) -> Result<Vec<(String, Failure)>, Failure> {
+    fn execute_step(
+        &mut self,
+        step: &Step,
+        on_step: Say<'_>,
+    ) -> Result<Vec<(String, Failure)>, Failure> {
         if step.action.changes_members() {
             return self.change_members(step).map(|()| Vec::new());
         }
@@ -244,7 +248,7 @@ impl<'a> Deployer<'a> {
                 outcomes.extend(nodes.iter().map(|node| self.install(node, settings.as_deref())))
             }
             Action::SetAccess(to) => outcomes.extend(nodes.iter().map(|it| self.grant(it, to))),
-            Action::GiveGenesis => outcomes.extend(nodes.iter().map(|it| self.give_genesis(it))),
+            Action::GiveGenesis => outcomes.extend(nodes.iter().map(|it| self.send_genesis(it))),
             Action::Start => outcomes.extend(nodes.iter().map(|node| start(cluster, node))),
             Action::Reload => outcomes.extend(nodes.iter().map(|node| {
                 let keys = self.issuer.keys();
@@ -280,10 +284,10 @@ impl<'a> Deployer<'a> {
     /// return to it. Unlike `upgrade`, this does not record the new binary as the target of later
     /// deployments.
     fn keep_replaced_program(&mut self, on_step: Say<'_>) -> Result<(), Failure> {
-        let (cluster, nodes) = (self.cluster, to_copy(self.cluster, self.facts));
+        let (cluster, nodes) = (self.cluster, download_sources(self.cluster, self.facts));
         let Some(state) = self.state.as_mut().filter(|_| !nodes.is_empty()) else { return Ok(()) };
         let new = Program::of(&cluster.executable(Some(state), nodes[0].0))?;
-        let kept = match Fetched::from_hosts(cluster, nodes)? {
+        let kept = match FetchedBinary::from_hosts(cluster, nodes)? {
             Ok(fetched) => fetched.keep(cluster, &new)?,
             Err(why) => {
                 return on_step(&format!("rollback will not return to the old program: {why}"));
@@ -340,7 +344,7 @@ impl<'a> Deployer<'a> {
         let mut state = ClusterState::founded(&self.cluster.topology, id, || random.random());
         state.raise_to = first_version(&self.cluster.topology);
         state.backup.clone_from(&self.cluster.backup);
-        if state.backup.is_some() && can_jump(self.cluster) {
+        if state.backup.is_some() && can_jump_revision(self.cluster) {
             state.revision = Some(next_revision(self.revision, 0, SystemTime::now())?);
         }
         state.genesis()?;
@@ -391,7 +395,7 @@ impl<'a> Deployer<'a> {
         KeyManager::of(self.cluster).install(node, &files)
     }
 
-    fn give_genesis(&mut self, node: &NodeSpec) -> Result<(), Failure> {
+    fn send_genesis(&mut self, node: &NodeSpec) -> Result<(), Failure> {
         let Some(state) = &mut self.state else {
             let message = "a genesis was to be given although the cluster is not formed";
             return Err(Failure::new(Code::Internal, message, REPORT_DEFECT));

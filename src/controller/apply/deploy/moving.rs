@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// How long to wait for running nodes to connect to each other and elect a leader. It is long
 /// enough for a few attempts to reconnect.
-const FIND_LIMIT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -45,12 +45,12 @@ pub(crate) fn send_addresses(cluster: &Cluster, nodes: &[&NodeSpec]) -> Vec<Host
 impl NodeManager<'_> {
     /// Returns whether any node reports a leader and a quorum.
     ///
-    /// Before returning, waits up to `FIND_LIMIT` until every responding node reports both. A node
-    /// that is still reconnecting looks faulty, and the controller might then refuse to restart
-    /// another node.
-    pub(crate) fn comes_to_serve(&self) -> bool {
+    /// Before returning, waits up to `CONNECT_TIMEOUT` until every responding node reports both. A
+    /// node that is still reconnecting looks faulty, and the controller might then refuse to
+    /// restart another node.
+    pub(crate) fn serves_soon(&self) -> bool {
         let mut serves = false;
-        comes_true(FIND_LIMIT, POLL_INTERVAL, || {
+        comes_true(CONNECT_TIMEOUT, POLL_INTERVAL, || {
             let responses = self.query_all();
             serves = responses.values().flatten().any(takes_part);
             serves && responses.values().flatten().all(takes_part)
@@ -64,7 +64,7 @@ impl Deployer<'_> {
     /// node must itself open the connection to a new member, so it needs that member's address.
     /// Every deployment sends the addresses, in case a host was unreachable during the previous
     /// one.
-    pub(super) fn name_members(&mut self, steps: &[Step]) {
+    pub(super) fn update_outbound_nodes(&mut self, steps: &[Step]) {
         let is_installed = |node: &NodeSpec| {
             let installs = |step: &Step| {
                 matches!(step.action, Action::Install { .. }) && step.nodes.contains(&node.name)
@@ -99,7 +99,7 @@ impl Deployer<'_> {
             let must_restart = found.restarts_to_move() || found.needs_restart();
             moving.contains(&&node.name) && found.running.is_some() && must_restart
         });
-        if nodes.is_empty() || self.manager()?.comes_to_serve() {
+        if nodes.is_empty() || self.manager()?.serves_soon() {
             return Ok(());
         }
         // The cluster is down until these nodes listen on their new addresses, so restart them
@@ -135,7 +135,7 @@ impl Deployer<'_> {
             // connect only to the address in the log. A newer binary rejects the request at this
             // point if the cluster has no quorum without this node. The request is therefore sent
             // again after the restart.
-            manager.change_soon(&change)?;
+            manager.try_change_once(&change)?;
             self.restart_to_move(node)?;
         }
         let manager = self.manager()?;

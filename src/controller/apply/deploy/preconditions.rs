@@ -13,7 +13,7 @@
 //! Each operator may have a separate copy of the cluster's keys directory. The entries are read
 //! from the hosts, so a change is detected whichever copy it was made with.
 
-use super::{Deployer, changed_since, has_settings_too_new};
+use super::{Deployer, has_settings_too_new, stale_plan_error};
 use crate::controller::apply::rotation::commands::KeyManager;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::access::Lists;
@@ -33,7 +33,7 @@ impl Deployer<'_> {
     pub(super) fn check_plan(&self, steps: &[Step]) -> Result<(), Failure> {
         let now = of_nodes(self.cluster, self.facts.options.clone())?;
         for (name, planned) in &self.facts.nodes {
-            compare_node(name, planned, now.nodes.get(name).ok_or_else(changed_since)?)?;
+            compare_node(name, planned, now.nodes.get(name).ok_or_else(stale_plan_error)?)?;
         }
         compare_members(self.facts, &now, steps)?;
         self.check_sidecars(steps)

@@ -9,7 +9,7 @@
 //! automatically.
 
 use crate::controller::apply::nodes::NodeManager;
-use crate::controller::apply::nodes::exclusive::Exclusive;
+use crate::controller::apply::nodes::exclusive::ClusterLock;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::observe::client::{NodeResponse, QUERY_TIMEOUT};
 use crate::controller::facts::observe::membership::Membership;
@@ -87,7 +87,7 @@ pub(crate) fn version(cluster: &Cluster) -> Result<(u16, bool), Failure> {
 /// Also fails if any member is missing from the inventory, does not respond, or does not support
 /// `next`.
 pub(crate) fn raise_version(cluster: &Cluster, next: u16) -> Result<(), Failure> {
-    let _exclusive = Exclusive::of_all(cluster, "raise the cluster version")?;
+    let _exclusive = ClusterLock::of_all(cluster, "raise the cluster version")?;
     NodeManager::of(cluster)?.raise(next)?;
     let mut state = cluster.formed()?;
     if state.is_raised_by(Some(next)) {
@@ -114,8 +114,8 @@ impl NodeManager<'_> {
         }
         let members =
             Membership::reported(&responses).into_iter().flat_map(|reported| reported.members);
-        let stranger = members.map(|member| member.name).find(|name| !responses.contains_key(name));
-        if let Some(name) = stranger {
+        let unlisted = members.map(|member| member.name).find(|name| !responses.contains_key(name));
+        if let Some(name) = unlisted {
             let message = format!("{name} is a member and not in the inventory: it was not asked");
             let hint = "put it back into the inventory, and raise the version then";
             return Err(Failure::new(Code::BadSettings, message, hint));

@@ -21,7 +21,7 @@ use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
 /// Timeout for the pods to start. Kubernetes may have to boot a machine and pull the image first.
-const PODS_LIMIT: Duration = Duration::from_secs(600);
+const PODS_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Interval for polling the pods. Each poll runs `kubectl`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -50,11 +50,11 @@ pub(crate) fn wait_for_pods(
         }
         Ok(Some(()))
     };
-    let found = poll_until(PODS_LIMIT, POLL_INTERVAL, poll)?;
+    let found = poll_until(PODS_TIMEOUT, POLL_INTERVAL, poll)?;
     found.ok_or_else(|| {
         let pod = waiting.last().and_then(|node| node.connection.pod());
         let hint = pod.map(|pod| pod.to_command("describe pod")).unwrap_or_default();
-        let message = format!("gave up after {} s of {last}", PODS_LIMIT.as_secs());
+        let message = format!("gave up after {} s of {last}", PODS_TIMEOUT.as_secs());
         Failure::new(Code::Busy, message, format!("see why: {hint}"))
     })
 }

@@ -21,7 +21,7 @@ use std::path::PathBuf;
 type Node<'a> = (&'a NodeSpec, &'a NodeFacts);
 
 /// Returns the nodes whose binary is not set by the inventory or by a container image.
-fn ours<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
+fn managed_nodes<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
     let nodes = cluster.topology.nodes.iter();
     let nodes = nodes.filter(|node| node.binary.is_none() && node.layout != Layout::Image);
     let found = nodes.filter_map(|node| Some((node, facts.nodes.get(&node.name)?)));
@@ -30,9 +30,9 @@ fn ours<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
     found.filter(|(_, found)| found.log).collect()
 }
 
-/// Returns the nodes from `ours` whose binary will be replaced.
+/// Returns the nodes from `managed_nodes` whose binary will be replaced.
 fn changing<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
-    let mut nodes = ours(cluster, facts);
+    let mut nodes = managed_nodes(cluster, facts);
     nodes.retain(|(_, found)| found.executable == FileState::Differs);
     nodes
 }
@@ -63,7 +63,7 @@ pub(crate) fn change_of_program(cluster: &Cluster, facts: &Facts) -> Option<Stri
 /// binary differs from both the saved binary and the binary being deployed. If they are at least
 /// half of the nodes, their binary replaces the saved binary. If they are fewer, the likely cause
 /// is a damaged file or an unfinished upgrade, so the saved binary is kept as the last good one.
-pub(super) fn to_copy<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
+pub(super) fn download_sources<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
     let Some(state) = facts.state.as_ref().filter(|state| state.program.is_none()) else {
         return Vec::new();
     };
@@ -76,25 +76,25 @@ pub(super) fn to_copy<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a
         (!found.is_ok_and(|found| found.executable == FileState::Same)).then_some(*node)
     });
     let other: Vec<Node<'a>> = other.into_iter().flatten().collect();
-    if 2 * other.len() >= ours(cluster, facts).len() { other } else { Vec::new() }
+    if 2 * other.len() >= managed_nodes(cluster, facts).len() { other } else { Vec::new() }
 }
 
 /// A downloaded binary, in a temporary directory that is deleted on drop.
-pub(super) struct Fetched {
+pub(super) struct FetchedBinary {
     program: Program,
-    folder: Folder,
+    folder: DownloadDir,
 }
 
-struct Folder(PathBuf);
+struct DownloadDir(PathBuf);
 
-impl Drop for Folder {
+impl Drop for DownloadDir {
     fn drop(&mut self) {
         let _costs_only_space = fs::remove_dir_all(&self.0);
         let _unless_it_has_programs = self.0.parent().map(fs::remove_dir);
     }
 }
 
-impl Fetched {
+impl FetchedBinary {
     /// Downloads the binary from one host of each architecture.
     ///
     /// If every download fails, returns `Ok(Err(reason))`. This is not a fatal error, because the
@@ -102,7 +102,7 @@ impl Fetched {
     pub(super) fn from_hosts(
         cluster: &Cluster,
         mut nodes: Vec<Node<'_>>,
-    ) -> Result<Result<Fetched, String>, Failure> {
+    ) -> Result<Result<FetchedBinary, String>, Failure> {
         // If this process is killed, the directory is deleted by the next deployment that changes
         // the binary.
         let folder = cluster.keys_dir.join(PROGRAMS).join(format!(".new-{}", std::process::id()));
@@ -110,7 +110,7 @@ impl Fetched {
             let message = format!("cannot make {}: {error}; nothing was changed", folder.display());
             Failure::new(Code::Internal, message, "make room where the keys are")
         })?;
-        let folder = Folder(folder);
+        let folder = DownloadDir(folder);
         // Try the nodes on this machine first, so that the first download has this machine's
         // architecture. A rollback installs the first download on those nodes without checking its
         // architecture.
@@ -137,7 +137,7 @@ impl Fetched {
             }
             first = first.or(program.map_err(|failure| failure.message));
         }
-        Ok(first.map(|program| Fetched { program, folder }))
+        Ok(first.map(|program| FetchedBinary { program, folder }))
     }
 
     /// Saves the downloaded binary in the keys directory, unless it equals `new`.

@@ -7,7 +7,7 @@
 //! A backup must never be restored into an existing cluster. Clients would see stale data, and
 //! nodes would vote again on slots that were already decided.
 
-use super::destroy_check::must_be_meant;
+use super::destroy_check::check_destroy_target;
 use crate::config::{Environment, Loaded};
 use crate::controller::apply::nodes::NodeManager;
 use crate::controller::desired::{Connection, NodeSpec};
@@ -24,7 +24,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 /// Chunk size for uploading a backup, well below the maximum message size.
-const PART_BYTES: u64 = 4 << 20;
+const CHUNK_BYTES: u64 = 4 << 20;
 
 /// Makes the next deployment create the cluster from `backup`. Fails if the cluster exists, unless
 /// a restore of the same backup is unfinished.
@@ -41,7 +41,7 @@ pub(crate) fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Fai
             // Suggest `destroy` only if the inventory describes the existing cluster. An operator
             // may have copied the inventory to practise a restore elsewhere, and kept the cluster's
             // name. That operator must not be advised to destroy the original cluster.
-            let hint = match must_be_meant(cluster, "") {
+            let hint = match check_destroy_target(cluster, "") {
                 Ok(_) => ctl_hint!(
                     "use an inventory with another paxos_cluster, or end this cluster with all its \
                      data first: {}",
@@ -81,13 +81,13 @@ pub(crate) fn reported_limit(cluster: &Cluster) -> Option<u64> {
 }
 
 /// Returns whether every node's binary supports starting at a higher revision than the backup's.
-pub(crate) fn can_jump(cluster: &Cluster) -> bool {
+pub(crate) fn can_jump_revision(cluster: &Cluster) -> bool {
     let programs = cluster.topology.nodes.iter().map(|node| cluster.executable(None, node));
-    programs.collect::<BTreeSet<_>>().iter().all(|program| is_current(cluster, program))
+    programs.collect::<BTreeSet<_>>().iter().all(|program| supports_version_4(cluster, program))
 }
 
 /// Returns whether a binary supports cluster version 4.
-pub(crate) fn is_current(cluster: &Cluster, program: &Path) -> bool {
+pub(crate) fn supports_version_4(cluster: &Cluster, program: &Path) -> bool {
     let build = || Build::of(&bounded::read_executable(program).ok()?);
     program == cluster.tool || build().is_some_and(|build| build.runs(COORDINATION_VERSION))
 }
@@ -104,22 +104,22 @@ pub(super) fn send_backup(
     node: &NodeSpec,
 ) -> Result<(), Failure> {
     let Some(backup) = state.backup.as_ref().filter(|_| node.learner) else { return Ok(()) };
-    let unread = |error: io::Error| {
+    let read_error = |error: io::Error| {
         let file = backup.file.display();
         let message =
             format!("cannot read the backup {file} that the cluster begins with: {error}");
         Failure::new(Code::Internal, message, ctl_hint!("put it back, then continue: {}", "resume"))
     };
-    let mut file = File::open(&backup.file).map_err(unread)?;
+    let mut file = File::open(&backup.file).map_err(read_error)?;
     let paths = NodePaths::of(node);
     let mut offset = 0;
     loop {
-        let mut part = Vec::new();
-        let read = file.by_ref().take(PART_BYTES).read_to_end(&mut part).map_err(unread)?;
+        let mut chunk = Vec::new();
+        let read = file.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk).map_err(read_error)?;
         if read == 0 {
             return Ok(());
         }
-        cluster.host.receive_part(&paths, names::BACKUP, offset, part)?;
+        cluster.host.receive_part(&paths, names::BACKUP, offset, chunk)?;
         offset += read as u64;
     }
 }

@@ -5,7 +5,7 @@
 //! restart is the exception. The hosts do not record whether the run has restarted them, so the
 //! progress of a restart is read from the journal.
 
-use super::operation::{DeployOptions, Operation, REPEAT};
+use super::operation::{DeployOptions, Operation, REPEAT_HINT};
 use super::restore::is_begun;
 use super::superseded::{Leftovers, unfinished_runs};
 use super::upgrade::previous;
@@ -43,7 +43,7 @@ pub(crate) fn remaining(cluster: &Cluster, run: &Run) -> Result<Remaining, Failu
     let deployment = Operation::Deploy(DeployOptions::resumed(&[]));
     Ok(Remaining::Nodes(match Operation::of(run)? {
         Operation::Upgrade { program, .. } | Operation::Rollback { program, .. }
-            if is_chosen(cluster, &program) =>
+            if is_target_binary(cluster, &program) =>
         {
             deployment
         }
@@ -64,18 +64,18 @@ pub(crate) fn remaining(cluster: &Cluster, run: &Run) -> Result<Remaining, Failu
 
 /// Returns whether the command `verb` can be resumed. Commands that cannot be resumed write a
 /// journal too, but only for auditing.
-fn is_resumed(verb: &str) -> bool {
+fn is_resumable(verb: &str) -> bool {
     Operation::VERBS.contains(&verb) || verb.starts_with(PREFIX)
 }
 
 /// Returns a hint on how to continue an interrupted run of the command `verb`.
 pub fn how_to_go_on(verb: &str, run: &str, inventory: &Path) -> String {
     let file = inventory.to_string_lossy();
-    if is_resumed(verb) {
+    if is_resumable(verb) {
         let args = format!("resume {run} -i {}", shell_words::quote(&file));
         format!("continue with: {}", Command::CtlWithInventory(&args))
     } else {
-        REPEAT.to_owned()
+        REPEAT_HINT.to_owned()
     }
 }
 
@@ -89,12 +89,12 @@ fn unreadable(what: &str, error: &std::io::Error) -> Failure {
 /// Certificate renewals may run on a schedule, so a renewal can be newer than the interrupted
 /// deployment that the user wants to resume. The search therefore skips successful renewals. It
 /// also skips a failed renewal if a later renewal has succeeded.
-fn last(runs: impl IntoIterator<Item = Run>) -> Option<Run> {
+fn last_resumable(runs: impl IntoIterator<Item = Run>) -> Option<Run> {
     let mut is_renewed = false;
     runs.into_iter().find(|run| {
         let is_renewal = run.verb == RENEW;
         is_renewed |= is_renewal && run.is_done();
-        is_resumed(&run.verb) && !(is_renewal && is_renewed)
+        is_resumable(&run.verb) && !(is_renewal && is_renewed)
     })
 }
 
@@ -181,7 +181,7 @@ fn default_run(cluster: &Cluster, runs: Vec<Run>) -> Result<Option<Run>, Failure
     if let Some(newest) = with_work_left(cluster, &runs, &leftovers(cluster)?).into_iter().next() {
         return Ok(Some(newest));
     }
-    match last(runs).filter(|run| !run.is_done()) {
+    match last_resumable(runs).filter(|run| !run.is_done()) {
         Some(run) if run.has_failed() && run.verb != RENEW && !is_own(&run) => {
             let message =
                 format!("there is nothing to resume: {} is another user's", describe(&run));
@@ -244,7 +244,7 @@ fn left_to_restart(cluster: &Cluster, run: &Run) -> Result<Vec<String>, Failure>
 
 /// Returns whether the controller's state file records `name` as the binary that the nodes should
 /// run.
-fn is_chosen(cluster: &Cluster, name: &str) -> bool {
+fn is_target_binary(cluster: &Cluster, name: &str) -> bool {
     let chosen = cluster.state().ok().flatten().and_then(|state| state.program);
     chosen.is_some_and(|program| program.name() == name)
 }
@@ -258,7 +258,7 @@ mod tests {
         let run =
             |&(verb, outcome): &(&str, &'static str)| Run { outcome, ..Run::in_test(verb, &[]) };
         let found = |runs: &[(&str, &'static str)]| {
-            last(runs.iter().map(run)).map(|run| (run.verb, run.outcome))
+            last_resumable(runs.iter().map(run)).map(|run| (run.verb, run.outcome))
         };
         let (renewed, missed) = (("keys renew", "done"), ("keys renew", "failed"));
         let (cut_short, deployed) = (("deploy", "cut short"), ("deploy", "done"));

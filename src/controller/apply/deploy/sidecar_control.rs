@@ -2,7 +2,7 @@
 //! command line. These commands do not change a sidecar's installed binary or settings.
 
 use super::sidecars::RECONNECT_PAUSE;
-use crate::controller::apply::nodes::exclusive::Exclusive;
+use crate::controller::apply::nodes::exclusive::ClusterLock;
 use crate::controller::desired::sidecars::key_name;
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::sidecar_ports::PortSettings;
@@ -62,7 +62,7 @@ fn inspect(
 /// Stops the sidecars in parallel, and returns the pid of each that was running. If one fails, the
 /// others are still stopped.
 pub(crate) fn stop(cluster: &Cluster, sidecars: &[Sidecar]) -> Result<Vec<Option<u32>>, Failure> {
-    let _exclusive = Exclusive::of_those_here(cluster, "stop", false)?;
+    let _exclusive = ClusterLock::of_installed_unchecked(cluster, "stop", false)?;
     let keys = cluster.open_keys().ok().flatten();
     let stopped = in_parallel(sidecars, |sidecar| {
         let pid = inspect(cluster, keys.as_ref(), sidecar)?.pid;
@@ -81,7 +81,7 @@ pub(crate) fn start(
     on_step: Say<'_>,
 ) -> Result<Vec<String>, Failure> {
     let verb = if restarts { "restart" } else { "start" };
-    let _exclusive = Exclusive::of_those_here(cluster, verb, false)?;
+    let _exclusive = ClusterLock::of_installed_unchecked(cluster, verb, false)?;
     let (keys, mut started, mut pause) = (cluster.open_keys()?, Vec::new(), Duration::ZERO);
     for sidecar in sidecars {
         let found = inspect(cluster, keys.as_ref(), sidecar)?;

@@ -6,7 +6,7 @@
 
 use super::Deployer;
 use crate::controller::apply::rotation::commands::KeyManager;
-use crate::controller::apply::rotation::delivery::Reached;
+use crate::controller::apply::rotation::delivery::DeliveryState;
 use crate::controller::apply::rotation::revoke::other_copies_warning;
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::sidecar_files::{SidecarFacts, checksum, program};
@@ -70,7 +70,7 @@ impl Deployer<'_> {
             for (step, (_, action)) in steps.iter().zip(steps.iter().filter_map(Step::of_sidecar)) {
                 on_step(&step.to_string())?;
                 let checked = self.check_sidecar_step(&sidecar, action, all_steps);
-                match checked.and_then(|()| self.take_for(&mut sidecar, action, on_step)) {
+                match checked.and_then(|()| self.run_sidecar_step(&mut sidecar, action, on_step)) {
                     Ok(()) => continue,
                     Err(failure) if failure.code == Code::Interrupted => return Err(failure),
                     Err(failure) => self.faults.push(failure),
@@ -124,7 +124,7 @@ impl Deployer<'_> {
         let manager = KeyManager { cluster: self.cluster, left_out: &left_out };
         let (old, why) = (Target::KeyId(id.to_owned()), "its permissions were narrowed");
         let (_, delivered) = manager.revoke_by(&mut self.issuer, &old, why, None, on_step)?;
-        for missed in delivered.iter().filter(|one| one.reached == Reached::LeftOut) {
+        for missed in delivered.iter().filter(|one| one.reached == DeliveryState::LeftOut) {
             let node = &missed.node;
             on_step(&ctl_hint!(
                 "warning: {node} may accept {id} until it learns of the revocation from the other \
@@ -135,7 +135,7 @@ impl Deployer<'_> {
         Ok(())
     }
 
-    fn take_for(
+    fn run_sidecar_step(
         &mut self,
         sidecar: &mut Sidecar,
         action: &SidecarAction,

@@ -15,7 +15,7 @@
 
 use super::operation::Operation;
 use super::raise::reported_or_stored_version;
-use super::replaced::{Fetched, to_copy};
+use super::replaced::{FetchedBinary, download_sources};
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::found::Facts;
 use crate::controller::facts::node_settings::lacks_call_backs;
@@ -39,7 +39,7 @@ pub(crate) struct ProgramChange {
     /// Local path of the target binary.
     pub(crate) binary: PathBuf,
     /// The result of downloading the old binary from the hosts. `None` if no download was needed.
-    replaced: Option<Result<Fetched, String>>,
+    replaced: Option<Result<FetchedBinary, String>>,
 }
 
 impl ProgramChange {
@@ -50,8 +50,8 @@ impl ProgramChange {
             Failure::new(Code::NotFound, message, "give the path of a paxos program: --binary FILE")
         })?;
         let program = Program::of(&binary)?;
-        must_run(cluster, &program)?;
-        must_link(cluster, &program, &binary)?;
+        must_support_version(cluster, &program)?;
+        must_support_outbound(cluster, &program, &binary)?;
         must_fit_hosts(cluster, &binary)?;
         Ok(ProgramChange { direction: Direction::Upgrade, program, binary, replaced: None })
     }
@@ -60,7 +60,7 @@ impl ProgramChange {
     pub(crate) fn rollback(cluster: &Cluster) -> Result<Self, Failure> {
         let program = previous(cluster)?;
         let binary = program.path(&cluster.keys_dir);
-        must_link(cluster, &program, &binary)?;
+        must_support_outbound(cluster, &program, &binary)?;
         must_fit_hosts(cluster, &binary)?;
         Ok(ProgramChange { direction: Direction::Rollback, program, binary, replaced: None })
     }
@@ -73,8 +73,8 @@ impl ProgramChange {
         cluster: &Cluster,
         facts: &Facts,
     ) -> Result<(), Failure> {
-        let nodes = Some(to_copy(cluster, facts)).filter(|nodes| !nodes.is_empty());
-        self.replaced = nodes.map(|nodes| Fetched::from_hosts(cluster, nodes)).transpose()?;
+        let nodes = Some(download_sources(cluster, facts)).filter(|nodes| !nodes.is_empty());
+        self.replaced = nodes.map(|nodes| FetchedBinary::from_hosts(cluster, nodes)).transpose()?;
         Ok(())
     }
 
@@ -93,7 +93,7 @@ impl ProgramChange {
         let _lock = cluster.open_or_make_keys()?;
         let now = cluster.formed()?;
         let state =
-            facts.state.as_mut().filter(|it| **it == now).ok_or_else(super::changed_since)?;
+            facts.state.as_mut().filter(|it| **it == now).ok_or_else(super::stale_plan_error)?;
         if state.program.as_ref() == Some(program) {
             return program.keep_in(file, keys_dir);
         }
@@ -137,7 +137,7 @@ pub(super) fn previous(cluster: &Cluster) -> Result<Program, Failure> {
         Failure::new(Code::NotFound, message, hint)
     })?;
     previous.check_in(&cluster.keys_dir)?;
-    must_run(cluster, &previous)?;
+    must_support_version(cluster, &previous)?;
     Ok(previous)
 }
 
@@ -159,7 +159,7 @@ fn must_fit_hosts(cluster: &Cluster, binary: &Path) -> Result<(), Failure> {
 }
 
 /// Checks that the binary supports the current cluster version.
-fn must_run(cluster: &Cluster, program: &Program) -> Result<(), Failure> {
+fn must_support_version(cluster: &Cluster, program: &Program) -> Result<(), Failure> {
     if let Some(node) = cluster.topology.nodes.iter().find(|node| node.binary.is_some()) {
         let message = format!("the inventory sets the program of {} with paxos_binary", node.name);
         let hint = "change paxos_binary and deploy, or take it out of the inventory";
@@ -188,7 +188,11 @@ fn must_run(cluster: &Cluster, program: &Program) -> Result<(), Failure> {
 
 /// Rejects a binary that is too old to support outbound-only nodes (`paxos_dials_out`), if the
 /// cluster has such nodes. Their peers would be unable to connect to them.
-fn must_link(cluster: &Cluster, program: &Program, binary: &Path) -> Result<(), Failure> {
+fn must_support_outbound(
+    cluster: &Cluster,
+    program: &Program,
+    binary: &Path,
+) -> Result<(), Failure> {
     let Some(why) = lacks_call_backs(cluster, binary) else { return Ok(()) };
     let message = format!("{} {why}; nothing was changed", program.name());
     let hint = "first let all nodes dial each other, and take paxos_dials_out out of the inventory";

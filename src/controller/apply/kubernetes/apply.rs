@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 /// Timeout for kubectl. Its requests take milliseconds, but it may have to run a credential plugin
 /// first.
-const APPLY_LIMIT: Duration = Duration::from_secs(60);
+const KUBECTL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A word in an error message is redacted if this many consecutive characters of the word also
 /// occur in a private key.
@@ -41,22 +41,23 @@ pub(crate) fn apply(
     let mut command = deaf(KUBECTL);
     command.args(["apply", "--filename=-", "--server-side", "--force-conflicts"]);
     command.args(["--field-manager=paxos-ctl", "--output=json"]).args(target_args(pod, namespace));
-    let fed = feed(&mut command, as_stored(object).to_string().into_bytes(), APPLY_LIMIT);
-    parsed(&fed.map_err(|text| reason(&text, object))?)
+    let result =
+        run_piped(&mut command, as_stored(object).to_string().into_bytes(), KUBECTL_TIMEOUT);
+    parsed(&result.map_err(|text| reason(&text, object))?)
 }
 
 /// Reads the named Secret from the pod's namespace. Returns `None` if it does not exist.
 pub(crate) fn get(name: &str, pod: &Pod) -> Result<Option<Value>, String> {
     let mut command = deaf(KUBECTL);
     command.args(["get", "--ignore-not-found", "--output=json"]).args(target_args(Some(pod), None));
-    let text = feed(command.arg(format!("secret/{name}")), Vec::new(), APPLY_LIMIT)?;
+    let text = run_piped(command.arg(format!("secret/{name}")), Vec::new(), KUBECTL_TIMEOUT)?;
     if text.trim_ascii().is_empty() { Ok(None) } else { parsed(&text).map(Some) }
 }
 
 /// Tries to run the node binary in the pod, and returns the error if that fails.
 pub(crate) fn why_not_running(pod: &Pod) -> Option<String> {
     let mut command = deaf(KUBECTL);
-    feed(command.args(pod.exec(&[PROGRAM, "--version"])), Vec::new(), APPLY_LIMIT).err()
+    run_piped(command.args(pod.exec(&[PROGRAM, "--version"])), Vec::new(), KUBECTL_TIMEOUT).err()
 }
 
 fn parsed(text: &[u8]) -> Result<Value, String> {
@@ -119,7 +120,7 @@ fn target_args(pod: Option<&Pod>, namespace: Option<&str>) -> Vec<String> {
 
 /// Runs a command with `input` on stdin and returns its stdout. Fails unless it exits successfully
 /// within `limit`.
-fn feed(command: &mut Command, input: Vec<u8>, limit: Duration) -> Result<Vec<u8>, String> {
+fn run_piped(command: &mut Command, input: Vec<u8>, limit: Duration) -> Result<Vec<u8>, String> {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| format!("it cannot be started: {error}"))?;
     let pipes = (child.stdin.take(), child.stdout.take(), child.stderr.take());
@@ -127,7 +128,7 @@ fn feed(command: &mut Command, input: Vec<u8>, limit: Duration) -> Result<Vec<u8
     let (Some(mut stdin), Some(stdout), Some(stderr)) = pipes else {
         return Err("it has no pipes".to_owned());
     };
-    let (mut output, complaints) = (Inlet::new(stdout), Complaints::new(stderr));
+    let (mut output, stderr_tail) = (Inlet::new(stdout), Complaints::new(stderr));
     // Write from a thread, so that a child that does not read cannot block us. The write returns
     // when the child exits.
     std::thread::spawn(move || {
@@ -138,8 +139,8 @@ fn feed(command: &mut Command, input: Vec<u8>, limit: Duration) -> Result<Vec<u8
         return Err(format!("{KUBECTL} did not end within {limit:?}"));
     }
     child.must_have_succeeded().map_err(|ended| {
-        complaints.finish();
-        let text = complaints.text();
+        stderr_tail.finish();
+        let text = stderr_tail.text();
         if text.is_empty() { format!("{KUBECTL} {ended}") } else { text }
     })?;
     read.map(Vec::from).map_err(|error| format!("its output cannot be read: {error}"))
@@ -165,7 +166,7 @@ mod tests {
     #[test]
     fn kubectl_gets_the_object_and_its_error_is_reported() {
         let run = |script: &str, limit| {
-            feed(Command::new("sh").args(["-c", script]), b"{}".to_vec(), limit)
+            run_piped(Command::new("sh").args(["-c", script]), b"{}".to_vec(), limit)
         };
         let long = Duration::from_secs(30);
         assert_eq!(run("[ \"$(cat)\" = {} ]", long), Ok(Vec::new()));

@@ -116,7 +116,7 @@ impl KeysSecret {
     fn update(&self, saved: Option<Origin>, may_create: bool) -> Result<(), Failure> {
         let mut origin = self.origin.lock().unwrap_or_else(PoisonError::into_inner);
         let (name, directory) = (origin.name.clone(), self.directory.display());
-        let of_another = || {
+        let mismatch = || {
             let message = format!(
                 "{directory} holds other keys than Secret {name}, perhaps of another cluster; \
                  nothing was changed"
@@ -125,9 +125,9 @@ impl KeysSecret {
         };
         if saved.as_ref().is_some_and(|it| (&it.name, &it.namespace) != (&name, &origin.namespace))
         {
-            return Err(of_another());
+            return Err(mismatch());
         }
-        let stored = get(&name, &self.pod).map_err(|why| self.unable("read", &name, &why))?;
+        let stored = get(&name, &self.pod).map_err(|why| self.access_error("read", &name, &why))?;
         let Some(stored) = stored else {
             let message = format!("{directory} is a copy of Secret {name}, which is gone");
             let hint = ctl_hint!(
@@ -157,7 +157,7 @@ impl KeysSecret {
             }
             Some(saved) if saved.uid == now.uid => replace(&self.directory, &here, &there)?,
             _ if here.is_empty() || here == there => replace(&self.directory, &here, &there)?,
-            _ => return Err(of_another()),
+            _ => return Err(mismatch()),
         }
         *origin = now;
         origin.write(&self.directory)
@@ -190,12 +190,12 @@ impl KeysSecret {
         let version = if origin.uid.is_empty() { "1" } else { &origin.version };
         object["metadata"]["resourceVersion"] = json!(version);
         let stored = apply(&object, Some(&self.pod), None);
-        let stored = stored.map_err(|why| self.unable("write", &name, &why))?;
+        let stored = stored.map_err(|why| self.access_error("write", &name, &why))?;
         *origin = origin.of(&stored, &files);
         origin.write(&self.directory)
     }
 
-    fn unable(&self, verb: &str, name: &str, why: &str) -> Failure {
+    fn access_error(&self, verb: &str, name: &str, why: &str) -> Failure {
         let message = format!("cannot {verb} the keys in Secret {name}: {why}");
         let check = self.pod.command(&format!("auth can-i patch secret/{name}"));
         let hint = format!("if another paxos-ctl changed it, run this again; else see: {check}");

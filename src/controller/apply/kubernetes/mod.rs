@@ -93,7 +93,7 @@ fn fill(value: &mut Value, workload: &Workload<'_>, image: Option<&str>) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(|item| fill(item, workload, image)),
         Value::Object(fields) => {
-            number_port(fields, workload);
+            set_port_number(fields, workload);
             for (key, field) in fields.iter_mut() {
                 match key.as_str() {
                     "app.kubernetes.io/instance" | "serviceName" | "serviceAccountName" => {
@@ -119,7 +119,7 @@ fn fill(value: &mut Value, workload: &Workload<'_>, image: Option<&str>) {
 
 /// Sets the port number if `fields` defines the named port `ssh` or `http`. Only these definitions
 /// need the number, because the rest of the manifests refer to ports by name.
-fn number_port(fields: &mut Map<String, Value>, workload: &Workload<'_>) {
+fn set_port_number(fields: &mut Map<String, Value>, workload: &Workload<'_>) {
     let number = match fields.get("name").and_then(Value::as_str) {
         Some("ssh") => workload.first.port,
         Some("http") => workload.http.port(),

@@ -155,8 +155,8 @@ fn tuning_text(tuning: &Tuning) -> String {
 fn in_order<'i>(nodes: &'i [NodeSpec], name: &str) -> Result<Vec<&'i NodeSpec>, Misfit> {
     let is_numbered =
         |node: &&NodeSpec| (0..nodes.len()).any(|number| node.name == format!("{name}-{number}"));
-    if let Some(stranger) = nodes.iter().find(|node| !is_numbered(node)) {
-        let (found, name) = (stranger.name.clone(), name.to_owned());
+    if let Some(misnamed) = nodes.iter().find(|node| !is_numbered(node)) {
+        let (found, name) = (misnamed.name.clone(), name.to_owned());
         return Err(Misfit::Number { found, name, last: nodes.len() - 1 });
     }
     let mut nodes: Vec<&NodeSpec> = nodes.iter().collect();

@@ -4,7 +4,7 @@
 //! Before changing anything, a run acquires the [`lock`](crate::controller::host::lock) of every
 //! reachable host, and holds it until the run finishes. If another run holds a lock, this run
 //! releases its own locks and fails with an error that identifies the holder. A host with nothing
-//! installed cannot be locked yet; [`Exclusive::extend`] locks it after installation.
+//! installed cannot be locked yet; [`ClusterLock::extend`] locks it after installation.
 //!
 //! Three commands change hosts without locking: `kill` (the last resort), `exec` (which runs
 //! arbitrary commands) and `check` (which only uploads a binary).
@@ -35,30 +35,30 @@ use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
 /// A guard that holds the host locks until it is dropped.
-pub struct Exclusive {
+pub struct ClusterLock {
     host: Arc<dyn Host>,
     all_paths: Vec<NodePaths>,
     holder: LockOwner,
     /// Dropping this sender stops the renewal thread.
-    until: Option<SyncSender<()>>,
+    stop_sender: Option<SyncSender<()>>,
     renewer: Option<JoinHandle<()>>,
 }
 
-impl Exclusive {
+impl ClusterLock {
     /// Locks every reachable host for the command `what`. Fails if another run holds a lock, or if
     /// a lock file cannot be written. Also fails if a local node exists in a different place than
     /// expected, for example because it was deployed with another home directory.
-    pub(crate) fn of_all(cluster: &Cluster, what: &str) -> Result<Exclusive, Failure> {
+    pub(crate) fn of_all(cluster: &Cluster, what: &str) -> Result<ClusterLock, Failure> {
         must_not_be_elsewhere(cluster, &cluster.named_nodes(&[])?)?;
-        let mut exclusive = Exclusive::claim(cluster, what, |_found| true);
+        let mut exclusive = ClusterLock::claim(cluster, what, |_found| true);
         exclusive.extend()?;
         exclusive.keep_renewing();
         Ok(exclusive)
     }
 
-    /// Like [`Exclusive::of_all`], but only for hosts with an installed node. If a host's lock file
-    /// cannot be written, continues without that lock, so that an operator can still act on a node
-    /// whose disk is full.
+    /// Like [`ClusterLock::of_all`], but only for hosts with an installed node. If a host's lock
+    /// file cannot be written, continues without that lock, so that an operator can still act on a
+    /// node whose disk is full.
     ///
     /// If `take_over` is set, steals the locks from the run that holds them. Further changes by
     /// that run are refused.
@@ -66,37 +66,37 @@ impl Exclusive {
         cluster: &Cluster,
         what: &str,
         take_over: bool,
-    ) -> Result<Exclusive, Failure> {
+    ) -> Result<ClusterLock, Failure> {
         must_not_be_elsewhere(cluster, &cluster.named_nodes(&[])?)?;
-        Exclusive::of_those_here(cluster, what, take_over)
+        ClusterLock::of_installed_unchecked(cluster, what, take_over)
     }
 
-    /// Like [`Exclusive::of_installed`], but skips the check for local nodes that exist in an
+    /// Like [`ClusterLock::of_installed`], but skips the check for local nodes that exist in an
     /// unexpected place.
-    pub(crate) fn of_those_here(
+    pub(crate) fn of_installed_unchecked(
         cluster: &Cluster,
         what: &str,
         take_over: bool,
-    ) -> Result<Exclusive, Failure> {
+    ) -> Result<ClusterLock, Failure> {
         let is_installed = |found: &HostState| found.directory || found.running.is_some();
-        let mut exclusive = Exclusive::claim(cluster, what, is_installed);
+        let mut exclusive = ClusterLock::claim(cluster, what, is_installed);
         exclusive.holder.force = take_over;
-        exclusive.take().into_iter().try_for_each(|taken| taken.unwrap_or(Ok(())))?;
+        exclusive.acquire().into_iter().try_for_each(|taken| taken.unwrap_or(Ok(())))?;
         exclusive.keep_renewing();
         Ok(exclusive)
     }
 
-    fn claim(cluster: &Cluster, what: &str, wanted: fn(&HostState) -> bool) -> Exclusive {
+    fn claim(cluster: &Cluster, what: &str, wanted: fn(&HostState) -> bool) -> ClusterLock {
         let nodes = &cluster.topology.nodes;
         let reached = in_parallel(nodes, |node| cluster.inspect(node).is_ok_and(|f| wanted(&f)));
         let reached = nodes.iter().zip(reached).filter(|(_, reached)| *reached);
         let run = format!("{:016x}", rand::rng().random::<u64>());
         let who = format!("{}: {what}", whoever_it_is());
-        Exclusive {
+        ClusterLock {
             host: Arc::clone(&cluster.host),
             all_paths: reached.map(|(node, _)| NodePaths::of(node)).collect(),
             holder: LockOwner { who, run, force: false, comes_again: false },
-            until: None,
+            stop_sender: None,
             renewer: None,
         }
     }
@@ -104,26 +104,26 @@ impl Exclusive {
     /// Acquires the locks again, to cover hosts that have been installed or reconnected in the
     /// meantime.
     pub fn extend(&self) -> Result<(), Failure> {
-        self.take().into_iter().try_for_each(|taken| taken?)
+        self.acquire().into_iter().try_for_each(|taken| taken?)
     }
 
     /// Tries to lock each host, and returns one result per host. `Err` means that the host is
     /// unreachable or its lock file cannot be written. `Ok(Err(_))` means that another run holds
     /// the lock.
-    fn take(&self) -> Vec<Result<Result<(), Failure>, HostError>> {
+    fn acquire(&self) -> Vec<Result<Result<(), Failure>, HostError>> {
         let taken = in_parallel(&self.all_paths, |paths| self.host.acquire(paths, &self.holder));
         let check = |(paths, taken): (&NodePaths, Result<Option<Busy>, HostError>)| {
-            taken.map(|busy| busy.map_or(Ok(()), |busy| Err(at_work(paths, &busy))))
+            taken.map(|busy| busy.map_or(Ok(()), |busy| Err(locked_error(paths, &busy))))
         };
         self.all_paths.iter().zip(taken).map(check).collect()
     }
 
     fn keep_renewing(&mut self) {
-        let (until, over) = sync_channel::<()>(0);
+        let (stop_sender, stopped) = sync_channel::<()>(0);
         let (host, all_paths) = (Arc::clone(&self.host), self.all_paths.clone());
-        self.until = Some(until);
+        self.stop_sender = Some(stop_sender);
         self.renewer = Some(std::thread::spawn(move || {
-            while let Err(RecvTimeoutError::Timeout) = over.recv_timeout(RENEW_EVERY) {
+            while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(RENEW_EVERY) {
                 // Ignore errors. If a lock is lost, the next change on that host fails.
                 in_parallel(&all_paths, |paths| host.renew(paths).is_ok());
             }
@@ -132,7 +132,7 @@ impl Exclusive {
 }
 
 /// Builds the error for a host that another run has locked.
-fn at_work(paths: &NodePaths, busy: &Busy) -> Failure {
+fn locked_error(paths: &NodePaths, busy: &Busy) -> Failure {
     if busy.took_it {
         let message = format!("lost the lock on the host of {} to {}", paths.node, busy.who);
         let hint =
@@ -148,9 +148,9 @@ fn at_work(paths: &NodePaths, busy: &Busy) -> Failure {
     Failure::new(Code::Busy, message, hint)
 }
 
-impl Drop for Exclusive {
+impl Drop for ClusterLock {
     fn drop(&mut self) {
-        self.until = None;
+        self.stop_sender = None;
         if let Some(renewer) = self.renewer.take() {
             let _panicked = renewer.join();
         }

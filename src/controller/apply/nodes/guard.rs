@@ -1,7 +1,7 @@
 //! Before a command restarts, replaces or demotes a node, checks that the cluster can keep serving
 //! requests without that node.
 
-use super::{CATCH_UP_LIMIT, NodeManager};
+use super::{CATCH_UP_TIMEOUT, NodeManager};
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::observe::client::NodeClient;
@@ -17,15 +17,15 @@ use std::time::{Duration, Instant};
 
 /// How long to wait for temporary problems to clear before deciding whether a node may be
 /// disrupted. This allows an election or a reconnect to finish, and outdated fault reports to
-/// expire. While a node is catching up, the wait is extended to [`CATCH_UP_LIMIT`].
-const SETTLE_LIMIT: Duration = Duration::from_secs(5);
+/// expire. While a node is catching up, the wait is extended to [`CATCH_UP_TIMEOUT`].
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long nodes may take to detect a stalled link: a connection that delivers small messages but
 /// loses large ones.
-const DETECTION_LIMIT: Duration = Duration::from_secs(15);
+const DETECTION_TIME: Duration = Duration::from_secs(15);
 
 /// The timeout for the status queries of `stop` and `kill`, which must not wait for hung nodes.
-const WARNING_LIMIT: Duration = Duration::from_secs(1);
+const WARNING_TIMEOUT: Duration = Duration::from_secs(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -54,17 +54,17 @@ impl NodeManager<'_> {
             return Ok(None);
         }
         let (begun, mut found) = (Instant::now(), None);
-        poll_unless_stopped(SETTLE_LIMIT, CATCH_UP_LIMIT, POLL_INTERVAL, || {
+        poll_unless_stopped(SETTLE_TIMEOUT, CATCH_UP_TIMEOUT, POLL_INTERVAL, || {
             found = self.query_faults()?;
             let Some(found) = &found else { return Ok(Some(())) };
             let catches_up = |it: &MemberFault| matches!(it.cause, Cause::Lagging | Cause::NoStore);
             // If the cluster is already down, a disruption cannot cause an outage and is allowed.
             // But the cluster may only look down because an election is in progress. In that state,
-            // disrupt a faulty node at once, but a healthy node only after `SETTLE_LIMIT`.
+            // disrupt a faulty node at once, but a healthy node only after `SETTLE_TIMEOUT`.
             let is_safe = (found.may_serve() || found.availability().is_faulty(node))
                 && keeps_serving(found, node, disruption);
             let is_settled =
-                begun.elapsed() >= SETTLE_LIMIT && !found.faults.iter().any(catches_up);
+                begun.elapsed() >= SETTLE_TIMEOUT && !found.faults.iter().any(catches_up);
             Ok((is_safe || is_settled).then_some(()))
         })?;
         match &found {
@@ -98,7 +98,7 @@ impl NodeManager<'_> {
         if before.is_some_and(|it| it.has_stalled_link(node)) {
             // Do not stop waiting at the first report. Several of the node's links may be stalled,
             // and they are reported at different times.
-            poll_unless_stopped(Duration::ZERO, DETECTION_LIMIT, POLL_INTERVAL, || Ok(None::<()>))?;
+            poll_unless_stopped(Duration::ZERO, DETECTION_TIME, POLL_INTERVAL, || Ok(None::<()>))?;
         }
         Ok(())
     }
@@ -163,7 +163,7 @@ pub(crate) fn warnings_before_stop(cluster: &Cluster, nodes: &[&NodeSpec]) -> Ve
     let Ok(client) = keys.and_then(|keys| NodeClient::new(&keys, &cluster.topology.cluster)) else {
         return Vec::new();
     };
-    let (responses, notes) = client.query_with_info(&cluster.contacts(), WARNING_LIMIT);
+    let (responses, notes) = client.query_with_info(&cluster.contacts(), WARNING_TIMEOUT);
     let Some(members) = Membership::reported(&responses) else { return Vec::new() };
     let found = ClusterFaults::reported(members, &responses, &notes.margins, |_| false);
     let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();

@@ -6,7 +6,7 @@ pub(crate) mod guard;
 pub(crate) mod restart_check;
 pub(crate) mod stop;
 
-use super::nodes::exclusive::Exclusive;
+use super::nodes::exclusive::ClusterLock;
 use super::nodes::guard::{Disruption, sort_for_rolling};
 use super::nodes::stop::stop_node;
 use crate::controller::desired::{Connection, NodeSpec};
@@ -32,10 +32,10 @@ use std::time::Duration;
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout for electing a leader. Allows a few elections at the longest election timeout.
-const LEADER_LIMIT: Duration = Duration::from_secs(30);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a restarted node may show no progress while catching up.
-const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Interval for polling a node.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -57,7 +57,7 @@ pub(crate) struct NodeManager<'a> {
 
 /// The cluster's membership, and each member's response to a status query. The maps are keyed by
 /// node name.
-struct Survey {
+struct MemberSurvey {
     membership: Option<Membership>,
     responses: BTreeMap<String, NodeResponse>,
     margins: BTreeMap<String, MarginReport>,
@@ -72,7 +72,7 @@ pub(crate) fn rolling_restart(
 ) -> Result<Vec<String>, Failure> {
     let mut nodes = cluster.named_nodes(names)?;
     must_be_here(cluster, &nodes)?;
-    let _exclusive = Exclusive::of_all(cluster, "restart")?;
+    let _exclusive = ClusterLock::of_all(cluster, "restart")?;
     let manager = NodeManager::of(cluster)?;
     let found = manager.query_faults()?;
     sort_for_rolling(&mut nodes, found.as_ref());
@@ -84,7 +84,7 @@ pub(crate) fn rolling_restart(
         on_step(&restart_step(&first.name))?;
         return Err(failure);
     }
-    nodes.iter().try_for_each(|node| manager.must_start_again(node, true))?;
+    nodes.iter().try_for_each(|node| manager.must_be_restartable(node, true))?;
     // During an outage, there may be no leader until all faulty nodes have been restarted. So do
     // not wait for a leader between their restarts.
     let blocking =
@@ -145,7 +145,7 @@ impl<'a> NodeManager<'a> {
     /// Stops and starts a node, after checking that it can start again. All restarts go through
     /// this function.
     pub(crate) fn stop_and_start(&self, node: &NodeSpec) -> Result<(), Failure> {
-        self.must_start_again(node, false)?;
+        self.must_be_restartable(node, false)?;
         let paths = NodePaths::of(node);
         stop_node(self.cluster, &paths)?;
         Ok(self.cluster.host.start(&paths).map(drop)?)
@@ -167,12 +167,12 @@ impl<'a> NodeManager<'a> {
         if !node.learner {
             return Ok(());
         }
-        let everybody = self.cluster.named_nodes(&[])?;
+        let all_nodes = self.cluster.named_nodes(&[])?;
         let chosen = |status: &StatusReport| status.chosen_slot;
         let target =
-            self.client.query(&everybody, QUERY_TIMEOUT).values().flatten().map(chosen).max();
+            self.client.query(&all_nodes, QUERY_TIMEOUT).values().flatten().map(chosen).max();
         // There is no overall timeout, because transferring a large store takes minutes.
-        let caught_up = poll_while_advancing(CATCH_UP_LIMIT, POLL_INTERVAL, || {
+        let caught_up = poll_while_advancing(CATCH_UP_TIMEOUT, POLL_INTERVAL, || {
             let responses = self.client.query(&[node], QUERY_TIMEOUT);
             let status = responses.values().flatten().next();
             let applied = status.map(|status| status.applied_slot);
@@ -205,7 +205,7 @@ impl<'a> NodeManager<'a> {
     /// Returns the members and their faults, or `None` if the members are unknown. Uses the members
     /// that the nodes report, because the inventory may have been edited since the last deployment.
     pub(crate) fn query_faults(&self) -> Result<Option<ClusterFaults>, Failure> {
-        let Survey { membership, responses, margins } = self.survey()?;
+        let MemberSurvey { membership, responses, margins } = self.survey()?;
         let may_run = |name: &str| {
             self.cluster.known_node(name).and_then(|node| self.cluster.runs(node)).unwrap_or(true)
         };
@@ -213,7 +213,7 @@ impl<'a> NodeManager<'a> {
             .map(|members| ClusterFaults::reported(members, &responses, &margins, may_run)))
     }
 
-    fn survey(&self) -> Result<Survey, Failure> {
+    fn survey(&self) -> Result<MemberSurvey, Failure> {
         let state = self.cluster.state()?;
         let mut contacts = self.cluster.contacts();
         for member in state.iter().flat_map(|state| state.known().members) {
@@ -235,13 +235,13 @@ impl<'a> NodeManager<'a> {
             Membership::reported(&responses).or_else(|| state.as_ref().map(Into::into));
         let known = |name: &str| contacts.iter().any(|contact| contact.name == name);
         let members = membership.iter().flat_map(|membership| &membership.members);
-        let strangers = members.filter(|member| !known(&member.name));
-        let strangers = strangers.filter_map(|member| Contact::at(&member.name, &member.address));
+        let unlisted = members.filter(|member| !known(&member.name));
+        let unlisted = unlisted.filter_map(|member| Contact::at(&member.name, &member.address));
         let (more, more_notes) =
-            self.client.query_with_info(&Vec::from_iter(strangers), QUERY_TIMEOUT);
+            self.client.query_with_info(&Vec::from_iter(unlisted), QUERY_TIMEOUT);
         responses.extend(more);
         let margins = notes.margins.into_iter().chain(more_notes.margins).collect();
-        Ok(Survey { membership, responses, margins })
+        Ok(MemberSurvey { membership, responses, margins })
     }
 
     /// Waits until all of `nodes` respond and at least one knows a leader.
@@ -288,7 +288,7 @@ impl<'a> NodeManager<'a> {
                     }
                 }
                 if let Some(node) = missing.iter().find(|node| before.contains(node)) {
-                    return Err(self.died(node));
+                    return Err(self.startup_failure(node));
                 }
                 last = waiting.first().map(|node| (*node, responses.get(&node.name).cloned()));
                 Ok(waiting.is_empty().then_some(()))
@@ -307,7 +307,7 @@ impl<'a> NodeManager<'a> {
         let why = response.and_then(Result::err).unwrap_or_else(|| "no reason is known".to_owned());
         let message =
             format!("{} runs but did not answer within {STARTUP_TIMEOUT:?}: {why}", node.name);
-        let hint = format!("see its log: {}", where_its_log_is(node));
+        let hint = format!("see its log: {}", log_location(node));
         Err(Failure::new(Code::Internal, message, hint))
     }
 
@@ -319,10 +319,10 @@ impl<'a> NodeManager<'a> {
 
     /// Builds the error for a node that exited during startup, from the error it logged or else
     /// from its last output.
-    fn died(&self, node: &NodeSpec) -> Failure {
+    fn startup_failure(&self, node: &NodeSpec) -> Failure {
         let paths = NodePaths::of(node);
         let tail = self.cluster.host.log_tail(&paths, LOG_TAIL_LINES).unwrap_or_default();
-        let (name, log) = (&node.name, where_its_log_is(node));
+        let (name, log) = (&node.name, log_location(node));
         if let Some(own) = Failure::from_text(&tail.join("\n")).map(Failure::received) {
             let message = format!("{name} ended right after its start: {}", own.message);
             return Failure::new(own.code, message, format!("{} (log: {})", own.hint, log));
@@ -352,7 +352,7 @@ impl<'a> NodeManager<'a> {
             responses = self.client.query(nodes, QUERY_TIMEOUT);
             Ok(responses.values().flatten().any(takes_part).then_some(()))
         };
-        if poll_unless_stopped(grace, LEADER_LIMIT, POLL_INTERVAL, poll)?.is_some() {
+        if poll_unless_stopped(grace, LEADER_TIMEOUT, POLL_INTERVAL, poll)?.is_some() {
             return Ok(());
         }
         let why = responses.iter().map(|(name, response)| match response {
@@ -360,7 +360,8 @@ impl<'a> NodeManager<'a> {
             Err(error) => format!("{name}: {error}"),
         });
         let why = why.collect::<Vec<_>>().join("\n  ");
-        let message = format!("the nodes run, but have no leader after {LEADER_LIMIT:?}:\n  {why}");
+        let message =
+            format!("the nodes run, but have no leader after {LEADER_TIMEOUT:?}:\n  {why}");
         let responds = |node: &NodeSpec| responses.get(&node.name).is_some_and(Result::is_ok);
         let hint = if self.cluster.topology.nodes.iter().all(responds) {
             ctl_hint!("test the links between them ({}), or see their logs ({})", "check", "logs")
@@ -372,7 +373,7 @@ impl<'a> NodeManager<'a> {
 }
 
 /// Returns the path of a node's log, or the command that shows it, for use in hints.
-fn where_its_log_is(node: &NodeSpec) -> String {
+fn log_location(node: &NodeSpec) -> String {
     match node.connection {
         Connection::Local => NodePaths::of(node).path(names::OUTPUT).display().to_string(),
         _ => ctl_hint!("{}", "logs" + node.name),

@@ -21,7 +21,7 @@ impl NodeManager<'_> {
     /// If `with_settings` is true, the settings file is validated too. A deployment passes false,
     /// because it has just written that file. The file may be meant for a new binary, in which case
     /// the running node could wrongly reject it.
-    pub(crate) fn must_start_again(
+    pub(crate) fn must_be_restartable(
         &self,
         node: &NodeSpec,
         with_settings: bool,
@@ -44,9 +44,9 @@ impl NodeManager<'_> {
             (format!("{} is missing", paths.path(name).display()), deploy)
         } else if node.connection == Connection::Local && !paths.executable().exists() {
             ("its program is missing".to_owned(), deploy)
-        } else if let Some(why) = self.fault_of_disk(&paths, pid) {
+        } else if let Some(why) = self.disk_problem(&paths, pid) {
             (why, "make room on its disk, or make it writable".into())
-        } else if with_settings && let Some(why) = self.fault_of_settings(node, &found) {
+        } else if with_settings && let Some(why) = self.settings_problem(node, &found) {
             (why, deploy)
         } else {
             return Ok(());
@@ -59,7 +59,7 @@ impl NodeManager<'_> {
     ///
     /// A full disk is not reported if the node has the same binary as this controller, because this
     /// version can start without writing the pid file. Older versions cannot.
-    fn fault_of_disk(&self, paths: &NodePaths, pid: u32) -> Option<String> {
+    fn disk_problem(&self, paths: &NodePaths, pid: u32) -> Option<String> {
         let host = (paths.layout != Layout::Image).then_some(&self.cluster.host)?;
         let error = host.receive(paths, names::PID, 0o600, format!("{pid}\n").as_bytes()).err()?;
         let found = host.find(paths, &Wanted { executable: Some(&self.cluster.tool), files: &[] });
@@ -71,7 +71,7 @@ impl NodeManager<'_> {
     /// Returns the problem with the node's settings file, if any. Both the running node and this
     /// controller validate the file. The node's result takes precedence, because the two may be
     /// different versions and support different settings.
-    fn fault_of_settings(&self, node: &NodeSpec, found: &HostState) -> Option<String> {
+    fn settings_problem(&self, node: &NodeSpec, found: &HostState) -> Option<String> {
         let endpoint = self.client.endpoint(&Contact::of(node));
         let output = self
             .client

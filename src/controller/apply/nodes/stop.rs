@@ -1,7 +1,7 @@
 //! Stops nodes. Before a signal is sent to a process, the process is checked to be the node and not
 //! an unrelated program.
 
-use super::exclusive::Exclusive;
+use super::exclusive::ClusterLock;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::placement::homes::must_not_be_elsewhere;
@@ -11,7 +11,7 @@ use crate::wire::error::{Code, Failure};
 
 /// The result of halting one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Halting {
+pub struct StoppedNode {
     pub node: String,
     /// The node's pid, or `None` if it was not running.
     pub pid: Option<u32>,
@@ -19,9 +19,9 @@ pub struct Halting {
 
 /// Stops the nodes gracefully, in parallel. Holds the host locks meanwhile, which keep other
 /// `paxos-ctl` processes from changing the same hosts.
-pub(crate) fn stop(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<Vec<Halting>, Failure> {
+pub(crate) fn stop(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<Vec<StoppedNode>, Failure> {
     must_not_be_elsewhere(cluster, nodes)?;
-    let _exclusive = Exclusive::of_those_here(cluster, "stop", false)?;
+    let _exclusive = ClusterLock::of_installed_unchecked(cluster, "stop", false)?;
     halt(cluster, nodes, Halt::Gently)
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn halt(
     cluster: &Cluster,
     nodes: &[&NodeSpec],
     how: Halt,
-) -> Result<Vec<Halting>, Failure> {
+) -> Result<Vec<StoppedNode>, Failure> {
     let results = in_parallel(nodes, |node| cluster.host.halt(&NodePaths::of(node), how));
     let (mut halted, mut missing, mut failure) = (Vec::new(), Vec::new(), None);
     for (spec, result) in nodes.iter().zip(results) {
@@ -40,9 +40,9 @@ pub(crate) fn halt(
         match result {
             Ok(Halted::WasNotRunning) => {
                 missing.push(*spec);
-                halted.push(Halting { node, pid: None });
+                halted.push(StoppedNode { node, pid: None });
             }
-            Ok(Halted::Stopped(pid)) => halted.push(Halting { node, pid: Some(pid) }),
+            Ok(Halted::Stopped(pid)) => halted.push(StoppedNode { node, pid: Some(pid) }),
             Ok(Halted::StillRunning(pid)) => failure = Some(still_running(&node, pid)),
             Err(error) => failure = Some(Failure::from(error)),
         }

@@ -4,10 +4,10 @@
 //! As many checks as possible run before any survivor is stopped.
 
 use super::inspect::{Survivors, decide};
-use super::roles::{Extent, Grants, with_store};
+use super::roles::{LogExtent, RoleGrants, with_store};
 use super::survivors::{Decision, as_logged, by_progress, newest_logged};
-use super::{Begun, Recovery};
-use crate::controller::apply::deploy::restore::is_current;
+use super::{Recovery, UnfinishedRecovery};
+use crate::controller::apply::deploy::restore::supports_version_4;
 use crate::controller::apply::deploy::revisions::next_revision;
 use crate::controller::apply::nodes::NodeManager;
 use crate::controller::apply::nodes::stop::halt;
@@ -32,17 +32,17 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 /// The contents of the recovery file, and the survivor (`from`) that will apply it.
-pub(super) struct Decided<'a> {
+pub(super) struct PreparedRecovery<'a> {
     pub(super) from: &'a NodeSpec,
     pub(super) decision: Decision,
-    pub(super) grants: Grants,
+    pub(super) grants: RoleGrants,
     /// The last slot recovered from the survivors' logs.
     pub(super) last: u64,
 }
 
 /// The cluster version and revision of the surviving key-value store that is furthest ahead.
 #[derive(Clone, Copy)]
-struct Stored {
+struct StoreSummary {
     version: u16,
     revision: u64,
 }
@@ -53,19 +53,19 @@ impl<'a> Recovery<'a> {
     /// the survivor has applied it.
     pub(super) fn decision(
         &self,
-        begun: Option<&Begun>,
+        begun: Option<&UnfinishedRecovery>,
         seen: &Survivors<'a>,
         mut from: &'a NodeSpec,
         on_step: Say<'_>,
-    ) -> Result<Option<Decided<'a>>, Failure> {
-        let open = begun.filter(|begun| begun.goes_on).map(|begun| &begun.recovery);
+    ) -> Result<Option<PreparedRecovery<'a>>, Failure> {
+        let open = begun.filter(|begun| begun.is_continued).map(|begun| &begun.recovery);
         let waits = self.waiting_recovery(from)?;
         if open.is_some_and(|open| waits == Some(open.configuration)) {
             // The recovery file is applied only at startup, so stop the node if it is running.
             halt(self.cluster, &[from], Halt::Gently)?;
             return Ok(None);
         }
-        let is_checked = seen.silent.is_empty() && open.is_none();
+        let is_checked = seen.unresponsive.is_empty() && open.is_none();
         if is_checked {
             decide(&seen.state, &seen.held, &seen.extents, &from.name, self.lost)?;
         }
@@ -81,7 +81,8 @@ impl<'a> Recovery<'a> {
             return Ok(None);
         }
         let state = as_logged(&self.state, &held);
-        let extents = held.iter().map(|(name, log)| (name.clone(), Extent::of_log(log))).collect();
+        let extents =
+            held.iter().map(|(name, log)| (name.clone(), LogExtent::of_log(log))).collect();
         let mut decided = decide(&state, &held, &extents, &from.name, self.lost);
         if decided.is_err() && is_checked && begun.is_none() {
             // The logs may have advanced since the operator chose `from`. Use the survivor that is
@@ -102,7 +103,7 @@ impl<'a> Recovery<'a> {
             recovery.last = recovery.last.next();
             recovery.votes.push(known_chosen(recovery.last, Arc::new(entry)));
         }
-        Ok(Some(Decided { from, decision, grants, last }))
+        Ok(Some(PreparedRecovery { from, decision, grants, last }))
     }
 
     fn stop_and_read(
@@ -123,9 +124,13 @@ impl<'a> Recovery<'a> {
     /// Only a running node can report these values, so the node with that store is started if
     /// necessary. A node with a pending recovery file is left stopped, because starting it would
     /// apply the file.
-    fn stored(&self, seen: &Survivors<'a>, on_step: Say<'_>) -> Result<Option<Stored>, Failure> {
+    fn stored(
+        &self,
+        seen: &Survivors<'a>,
+        on_step: Say<'_>,
+    ) -> Result<Option<StoreSummary>, Failure> {
         let of = |status: &StatusReport| {
-            Some(Stored { version: status.cluster_version?, revision: status.revision? })
+            Some(StoreSummary { version: status.cluster_version?, revision: status.revision? })
         };
         let stores = with_store(&seen.state, &seen.extents);
         let best = stores.max_by_key(|(name, store)| (store.chosen, seen.running.contains(name)));
@@ -149,10 +154,12 @@ impl<'a> Recovery<'a> {
     /// is unknown, a revision is still returned, because an old cluster simply ignores the entry.
     fn revision_to_continue_at(
         &self,
-        stored: Option<Stored>,
+        stored: Option<StoreSummary>,
         seen: &Survivors<'_>,
     ) -> Result<Option<u64>, Failure> {
-        if let Some(Stored { version, .. }) = stored.filter(|s| s.version < COORDINATION_VERSION) {
+        if let Some(StoreSummary { version, .. }) =
+            stored.filter(|s| s.version < COORDINATION_VERSION)
+        {
             let message =
                 format!("at cluster version {version} revisions cannot jump; no log was changed");
             let hint = "recover without --revision";
@@ -174,13 +181,15 @@ impl<'a> Recovery<'a> {
     fn prepare_new_voter(
         &self,
         node: &NodeSpec,
-        stored: Option<Stored>,
+        stored: Option<StoreSummary>,
         seen: &Survivors<'_>,
         on_step: Say<'_>,
     ) -> Result<(), Failure> {
         let (cluster, paths) = (self.cluster, NodePaths::of(node));
         let program = cluster.executable(Some(&self.state), node);
-        if !is_current(cluster, &program) || stored.is_some_and(|s| s.version < SNAPSHOTS_VERSION) {
+        if !supports_version_4(cluster, &program)
+            || stored.is_some_and(|s| s.version < SNAPSHOTS_VERSION)
+        {
             let message = format!(
                 "{} would have to become a new voter, and its program or the cluster version is \
                  too old for that; no log was changed",
@@ -204,7 +213,7 @@ fn list_removed(
     decision: &mut Decision,
     state: &ClusterState,
     held: &BTreeMap<String, Remains>,
-    stored: Option<Stored>,
+    stored: Option<StoreSummary>,
 ) {
     let before = newest_logged(held).map(|newest| newest.removed().clone()).unwrap_or_default();
     if !before.is_empty() || stored.is_some_and(|stored| stored.version >= COORDINATION_VERSION) {

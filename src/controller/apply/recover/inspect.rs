@@ -1,7 +1,7 @@
 //! The read-only first phase of recovery from quorum loss. It determines which nodes are lost and
 //! which survive, and whether a recovery is needed and possible.
 
-use super::roles::{Extent, Grants, able_to_serve, is_learner, is_proposer, with_store};
+use super::roles::{LogExtent, RoleGrants, able_to_serve, is_learner, is_proposer, with_store};
 use super::survivors::{
     Decision, as_logged, by_progress, decide_with, is_quorum, loses_nothing, votes,
 };
@@ -30,12 +30,12 @@ pub(crate) struct Survivors<'a> {
     pub(super) nodes: Vec<&'a NodeSpec>,
     pub(super) running: Vec<String>,
     /// The nodes that are running but do not respond.
-    pub(super) silent: Vec<String>,
+    pub(super) unresponsive: Vec<String>,
     /// A summary of each survivor's log. A running node's log cannot be read, so its summary is
     /// estimated from its status report. The estimate assumes that the node's log has not been
     /// wiped or replaced since the node became a voter.
     pub(super) held: BTreeMap<String, Remains>,
-    pub(super) extents: BTreeMap<String, Extent>,
+    pub(super) extents: BTreeMap<String, LogExtent>,
     /// The status of the running nodes.
     pub(super) responses: BTreeMap<String, NodeResponse>,
     /// The cluster state, updated with the membership from the survivors' logs or status reports.
@@ -66,14 +66,14 @@ pub(crate) fn inspect_survivors(
         None => missing(cluster, &state),
     };
     let recovery = Recovery { cluster, lost: &lost, state, revision: None };
-    let seen = recovery.see()?;
+    let seen = recovery.inspect()?;
     recovery.must_help(&seen)?;
     let state = &seen.state;
     let mut names = by_progress(state, &seen.held);
-    let mut grants = Grants::default();
+    let mut grants = RoleGrants::default();
     if let Some(open) = open.as_ref().filter(|open| names.contains(&open.from)) {
         names.sort_by_key(|name| *name != open.from);
-    } else if seen.silent.is_empty() {
+    } else if seen.unresponsive.is_empty() {
         // A recovery continues from the log of one survivor, but not every log is suitable. Sort
         // the suitable nodes first, because the command that is suggested to the operator uses the
         // first node in the list.
@@ -87,7 +87,7 @@ pub(crate) fn inspect_survivors(
         Survivor {
             running,
             votes: votes(state, &name, remains),
-            chosen_slot: (!seen.silent.contains(&name)).then_some(seen.extents[&name].chosen),
+            chosen_slot: (!seen.unresponsive.contains(&name)).then_some(seen.extents[&name].chosen),
             last_slot: (!running).then_some(remains.last),
             written_seconds: remains.idle.map(|idle| idle.as_secs()),
             name,
@@ -110,12 +110,12 @@ pub(crate) fn inspect_survivors(
 pub(super) fn decide(
     state: &ClusterState,
     held: &BTreeMap<String, Remains>,
-    extents: &BTreeMap<String, Extent>,
+    extents: &BTreeMap<String, LogExtent>,
     from: &str,
     lost: &[String],
-) -> Result<(Decision, Grants), Failure> {
+) -> Result<(Decision, RoleGrants), Failure> {
     let able = able_to_serve(state, extents);
-    let grants = Grants::needed(state, held, &able, from, VoterGeneration(rand::random()));
+    let grants = RoleGrants::needed(state, held, &able, from, VoterGeneration(rand::random()));
     let decision = decide_with(state, held, from, lost, &grants).map_err(undecided)?;
     Ok((decision, grants))
 }
@@ -146,7 +146,7 @@ impl Survivors<'_> {
     /// Checks that at least one survivor has an up-to-date store, or can rebuild such a store from
     /// the logs.
     pub(crate) fn must_have_data(&self) -> Result<(), Failure> {
-        if !self.silent.is_empty() || !able_to_serve(&self.state, &self.extents).is_empty() {
+        if !self.unresponsive.is_empty() || !able_to_serve(&self.state, &self.extents).is_empty() {
             return Ok(());
         }
         let newest = self.extents.values().map(|extent| extent.chosen).max().unwrap_or(0);
@@ -200,7 +200,7 @@ impl<'a> Recovery<'a> {
                            needed once they all run";
             return refuse(message, ctl_hint!("start them: {}", "start" + stopped.join(" ")));
         }
-        if !NodeManager::of(self.cluster)?.comes_to_serve() {
+        if !NodeManager::of(self.cluster)?.serves_soon() {
             let message = "the remaining nodes are a quorum and have the data, but they do not \
                            serve; a recovery would not help them reach each other";
             return refuse(message, ctl_hint!("see why: {}", "status"));
@@ -210,7 +210,7 @@ impl<'a> Recovery<'a> {
     }
 
     /// Inspects the nodes that are not lost.
-    pub(crate) fn see(&self) -> Result<Survivors<'a>, Failure> {
+    pub(crate) fn inspect(&self) -> Result<Survivors<'a>, Failure> {
         let (cluster, state) = (self.cluster, &self.state);
         let members: Vec<String> = state.known().members.into_iter().map(|m| m.name).collect();
         let is_known = |name: &String| {
@@ -229,36 +229,36 @@ impl<'a> Recovery<'a> {
         let mut contacts = cluster.contacts();
         contacts.retain(|contact| running.iter().any(|node| node.name == contact.name));
         let responses = cluster.node_client()?.query_all(&contacts, QUERY_TIMEOUT);
-        let (mut held, mut silent) = (BTreeMap::new(), Vec::new());
+        let (mut held, mut unresponsive) = (BTreeMap::new(), Vec::new());
         let stopped = nodes.iter().filter(|node| !running.iter().any(|runs| runs == *node));
         for node in stopped {
             held.insert(node.name.clone(), self.survey(node)?);
         }
         let known = if held.is_empty() { as_reported(state, &responses) } else { None };
         let known = known.unwrap_or_else(|| as_logged(state, &held));
-        let of_log = |(name, log): (&String, &Remains)| (name.clone(), Extent::of_log(log));
-        let mut extents: BTreeMap<String, Extent> = held.iter().map(of_log).collect();
+        let of_log = |(name, log): (&String, &Remains)| (name.clone(), LogExtent::of_log(log));
+        let mut extents: BTreeMap<String, LogExtent> = held.iter().map(of_log).collect();
         let statuses = || responses.values().flatten();
         let led = statuses().filter(|status| status.leader.is_some());
         let led_to = led.map(|status| status.chosen_slot).max().unwrap_or(0);
         let serves = statuses().any(takes_part);
         for node in &running {
             let report = responses.get(&node.name).and_then(|response| response.as_ref().ok());
-            silent.extend(report.is_none().then(|| node.name.clone()));
+            unresponsive.extend(report.is_none().then(|| node.name.clone()));
             // For each node that knows a leader, use the highest chosen slot among those nodes.
             // Their reported slots differ only because they were queried at different times.
             let chosen = report
                 .map_or(0, |report| report.leader.as_ref().map_or(report.chosen_slot, |_| led_to));
             let fenced = !serves && statuses().any(|status| status.voteless.contains(&node.name));
-            let remains = Remains { fenced, ..assumed(&known, &node.name, chosen) };
+            let remains = Remains { fenced, ..estimated_log(&known, &node.name, chosen) };
             extents.insert(
                 node.name.clone(),
-                report.map_or(Extent::of_log(&remains), Extent::of_status),
+                report.map_or(LogExtent::of_log(&remains), LogExtent::of_status),
             );
             held.insert(node.name.clone(), remains);
         }
         let running = running.iter().map(|node| node.name.clone()).collect();
-        Ok(Survivors { nodes, running, silent, held, extents, responses, state: known })
+        Ok(Survivors { nodes, running, unresponsive, held, extents, responses, state: known })
     }
 
     fn survivors(&self) -> Result<(Vec<&'a NodeSpec>, Vec<HostState>), Failure> {
@@ -344,11 +344,11 @@ fn as_reported(
 }
 
 /// Returns an estimated log summary for a running node, whose log cannot be read.
-fn assumed(state: &ClusterState, name: &str, chosen: u64) -> Remains {
+fn estimated_log(state: &ClusterState, name: &str, chosen: u64) -> Remains {
     let voter = state.node(name).and_then(|founder| founder.voter().ok().flatten());
     Remains {
         cluster_id: Some(state.cluster_id.clone()),
-        generation: voter.map(|life| life.0),
+        generation: voter.map(|generation| generation.0),
         chosen,
         last: chosen,
         ..Remains::default()

@@ -26,7 +26,7 @@ pub mod survivors;
 use super::deploy::install_settings;
 use super::deploy::moving::send_addresses;
 use super::nodes::NodeManager;
-use super::nodes::exclusive::Exclusive;
+use super::nodes::exclusive::ClusterLock;
 use super::rotation::commands::{KeyManager, Signing};
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::{Cluster, Say};
@@ -42,7 +42,7 @@ use crate::controller::keys::issued::Target;
 use crate::wire::build::COORDINATION_VERSION;
 use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use crate::wire::log::recovery_file::{decode_recovery, encode_recovery};
-use decision::Decided;
+use decision::PreparedRecovery;
 pub(crate) use inspect::inspect_survivors;
 use serde::Serialize;
 use std::fs;
@@ -96,7 +96,7 @@ pub(crate) struct Recovered {
     /// directory.
     pub unrevoked: Vec<String>,
     /// The log changes made by this run. `None` if an earlier, interrupted run made them.
-    pub carried: Option<Carried>,
+    pub carried: Option<RecoveredSlots>,
     /// Descriptions of the roles that this run gave to survivors.
     pub promoted: Vec<String>,
     /// The store's revision after the recovery has raised it past the revisions of any lost writes.
@@ -106,7 +106,7 @@ pub(crate) struct Recovered {
 
 /// The changes that the recovery made to the selected survivor's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Carried {
+pub(crate) struct RecoveredSlots {
     /// The last recovered slot.
     pub last: u64,
     /// The number of slots that no survivor knew to be chosen, and that the recovery filled with a
@@ -146,17 +146,17 @@ pub(crate) fn recover(
     let mut issuer = manager.bundle_issuer()?;
     // Revoking the lost nodes needs the signing key. Unlock it before stopping the survivors, so
     // that they do not stay down because of a passphrase prompt or an unusable key.
-    if is_to_revoke(&issuer, lost) {
+    if needs_revocation(&issuer, lost) {
         issuer.prepare(Signing::Bundle)?;
     }
     manager.must_be_newest(issuer.keys())?;
-    let _exclusive = Exclusive::of_all(cluster, "recover")?;
+    let _exclusive = ClusterLock::of_all(cluster, "recover")?;
     let mut recovery = Recovery { cluster, lost, state: cluster.formed()?, revision };
-    recovery.carry_out(from, &mut issuer, on_step)
+    recovery.execute(from, &mut issuer, on_step)
 }
 
 /// Returns whether the keys directory has an unrevoked key of a lost node.
-fn is_to_revoke(issuer: &Issuer, lost: &[String]) -> bool {
+fn needs_revocation(issuer: &Issuer, lost: &[String]) -> bool {
     lost.iter().any(|name| {
         let line = fs::read_to_string(issuer.keys().node_path(name, "node_key.pub"));
         line.is_ok_and(|line| !issuer.keys().is_revoked(&line))
@@ -164,7 +164,7 @@ fn is_to_revoke(issuer: &Issuer, lost: &[String]) -> bool {
 }
 
 impl<'a> Recovery<'a> {
-    fn carry_out(
+    fn execute(
         &mut self,
         from: &'a NodeSpec,
         issuer: &mut Issuer,
@@ -172,21 +172,21 @@ impl<'a> Recovery<'a> {
     ) -> Result<Recovered, Failure> {
         let (cluster, lost) = (self.cluster, self.lost);
         let begun = begun(&mut self.state, &from.name, lost)?;
-        let seen = self.see()?;
+        let seen = self.inspect()?;
         self.must_help(&seen)?;
         let decided = self.decision(begun.as_ref(), &seen, from, on_step)?;
         let from = decided.as_ref().map_or(from, |decided| decided.from);
-        if let Some(Decided { decision, .. }) = &decided {
+        if let Some(PreparedRecovery { decision, .. }) = &decided {
             let names = if lost.is_empty() { "the lost votes".to_owned() } else { lost.join(", ") };
             on_step(&format!("give up {names}"))?;
-            give_up(&mut self.state, begun, &from.name, lost, decision);
+            record_recovery(&mut self.state, begun, &from.name, lost, decision);
             self.state.save(&cluster.keys_dir)?;
         }
         let unrevoked = self.revoke_lost(issuer, on_step)?;
         let mut not_there = cluster.node_names();
         not_there.retain(|name| self.state.lost(name).is_some());
         KeyManager::of(cluster).leaving_out(&not_there)?.deliver(issuer.keys(), on_step)?;
-        if let Some(Decided { decision, .. }) = &decided {
+        if let Some(PreparedRecovery { decision, .. }) = &decided {
             let number = decision.recovery.configuration.number.0;
             on_step(&format!("{}: write configuration {number}", from.name))?;
             self.send_recovery(from, decision)?;
@@ -206,7 +206,7 @@ impl<'a> Recovery<'a> {
             unrevoked,
             revision,
             promoted: decided.iter().flat_map(|decided| decided.grants.described()).collect(),
-            carried: decided.map(|Decided { decision, last, .. }| Carried {
+            carried: decided.map(|PreparedRecovery { decision, last, .. }| RecoveredSlots {
                 last,
                 taken_over: decision.taken_over,
                 empty: decision.empty,
@@ -318,29 +318,33 @@ impl<'a> Recovery<'a> {
 }
 
 /// An unfinished recovery from an earlier run.
-struct Begun {
+struct UnfinishedRecovery {
     recovery: RecoveryRecord,
     /// True if this run continues the recovery. False if a new recovery replaces it because another
     /// node has been lost.
-    goes_on: bool,
+    is_continued: bool,
 }
 
 /// Returns the unfinished recovery, if any. `from` must be the survivor from which that recovery
 /// started, unless that survivor is now lost too. Recovering from two different survivors could
 /// make their logs diverge.
-fn begun(state: &mut ClusterState, from: &str, lost: &[String]) -> Result<Option<Begun>, Failure> {
+fn begun(
+    state: &mut ClusterState,
+    from: &str,
+    lost: &[String],
+) -> Result<Option<UnfinishedRecovery>, Failure> {
     let Some(open) = state.recoveries.iter_mut().find(|recovery| !recovery.done) else {
         return Ok(None);
     };
     let recovery = open.clone();
     let more = lost.iter().any(|name| !open.lost.contains(name));
     if open.from == from && !more {
-        return Ok(Some(Begun { recovery, goes_on: true }));
+        return Ok(Some(UnfinishedRecovery { recovery, is_continued: true }));
     }
     if more && (open.from == from || lost.contains(&open.from)) {
         // This change is saved later, together with the new recovery's record.
         open.done = true;
-        return Ok(Some(Begun { recovery, goes_on: false }));
+        return Ok(Some(UnfinishedRecovery { recovery, is_continued: false }));
     }
     let names = open.lost.join(",");
     let (from, at) = (&open.from, &open.at);
@@ -357,9 +361,9 @@ fn begun(state: &mut ClusterState, from: &str, lost: &[String]) -> Result<Option
 /// Records the lost nodes and the new configuration in `state`. An earlier attempt at the same
 /// recovery may have been interrupted before it changed any node's log. In that case, the record of
 /// that attempt is replaced.
-fn give_up(
+fn record_recovery(
     state: &mut ClusterState,
-    begun: Option<Begun>,
+    begun: Option<UnfinishedRecovery>,
     from: &str,
     lost: &[String],
     decision: &Decision,
@@ -380,7 +384,7 @@ fn give_up(
     };
     if let Some(before) = begun {
         recovery.loses_nothing &= before.recovery.loses_nothing;
-        if before.goes_on {
+        if before.is_continued {
             recovery.lost = before.recovery.lost;
             state.recoveries.retain(|known| known.done);
         }
@@ -423,20 +427,20 @@ mod tests {
 
     #[test]
     fn an_unfinished_recovery_continues_only_from_the_same_log() {
-        let goes_on = |from: &str, lost: &[&str]| {
+        let is_continued = |from: &str, lost: &[&str]| {
             let mut state = open();
             let begun = begun(&mut state, from, &names(lost));
             let done = state.recoveries[0].done;
-            begun.map(|begun| (begun.map(|begun| begun.goes_on), done))
+            begun.map(|begun| (begun.map(|begun| begun.is_continued), done))
         };
-        assert_eq!(goes_on("n1", &["n3"]).ok(), Some((Some(true), false)));
+        assert_eq!(is_continued("n1", &["n3"]).ok(), Some((Some(true), false)));
         // Another survivor has been lost in the meantime.
-        assert_eq!(goes_on("n1", &["n3", "n2"]).ok(), Some((Some(false), true)));
-        assert_eq!(goes_on("n1", &["n2"]).ok(), Some((Some(false), true)));
+        assert_eq!(is_continued("n1", &["n3", "n2"]).ok(), Some((Some(false), true)));
+        assert_eq!(is_continued("n1", &["n2"]).ok(), Some((Some(false), true)));
         // The source node n1 has been lost.
-        assert_eq!(goes_on("n2", &["n1", "n3"]).ok(), Some((Some(false), true)));
+        assert_eq!(is_continued("n2", &["n1", "n3"]).ok(), Some((Some(false), true)));
         // Switching to n2 is refused while n1 still exists.
-        let refused = goes_on("n2", &["n3"]).unwrap_err();
+        let refused = is_continued("n2", &["n3"]).unwrap_err();
         assert!(refused.message.contains("from n1 without n3 was begun at then"), "{refused:?}");
         assert!(refused.hint.contains("--from n1 --lost n3 --confirm c"), "{refused:?}");
         let mut settled = open();

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 /// The range of log entries that a survivor has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Extent {
+pub(super) struct LogExtent {
     /// The first slot in the log, or 0 if the node runs an older release that does not report it.
     first: u64,
     /// The last slot that the node knows to be chosen.
@@ -26,19 +26,19 @@ pub(super) struct Extent {
     has_store: bool,
 }
 
-impl Extent {
+impl LogExtent {
     /// Returns the extent from `remains`, the summary of the log on a node's disk.
-    pub(super) fn of_log(remains: &Remains) -> Extent {
+    pub(super) fn of_log(remains: &Remains) -> LogExtent {
         let vote =
             remains.members.as_ref().map(|bytes| decode_vote(&Bytes::copy_from_slice(bytes)));
         let first = vote.and_then(Result::ok).map_or(0, |vote| vote.slot.0);
-        Extent { first, chosen: remains.chosen, has_store: true }
+        LogExtent { first, chosen: remains.chosen, has_store: true }
     }
 
     /// Returns the extent that a running node reports.
-    pub(super) fn of_status(status: &StatusReport) -> Extent {
+    pub(super) fn of_status(status: &StatusReport) -> LogExtent {
         let (first, chosen) = (status.log_first_slot, status.chosen_slot);
-        Extent { first, chosen, has_store: status.revision.is_some() }
+        LogExtent { first, chosen, has_store: status.revision.is_some() }
     }
 }
 
@@ -53,8 +53,8 @@ pub(super) fn is_proposer(state: &ClusterState, name: &str) -> bool {
 /// Returns the survivors that have a store, even if that store is out of date.
 pub(super) fn with_store<'a>(
     state: &ClusterState,
-    extents: &'a BTreeMap<String, Extent>,
-) -> impl Iterator<Item = (&'a String, &'a Extent)> {
+    extents: &'a BTreeMap<String, LogExtent>,
+) -> impl Iterator<Item = (&'a String, &'a LogExtent)> {
     extents.iter().filter(|(name, extent)| extent.has_store && is_learner(state, name))
 }
 
@@ -64,18 +64,18 @@ pub(super) fn with_store<'a>(
 /// * It can fetch every chosen entry that it lacks from the logs of the other survivors.
 pub(super) fn able_to_serve(
     state: &ClusterState,
-    extents: &BTreeMap<String, Extent>,
+    extents: &BTreeMap<String, LogExtent>,
 ) -> Vec<String> {
-    let mut logs: Vec<Extent> = extents.values().copied().collect();
+    let mut logs: Vec<LogExtent> = extents.values().copied().collect();
     logs.sort_by_key(|log| log.first);
     let newest = logs.iter().map(|log| log.chosen).max().unwrap_or(0);
     let catches_up = |chosen: u64| {
-        let further = |reached: u64, log: &Extent| {
+        let further = |reached: u64, log: &LogExtent| {
             if log.first <= reached.saturating_add(1) { reached.max(log.chosen) } else { reached }
         };
         logs.iter().fold(chosen, further) >= newest
     };
-    let is_able = |(name, extent): &(&String, &Extent)| {
+    let is_able = |(name, extent): &(&String, &LogExtent)| {
         let learns = is_learner(state, name);
         let votes = state.node(name).is_some_and(|node| node.generation.is_some());
         // A member without roles receives no proposals, so its log is never complete.
@@ -87,7 +87,7 @@ pub(super) fn able_to_serve(
 
 /// The extra roles that a recovery gives to survivors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Grants {
+pub(crate) struct RoleGrants {
     /// The survivor that must become an acceptor, if any. This is always the node whose log the
     /// cluster continues from. The second value is the node's voter generation: a random ID of its
     /// log, which is included in its votes.
@@ -98,7 +98,7 @@ pub(crate) struct Grants {
     learner: Option<String>,
 }
 
-impl Grants {
+impl RoleGrants {
     /// Computes the roles that must be granted so that the cluster can continue from the log of the
     /// node `from`. `able` is the result of [`able_to_serve`], and `fresh` is an unused voter
     /// generation.
@@ -108,8 +108,8 @@ impl Grants {
         able: &[String],
         from: &str,
         fresh: VoterGeneration,
-    ) -> Grants {
-        let mut grants = Grants::default();
+    ) -> RoleGrants {
+        let mut grants = RoleGrants::default();
         let Some(base) = held.get(from) else { return grants };
         let is_as_far =
             |(name, log): (&String, &Remains)| votes(state, name, log) && log.chosen >= base.chosen;
@@ -166,7 +166,7 @@ mod tests {
         let mut state = state(&three_nodes(), &[]);
         state.nodes[2].learner = false;
         let extent = |&(name, first, chosen): &(&str, u64, u64)| {
-            (name.to_owned(), Extent { first, chosen, has_store: true })
+            (name.to_owned(), LogExtent { first, chosen, has_store: true })
         };
         able_to_serve(&state, &logs.iter().map(extent).collect())
     }

@@ -12,7 +12,7 @@
 //! A survivor's votes and chosen entries must never be dropped silently, and possible data loss
 //! must always be reported.
 
-use super::roles::Grants;
+use super::roles::RoleGrants;
 use crate::controller::facts::state::ClusterState;
 use crate::controller::host::remains::{Remains, VOTES_BYTES_MAX};
 use crate::paxos::ballot::{Ballot, ClusterId, NodeId, Slot};
@@ -88,7 +88,10 @@ pub fn votes(state: &ClusterState, name: &str, remains: &Remains) -> bool {
     let due = state.acceptors().find(|founder| founder.name == name);
     let due = due.and_then(|founder| founder.voter().ok().flatten());
     let is_ours = remains.cluster_id.as_ref() == Some(&state.cluster_id);
-    is_ours && !remains.fenced && due.is_some() && remains.generation == due.map(|life| life.0)
+    is_ours
+        && !remains.fenced
+        && due.is_some()
+        && remains.generation == due.map(|generation| generation.0)
 }
 
 /// Builds the recovery that continues from the log of `from`, removes the `lost` nodes, and gives
@@ -98,9 +101,9 @@ pub(crate) fn decide_with(
     survivors: &BTreeMap<String, Remains>,
     from: &str,
     lost: &[String],
-    grants: &Grants,
+    grants: &RoleGrants,
 ) -> Result<Decision, String> {
-    let base = must_be_the_base(state, survivors, from, grants)?;
+    let base = source_log(state, survivors, from, grants)?;
     let best = best_votes(survivors)?;
     let last = survivors.values().map(|remains| remains.last).max().unwrap_or(0);
     // Votes that the source node already has need not be copied to it. But if the recovery makes
@@ -140,11 +143,11 @@ pub(crate) fn decide_with(
 
 /// Returns the log summary of the source node `from`. Fails if the cluster cannot continue from
 /// that log.
-fn must_be_the_base<'a>(
+fn source_log<'a>(
     state: &ClusterState,
     survivors: &'a BTreeMap<String, Remains>,
     from: &str,
-    grants: &Grants,
+    grants: &RoleGrants,
 ) -> Result<&'a Remains, String> {
     let Some(base) = survivors.get(from) else {
         return Err(format!("{from} is not a survivor"));
@@ -244,7 +247,7 @@ fn configuration(
     survivors: &BTreeMap<String, Remains>,
     lost: &[String],
     best: &BTreeMap<Slot, Vote<Bytes>>,
-    grants: &Grants,
+    grants: &RoleGrants,
 ) -> Result<Configuration, Box<dyn Error>> {
     let genesis = state.genesis()?;
     let mut members = BTreeMap::new();
@@ -396,10 +399,10 @@ mod tests {
         let later = Remains { configuration: 2, ..remains(1, 9, &[]) };
         let why = decide(&state(), &survivors(&[("n1", later)]), "n1", &lost(&["n2", "n3"]));
         assert!(why.unwrap_err().contains("an old copy"));
-        let another_life = survivors(&[("n1", remains(5, 9, &[]))]);
-        let why = decide(&state(), &another_life, "n1", &lost(&["n2", "n3"])).unwrap_err();
+        let other_log = survivors(&[("n1", remains(5, 9, &[]))]);
+        let why = decide(&state(), &other_log, "n1", &lost(&["n2", "n3"])).unwrap_err();
         assert!(why.contains("n1 does not vote"), "{why}");
-        assert!(decide(&state(), &another_life, "n2", &lost(&["n3"])).is_err());
+        assert!(decide(&state(), &other_log, "n2", &lost(&["n3"])).is_err());
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! delay an urgent revocation.
 
 use super::commands::KeyManager;
-use super::delivery::{Missed, resume, unfinished};
+use super::delivery::{Missed, resume_hint, unfinished};
 use super::sidecars;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Say;
@@ -136,14 +136,15 @@ impl Certified {
     pub(crate) fn may_drop(&self, role: CaRole, phase: Phase) -> Result<(), Failure> {
         match role {
             _ if phase != Phase::DroppingOld || role == CaRole::Root => Ok(()),
-            CaRole::Operator => self.must_be_all(),
+            CaRole::Operator => self.must_be_complete(),
             _ if self.unsigned_nodes.is_empty() && self.unread.is_empty() => Ok(()),
-            _ => self.must_be("a node has no new certificate, so the old CA stays trusted"),
+            _ => self
+                .fail_if_incomplete("a node has no new certificate, so the old CA stays trusted"),
         }
     }
 
     /// Appends the saved signing error, if any, to the message of `failure`.
-    pub(crate) fn beside(&self, mut failure: Failure) -> Failure {
+    pub(crate) fn add_signing_error(&self, mut failure: Failure) -> Failure {
         if let Some(why) = &self.unsigned {
             failure.message = format!("{}; besides, {}", failure.message, why.message);
         }
@@ -155,18 +156,20 @@ impl Certified {
     /// A successful delivery to all nodes does not prove this. A node may have been unreachable
     /// during signing but reachable during delivery, in which case it received its old certificates
     /// again. The next stage of a CA rotation would lock that node out.
-    pub(crate) fn must_be_all(&self) -> Result<(), Failure> {
-        self.must_be("the nodes were brought what there is, but not everything was signed")
+    pub(crate) fn must_be_complete(&self) -> Result<(), Failure> {
+        self.fail_if_incomplete(
+            "the nodes were brought what there is, but not everything was signed",
+        )
     }
 
-    fn must_be(&self, otherwise: &str) -> Result<(), Failure> {
+    fn fail_if_incomplete(&self, otherwise: &str) -> Result<(), Failure> {
         if !self.unread.is_empty() {
             let unread = self.unread.iter().map(|error| (error.to_string(), error.hint.clone()));
             let message = "not every node was certified anew";
-            return Err(unfinished(message, unread.collect(), resume()));
+            return Err(unfinished(message, unread.collect(), resume_hint()));
         }
         let Some(why) = &self.unsigned else { return Ok(()) };
-        let hint = format!("{}; {}", why.hint, resume());
+        let hint = format!("{}; {}", why.hint, resume_hint());
         Err(Failure::new(why.code, format!("{otherwise}: {}", why.message), hint))
     }
 }

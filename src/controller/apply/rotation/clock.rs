@@ -21,7 +21,7 @@ use crate::wire::error::{Code, Failure};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Clock skew between this machine and a majority of the nodes.
-struct Disagreement {
+struct MajoritySkew {
     nodes: Vec<String>,
     /// Median number of seconds by which `nodes` are ahead of this machine.
     ahead: i64,
@@ -31,7 +31,7 @@ impl KeyManager<'_> {
     /// Fails if the clocks of most running nodes differ from this machine's clock by more than
     /// `BACKDATE`. Certificates are backdated by that amount, so a smaller difference is harmless.
     pub(crate) fn must_agree_on_time(&self) -> Result<(), Failure> {
-        let Some(Disagreement { nodes, ahead }) = self.disagreement() else { return Ok(()) };
+        let Some(MajoritySkew { nodes, ahead }) = self.majority_skew() else { return Ok(()) };
         let (direction, nodes) = (if ahead < 0 { "ahead of" } else { "behind" }, nodes.join(", "));
         let time = |time| humantime::format_rfc3339_seconds(UNIX_EPOCH.max(time));
         let now = SystemTime::now();
@@ -48,11 +48,11 @@ impl KeyManager<'_> {
     /// Returns the current time, for commands that must work despite clock skew. If most nodes
     /// disagree with this machine's clock, returns their time instead of the local time.
     pub(super) fn time_of_nodes(&self) -> SystemTime {
-        let ahead = self.disagreement().map_or(0, |found| found.ahead);
+        let ahead = self.majority_skew().map_or(0, |found| found.ahead);
         shifted(SystemTime::now(), ahead)
     }
 
-    fn disagreement(&self) -> Option<Disagreement> {
+    fn majority_skew(&self) -> Option<MajoritySkew> {
         let (keys, nodes) = (self.cluster.open_keys().ok()??, &self.cluster.topology.nodes);
         let offsets =
             in_parallel(nodes, |node| Some((self.offset(&keys, node)?, node.name.clone())));
@@ -63,7 +63,7 @@ impl KeyManager<'_> {
         offsets.sort_unstable();
         // Require a majority, so that one node with a wrong clock cannot block all renewals.
         (offsets.len() * 2 > queried)
-            .then(|| Disagreement { nodes, ahead: offsets[offsets.len() / 2].0 })
+            .then(|| MajoritySkew { nodes, ahead: offsets[offsets.len() / 2].0 })
     }
 
     /// Returns how many seconds a node's clock is ahead of ours, or `None` if unknown.

@@ -5,7 +5,7 @@
 //! before it locks a host or writes anything.
 
 use super::rotate_node::REPLACED;
-use crate::controller::apply::nodes::exclusive::Exclusive;
+use crate::controller::apply::nodes::exclusive::ClusterLock;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::keys::KeysError;
@@ -59,8 +59,8 @@ impl<'a> KeyManager<'a> {
 
     /// Locks every host that has a node installed. `take_over` steals the locks from a hung
     /// `paxos-ctl`.
-    pub(super) fn lock_hosts(&self, verb: &str, take_over: bool) -> Result<Exclusive, Failure> {
-        Exclusive::of_installed(self.cluster, verb, take_over).map_err(|mut failure| {
+    pub(super) fn lock_hosts(&self, verb: &str, take_over: bool) -> Result<ClusterLock, Failure> {
+        ClusterLock::of_installed(self.cluster, verb, take_over).map_err(|mut failure| {
             if failure.code == Code::Busy {
                 let other = "; to revoke a key now, stop the other paxos-ctl and add --take-over";
                 failure.hint.push_str(other);
@@ -118,11 +118,11 @@ impl Issuer {
             // it.
             self.signers.passphrase(role, self.keys.signing_key(role)?)?;
         }
-        self.must_be_able(&signing.cas())?;
+        self.load_signers(&signing.cas())?;
         if matches!(signing, Signing::Bundle) || self.keys.operator_is_current(SystemTime::now())? {
             return Ok(());
         }
-        or_later(self.must_be_able(&[Operator]))
+        defer_key_error(self.load_signers(&[Operator]))
     }
 
     /// Like [`Issuer::prepare`], but loads the keys that are needed to resume all unfinished
@@ -134,12 +134,12 @@ impl Issuer {
         if let Some((role, phase)) = self.keys.rotating()? {
             let signing =
                 if phase.drops_ca() { Signing::DroppedCa(role) } else { Signing::NewCa(role) };
-            or_later(self.prepare(signing))?;
+            defer_key_error(self.prepare(signing))?;
         }
         if self.keys.node_directories()?.iter().any(|node| node.join(REPLACED).exists()) {
             // Load each CA separately, so that the others are still loaded if one is unavailable.
             for ca in Signing::NodeKey.cas() {
-                or_later(self.must_be_able(&[ca]))?;
+                defer_key_error(self.load_signers(&[ca]))?;
             }
         }
         Ok(())
@@ -154,12 +154,12 @@ impl Issuer {
         let now = SystemTime::now();
         let of = |action: Action| plan.steps.iter().filter(move |step| step.action == action);
         if of(Action::IssueOperator).next().is_some() {
-            self.must_be_able(&[Operator])?;
+            self.load_signers(&[Operator])?;
         }
         for (_, action) in plan.steps.iter().filter_map(Step::of_sidecar) {
             match action {
-                SidecarAction::Certify(_) => or_later(self.must_be_able(&[Operator]))?,
-                SidecarAction::Revoke => or_later(self.must_be_able(&[Root]))?,
+                SidecarAction::Certify(_) => defer_key_error(self.load_signers(&[Operator]))?,
+                SidecarAction::Revoke => defer_key_error(self.load_signers(&[Root]))?,
                 _ => {}
             }
         }
@@ -170,12 +170,12 @@ impl Issuer {
             })
         };
         if of(Action::Certify).flat_map(|step| &step.nodes).any(is_uncertified) {
-            self.must_be_able(&Signing::Nodes.cas())?;
+            self.load_signers(&Signing::Nodes.cas())?;
         }
         Ok(())
     }
 
-    fn must_be_able(&self, roles: &[CaRole]) -> Result<(), KeysError> {
+    fn load_signers(&self, roles: &[CaRole]) -> Result<(), KeysError> {
         for role in roles {
             match role {
                 Root => {
@@ -191,7 +191,7 @@ impl Issuer {
 }
 
 /// Ignores errors about an unavailable private key. The step that needs the key reports them later.
-pub(super) fn or_later(outcome: Result<(), KeysError>) -> Result<(), KeysError> {
+pub(super) fn defer_key_error(outcome: Result<(), KeysError>) -> Result<(), KeysError> {
     match outcome {
         Err(error) if error.is_unsigned() || matches!(error, KeysError::Load(_)) => Ok(()),
         outcome => outcome,

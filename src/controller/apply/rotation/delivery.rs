@@ -21,31 +21,33 @@ use crate::controller::plan::step::{CaAction, Step};
 use crate::wire::error::{Code, Failure};
 
 /// Returns the hint that tells the operator to run `keys resume`; see [`KeyManager::resume`].
-pub(crate) fn resume() -> String {
+pub(crate) fn resume_hint() -> String {
     ctl_hint!("then continue: {}", "keys resume")
 }
 
 /// The outcome of delivering credentials to a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reached {
+pub(crate) enum DeliveryState {
     /// The node reports that it uses the new credentials.
     Active,
     /// The keys are installed; the node is stopped, and loads them when it starts.
-    AtItsStart,
+    OnNextStart,
     /// The node is not installed yet. `deploy` will install the credentials.
     NotInstalled,
     /// Delivery failed, but the operator allowed this node to be skipped.
     LeftOut,
 }
 
-impl Reached {
+impl DeliveryState {
     /// Returns a machine-readable name and a human-readable description.
     pub(crate) fn describe(self) -> (&'static str, &'static str) {
         match self {
-            Reached::Active => ("active", "active"),
-            Reached::AtItsStart => ("at_its_start", "stopped; active after its next start"),
-            Reached::NotInstalled => ("not_installed", "not installed yet; deploy installs it"),
-            Reached::LeftOut => ("left_out", "skipped; keys resume delivers it"),
+            DeliveryState::Active => ("active", "active"),
+            DeliveryState::OnNextStart => ("at_its_start", "stopped; active after its next start"),
+            DeliveryState::NotInstalled => {
+                ("not_installed", "not installed yet; deploy installs it")
+            }
+            DeliveryState::LeftOut => ("left_out", "skipped; keys resume delivers it"),
         }
     }
 }
@@ -54,7 +56,7 @@ impl Reached {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Delivered {
     pub(crate) node: String,
-    pub(crate) reached: Reached,
+    pub(crate) reached: DeliveryState,
 }
 
 /// A recipient that could not be updated, and the reason. It is either a node that did not get the
@@ -75,27 +77,27 @@ impl<'a> KeyManager<'a> {
         on_step: Say<'_>,
     ) -> Result<Vec<Delivered>, Failure> {
         on_step(&Step::from(CaAction::Deliver(keys.trust_bundle().epoch)).to_string())?;
-        self.bring(keys, on_step)
+        self.deliver_quietly(keys, on_step)
     }
 
     /// Like [`KeyManager::deliver`], but does not print the progress line that announces the
     /// delivery. The caller has already printed it.
-    pub(super) fn bring(
+    pub(super) fn deliver_quietly(
         &self,
         keys: &ClusterKeys,
         on_step: Say<'_>,
     ) -> Result<Vec<Delivered>, Failure> {
-        let (delivered, missed) = self.bring_where_possible(keys, on_step)?;
+        let (delivered, missed) = self.deliver_to_reachable(keys, on_step)?;
         if missed.is_empty() {
             return Ok(delivered);
         }
         let missed = missed.into_iter().map(|Missed { why, .. }| (why.message, why.hint));
-        Err(not_all(keys.trust_bundle().epoch, missed.collect()))
+        Err(incomplete_delivery(keys.trust_bundle().epoch, missed.collect()))
     }
 
     /// Delivers the credentials to every reachable host. Returns the outcomes and the failures.
     /// Nodes in `left_out` do not count as failures.
-    pub(super) fn bring_where_possible(
+    pub(super) fn deliver_to_reachable(
         &self,
         keys: &ClusterKeys,
         on_step: Say<'_>,
@@ -109,7 +111,7 @@ impl<'a> KeyManager<'a> {
                 Ok(reached) => reached,
                 Err(error) if self.left_out.contains(&node.name) => {
                     on_step(&format!("left out: {error}"))?;
-                    Reached::LeftOut
+                    DeliveryState::LeftOut
                 }
                 Err(error) => {
                     missed.push(Missed { name: node.name.clone(), why: error.into() });
@@ -120,7 +122,7 @@ impl<'a> KeyManager<'a> {
         }
         // If a node is not installed where the inventory says, the inventory may be wrong. Check
         // whether the node is installed elsewhere, where it would still have the old credentials.
-        let empty = delivered.iter().filter(|one| one.reached == Reached::NotInstalled);
+        let empty = delivered.iter().filter(|one| one.reached == DeliveryState::NotInstalled);
         let mut empty: Vec<String> = empty.map(|one| one.node.clone()).collect();
         empty.retain(|name| !self.left_out.contains(name));
         for stray in found_elsewhere(self.cluster, &empty) {
@@ -144,22 +146,22 @@ impl<'a> KeyManager<'a> {
 
     /// Returns the nodes that confirmed the new credentials.
     pub(super) fn active(&self, delivered: &[Delivered]) -> Vec<&'a NodeSpec> {
-        let active = delivered.iter().filter(|one| one.reached == Reached::Active);
+        let active = delivered.iter().filter(|one| one.reached == DeliveryState::Active);
         active.filter_map(|one| self.cluster.topology.node(&one.node)).collect()
     }
 }
 
 /// Builds the error for an incomplete delivery. `missed` holds a reason and a hint for each failed
 /// node.
-pub(super) fn not_all(epoch: u64, missed: Vec<(String, String)>) -> Failure {
+pub(super) fn incomplete_delivery(epoch: u64, missed: Vec<(String, String)>) -> Failure {
     let message = format!(
         "trust bundle {epoch} is signed, but not active on every node; the others still accept \
          revoked keys and old CAs"
     );
-    unfinished(&message, missed, resume())
+    unfinished(&message, missed, resume_hint())
 }
 
-/// Like [`not_all`], with a custom message and a final hint `last`.
+/// Like [`incomplete_delivery`], with a custom message and a final hint `last`.
 pub(crate) fn unfinished(message: &str, missed: Vec<(String, String)>, last: String) -> Failure {
     let (reasons, mut hints): (Vec<String>, Vec<String>) = missed.into_iter().unzip();
     hints.push(last);
@@ -181,98 +183,101 @@ mod tests {
 
     #[test]
     fn a_host_with_current_keys_is_not_changed() {
-        let scene = TestCluster::new();
-        assert_eq!(scene.each(|host| host.reloads), [1, 1, 1]);
-        let delivered = scene.resume().unwrap();
-        assert!(delivered.iter().all(|one| one.reached == Reached::Active), "{delivered:?}");
-        assert_eq!(scene.each(|host| host.reloads), [1, 1, 1]);
+        let fixture = TestCluster::new();
+        assert_eq!(fixture.each(|host| host.reloads), [1, 1, 1]);
+        let delivered = fixture.resume().unwrap();
+        assert!(delivered.iter().all(|one| one.reached == DeliveryState::Active), "{delivered:?}");
+        assert_eq!(fixture.each(|host| host.reloads), [1, 1, 1]);
     }
 
     #[test]
     fn a_revocation_reaches_all_that_can_be_reached_and_names_the_others() {
-        let scene = TestCluster::new();
-        scene.at("n1", |host| host.running = false);
-        scene.at("n2", |host| host.away = true);
-        let failure = scene.revoke("operator").unwrap_err();
+        let fixture = TestCluster::new();
+        fixture.at("n1", |host| host.running = false);
+        fixture.at("n2", |host| host.offline = true);
+        let failure = fixture.revoke("operator").unwrap_err();
         assert!(failure.message.contains("n2: cannot look at the host: it is away"), "{failure:?}");
         assert!(!failure.message.contains("n1") && !failure.message.contains("n3"), "{failure:?}");
         assert!(failure.hint.ends_with("paxos-ctl keys resume"), "{}", failure.hint);
-        assert_eq!(scene.epochs(), [1, 1, 2]);
-        let is_current = scene.keys().operator_is_current(SystemTime::now());
+        assert_eq!(fixture.epochs(), [1, 1, 2]);
+        let is_current = fixture.keys().operator_is_current(SystemTime::now());
         assert!(is_current.unwrap(), "it has another certificate");
 
-        scene.at("n2", |host| host.away = false);
-        let delivered = scene.resume().unwrap();
-        let reached: Vec<Reached> = delivered.iter().map(|one| one.reached).collect();
-        assert_eq!(reached, [Reached::AtItsStart, Reached::Active, Reached::Active]);
-        assert_eq!(scene.epochs(), [1, 2, 2]);
-        let [first, second, _] = scene.each(file(identity::BUNDLE));
+        fixture.at("n2", |host| host.offline = false);
+        let delivered = fixture.resume().unwrap();
+        let reached: Vec<DeliveryState> = delivered.iter().map(|one| one.reached).collect();
+        assert_eq!(
+            reached,
+            [DeliveryState::OnNextStart, DeliveryState::Active, DeliveryState::Active]
+        );
+        assert_eq!(fixture.epochs(), [1, 2, 2]);
+        let [first, second, _] = fixture.each(file(identity::BUNDLE));
         assert_eq!(first, second, "it lies there for its start");
     }
 
     #[test]
     fn a_host_without_certificates_here_gets_the_bundle_and_an_empty_one_nothing() {
-        let scene = TestCluster::new();
-        scene.at("n1", |host| host.key = Some(key_line()));
-        scene.at("n3", |host| *host = TestHost::default());
-        let before = scene.at("n1", |host| file(identity::HOST_CERTIFICATE)(host));
-        assert_eq!(scene.revoke("operator").unwrap()[2].reached, Reached::NotInstalled);
-        assert_eq!(scene.epochs(), [2, 2, 0]);
-        assert_eq!(scene.at("n1", |host| file(identity::HOST_CERTIFICATE)(host)), before);
+        let fixture = TestCluster::new();
+        fixture.at("n1", |host| host.key = Some(key_line()));
+        fixture.at("n3", |host| *host = TestHost::default());
+        let before = fixture.at("n1", |host| file(identity::HOST_CERTIFICATE)(host));
+        assert_eq!(fixture.revoke("operator").unwrap()[2].reached, DeliveryState::NotInstalled);
+        assert_eq!(fixture.epochs(), [2, 2, 0]);
+        assert_eq!(fixture.at("n1", |host| file(identity::HOST_CERTIFICATE)(host)), before);
     }
 
     #[test]
     fn an_old_copy_of_the_keys_signs_nothing_and_overwrites_nothing() {
-        let scene = TestCluster::new();
-        let path = scene.folder.path().join(identity::BUNDLE);
+        let fixture = TestCluster::new();
+        let path = fixture.folder.path().join(identity::BUNDLE);
         let old = std::fs::read(&path).unwrap();
-        scene.revoke("operator").unwrap();
+        fixture.revoke("operator").unwrap();
         let new = std::fs::read(&path).unwrap();
         std::fs::write(&path, &old).unwrap();
-        let failure = scene.resume().unwrap_err();
+        let failure = fixture.resume().unwrap_err();
         assert!(failure.message.contains("n1: ") && failure.message.contains("old copy"));
         // Each revocation increments the bundle's epoch (version). The outdated bundle is one epoch
         // behind, so after two revocations it would look newer than the bundle on the nodes. Both
         // attempts must fail.
-        for serial in scene.keys().issued().unwrap()[1..3].iter().map(|one| one.serial) {
-            let revoked = scene.manager().revoke(&Target::Serial(serial), "", false, &mut silent);
+        for serial in fixture.keys().issued().unwrap()[1..3].iter().map(|one| one.serial) {
+            let revoked = fixture.manager().revoke(&Target::Serial(serial), "", false, &mut silent);
             let failure = revoked.unwrap_err();
             assert!(failure.message.contains("old copy"), "{}", failure.message);
             assert!(failure.hint.contains("--keys-dir"), "{}", failure.hint);
         }
-        assert!(scene.manager().rotate(CaRole::Peer, Goal::Done, &mut silent).is_err());
+        assert!(fixture.manager().rotate(CaRole::Peer, Goal::Done, &mut silent).is_err());
         assert_eq!(std::fs::read(&path).unwrap(), old);
-        assert!(scene.each(file(identity::BUNDLE)).iter().all(|bundle| *bundle == new));
-        assert_eq!(scene.epochs(), [2, 2, 2]);
+        assert!(fixture.each(file(identity::BUNDLE)).iter().all(|bundle| *bundle == new));
+        assert_eq!(fixture.epochs(), [2, 2, 2]);
     }
 
     #[test]
     fn a_node_that_runs_without_a_public_key_is_not_taken_for_an_empty_host() {
-        let scene = TestCluster::new();
-        scene.at("n1", |host| host.key = None);
-        let failure = scene.revoke("operator").unwrap_err();
+        let fixture = TestCluster::new();
+        fixture.at("n1", |host| host.key = None);
+        let failure = fixture.revoke("operator").unwrap_err();
         assert!(failure.message.contains("n1: "), "{}", failure.message);
-        assert_eq!(scene.epochs(), [1, 2, 2]);
+        assert_eq!(fixture.epochs(), [1, 2, 2]);
     }
 
     #[test]
     fn a_node_with_a_newer_bundle_shows_that_the_keys_are_an_old_copy() {
-        let scene = TestCluster::new();
-        scene.at("n2", |host| host.active.0 = 9);
-        let failure = scene.resume().unwrap_err();
+        let fixture = TestCluster::new();
+        fixture.at("n2", |host| host.active.0 = 9);
+        let failure = fixture.resume().unwrap_err();
         assert!(failure.message.contains("n2: ") && failure.message.contains("old copy"));
         assert!(failure.hint.contains("--keys-dir"), "{}", failure.hint);
     }
 
     #[test]
     fn a_member_that_no_inventory_names_is_not_forgotten() {
-        let mut scene = TestCluster::new();
-        let id = scene.keys().cluster_id();
-        let topology = &mut scene.cluster.topology;
+        let mut fixture = TestCluster::new();
+        let id = fixture.keys().cluster_id();
+        let topology = &mut fixture.cluster.topology;
         let state = ClusterState::founded(topology, id, || 9);
-        state.save(scene.folder.path()).unwrap();
+        state.save(fixture.folder.path()).unwrap();
         topology.nodes.pop();
-        let failure = scene.resume().unwrap_err();
+        let failure = fixture.resume().unwrap_err();
         assert!(failure.message.contains("n3 is a member"), "{}", failure.message);
     }
 }

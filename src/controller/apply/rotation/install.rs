@@ -6,7 +6,7 @@
 //! certificates have expired.
 
 use super::commands::KeyManager;
-use super::delivery::Reached;
+use super::delivery::DeliveryState;
 use super::newest::NEWEST_COPY;
 use crate::controller::desired::NodeSpec;
 use crate::controller::host::error::HostError;
@@ -19,7 +19,7 @@ use crate::wire::show::report::StatusReport;
 use std::time::{Duration, SystemTime};
 
 /// Timeout for a node to reload its credentials and revalidate its connections on a busy machine.
-const RELOAD_LIMIT: Duration = Duration::from_secs(10);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Polling interval. A poll is cheap: at most one SSH round trip.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -44,9 +44,9 @@ impl KeyManager<'_> {
         node: &NodeSpec,
         next_key: Option<&str>,
         reload: bool,
-    ) -> Result<Reached, HostError> {
+    ) -> Result<DeliveryState, HostError> {
         let found = self.inspect(node)?;
-        let Some(own_key) = key_in(&found, node)? else { return Ok(Reached::NotInstalled) };
+        let Some(own_key) = key_in(&found, node)? else { return Ok(DeliveryState::NotInstalled) };
         let paths = NodePaths::of(node);
         let unreadable = |error: KeysError| {
             let hint = "mend the keys directory here";
@@ -72,7 +72,7 @@ impl KeyManager<'_> {
         let is_written = self.write_files(node, &files, &found)?;
         // An earlier run may have written the files and died before it reloaded the node.
         let reload = reload || is_written || found.outdated.keys;
-        self.await_active(node, Expected { epoch: keys.trust_bundle().epoch, serials }, reload)
+        self.await_active(node, ExpectedKeys { epoch: keys.trust_bundle().epoch, serials }, reload)
     }
 
     /// Writes key files to a node's host without triggering a reload.
@@ -101,9 +101,9 @@ impl KeyManager<'_> {
     fn await_active(
         &self,
         node: &NodeSpec,
-        expected: Expected,
+        expected: ExpectedKeys,
         reload: bool,
-    ) -> Result<Reached, HostError> {
+    ) -> Result<DeliveryState, HostError> {
         let (host, paths) = (&self.cluster.host, NodePaths::of(node));
         let error = |reason: String, hint: &str| {
             HostError::new(&paths, "activate the newest keys", reason, hint)
@@ -121,18 +121,18 @@ impl KeyManager<'_> {
             }
         };
         if !reload && is_active()? {
-            return Ok(Reached::Active);
+            return Ok(DeliveryState::Active);
         }
         // Request a reload even if the node was not running when its host was inspected. The node
         // may have started after the inspection, and read the files before they were replaced.
         if host.reload(&paths)?.is_none() {
-            return Ok(Reached::AtItsStart);
+            return Ok(DeliveryState::OnNextStart);
         }
         let poll = || is_active().map(|is_active| is_active.then_some(()));
-        match poll_until(RELOAD_LIMIT, POLL_INTERVAL, poll)? {
-            Some(()) => Ok(Reached::Active),
+        match poll_until(RELOAD_TIMEOUT, POLL_INTERVAL, poll)? {
+            Some(()) => Ok(DeliveryState::Active),
             None => {
-                let reason = format!("not within {RELOAD_LIMIT:?}: {last}");
+                let reason = format!("not within {RELOAD_TIMEOUT:?}: {last}");
                 Err(error(reason, &ctl_hint!("see its log: {}", "logs" + node.name)))
             }
         }
@@ -141,13 +141,13 @@ impl KeyManager<'_> {
 
 /// What a node must report to count as updated.
 #[derive(Clone, Copy)]
-struct Expected {
+struct ExpectedKeys {
     epoch: u64,
     /// Serials of the node's host and peer certificates, if they were delivered.
     serials: Option<(u64, u64)>,
 }
 
-impl Expected {
+impl ExpectedKeys {
     /// Returns whether `status` shows the expected credentials. Fails if waiting longer cannot
     /// help.
     fn is_met(self, status: &StatusReport) -> Result<bool, (String, &'static str)> {

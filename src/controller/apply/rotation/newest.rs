@@ -42,13 +42,13 @@ fn credible_claim<T>(claims: Vec<(T, NewerClaim)>) -> Option<(T, Newer)> {
 }
 
 /// What the hosts reported when their keys were compared with the keys directory.
-pub(crate) struct Compared {
+pub(crate) struct KeysComparison {
     pub(crate) reached_any_host: bool,
     /// The status of each node that responded.
     statuses: Vec<StatusReport>,
 }
 
-impl Compared {
+impl KeysComparison {
     /// Returns which certificates are affected when a person is revoked by name.
     ///
     /// If the nodes support revoked names, the bundle lists the name itself. That revokes the
@@ -72,7 +72,7 @@ impl Compared {
 impl KeyManager<'_> {
     /// Fails if the keys directory is outdated. Queries the running nodes as well as the files on
     /// their hosts, because a node may have received a bundle only through the replicated log.
-    pub(crate) fn must_be_newest(&self, keys: &ClusterKeys) -> Result<Compared, Failure> {
+    pub(crate) fn must_be_newest(&self, keys: &ClusterKeys) -> Result<KeysComparison, Failure> {
         let nodes = &self.cluster.topology.nodes;
         let here = keys.trust_bundle().epoch;
         let claims = in_parallel(nodes, |node| {
@@ -92,7 +92,7 @@ impl KeyManager<'_> {
             inspected.push((node, claim));
             statuses.extend(status);
         }
-        let compared = Compared { reached_any_host: !inspected.is_empty(), statuses };
+        let compared = KeysComparison { reached_any_host: !inspected.is_empty(), statuses };
         let Some((node, newer)) = credible_claim(inspected) else { return Ok(compared) };
         let message = format!("{}: {newer}; nothing was signed", node.name);
         Err(Failure::new(Code::BadSettings, message, NEWEST_COPY))

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// Timeout for nodes to reconnect. Allows for a few handshakes and retry delays on a busy machine.
-const CONNECT_LIMIT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -97,11 +97,11 @@ impl KeyManager<'_> {
             missing = missing_since(since, &node.name, || node_client.query(nodes, QUERY_TIMEOUT));
             Ok::<_, Failure>(missing.is_none().then_some(()))
         };
-        if poll_unless_stopped(STOP_GRACE, CONNECT_LIMIT, POLL_INTERVAL, poll)?.is_some() {
+        if poll_unless_stopped(STOP_GRACE, CONNECT_TIMEOUT, POLL_INTERVAL, poll)?.is_some() {
             return Ok(());
         }
         let message = format!(
-            "after {} dropped a CA, {} for {CONNECT_LIMIT:?}; the nodes after it were left as \
+            "after {} dropped a CA, {} for {CONNECT_TIMEOUT:?}; the nodes after it were left as \
              they are",
             node.name,
             missing.unwrap_or_default()

@@ -12,7 +12,7 @@ use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Missed, unfinished};
 use super::sidecars;
 use crate::controller::apply::kubernetes::ApplicationSecret;
-use crate::controller::apply::nodes::exclusive::Exclusive;
+use crate::controller::apply::nodes::exclusive::ClusterLock;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Say;
 use crate::controller::keys::{ClusterKeys, KeysError, OPERATOR};
@@ -103,7 +103,7 @@ impl KeyManager<'_> {
         let is_scheduled = wanted.nodes.is_empty();
         let issuer = self.issuer()?;
         issuer.prepare(if is_scheduled { Signing::Operator } else { Signing::Nodes })?;
-        let _exclusive = Exclusive::of_installed(self.cluster, "keys renew", false)?;
+        let _exclusive = ClusterLock::of_installed(self.cluster, "keys renew", false)?;
         let now = SystemTime::now();
         let sign = |node: &NodeSpec, line: &str| {
             if is_scheduled {
@@ -135,7 +135,7 @@ impl KeyManager<'_> {
         let operator = certified.unsigned.take();
         missed.extend(operator.map(|why| Missed { name: OPERATOR.to_owned(), why }));
         on_step(&Step::from(CaAction::Deliver(issuer.keys().trust_bundle().epoch)).to_string())?;
-        let (delivered, unreached) = self.bring_where_possible(issuer.keys(), on_step)?;
+        let (delivered, unreached) = self.deliver_to_reachable(issuer.keys(), on_step)?;
         missed.extend(unreached);
         missed.extend(self.put_secrets(issuer.keys(), &wanted.secrets, on_step)?);
         let sidecars = sidecars::renew(self.cluster, &issuer, on_step)?;
@@ -197,7 +197,7 @@ impl KeyManager<'_> {
     pub(crate) fn renew_all(&self, role: CaRole, on_step: Say<'_>) -> Result<Renewed, Failure> {
         let issuer = self.issuer()?;
         issuer.prepare(Signing::All(role))?;
-        let _exclusive = Exclusive::of_all(self.cluster, "keys rotate")?;
+        let _exclusive = ClusterLock::of_all(self.cluster, "keys rotate")?;
         on_step(&format!("renew the {role} certificates"))?;
         let now = SystemTime::now();
         let mut unchecked = sidecars::Unchecked::default();
@@ -226,7 +226,7 @@ impl KeyManager<'_> {
         };
         certified.end_with_operator(&issuer, on_step)?;
         let delivered = self.deliver(issuer.keys(), on_step)?;
-        certified.must_be_all()?;
+        certified.must_be_complete()?;
         if !unchecked.failures.is_empty() {
             // Some sidecars could not be renewed. Deliver the new certificates of the others before
             // reporting the error.
@@ -250,33 +250,33 @@ mod tests {
 
     #[test]
     fn a_revoked_key_does_not_block_other_renewals() {
-        let scene = TestCluster::new();
-        scene.revoke("n1").unwrap();
-        std::fs::remove_file(scene.folder.path().join("nodes/n2/host-cert.pub")).unwrap();
-        assert_eq!(scene.renew(&[]).unwrap().renewed, ["n2"]);
-        let named = scene.renew(&["n1"]).unwrap_err();
+        let fixture = TestCluster::new();
+        fixture.revoke("n1").unwrap();
+        std::fs::remove_file(fixture.folder.path().join("nodes/n2/host-cert.pub")).unwrap();
+        assert_eq!(fixture.renew(&[]).unwrap().renewed, ["n2"]);
+        let named = fixture.renew(&["n1"]).unwrap_err();
         assert!(named.message.contains("is revoked"), "{}", named.message);
     }
 
     #[test]
     fn an_unreachable_node_does_not_block_other_renewals() {
-        let scene = TestCluster::new();
-        let serials = || scene.each(|host| host.active.1);
-        let nothing = scene.renew(&[]).unwrap();
+        let fixture = TestCluster::new();
+        let serials = || fixture.each(|host| host.active.1);
+        let nothing = fixture.renew(&[]).unwrap();
         assert!(nothing.renewed.is_empty() && nothing.failure().is_none(), "{nothing:?}");
         // The operator's certificate is due first, because it is valid for only 30 days.
         let left = nothing.next_due.unwrap().duration_since(SystemTime::now()).unwrap();
         let days = left.as_secs() / (24 * 3600);
         assert!((21..=23).contains(&days), "{days}");
-        assert_eq!(scene.each(|host| host.reloads), [1, 1, 1]);
+        assert_eq!(fixture.each(|host| host.reloads), [1, 1, 1]);
 
         let before = serials();
         for node in ["n1", "n2", "n3"] {
-            let path = scene.folder.path().join("nodes").join(node).join("host-cert.pub");
+            let path = fixture.folder.path().join("nodes").join(node).join("host-cert.pub");
             std::fs::remove_file(path).unwrap();
         }
-        scene.at("n2", |host| host.away = true);
-        let renewal = scene.renew(&[]).unwrap();
+        fixture.at("n2", |host| host.offline = true);
+        let renewal = fixture.renew(&[]).unwrap();
         assert_eq!(renewal.renewed, ["n1", "n3"]);
         let missed: Vec<&str> = renewal.missed.iter().map(|one| one.name.as_str()).collect();
         assert_eq!(missed, ["n2"]);
@@ -286,18 +286,18 @@ mod tests {
         let after = serials();
         assert_eq!([0, 1, 2].map(|node| after[node] != before[node]), [true, false, true]);
 
-        scene.at("n2", |host| host.away = false);
-        assert_eq!(scene.renew(&[]).unwrap().renewed, ["n2"]);
+        fixture.at("n2", |host| host.offline = false);
+        assert_eq!(fixture.renew(&[]).unwrap().renewed, ["n2"]);
         assert_ne!(serials()[1], before[1]);
     }
 
     #[test]
     fn without_the_key_of_a_ca_each_node_is_named_and_the_rest_is_delivered() {
-        let scene = TestCluster::new();
-        let path = |name: &str| scene.folder.path().join(name);
+        let fixture = TestCluster::new();
+        let path = |name: &str| fixture.folder.path().join(name);
         std::fs::remove_file(path("nodes/n1/host-cert.pub")).unwrap();
         std::fs::rename(path("host-authority"), path("aside")).unwrap();
-        let renewal = scene.renew(&[]).unwrap();
+        let renewal = fixture.renew(&[]).unwrap();
         let missed: Vec<&str> = renewal.missed.iter().map(|one| one.name.as_str()).collect();
         assert_eq!((missed, renewal.renewed.len()), (vec!["n1"], 0));
         assert_eq!(renewal.failure().unwrap().code, Code::BadSettings);
@@ -306,17 +306,17 @@ mod tests {
 
     #[test]
     fn all_certificates_of_a_kind_are_renewed_and_no_others() {
-        let scene = TestCluster::new();
-        let serials = || [scene.each(|host| host.active.1), scene.each(|host| host.active.2)];
-        let renew = |role| scene.manager().renew_all(role, &mut silent);
+        let fixture = TestCluster::new();
+        let serials = || [fixture.each(|host| host.active.1), fixture.each(|host| host.active.2)];
+        let renew = |role| fixture.manager().renew_all(role, &mut silent);
         let before = serials();
-        scene.revoke("n3").unwrap();
+        fixture.revoke("n3").unwrap();
         let mut steps = Vec::new();
         let mut on_step = |step: &str| {
             steps.push(step.to_owned());
             Ok(())
         };
-        let renewed = scene.manager().renew_all(CaRole::Host, &mut on_step).unwrap();
+        let renewed = fixture.manager().renew_all(CaRole::Host, &mut on_step).unwrap();
         assert_eq!(renewed.names, ["n1", "n2"]);
         assert!(steps.contains(&"n3: its key is revoked, and stays so".to_owned()), "{steps:?}");
         let hosts = serials();
@@ -327,15 +327,15 @@ mod tests {
         let peers = serials();
         assert_eq!(peers[0], hosts[0]);
         assert!(peers[1][0] != before[1][0] && peers[1][1] != before[1][1]);
-        let [first, second, _] = scene.each(file(identity::MEMBERS));
+        let [first, second, _] = fixture.each(file(identity::MEMBERS));
         assert_eq!(first, second, "all have the new certificates");
         assert_eq!(renew(CaRole::Operator).unwrap().names, ["operator"]);
         assert_eq!(serials(), peers);
-        scene.at("n1", |host| host.away = true);
+        fixture.at("n1", |host| host.offline = true);
         let failure = renew(CaRole::Host).unwrap_err();
         assert!(failure.message.contains("n1: ") && !failure.message.contains("n2: "));
         let left_out = ["n1".to_owned()];
-        let without = scene.manager().leaving_out(&left_out).unwrap();
+        let without = fixture.manager().leaving_out(&left_out).unwrap();
         without.renew_all(CaRole::Host, &mut silent).unwrap();
     }
 }

@@ -22,20 +22,20 @@ impl KeyManager<'_> {
         let (rotated, delivered) = match issuer.keys().rotating()? {
             Some((role, _)) => {
                 self.must_be_newest(issuer.keys())?;
-                let rotated = self.rotate_on(&mut issuer, role, goal, on_step)?;
+                let rotated = self.continue_rotation(&mut issuer, role, goal, on_step)?;
                 (Some(rotated.clone()), rotated.delivered)
             }
             None => {
                 on_step(&Step::from(CaAction::Certify).to_string())?;
                 let certified = self.certify_outdated(&issuer)?;
                 let delivered = self.deliver(issuer.keys(), on_step)?;
-                certified.must_be_all()?;
+                certified.must_be_complete()?;
                 (None, delivered)
             }
         };
         // Continue the rotations of node keys last. If the rotation on one node is slow or stuck,
         // the other nodes have then already received the bundle and their certificates.
-        let replaced = self.go_on_replacing(&mut issuer, on_step)?;
+        let replaced = self.resume_node_rotations(&mut issuer, on_step)?;
         Ok((rotated, replaced.into_iter().next_back().map_or(delivered, |last| last.delivered)))
     }
 }

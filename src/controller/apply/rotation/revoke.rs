@@ -2,7 +2,7 @@
 //! trusted CAs and revocations).
 
 use super::certified::Certified;
-use super::commands::{KeyManager, Signing, or_later};
+use super::commands::{KeyManager, Signing, defer_key_error};
 use super::delivery::Delivered;
 use crate::controller::facts::cluster::Say;
 use crate::controller::keys::issued::{Cause, Revoked, Target};
@@ -83,7 +83,7 @@ impl KeyManager<'_> {
             // Newer cluster versions can revoke the person's name itself, which requires signing a
             // new bundle. The cluster version is not known yet. So load the root key in case it is
             // needed, but do not fail if it is unavailable.
-            _ if is_person => or_later(issuer.prepare(Signing::Bundle))?,
+            _ if is_person => defer_key_error(issuer.prepare(Signing::Bundle))?,
             Ok(_) => {}
             Err(error) => return Err(refusal(error, target, is_person)),
         }
@@ -99,12 +99,12 @@ impl KeyManager<'_> {
         let renewed = issuer.ensure_operator_for(now, Duration::ZERO).map_err(Failure::from);
         let is_renewed = matches!(renewed, Ok(true));
         let certified = Certified { unsigned: renewed.err(), ..Certified::default() };
-        let delivered = delivered.map_err(|failure| certified.beside(failure))?;
+        let delivered = delivered.map_err(|failure| certified.add_signing_error(failure))?;
         if is_renewed {
             on_step("issue the operator's certificate")?;
             self.publish(issuer.keys(), &delivered, on_step)?;
         }
-        certified.must_be_all().map_err(|failure| {
+        certified.must_be_complete().map_err(|failure| {
             let (lines, epoch) = (revoked.lines().join(", "), revoked.epoch);
             let message = format!("revoked {lines}; trust bundle {epoch}; {}", failure.message);
             Failure { message, ..failure }

@@ -21,10 +21,10 @@
 
 use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
-use super::delivery::{Delivered, Reached, not_all};
+use super::delivery::{Delivered, DeliveryState, incomplete_delivery};
 use super::sidecars;
 use crate::controller::apply::nodes::NodeManager;
-use crate::controller::apply::nodes::exclusive::Exclusive;
+use crate::controller::apply::nodes::exclusive::ClusterLock;
 use crate::controller::apply::nodes::guard::sort_for_rolling;
 use crate::controller::facts::cluster::Say;
 use crate::controller::facts::observe::client::{QUERY_TIMEOUT, leader};
@@ -38,7 +38,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// Before a CA is dropped, a test read confirms that the cluster has a quorum. This is the timeout
 /// for that read. It is long enough for a few elections.
-const QUORUM_LIMIT: Duration = Duration::from_secs(10);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The stage at which a rotation should stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -186,14 +186,14 @@ impl KeyManager<'_> {
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
         issuer.prepare(Signing::NewCa(role))?;
-        let _exclusive = Exclusive::of_all(self.cluster, "keys rotate")?;
+        let _exclusive = ClusterLock::of_all(self.cluster, "keys rotate")?;
         self.must_be_newest(issuer.keys())?;
         if let Some((dropped, Phase::DroppingNew)) = under_way {
             // An earlier rotation is being rolled back. Finish that rollback first, because some
             // nodes may still trust the CA that the earlier rotation created.
-            self.rotate_on(&mut issuer, dropped, Goal::Done, on_step)?;
+            self.continue_rotation(&mut issuer, dropped, Goal::Done, on_step)?;
         }
-        self.rotate_on(&mut issuer, role, goal, on_step)
+        self.continue_rotation(&mut issuer, role, goal, on_step)
     }
 
     /// Returns to the old CA, unless a node may have dropped it already.
@@ -203,7 +203,7 @@ impl KeyManager<'_> {
         if under_way.is_some() {
             issuer.prepare(Signing::Bundle)?;
         }
-        let _exclusive = Exclusive::of_all(self.cluster, "keys rollback")?;
+        let _exclusive = ClusterLock::of_all(self.cluster, "keys rollback")?;
         self.must_be_newest(issuer.keys())?;
         let Some((role, phase)) = under_way else {
             let message = "no CA is being replaced, so there is nothing to go back from";
@@ -215,11 +215,11 @@ impl KeyManager<'_> {
             let hint = ctl_hint!("continue: {}; then rotate it again, if necessary", "keys resume");
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
-        self.rotate_on(&mut issuer, role, Goal::Undone, on_step)
+        self.continue_rotation(&mut issuer, role, Goal::Undone, on_step)
     }
 
     /// Repeats the current stage of a rotation, and continues until `goal` is reached.
-    pub(super) fn rotate_on(
+    pub(super) fn continue_rotation(
         &self,
         issuer: &mut Issuer,
         role: CaRole,
@@ -250,9 +250,10 @@ impl KeyManager<'_> {
                         certified.may_drop(role, phase)?;
                     }
                     CaAction::Deliver(_) => {
-                        let brought = self.bring(issuer.keys(), on_step);
-                        delivered = brought.map_err(|failure| certified.beside(failure))?;
-                        certified.must_be_all()?;
+                        let result = self.deliver_quietly(issuer.keys(), on_step);
+                        delivered =
+                            result.map_err(|failure| certified.add_signing_error(failure))?;
+                        certified.must_be_complete()?;
                         // Update the sidecars before the next stage. If a sidecar cannot be
                         // updated, the rotation must still continue on the nodes. At the end of the
                         // command, that sidecar is tried again, and any error is reported.
@@ -294,8 +295,8 @@ impl KeyManager<'_> {
         // proves that the cluster works.
         let node = running.iter().find(|node| leader.as_ref() == Some(&node.name));
         let node = node.unwrap_or(&running[0]);
-        let command = format!("paxos list --limit 1 --timeout {}ms", QUORUM_LIMIT.as_millis());
-        node_client.run_command(node, &command, QUORUM_LIMIT).map_err(|why| {
+        let command = format!("paxos list --limit 1 --timeout {}ms", QUORUM_TIMEOUT.as_millis());
+        node_client.run_command(node, &command, QUORUM_TIMEOUT).map_err(|why| {
             let why =
                 format!("the cluster does not serve: a test read at {} failed: {why}", node.name);
             failure(Code::NoQuorum, why)
@@ -335,9 +336,12 @@ impl KeyManager<'_> {
             // If the node does not confirm that it uses the new bundle, it may have lost its peer
             // connections. Abort the rotation before a second node can be disconnected.
             let reached = self.deliver_to(keys, node, None, false).map_err(|error| {
-                not_all(keys.trust_bundle().epoch, vec![(error.to_string(), error.hint)])
+                incomplete_delivery(
+                    keys.trust_bundle().epoch,
+                    vec![(error.to_string(), error.hint)],
+                )
             })?;
-            if reached == Reached::Active {
+            if reached == DeliveryState::Active {
                 // The node has activated the bundle, and has closed the connections that relied on
                 // the dropped CA. Peer messages from before this moment may have used those
                 // connections, so wait for newer messages as proof that the node has reconnected.
@@ -356,29 +360,33 @@ mod tests {
 
     #[test]
     fn a_rotation_waits_for_a_node_that_missed_its_certificates() {
-        let scene = TestCluster::new();
+        let fixture = TestCluster::new();
         let mut on_step = |step: &str| {
             if step.contains("peer CA sign") {
-                scene.at("n3", |host| host.misses = 1);
+                fixture.at("n3", |host| host.misses = 1);
             }
             Ok(())
         };
-        let rotated = scene.manager().rotate(CaRole::Peer, Goal::Switched, &mut on_step);
+        let rotated = fixture.manager().rotate(CaRole::Peer, Goal::Switched, &mut on_step);
         let failure = rotated.unwrap_err();
         assert!(failure.message.contains("n3: ") && !failure.message.contains("n2: "));
-        let before = scene.each(|host| host.active.2);
-        let (rotated, _) = scene.manager().resume(Goal::Switched, false, &mut silent).unwrap();
+        let before = fixture.each(|host| host.active.2);
+        let (rotated, _) = fixture.manager().resume(Goal::Switched, false, &mut silent).unwrap();
         assert_eq!(rotated.map(|rotated| rotated.phase), Some(Phase::Switched));
-        let after = scene.each(|host| host.active.2);
+        let after = fixture.each(|host| host.active.2);
         assert_eq!((&before[..2], before[2] != after[2]), (&after[..2], true));
     }
 
     #[test]
     fn a_rotation_takes_the_steps_of_its_plan() {
-        let scene = TestCluster::new();
+        let fixture = TestCluster::new();
         // The quorum check logs in over SSH, which simulated nodes do not support. Mark all nodes
         // as stopped, so that the rotation skips the check.
-        scene.cluster.node_names().iter().for_each(|n| scene.at(n, |host| host.running = false));
+        fixture
+            .cluster
+            .node_names()
+            .iter()
+            .for_each(|n| fixture.at(n, |host| host.running = false));
         for (role, goal) in [
             (Some(CaRole::Peer), Goal::Learned),
             (None, Goal::Switched),
@@ -386,7 +394,7 @@ mod tests {
             (Some(CaRole::Root), Goal::Switched),
             (None, Goal::Undone),
         ] {
-            let manager = scene.manager();
+            let manager = fixture.manager();
             let planned = manager.plan_rotation(role, goal).unwrap();
             let planned: Vec<String> = planned.iter().map(ToString::to_string).collect();
             let mut taken = Vec::new();
@@ -402,9 +410,9 @@ mod tests {
             assert_eq!(taken, planned, "{goal:?}");
             assert!(planned.len() >= 3, "{planned:?}");
         }
-        assert_eq!(scene.manager().plan_rotation(None, Goal::Done).unwrap(), []);
-        scene.manager().rotate(CaRole::Peer, Goal::Learned, &mut silent).unwrap();
-        let refused = scene.manager().plan_rotation(Some(CaRole::Host), Goal::Done).unwrap();
+        assert_eq!(fixture.manager().plan_rotation(None, Goal::Done).unwrap(), []);
+        fixture.manager().rotate(CaRole::Peer, Goal::Learned, &mut silent).unwrap();
+        let refused = fixture.manager().plan_rotation(Some(CaRole::Host), Goal::Done).unwrap();
         assert_eq!(refused, [], "the peer CA is being replaced");
     }
 }

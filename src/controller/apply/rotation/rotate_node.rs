@@ -18,8 +18,8 @@
 //! resumed rotation repeats step 3 to certify the new key.
 
 use super::commands::{KeyManager, Signing};
-use super::delivery::{Delivered, Reached};
-use crate::controller::apply::nodes::exclusive::Exclusive;
+use super::delivery::{Delivered, DeliveryState};
+use crate::controller::apply::nodes::exclusive::ClusterLock;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Say;
 use crate::controller::host::NodePaths;
@@ -68,7 +68,7 @@ impl KeyManager<'_> {
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
         issuer.prepare(Signing::NodeKey)?;
-        let _exclusive = Exclusive::of_all(self.cluster, "keys rotate")?;
+        let _exclusive = ClusterLock::of_all(self.cluster, "keys rotate")?;
         self.must_be_newest(issuer.keys())?;
         if issuer.keys().replaced(name)?.is_none() {
             on_step(&format!("{name}: record the old key"))?;
@@ -81,7 +81,7 @@ impl KeyManager<'_> {
 
     /// Continues all unfinished rotations of node keys. Skips the nodes that the operator has
     /// excluded with `--force`.
-    pub(super) fn go_on_replacing(
+    pub(super) fn resume_node_rotations(
         &self,
         issuer: &mut Issuer,
         on_step: Say<'_>,
@@ -128,7 +128,7 @@ impl KeyManager<'_> {
         }
         on_step(&format!("{name}: have it use its new key"))?;
         let reached = self.deliver_to(issuer.keys(), node, Some(&line), false)?;
-        let is_running = reached == Reached::Active;
+        let is_running = reached == DeliveryState::Active;
         if is_running {
             on_step(&format!("{name}: make new logins with it"))?;
             let (client, others) =
@@ -178,26 +178,27 @@ mod tests {
     fn the_key_of_a_node_is_replaced_after_an_interruption_at_any_step() {
         let mut step = 1;
         loop {
-            let scene = TestCluster::new();
-            scene.at("n2", |host| host.running = false);
-            let key = || scene.at("n2", |host| host.key.clone()).unwrap();
+            let fixture = TestCluster::new();
+            fixture.at("n2", |host| host.running = false);
+            let key = || fixture.at("n2", |host| host.key.clone()).unwrap();
             let old = key();
-            if !killed_at(step, |on_step| _ = scene.manager().rotate_node("n2", on_step).unwrap()) {
+            if !killed_at(step, |on_step| _ = fixture.manager().rotate_node("n2", on_step).unwrap())
+            {
                 break;
             }
-            scene.resume().unwrap();
+            fixture.resume().unwrap();
             if step == 1 {
                 // The rotation was not recorded yet, so there was nothing to resume.
                 assert_eq!(key(), old);
-                scene.manager().rotate_node("n2", &mut silent).unwrap();
+                fixture.manager().rotate_node("n2", &mut silent).unwrap();
             }
             assert_ne!(key(), old, "killed at {step}");
-            let keys = scene.keys();
+            let keys = fixture.keys();
             assert_eq!(keys.trust_bundle().epoch, 2, "killed at {step}");
             assert!(keys.is_revoked(&old) && !keys.is_revoked(&key()), "killed at {step}");
             assert!(keys.node_serials("n2", &key()).unwrap().is_some(), "killed at {step}");
             assert_eq!(keys.replaced("n2").unwrap(), None, "killed at {step}");
-            assert_eq!(scene.at("n2", |host| host.next.clone()), None, "killed at {step}");
+            assert_eq!(fixture.at("n2", |host| host.next.clone()), None, "killed at {step}");
             step += 1;
         }
         assert!(step > 6, "it has more steps than {step}");
@@ -205,14 +206,14 @@ mod tests {
 
     #[test]
     fn a_node_revoked_during_its_rotation_loses_both_keys() {
-        let scene = TestCluster::new();
-        scene.at("n2", |host| host.running = false);
-        let old = scene.at("n2", |host| host.key.clone()).unwrap();
-        assert!(killed_at(4, |on_step| _ = scene.manager().rotate_node("n2", on_step).unwrap()));
-        let next = scene.at("n2", |host| host.next.clone()).unwrap();
-        scene.revoke("n2").unwrap();
-        assert!(scene.keys().is_revoked(&old) && scene.keys().is_revoked(&next));
-        let failure = scene.resume().unwrap_err();
+        let fixture = TestCluster::new();
+        fixture.at("n2", |host| host.running = false);
+        let old = fixture.at("n2", |host| host.key.clone()).unwrap();
+        assert!(killed_at(4, |on_step| _ = fixture.manager().rotate_node("n2", on_step).unwrap()));
+        let next = fixture.at("n2", |host| host.next.clone()).unwrap();
+        fixture.revoke("n2").unwrap();
+        assert!(fixture.keys().is_revoked(&old) && fixture.keys().is_revoked(&next));
+        let failure = fixture.resume().unwrap_err();
         assert!(failure.message.contains("is revoked"), "{}", failure.message);
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// Timeout for the service, so that a hung run cannot block the next run. It is long enough to
 /// renew the largest cluster even if every host times out.
-const RUN_LIMIT: Duration = Duration::from_secs(3600);
+const RUN_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The renewal starts at midnight plus a random delay of at most this length. The delay keeps it
 /// from coinciding with other daily jobs and with the renewals of other clusters.
@@ -72,7 +72,7 @@ fn units_for(
     // Escape `$`, because systemd expands variables in arguments (but not in the program path).
     let args: String =
         args.iter().map(|text| format!(" {}", quote_arg(text).replace('$', "$$"))).collect();
-    let (limit, delay) = (RUN_LIMIT.as_secs(), delay.as_secs());
+    let (limit, delay) = (RUN_TIMEOUT.as_secs(), delay.as_secs());
     let head = |kind: &str| {
         format!(
             "{MARK}, which writes it anew. Put your changes into a drop-in:\n\

@@ -42,7 +42,7 @@ pub(crate) struct TestHost {
     expires_at: u64,
     pub(super) reloads: usize,
     /// Whether the host cannot be reached.
-    pub(crate) away: bool,
+    pub(crate) offline: bool,
     /// How many upcoming `Find` calls will fail.
     pub(super) misses: usize,
 }
@@ -58,11 +58,11 @@ impl TestHosts {
     ) -> Result<T, HostError> {
         let mut hosts = self.0.lock().unwrap();
         let host = hosts.get_mut(&paths.node).unwrap();
-        if host.away { Err(away(paths)) } else { Ok(act(host)) }
+        if host.offline { Err(offline(paths)) } else { Ok(act(host)) }
     }
 }
 
-fn away(paths: &NodePaths) -> HostError {
+fn offline(paths: &NodePaths) -> HostError {
     HostError::new(paths, "look at the host", "it is away", "start it")
 }
 
@@ -97,7 +97,7 @@ impl Host for TestHosts {
                     left.is_some()
                 };
                 if self.at(&paths, missed)? {
-                    return Err(away(&paths));
+                    return Err(offline(&paths));
                 }
                 let found = self.at(&paths, |host| HostState {
                     running: host.running.then_some(7),
@@ -154,11 +154,11 @@ fn status(host: &TestHost) -> StatusReport {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
     let remaining_seconds = host.expires_at.cast_signed() - now.cast_signed();
     let (epoch, host, peer) = host.active;
-    let life = |serial| CertificateReport { serial: JsonId(serial), remaining_seconds };
+    let report = |serial| CertificateReport { serial: JsonId(serial), remaining_seconds };
     let bundle = BundleReport { epoch, revocations: 0, problem: None, in_log: None };
     StatusReport {
         bundle: Some(bundle),
-        certificates: Some(CertificatesReport { host: life(host), peer: life(peer) }),
+        certificates: Some(CertificatesReport { host: report(host), peer: report(peer) }),
         ..sample()
     }
 }
@@ -205,9 +205,9 @@ impl TestCluster {
             prompt: ask,
             force: false,
         };
-        let scene = TestCluster { folder, cluster, hosts };
-        scene.resume().unwrap();
-        scene
+        let fixture = TestCluster { folder, cluster, hosts };
+        fixture.resume().unwrap();
+        fixture
     }
 
     pub(super) fn manager(&self) -> KeyManager<'_> {
@@ -236,8 +236,8 @@ impl TestCluster {
         act(self.hosts.0.lock().unwrap().get_mut(node).unwrap())
     }
 
-    pub(crate) fn each<T>(&self, see: impl Fn(&TestHost) -> T) -> [T; 3] {
-        ["n1", "n2", "n3"].map(|node| self.at(node, |host| see(host)))
+    pub(crate) fn each<T>(&self, read: impl Fn(&TestHost) -> T) -> [T; 3] {
+        ["n1", "n2", "n3"].map(|node| self.at(node, |host| read(host)))
     }
 
     pub(super) fn epochs(&self) -> [u64; 3] {

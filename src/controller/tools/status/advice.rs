@@ -43,7 +43,7 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
     // which is too slow for `status`.
     if all_run && unreached.is_empty() && (!wiped.is_empty() || overview.health == "no_quorum") {
         let recovery = Recovery { cluster, lost: &wiped, state, revision: None };
-        let Ok(survivors) = recovery.see() else { return };
+        let Ok(survivors) = recovery.inspect() else { return };
         if let Err(failure) = survivors.must_have_data() {
             overview.health = "no_quorum".to_owned();
             (overview.why, overview.next) = (failure.message, failure.hint);

@@ -65,7 +65,7 @@ pub enum Kind {
 }
 
 /// The Unicode replacement character, which marks bytes that were invalid in the file's encoding.
-const LOST_LETTER: char = '\u{fffd}';
+const REPLACEMENT_CHAR: char = '\u{fffd}';
 
 /// The quotation marks that word processors insert. A value may not begin or end with them.
 const TYPOGRAPHIC_QUOTES: [char; 7] = ['“', '”', '„', '‘', '’', '«', '»'];
@@ -280,7 +280,7 @@ pub(super) fn scalar_text<'n>(
     if text.is_empty() {
         return Err("has no value; give one, or remove the line".to_owned());
     }
-    if text.contains(LOST_LETTER) {
+    if text.contains(REPLACEMENT_CHAR) {
         return Err(format!(
             "is {text:?}, with a letter that is not UTF-8; save the file as UTF-8"
         ));

@@ -8,7 +8,7 @@
 use super::Checker;
 use super::groups::Host;
 use super::pods::USED_BY_KUBECTL;
-use super::values::{At, Given};
+use super::values::{FileLine, OptionValue};
 use crate::controller::host::connection::Connection;
 use crate::controller::host::reach::login::Login;
 use crate::controller::host::{Layout, pod, system};
@@ -45,7 +45,7 @@ pub(super) enum Plugin {
 }
 
 /// Returns all the Ansible variables that the controller reads.
-pub(super) fn used() -> impl Iterator<Item = &'static str> {
+pub(super) fn used_variables() -> impl Iterator<Item = &'static str> {
     let lists: [&[&'static str]; 11] = [
         &CONNECTION,
         &HOST,
@@ -68,9 +68,9 @@ pub(super) struct Access {
     pub(super) layout: Layout,
     pub(super) data_dir: PathBuf,
     /// The file and line that set `paxos_data_dir`, if it is set.
-    pub(super) directory_at: Option<At>,
+    pub(super) directory_at: Option<FileLine>,
     /// The host's address, if the inventory sets it.
-    pub(super) address: Option<(String, At)>,
+    pub(super) address: Option<(String, FileLine)>,
 }
 
 impl Checker {
@@ -79,11 +79,11 @@ impl Checker {
         let given = self.path(host, "paxos_data_dir", plugin == Plugin::Local);
         // A local node with a `paxos_address` does not use `ansible_host`.
         let is_used = plugin != Plugin::Local || !host.variables.contains_key("paxos_address");
-        let own_names = if let Plugin::Ssh(own_names) = plugin { own_names } else { SSH_NAMES };
-        let address = is_used.then(|| self.host_address(host, own_names)).flatten();
+        let name_count = if let Plugin::Ssh(name_count) = plugin { name_count } else { SSH_NAMES };
+        let address = is_used.then(|| self.host_address(host, name_count)).flatten();
         let connection = match plugin {
             Plugin::Local => Connection::Local,
-            Plugin::Ssh(_) => Connection::Ssh(self.login(host, own_names, address.as_ref())),
+            Plugin::Ssh(_) => Connection::Ssh(self.login(host, name_count, address.as_ref())),
             Plugin::Kubectl => Connection::Kubectl(self.pod(host, address.as_ref())),
         };
         let as_root = |login: &Login| login.becomes_root || login.user.as_deref() == Some("root");
@@ -105,7 +105,7 @@ impl Checker {
         {
             let wanted =
                 "an absolute path where root installs, whose account for nodes has no home";
-            self.misfit(at.clone(), "paxos_data_dir", path.display().to_string(), wanted);
+            self.invalid(at.clone(), "paxos_data_dir", path.display().to_string(), wanted);
         }
         let (data_dir, directory_at) = match given {
             Some((path, at)) => (path, Some(at)),
@@ -117,7 +117,7 @@ impl Checker {
     }
 
     fn plugin(&mut self, host: &Host) -> Plugin {
-        let Some(Given { name, scalar, at }) = self.option(host, &CONNECTION) else {
+        let Some(OptionValue { name, scalar, at }) = self.option(host, &CONNECTION) else {
             return Plugin::Ssh(SSH_NAMES);
         };
         // Ansible accepts only lower-case plugin names. We also accept `Local` or `SSH`, because
@@ -135,7 +135,7 @@ impl Checker {
             _ => {
                 let wanted = "local, ssh, paramiko, smart or kubernetes.core.kubectl; nodes are \
                               reached in no other way";
-                self.misfit(at, name, scalar.text, wanted);
+                self.invalid(at, name, scalar.text, wanted);
                 Plugin::Ssh(SSH_NAMES)
             }
         }
@@ -143,26 +143,31 @@ impl Checker {
 
     /// Returns `ansible_host` or one of its aliases. This is the address of the sshd, and also the
     /// default address of the node.
-    fn host_address(&mut self, host: &Host, own_names: usize) -> Option<(String, At)> {
-        let (address, at) = self.text_option(host, &HOST[..own_names])?;
+    fn host_address(&mut self, host: &Host, name_count: usize) -> Option<(String, FileLine)> {
+        let (address, at) = self.text_option(host, &HOST[..name_count])?;
         if address.chars().any(|c| c.is_whitespace() || c.is_control()) {
-            self.misfit(at, HOST[0], address, "a host name or an address, without blanks");
+            self.invalid(at, HOST[0], address, "a host name or an address, without blanks");
             return None;
         }
         Some((address, at))
     }
 
-    fn login(&mut self, host: &Host, own_names: usize, address: Option<&(String, At)>) -> Login {
-        let port = self.option(host, &PORT[..own_names]).and_then(|given| {
+    fn login(
+        &mut self,
+        host: &Host,
+        name_count: usize,
+        address: Option<&(String, FileLine)>,
+    ) -> Login {
+        let port = self.option(host, &PORT[..name_count]).and_then(|given| {
             let port = given.scalar.whole().and_then(|port| u16::try_from(port).ok());
             if port.is_none_or(|port| port == 0) {
-                self.misfit(given.at, given.name, given.scalar.text, "a port, 1 to 65535");
+                self.invalid(given.at, given.name, given.scalar.text, "a port, 1 to 65535");
             }
             port
         });
-        let user = self.text_option(host, &USER[..own_names]).map(|(user, _)| user);
+        let user = self.text_option(host, &USER[..name_count]).map(|(user, _)| user);
         let key = self.text_option(host, &KEY).map(|(key, _)| home_path::resolved(&key));
-        let arguments = self.arguments(host, own_names == HOST.len());
+        let arguments = self.arguments(host, name_count == HOST.len());
         let becomes_root = self.becomes_root(host);
         let address = address.map_or(&host.name, |(address, _)| address).clone();
         Login { host: address, port, user, key, arguments, becomes_root }
@@ -179,7 +184,7 @@ impl Checker {
                 Ok(split) => args.extend(split),
                 Err(_unbalanced) => {
                     let wanted = "words as in a shell, with balanced quotes";
-                    self.misfit(at, name, text, wanted);
+                    self.invalid(at, name, text, wanted);
                 }
             }
         }
@@ -187,25 +192,27 @@ impl Checker {
     }
 
     fn becomes_root(&mut self, host: &Host) -> bool {
-        let Some(Given { name, scalar, at }) = self.option(host, &BECOME) else { return false };
+        let Some(OptionValue { name, scalar, at }) = self.option(host, &BECOME) else {
+            return false;
+        };
         match scalar.truth() {
             Some(true) => {}
             Some(false) => return false,
             None => {
-                self.misfit(at, name, scalar.text, "true or false");
+                self.invalid(at, name, scalar.text, "true or false");
                 return false;
             }
         }
-        if let Some(Given { name, scalar, at }) = self.option(host, &BECOME_METHOD)
+        if let Some(OptionValue { name, scalar, at }) = self.option(host, &BECOME_METHOD)
             && !["sudo", "ansible.builtin.sudo", "ansible.legacy.sudo"].contains(&&*scalar.text)
         {
             let wanted = "sudo; no other way to become root is known here";
-            self.misfit(at, name, scalar.text, wanted);
+            self.invalid(at, name, scalar.text, wanted);
         }
-        if let Some(Given { name, scalar, at }) = self.option(host, &BECOME_USER)
+        if let Some(OptionValue { name, scalar, at }) = self.option(host, &BECOME_USER)
             && scalar.text != "root"
         {
-            self.misfit(at, name, scalar.text, "root; nodes get an account of their own");
+            self.invalid(at, name, scalar.text, "root; nodes get an account of their own");
         }
         true
     }

@@ -2,7 +2,7 @@
 
 use super::groups::Host;
 use super::problem::Fault;
-use super::values::{At, unusable};
+use super::values::{FileLine, unusable};
 use super::yaml::Value;
 use super::{Checker, Connection};
 
@@ -21,8 +21,8 @@ impl Checker {
         &mut self,
         host: &Host,
         connection: &Connection,
-        of_host: Option<(String, At)>,
-    ) -> (String, Option<At>) {
+        of_host: Option<(String, FileLine)>,
+    ) -> (String, Option<FileLine>) {
         let own = self.text(host, "paxos_address");
         let variable = if own.is_some() { "paxos_address" } else { "ansible_host" };
         let Some((address, at)) = own.or(of_host) else {
@@ -42,7 +42,7 @@ impl Checker {
                 "paxos_address" => "a host name or an IP address; the port goes into paxos_port",
                 _ => "a host name or an IP address; the port goes into ansible_port",
             };
-            self.misfit(at.clone(), variable, address, wanted);
+            self.invalid(at.clone(), variable, address, wanted);
         }
         (bare, Some(at))
     }
@@ -80,7 +80,7 @@ impl Checker {
                 (None, Some(address)) => listen.push(address),
                 (None, None) => {
                     let wanted = "an IP address, or IP:PORT, or a list of them";
-                    self.misfit(at.clone(), "paxos_listen", text, wanted);
+                    self.invalid(at.clone(), "paxos_listen", text, wanted);
                 }
             }
         }

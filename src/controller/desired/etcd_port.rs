@@ -14,7 +14,7 @@
 use super::Checker;
 use super::groups::{Host, Setting};
 use super::sidecars::{ETCD_AUTH, ETCD_PORT, PORT_MIN, SidecarSpec};
-use super::values::At;
+use super::values::FileLine;
 use super::yaml::Entry;
 use crate::etcd::members::{MEMBERS_MAX, USERS_MAX, member_url};
 use crate::etcd::ports::{Listen, Networks};
@@ -51,7 +51,7 @@ pub(super) const VARIABLES: [&str; 11] = [
 ];
 
 /// Dependencies between variables. In each pair, the first variable requires the second.
-const NEEDS: [(&str, &str); 9] = [
+const DEPENDENCIES: [(&str, &str); 9] = [
     (CERT, KEY),
     (KEY, CERT),
     (CERT, ETCD_PORT),
@@ -88,7 +88,7 @@ pub(crate) struct EtcdPort {
 impl EtcdPort {
     /// Returns whether clients authenticate as etcd users or with client certificates. If so, they
     /// do not need the access token that the sidecar otherwise requires from all clients.
-    pub(crate) fn has_proofs(&self) -> bool {
+    pub(crate) fn authenticates_clients(&self) -> bool {
         self.users.is_some()
             || (self.tls.contains_key("etcd_client_ca") && self.ports.iter().all(|it| it.is_tls))
     }
@@ -109,7 +109,9 @@ impl Checker {
     ) -> EtcdPort {
         let has = |variable: &str| host.variables.contains_key(variable);
         let is_met = |other| has(other) || (other == ETCD_PORT && has(LISTEN));
-        for (_, other) in NEEDS.into_iter().filter(|(one, other)| has(one) && !is_met(*other)) {
+        for (_, other) in
+            DEPENDENCIES.into_iter().filter(|(one, other)| has(one) && !is_met(*other))
+        {
             self.missing(host, other, "another variable of its etcd port needs this one");
         }
         let mut port = EtcdPort::default();
@@ -122,7 +124,7 @@ impl Checker {
         if let Some((scalar, at)) = self.single(host, CERT_AUTH) {
             match scalar.truth() {
                 Some(is_on) => port.ignores_names = !is_on,
-                None => self.misfit(at, CERT_AUTH, scalar.text, "true or false"),
+                None => self.invalid(at, CERT_AUTH, scalar.text, "true or false"),
             }
         }
         let is_served = |url: &String| {
@@ -143,7 +145,7 @@ impl Checker {
 
     /// Reads a variable that is either a list or a string, and returns it as a comma-separated
     /// string.
-    fn listed(&mut self, host: &Host, variable: &str) -> Option<(String, At)> {
+    fn list_variable(&mut self, host: &Host, variable: &str) -> Option<(String, FileLine)> {
         let setting = host.variables.get(variable)?;
         let at = (setting.file.clone(), setting.line);
         Some((self.joined_text(&at, variable, &setting.value), at))
@@ -151,7 +153,7 @@ impl Checker {
 
     fn listeners(&mut self, host: &Host, number: Option<u16>, port: &mut EtcdPort) {
         let is_tls = !port.tls.is_empty();
-        let Some((text, at)) = self.listed(host, LISTEN) else {
+        let Some((text, at)) = self.list_variable(host, LISTEN) else {
             let default = if is_tls { Ipv4Addr::UNSPECIFIED } else { Ipv4Addr::LOCALHOST };
             let ip = self.parsed(host, ADDRESS, "an IP address", |text| text.parse().ok());
             let address = number.map(|it| SocketAddr::new(ip.unwrap_or(default.into()), it));
@@ -172,16 +174,16 @@ impl Checker {
         if port.ports.is_empty() || port.ports.iter().any(|it| it.address.port() < PORT_MIN) {
             let wanted = "up to 8 URLs such as https://10.0.0.1:2379, with ports from 1024 on, \
                           none of which includes another";
-            self.misfit(at, LISTEN, text, wanted);
+            self.invalid(at, LISTEN, text, wanted);
         } else if port.ports.iter().any(|it| it.is_tls) != is_tls {
             let wanted = "with an https:// URL if, and only if, paxos_sidecar_etcd_cert is set";
-            self.misfit(at, LISTEN, text, wanted);
+            self.invalid(at, LISTEN, text, wanted);
         }
         port.listen = Some(Vec::from_iter(port.ports.iter().map(Listen::to_string)).join(","));
     }
 
     fn trusted_networks(&mut self, host: &Host, ports: &[Listen]) -> Option<String> {
-        let Some((text, at)) = self.listed(host, TRUST_NETWORK) else {
+        let Some((text, at)) = self.list_variable(host, TRUST_NETWORK) else {
             if ports.iter().any(|it| it.is_wide() && !it.is_tls) {
                 self.missing(host, TRUST_NETWORK, "name the networks that may use it unencrypted");
             }
@@ -192,7 +194,7 @@ impl Checker {
             Ok(_) if ports.iter().all(|it| it.is_tls) => "left out: there is no port without TLS",
             Ok(_) => return Some(text),
         };
-        self.misfit(at, TRUST_NETWORK, text, wanted);
+        self.invalid(at, TRUST_NETWORK, text, wanted);
         None
     }
 
@@ -200,7 +202,7 @@ impl Checker {
         let at = (setting.file.clone(), setting.line);
         let entries = self.entries(at.clone(), USERS, &setting.value);
         if entries.len() > USERS_MAX {
-            self.misfit(at, USERS, format!("{} users", entries.len()), "at most 64 users");
+            self.invalid(at, USERS, format!("{} users", entries.len()), "at most 64 users");
         }
         let user = |entry: &Entry| {
             (entry.key.clone(), self.sidecar_user(&(setting.file.clone(), entry.line), entry))
@@ -208,7 +210,7 @@ impl Checker {
         entries.iter().map(user).collect()
     }
 
-    fn sidecar_user(&mut self, at: &At, entry: &Entry) -> (Rights, Option<PathBuf>) {
+    fn sidecar_user(&mut self, at: &FileLine, entry: &Entry) -> (Rights, Option<PathBuf>) {
         let (what, mut rights_text, mut file) =
             (format!("{USERS}: {}", entry.key), String::new(), None);
         for field in self.entries(at.clone(), &what, &entry.node.value) {
@@ -219,16 +221,16 @@ impl Checker {
                     if file.is_none() {
                         // Do not show the value, in case the operator entered the password instead
                         // of a path.
-                        self.misfit(at.clone(), &what, "this password_file".to_owned(), ABSOLUTE);
+                        self.invalid(at.clone(), &what, "this password_file".to_owned(), ABSOLUTE);
                     }
                 }
-                other => self.misfit(at.clone(), &what, other.into(), "rights or password_file"),
+                other => self.invalid(at.clone(), &what, other.into(), "rights or password_file"),
             }
         }
         let rights = self.rights(at.clone(), &what, rights_text);
         if Delegation::new(&entry.key, rights.clone()).is_err() {
             let wanted = "a name of at most 64 bytes, with at most 4,096 bytes of rights";
-            self.misfit(at.clone(), USERS, entry.key.clone(), wanted);
+            self.invalid(at.clone(), USERS, entry.key.clone(), wanted);
         }
         (rights, file)
     }
@@ -249,16 +251,16 @@ impl Checker {
             let (other, expected) = first.get_or_insert_with(|| (&host.name, offer.clone()));
             if offer != *expected {
                 let wanted = "on hosts with equal rights and users only: clients move among them";
-                self.misfit(at, ADVERTISE, format!("{other} and {}", host.name), wanted);
-            } else if !spec.etcd.has_proofs() && !spec.is_open {
+                self.invalid(at, ADVERTISE, format!("{other} and {}", host.name), wanted);
+            } else if !spec.etcd.authenticates_clients() && !spec.is_open {
                 let wanted = "set only with users or a client CA at each port, or with \
                               paxos_sidecar_etcd_auth: none: each host makes its own token";
-                self.misfit(at, ADVERTISE, advertised.clone().unwrap_or_default(), wanted);
+                self.invalid(at, ADVERTISE, advertised.clone().unwrap_or_default(), wanted);
             } else if urls.len() > MEMBERS_MAX {
-                self.misfit(at, ADVERTISE, format!("on {} hosts", urls.len()), "on at most 64");
+                self.invalid(at, ADVERTISE, format!("on {} hosts", urls.len()), "on at most 64");
             } else if urls.iter().filter(|url| advertised.as_ref() == Some(url)).count() > 1 {
                 let wanted = "another URL for each host";
-                self.misfit(at, ADVERTISE, advertised.clone().unwrap_or_default(), wanted);
+                self.invalid(at, ADVERTISE, advertised.clone().unwrap_or_default(), wanted);
             }
             spec.etcd.members.clone_from(&urls);
         }

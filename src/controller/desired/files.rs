@@ -33,8 +33,8 @@ pub fn gather(file: &Path) -> Result<Sources, Box<Problem>> {
     // skip parsing the inventory for those names.
     if of_groups.is_dir() || of_hosts.is_dir() {
         let (groups, hosts) = names_in(&sources);
-        sources.group_files = named(&of_groups, &groups)?;
-        sources.host_files = named(&of_hosts, &hosts)?;
+        sources.group_files = read_variable_files(&of_groups, &groups)?;
+        sources.host_files = read_variable_files(&of_hosts, &hosts)?;
     }
     Ok(sources)
 }
@@ -62,7 +62,10 @@ fn read(file: &Path) -> Result<String, Box<Problem>> {
 
 /// Reads the variable files for `names`. Returns the group or host name, path and contents of each
 /// file.
-fn named(folder: &Path, names: &[String]) -> Result<Vec<(String, PathBuf, String)>, Box<Problem>> {
+fn read_variable_files(
+    folder: &Path,
+    names: &[String],
+) -> Result<Vec<(String, PathBuf, String)>, Box<Problem>> {
     let mut files = Vec::new();
     if !folder.is_dir() {
         return Ok(files);

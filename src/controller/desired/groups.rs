@@ -88,7 +88,7 @@ pub struct Tree {
 
 /// The variables defined directly for one group or host.
 #[derive(Debug, Default)]
-struct Subject {
+struct VariableScope {
     line: u64,
     variables: Variables,
     from_files: Variables,
@@ -98,7 +98,7 @@ struct Subject {
 /// A group as written in the inventory, before inheritance is resolved.
 #[derive(Debug, Default)]
 pub(super) struct Group {
-    subject: Subject,
+    scope: VariableScope,
     priority: Option<i64>,
     pub(super) children: BTreeSet<String>,
     pub(super) hosts: BTreeSet<String>,
@@ -121,7 +121,7 @@ struct Reader {
     groups: BTreeMap<String, Group>,
     /// The hosts' names in the order of the file.
     order: Vec<String>,
-    hosts: BTreeMap<String, Subject>,
+    hosts: BTreeMap<String, VariableScope>,
     given: Vec<(String, PathBuf, u64)>,
     problems: Vec<Problem>,
 }
@@ -134,7 +134,7 @@ pub fn read(sources: &Sources) -> (Tree, Vec<Problem>) {
         if reader.groups.contains_key(name) {
             let content = reader.variables_file(file, text);
             let group = reader.groups.entry(name.clone()).or_default();
-            group.subject.add_file(file, content);
+            group.scope.add_file(file, content);
         }
     }
     for (name, file, text) in &sources.host_files {
@@ -151,10 +151,10 @@ pub fn read(sources: &Sources) -> (Tree, Vec<Problem>) {
 pub fn names_in(sources: &Sources) -> (Vec<String>, Vec<String>) {
     let mut reader = Reader::new(sources);
     let membership = HostGroups::new(&mut reader.groups, &reader.order).unwrap_or_default();
-    (membership.inhabited().into_iter().map(str::to_owned).collect(), reader.order)
+    (membership.non_empty_groups().into_iter().map(str::to_owned).collect(), reader.order)
 }
 
-impl Subject {
+impl VariableScope {
     fn add_file(&mut self, file: &Path, content: Option<Variables>) {
         match content {
             Some(variables) => self.from_files.extend(variables),
@@ -176,13 +176,13 @@ impl Reader {
         match yaml::parse(&sources.text) {
             Err(error) => reader.problem(error.line, error.fault.into()),
             Ok(Node { value: Value::Map(entries), .. }) => {
-                reader.once(&entries, |_| true);
+                reader.check_duplicates(&entries, |_| true);
                 for entry in &entries {
                     reader.group(&entry.key, entry.line, &entry.node);
                 }
             }
             Ok(Node { value: Value::Null, .. }) => {}
-            Ok(node) => reader.shape(&node, "the inventory", "a mapping of groups"),
+            Ok(node) => reader.wrong_type(&node, "the inventory", "a mapping of groups"),
         }
         reader
     }
@@ -191,14 +191,14 @@ impl Reader {
         self.problems.push(Problem { file: self.file.clone(), line, fault });
     }
 
-    fn shape(&mut self, node: &Node, what: impl Into<String>, wanted: &'static str) {
+    fn wrong_type(&mut self, node: &Node, what: impl Into<String>, wanted: &'static str) {
         let fault = Fault::Shape { what: what.into(), found: node.value.kind(), wanted };
         self.problem(node.line, fault);
     }
 
     /// Reports each duplicate key for which `matters` returns true. Without this check, the later
     /// value would silently replace the earlier value.
-    fn once(&mut self, entries: &[Entry], matters: impl Fn(&str) -> bool) {
+    fn check_duplicates(&mut self, entries: &[Entry], matters: impl Fn(&str) -> bool) {
         let mut seen = BTreeSet::new();
         for entry in entries {
             if !seen.insert(&entry.key) && matters(&entry.key) {
@@ -214,7 +214,7 @@ impl Reader {
             Value::Map(entries) => entries,
             Value::Null => &[],
             _ => {
-                self.shape(node, what, "a mapping");
+                self.wrong_type(node, what, "a mapping");
                 &[]
             }
         }
@@ -227,17 +227,17 @@ impl Reader {
             return vec![Entry { key: text.clone(), line: node.line, node: nothing }].into();
         }
         let entries = self.entries(node, what);
-        self.once(entries, |_| true);
+        self.check_duplicates(entries, |_| true);
         entries.into()
     }
 
     fn group(&mut self, name: &str, line: u64, node: &Node) {
         let group = self.groups.entry(name.to_owned()).or_default();
-        if group.subject.line == 0 {
-            group.subject.line = line;
+        if group.scope.line == 0 {
+            group.scope.line = line;
         }
         let entries = self.entries(node, &format!("group {name}"));
-        self.once(entries, |_| true);
+        self.check_duplicates(entries, |_| true);
         let is_section = |key: &str| names::SECTIONS.contains(&key);
         let has_sections = entries.iter().any(|entry| is_section(&entry.key));
         for entry in entries {
@@ -253,9 +253,7 @@ impl Reader {
                 // Ansible ignores unknown keys, and some inventories use such keys to hold YAML
                 // anchors. So report an unknown key only if it looks like a misspelling of `hosts`,
                 // `children` or `vars`, or like a variable that belongs under `vars`.
-                key if names::is_slip_of_section(key)
-                    || has_sections && names::is_relevant(key) =>
-                {
+                key if names::is_section_typo(key) || has_sections && names::is_relevant(key) => {
                     let fault = Fault::GroupKey { group: name.to_owned(), key: key.to_owned() };
                     self.problem(entry.line, fault);
                 }
@@ -296,7 +294,7 @@ impl Reader {
     fn add_hosts(&mut self, group: &str, line: u64, hosts: &hosts::Hosts, variables: &Variables) {
         for name in &hosts.names {
             if !self.hosts.contains_key(name) {
-                let mut host = Subject { line, ..Subject::default() };
+                let mut host = VariableScope { line, ..VariableScope::default() };
                 if let Some(port) = hosts.port {
                     let text = port.to_string();
                     let value = Value::Scalar(Scalar { text, form: Form::Plain });
@@ -322,7 +320,7 @@ impl Reader {
             return;
         };
         if variable != PRIORITY {
-            group.subject.variables.insert(variable, setting);
+            group.scope.variables.insert(variable, setting);
             return;
         }
         let (value, found) = match &setting.value {
@@ -342,7 +340,7 @@ impl Reader {
     fn variables(&mut self, node: &Node, what: &str) -> Variables {
         let mut variables = Variables::new();
         let entries = self.entries(node, what);
-        self.once(entries, names::is_relevant);
+        self.check_duplicates(entries, names::is_relevant);
         for Entry { key, line, node } in
             entries.iter().filter(|entry| names::is_relevant(&entry.key))
         {
@@ -375,22 +373,22 @@ impl Reader {
         let membership = match HostGroups::new(&mut self.groups, &self.order) {
             Ok(membership) => membership,
             Err((name, fault)) => {
-                let line = self.groups.get(&name).map_or(0, |group| group.subject.line);
+                let line = self.groups.get(&name).map_or(0, |group| group.scope.line);
                 self.problem(line, fault);
                 return (Tree::default(), self.problems);
             }
         };
         let hosts = self.order.iter().map(|name| self.host(name, &membership)).collect();
-        let lines = self.groups.iter().map(|(name, group)| (name.clone(), group.subject.line));
+        let lines = self.groups.iter().map(|(name, group)| (name.clone(), group.scope.line));
         (Tree { hosts, groups: lines.collect(), given: self.given }, self.problems)
     }
 
     fn host(&self, name: &str, membership: &HostGroups) -> Host {
         let groups = membership.groups(name);
         let names = std::iter::once(ALL).chain(groups.iter().map(String::as_str));
-        let groups_of_host: Vec<&Subject> =
-            names.filter_map(|group| self.groups.get(group)).map(|group| &group.subject).collect();
-        let nothing = Subject::default();
+        let groups_of_host: Vec<&VariableScope> =
+            names.filter_map(|group| self.groups.get(group)).map(|group| &group.scope).collect();
+        let nothing = VariableScope::default();
         let own = self.hosts.get(name).unwrap_or(&nothing);
         let mut variables = Variables::new();
         let from_groups = groups_of_host.iter().map(|group| &group.variables);

@@ -96,20 +96,20 @@ fn ranges(pattern: &str) -> Result<Vec<String>, Fault> {
         });
     }
     let (range, tail) = rest.split_once(']').ok_or_else(malformed)?;
-    let middles = middles(range).ok_or_else(malformed)??;
+    let range_values = range_values(range).ok_or_else(malformed)??;
     let tails = if tail.is_empty() { vec![String::new()] } else { ranges(tail)? };
-    if middles.len() * tails.len() > HOSTS_MAX {
+    if range_values.len() * tails.len() > HOSTS_MAX {
         return Err(Fault::TooManyHosts(HOSTS_MAX));
     }
     let join = |middle: &String| {
         let names = tails.iter().map(|tail| format!("{head}{middle}{tail}"));
         names.collect::<Vec<_>>()
     };
-    Ok(middles.iter().flat_map(join).collect())
+    Ok(range_values.iter().flat_map(join).collect())
 }
 
 /// Expands the text between one pair of brackets. Returns `None` if it is malformed.
-fn middles(range: &str) -> Option<Result<Vec<String>, Fault>> {
+fn range_values(range: &str) -> Option<Result<Vec<String>, Fault>> {
     let mut parts = range.split(':');
     let (first, last) = (parts.next()?, parts.next()?);
     let first = if first.is_empty() { "0" } else { first };

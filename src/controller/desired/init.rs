@@ -20,7 +20,7 @@ const SSH_PORT: u16 = 22;
 
 /// A parsed `[USER@]HOST[:PORT]` argument.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct TypedHost {
+struct HostArgument {
     user: Option<String>,
     host: String,
     port: Option<u16>,
@@ -58,7 +58,7 @@ pub(crate) fn new_inventory(cluster: &str, args: &[String]) -> Result<String, Fa
     }
 }
 
-fn write(cluster: &str, targets: &[TypedHost]) -> String {
+fn write(cluster: &str, targets: &[HostArgument]) -> String {
     let mut text = format!(
         "# Hosts of cluster {cluster}. Next: paxos-ctl plan FILE, then paxos-ctl deploy FILE.\n\
          all:\n  vars:\n    paxos_cluster: {cluster}\n    \
@@ -69,7 +69,8 @@ fn write(cluster: &str, targets: &[TypedHost]) -> String {
          history_keep: 24h\n  hosts:\n"
     );
     let names = names(targets);
-    for (index, (TypedHost { user, host, port }, name)) in targets.iter().zip(&names).enumerate() {
+    for (index, (HostArgument { user, host, port }, name)) in targets.iter().zip(&names).enumerate()
+    {
         let id = index + 1;
         text.push_str(&format!(
             "    {name}:\n      # Never change it, and never reuse it for another host.\n      \
@@ -98,7 +99,7 @@ fn write(cluster: &str, targets: &[TypedHost]) -> String {
     text
 }
 
-fn is_at(target: &TypedHost, host: &str) -> bool {
+fn is_at(target: &HostArgument, host: &str) -> bool {
     target.host.eq_ignore_ascii_case(host)
 }
 
@@ -109,12 +110,12 @@ fn is_plain_text(arg: &str) -> bool {
 
 /// Chooses the node names. A node is normally named after its host. If several nodes share an
 /// address, or the address is IPv6, the name is `node` followed by the node's ID.
-fn names(targets: &[TypedHost]) -> Vec<String> {
-    let is_name = |target: &TypedHost| {
+fn names(targets: &[HostArgument]) -> Vec<String> {
+    let is_name = |target: &HostArgument| {
         !target.host.contains(':')
             && targets.iter().filter(|other| is_at(other, &target.host)).count() == 1
     };
-    let own = |target: &TypedHost| target.host.to_ascii_lowercase();
+    let own = |target: &HostArgument| target.host.to_ascii_lowercase();
     let mut taken: BTreeSet<String> = targets.iter().filter(|t| is_name(t)).map(own).collect();
     let mut names = Vec::new();
     for (target, id) in targets.iter().zip(1..) {
@@ -131,7 +132,7 @@ fn names(targets: &[TypedHost]) -> Vec<String> {
     names
 }
 
-fn parse(arg: &str) -> Option<TypedHost> {
+fn parse(arg: &str) -> Option<HostArgument> {
     let (user, rest) = match arg.rsplit_once('@') {
         Some((user, rest)) => (Some(user.to_owned()), rest),
         None => (None, arg),
@@ -165,7 +166,7 @@ fn parse(arg: &str) -> Option<TypedHost> {
         Some(_) => return None,
     };
     let is_host = is_word(host) || host.parse::<Ipv6Addr>().is_ok();
-    is_host.then(|| TypedHost { user, host: host.to_owned(), port })
+    is_host.then(|| HostArgument { user, host: host.to_owned(), port })
 }
 
 #[cfg(test)]
@@ -173,7 +174,7 @@ mod tests {
     use super::*;
     use crate::controller::desired::Topology;
 
-    fn made(args: &[&str]) -> Result<Topology, String> {
+    fn generate(args: &[&str]) -> Result<Topology, String> {
         let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
         let text = new_inventory("main", &args).map_err(|failure| failure.message)?;
         Topology::of(&text)
@@ -181,7 +182,7 @@ mod tests {
 
     #[test]
     fn hosts_become_nodes_in_their_order() {
-        let topology = made(&["DB1.example.org", "ops@db2:2222", "[fd00::3]:22", "10.0.0.4"]);
+        let topology = generate(&["DB1.example.org", "ops@db2:2222", "[fd00::3]:22", "10.0.0.4"]);
         let topology = topology.unwrap();
         let names: Vec<&str> = topology.nodes.iter().map(|node| node.name.as_str()).collect();
         assert_eq!(names, ["db1.example.org", "db2", "node3", "10.0.0.4"]);
@@ -197,7 +198,7 @@ mod tests {
     /// Hosts share an address when they are reached through forwarded ports, as with Vagrant.
     #[test]
     fn hosts_at_one_address_get_names_and_ports_of_their_own() {
-        let topology = made(&["me@127.0.0.1:2222", "me@127.0.0.1:2200", "node1", "127.0.0.1"]);
+        let topology = generate(&["me@127.0.0.1:2222", "me@127.0.0.1:2200", "node1", "127.0.0.1"]);
         let topology = topology.unwrap();
         let nodes = topology.nodes.iter();
         let of = nodes.map(|node| {
@@ -211,13 +212,13 @@ mod tests {
             ("node4", "127.0.0.1", None, 7024),
         ];
         assert_eq!(of.collect::<Vec<_>>(), expected);
-        let error = made(&["db1", "db1:22"]).unwrap_err();
+        let error = generate(&["db1", "db1:22"]).unwrap_err();
         assert_eq!(error, "\"db1:22\" is there twice");
     }
 
     #[test]
     fn a_user_whose_name_looks_like_a_number_keeps_it() {
-        let topology = made(&["007@db1", "no@db2", "ops@db3"]).unwrap();
+        let topology = generate(&["007@db1", "no@db2", "ops@db3"]).unwrap();
         let users = topology
             .nodes
             .iter()
@@ -230,10 +231,10 @@ mod tests {
         for arg in
             ["", "-oProxyCommand=x", "a b", "a:ssh", "a:0", "@a", "a@", "[::1", "x'y", "a\nb"]
         {
-            let error = made(&[arg]).unwrap_err();
+            let error = generate(&[arg]).unwrap_err();
             assert!(error.ends_with("is no host"), "{arg:?}: {error}");
         }
-        let error = made(&["db1", "ops@DB1"]).unwrap_err();
+        let error = generate(&["db1", "ops@DB1"]).unwrap_err();
         assert_eq!(error, "\"ops@DB1\" is there twice");
         let args = ["db1".to_owned()];
         assert!(new_inventory("No Name", &args).is_err());

@@ -29,15 +29,15 @@ impl Topology {
         let mut chosen = BTreeSet::new();
         // A pattern with only exclusions and intersections starts from all nodes.
         if parts().all(|part| is_filter(&part)) {
-            chosen.extend(self.fitting(sidecars, ALL)?);
+            chosen.extend(self.matching_term(sidecars, ALL)?);
         }
         for part in parts().filter(|part| !is_filter(part)) {
-            chosen.extend(self.fitting(sidecars, part)?);
+            chosen.extend(self.matching_term(sidecars, part)?);
         }
         for part in parts().filter(is_filter) {
-            let fitting = self.fitting(sidecars, &part[1..])?;
+            let matching_term = self.matching_term(sidecars, &part[1..])?;
             let keeps = part.starts_with('&');
-            chosen.retain(|name| fitting.contains(name) == keeps);
+            chosen.retain(|name| matching_term.contains(name) == keeps);
         }
         if chosen.is_empty() {
             let message = format!("--limit {pattern} leaves no node");
@@ -47,7 +47,11 @@ impl Topology {
         }
     }
 
-    fn fitting(&self, sidecars: &[SidecarHost], part: &str) -> Result<BTreeSet<String>, Failure> {
+    fn matching_term(
+        &self,
+        sidecars: &[SidecarHost],
+        part: &str,
+    ) -> Result<BTreeSet<String>, Failure> {
         let fits = |(name, groups): &(&String, &BTreeSet<String>)| {
             part == ALL || glob(part, name) || groups.iter().any(|group| glob(part, group))
         };
@@ -107,11 +111,11 @@ mod tests {
             let found = topology.hosts_matching(&[], pattern).unwrap();
             assert_eq!(found.iter().map(String::as_str).collect::<Vec<_>>(), expected, "{pattern}");
         }
-        for slip in ["db9", "db1,eats", "east,&west", "!db9", "db1*1"] {
+        for typo in ["db9", "db1,eats", "east,&west", "!db9", "db1*1"] {
             assert_eq!(
-                topology.hosts_matching(&[], slip).unwrap_err().code,
+                topology.hosts_matching(&[], typo).unwrap_err().code,
                 Code::NotFound,
-                "{slip}"
+                "{typo}"
             );
         }
     }

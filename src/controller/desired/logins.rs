@@ -11,9 +11,9 @@
 //! must cause an error, and must never be silently skipped.
 
 use super::groups::{Host, Setting};
-use super::people::agree;
+use super::people::have_same_value;
 use super::problem::Fault;
-use super::values::{At, unusable};
+use super::values::{FileLine, unusable};
 use super::yaml::{Entry, Value};
 use super::{Checker, NodeSpec};
 use crate::controller::host::Layout;
@@ -31,38 +31,38 @@ const RIGHTS: &str = "admin, write, read, write:PREFIX, read:PREFIX, compact or 
 
 /// The accounts that an entry of `paxos_accounts` applies to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Who {
+pub(crate) enum Grantee {
     User(String),
     Group(String),
     All,
 }
 
-impl Who {
-    /// Parses the format produced by [`Who::to_text`].
-    pub(crate) fn parse(text: &str) -> Option<Who> {
+impl Grantee {
+    /// Parses the format produced by [`Grantee::to_text`].
+    pub(crate) fn parse(text: &str) -> Option<Grantee> {
         match text.split_once(' ') {
-            Some(("user", name)) => Some(Who::User(name.to_owned())),
-            Some(("group", name)) => Some(Who::Group(name.to_owned())),
-            _ => (text == "all").then_some(Who::All),
+            Some(("user", name)) => Some(Grantee::User(name.to_owned())),
+            Some(("group", name)) => Some(Grantee::Group(name.to_owned())),
+            _ => (text == "all").then_some(Grantee::All),
         }
     }
 
     /// Formats the value for a node's accounts file, as `user NAME`, `group NAME` or `all`.
     pub(crate) fn to_text(&self) -> String {
         match self {
-            Who::User(name) => format!("user {name}"),
-            Who::Group(name) => format!("group {name}"),
-            Who::All => "all".to_owned(),
+            Grantee::User(name) => format!("user {name}"),
+            Grantee::Group(name) => format!("group {name}"),
+            Grantee::All => "all".to_owned(),
         }
     }
 
     /// Returns a copy in which the user or group name is replaced by `name`. `name` may also be a
     /// numeric UID or GID.
-    pub(crate) fn called(&self, name: String) -> Who {
+    pub(crate) fn with_name(&self, name: String) -> Grantee {
         match self {
-            Who::User(_) => Who::User(name),
-            Who::Group(_) => Who::Group(name),
-            Who::All => Who::All,
+            Grantee::User(_) => Grantee::User(name),
+            Grantee::Group(_) => Grantee::Group(name),
+            Grantee::All => Grantee::All,
         }
     }
 }
@@ -71,7 +71,7 @@ impl Who {
 pub(crate) struct Logins {
     /// The permissions of the Unix accounts on each node's host, by node name. `None` stands for
     /// the inventory value `none`, which grants no permissions.
-    pub(crate) accounts: BTreeMap<String, Vec<(Who, Option<Rights>)>>,
+    pub(crate) accounts: BTreeMap<String, Vec<(Grantee, Option<Rights>)>>,
     pub(crate) user_cas: Vec<CaPrincipal>,
 }
 
@@ -93,7 +93,7 @@ impl Checker {
             }
             match first {
                 None => (logins.user_cas, first) = (self.user_cas(host), Some(host)),
-                Some(first) if !agree(first, host, USER_CAS) => {
+                Some(first) if !have_same_value(first, host, USER_CAS) => {
                     let (other_host, variable) = (first.name.clone(), USER_CAS);
                     let fault = Fault::Differs { host: host.name.clone(), variable, other_host };
                     self.problem((self.file.clone(), host.line), fault);
@@ -105,7 +105,12 @@ impl Checker {
     }
 
     /// Returns the entries of a mapping, and reports duplicate keys as problems.
-    pub(super) fn entries<'v>(&mut self, at: At, what: &str, value: &'v Value) -> &'v [Entry] {
+    pub(super) fn entries<'v>(
+        &mut self,
+        at: FileLine,
+        what: &str,
+        value: &'v Value,
+    ) -> &'v [Entry] {
         let entries = match value {
             Value::Map(entries) => &entries[..],
             Value::Null => &[],
@@ -125,7 +130,7 @@ impl Checker {
     }
 
     /// Reads a string or a list of strings. The items of a list are joined with commas.
-    pub(super) fn joined_text(&mut self, at: &At, what: &str, value: &Value) -> String {
+    pub(super) fn joined_text(&mut self, at: &FileLine, what: &str, value: &Value) -> String {
         match value {
             Value::Scalar(scalar) => {
                 unusable(what, scalar).into_iter().for_each(|it| self.problem(at.clone(), it));
@@ -139,16 +144,16 @@ impl Checker {
         }
     }
 
-    pub(super) fn rights(&mut self, at: At, what: &str, text: String) -> Rights {
+    pub(super) fn rights(&mut self, at: FileLine, what: &str, text: String) -> Rights {
         let rights = text.parse().unwrap_or_else(|_| {
-            self.misfit(at.clone(), what, text, RIGHTS);
+            self.invalid(at.clone(), what, text, RIGHTS);
             Rights::default()
         });
         rights.warnings().iter().for_each(|warning| self.warn(at.clone(), warning));
         rights
     }
 
-    fn accounts(&mut self, host: &Host) -> Vec<(Who, Option<Rights>)> {
+    fn accounts(&mut self, host: &Host) -> Vec<(Grantee, Option<Rights>)> {
         let Some(setting) = host.variables.get(ACCOUNTS) else { return Vec::new() };
         let Setting { file, line, value } = &**setting;
         let mut accounts = Vec::new();
@@ -157,15 +162,15 @@ impl Checker {
             let name = key.strip_prefix('%').unwrap_or(key);
             if name.is_empty() || name.contains(|c: char| c.is_control() || ":/".contains(c)) {
                 let wanted = "the name of an account, \"%GROUP\" or \"*\"";
-                self.misfit(at.clone(), "a name in paxos_accounts", key.clone(), wanted);
+                self.invalid(at.clone(), "a name in paxos_accounts", key.clone(), wanted);
             }
             let who = match key.as_str() {
-                "*" => Who::All,
-                _ if name == key => Who::User(name.to_owned()),
-                _ => Who::Group(name.to_owned()),
+                "*" => Grantee::All,
+                _ if name == key => Grantee::User(name.to_owned()),
+                _ => Grantee::Group(name.to_owned()),
             };
             let text = self.joined_text(&at, &what, &node.value);
-            let is_none = who == Who::All && text == NONE;
+            let is_none = who == Grantee::All && text == NONE;
             accounts.push((who, (!is_none).then(|| self.rights(at, &what, text))));
         }
         accounts
@@ -181,7 +186,7 @@ impl Checker {
             let has_key = |it: &&CaPrincipal| listed.iter().any(|new| new.key == it.key);
             if let Some(other) = all.iter().find(has_key) {
                 let (what, value) = (format!("{USER_CAS}: {}", entry.key), other.ca.clone());
-                self.misfit(at, &what, format!("the key of {value}"), "another key for each name");
+                self.invalid(at, &what, format!("the key of {value}"), "another key for each name");
             }
             all.extend(listed);
         }
@@ -190,20 +195,20 @@ impl Checker {
 
     fn user_ca(
         &mut self,
-        at: &At,
+        at: &FileLine,
         Entry { key: ca, node, .. }: &Entry,
     ) -> Option<Vec<CaPrincipal>> {
         let what = format!("{USER_CAS}: {ca}");
         if !is_person_name(ca) {
             let wanted = "letters, digits and . _ @ + -";
-            self.misfit(at.clone(), "a name in paxos_user_cas", ca.clone(), wanted);
+            self.invalid(at.clone(), "a name in paxos_user_cas", ca.clone(), wanted);
         }
         let parts = self.entries(at.clone(), &what, &node.value);
         let part = |name: &str| parts.iter().find(|part| part.key == name);
         let (Some(key), Some(principals), 2) = (part("key"), part("principals"), parts.len())
         else {
             let found = parts.iter().map(|part| part.key.as_str()).collect::<Vec<_>>().join(", ");
-            self.misfit(at.clone(), &what, found, "a mapping with key and principals");
+            self.invalid(at.clone(), &what, found, "a mapping with key and principals");
             return None;
         };
         let key =
@@ -218,7 +223,7 @@ impl Checker {
             if principal.is_empty() || principal.contains(is_odd) || is_own_principal(principal) {
                 let wanted = "exact names without blanks or wildcards, and none that begins with \
                               node:, person: or right:";
-                self.misfit(at.clone(), &what, principal.clone(), wanted);
+                self.invalid(at.clone(), &what, principal.clone(), wanted);
             }
             let what = format!("{what}: {principal}");
             let text = self.joined_text(&at, &what, &node.value);
@@ -227,14 +232,14 @@ impl Checker {
             listed.push(CaPrincipal { ca, principal, rights, key: key.clone() });
         }
         if listed.is_empty() {
-            self.misfit(at, &what, String::new(), "a mapping from principals to their rights");
+            self.invalid(at, &what, String::new(), "a mapping from principals to their rights");
         }
         Some(listed)
     }
 
     /// Parses a CA's public key, which may have the `cert-authority` prefix used in
     /// `authorized_keys`. Errors do not show the value, because it might be a private key.
-    fn ca_key(&mut self, at: At, what: &str, value: &Value) -> Option<PublicKey> {
+    fn ca_key(&mut self, at: FileLine, what: &str, value: &Value) -> Option<PublicKey> {
         let text = self.joined_text(&at, what, value);
         let line = text.strip_prefix("cert-authority ").unwrap_or(&text);
         let bare = line.split_whitespace().take(2).collect::<Vec<_>>().join(" ");
@@ -243,11 +248,11 @@ impl Checker {
             (_, kind @ ("ssh-rsa" | "ssh-dss")) => {
                 let wanted = "Ed25519 or ECDSA, for nodes cannot verify other kinds; let these \
                               people log in at the hosts, and give them rights with paxos_accounts";
-                self.misfit(at, what, kind.to_owned(), wanted);
+                self.invalid(at, what, kind.to_owned(), wanted);
             }
             _ => {
                 let wanted = "the one line of the CA's .pub file, of the kind Ed25519 or ECDSA";
-                self.misfit(at, what, "something else".to_owned(), wanted);
+                self.invalid(at, what, "something else".to_owned(), wanted);
             }
         }
         None

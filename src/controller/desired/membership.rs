@@ -21,7 +21,7 @@ pub const UNGROUPED: &str = "ungrouped";
 pub const GROUP_DEPTH_MAX: usize = super::yaml::DEPTH_MAX;
 
 /// An error in the group hierarchy, with the name of the group that causes it.
-type Disorder = (String, Fault);
+type HierarchyError = (String, Fault);
 
 /// The groups of every host.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ impl HostGroups {
     pub(super) fn new(
         groups: &mut BTreeMap<String, Group>,
         hosts: &[String],
-    ) -> Result<HostGroups, Disorder> {
+    ) -> Result<HostGroups, HierarchyError> {
         let mut direct: BTreeMap<&str, BTreeSet<String>> =
             hosts.iter().map(|host| (host.as_str(), BTreeSet::new())).collect();
         for (name, group) in groups.iter() {
@@ -49,7 +49,7 @@ impl HostGroups {
                 }
             }
         }
-        let mut order = Order::new(groups)?;
+        let mut order = GroupHierarchy::new(groups)?;
         let mut adopted = Vec::new();
         for host in hosts {
             let Some(direct) = direct.get_mut(host.as_str()) else { continue };
@@ -68,7 +68,7 @@ impl HostGroups {
         adopted.retain(|group| group != ALL && group != UNGROUPED);
         if !adopted.is_empty() {
             groups.entry(UNGROUPED.to_owned()).or_default().children.extend(adopted);
-            order = Order::new(groups)?;
+            order = GroupHierarchy::new(groups)?;
         }
         let sorted = |direct: &BTreeSet<String>| {
             let mut sorted: Vec<String> = order.with_ancestors(direct).into_iter().collect();
@@ -86,25 +86,25 @@ impl HostGroups {
     }
 
     /// Returns `all` and every group that contains at least one host.
-    pub fn inhabited(&self) -> BTreeSet<&str> {
+    pub fn non_empty_groups(&self) -> BTreeSet<&str> {
         let groups = self.of.values().flatten().map(String::as_str);
         groups.chain([ALL]).collect()
     }
 }
 
 /// The depth and the ancestors of every group. `all` is not listed as an ancestor.
-struct Order {
+struct GroupHierarchy {
     depths: BTreeMap<String, usize>,
     ancestors: BTreeMap<String, BTreeSet<String>>,
 }
 
-impl Order {
-    fn new(groups: &BTreeMap<String, Group>) -> Result<Order, Disorder> {
+impl GroupHierarchy {
+    fn new(groups: &BTreeMap<String, Group>) -> Result<GroupHierarchy, HierarchyError> {
         let mut parents: BTreeMap<&str, usize> = groups.keys().map(|name| (&**name, 0)).collect();
         for child in groups.values().flat_map(|group| &group.children) {
             *parents.entry(child.as_str()).or_default() += 1;
         }
-        let mut order = Order { depths: BTreeMap::new(), ancestors: BTreeMap::new() };
+        let mut order = GroupHierarchy { depths: BTreeMap::new(), ancestors: BTreeMap::new() };
         let tops = parents.iter().filter(|(_, parents)| **parents == 0);
         let mut ready: Vec<&str> = tops.map(|(name, _)| *name).collect();
         // Visit the groups in topological order, so that each is processed once, after all its
@@ -133,7 +133,7 @@ impl Order {
         if parents.is_empty() {
             return Ok(order);
         }
-        let name = in_loop(groups, &parents);
+        let name = group_in_cycle(groups, &parents);
         Err((name.clone(), Fault::GroupLoop(name)))
     }
 
@@ -153,7 +153,7 @@ impl Order {
 ///
 /// `left` holds the groups that the topological sort could not process. Each of them has a parent
 /// in `left`, so following parents must lead into a cycle.
-fn in_loop(groups: &BTreeMap<String, Group>, left: &BTreeMap<&str, usize>) -> String {
+fn group_in_cycle(groups: &BTreeMap<String, Group>, left: &BTreeMap<&str, usize>) -> String {
     let mut parent_of: BTreeMap<&str, &str> = BTreeMap::new();
     for (name, group) in groups.iter().filter(|(name, _)| left.contains_key(name.as_str())) {
         parent_of.extend(group.children.iter().map(|child| (child.as_str(), name.as_str())));

@@ -52,7 +52,7 @@ use access::Access;
 use addresses::host_port;
 use groups::{Host, Sources, Tree};
 use logins::Logins;
-use names::{OURS, misspelt, nearest};
+use names::{PAXOS_PREFIX, misspelt, nearest};
 use people::PEOPLE;
 pub use people::PlainKey;
 use problem::{Fault, InventoryError, Problem};
@@ -61,7 +61,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use tuning::{SETTINGS, Tuning};
-use values::At;
+use values::FileLine;
 
 /// The default port of a node's SSH server.
 pub const PORT_DEFAULT: u16 = 7022;
@@ -226,20 +226,20 @@ impl Desired {
         let broken = !problems.is_empty();
         let (file, state_home) = (sources.file.clone(), state_home.to_owned());
         let mut checker = Checker { file, problems, warnings: Vec::new(), state_home };
-        checker.spelling(&tree);
+        checker.check_spelling(&tree);
         // Skip further checks after a parse error, because they would report the unparsed variables
         // as missing.
         let desired = if broken { None } else { checker.cluster(&tree) };
         let mut problems = checker.problems;
         problems.sort_by(|a, b| (&a.file, a.line).cmp(&(&b.file, b.line)));
-        keep_first(&mut problems);
+        deduplicate(&mut problems);
         desired.filter(|_| problems.is_empty()).ok_or(InventoryError { problems })
     }
 }
 
 /// Removes duplicate messages. An error in a group variable is otherwise reported once for each
 /// host in the group.
-fn keep_first(messages: &mut Vec<impl ToString>) {
+fn deduplicate(messages: &mut Vec<impl ToString>) {
     let mut seen = BTreeSet::new();
     messages.retain(|message| seen.insert(message.to_string()));
 }
@@ -256,12 +256,12 @@ pub fn state_directory() -> PathBuf {
 }
 
 /// A node, with the file and line of its IDs, address and directory, for errors about duplicates.
-struct Placed {
+struct LocatedNode {
     node: NodeSpec,
-    id_at: At,
-    proposer_at: At,
-    address_at: At,
-    directory_at: At,
+    id_at: FileLine,
+    proposer_at: FileLine,
+    address_at: FileLine,
+    directory_at: FileLine,
 }
 
 pub(super) struct Checker {
@@ -272,18 +272,18 @@ pub(super) struct Checker {
 }
 
 impl Checker {
-    pub(super) fn problem(&mut self, (file, line): At, fault: Fault) {
+    pub(super) fn problem(&mut self, (file, line): FileLine, fault: Fault) {
         self.problems.push(Problem { file, line, fault });
     }
 
     /// Records a warning. If several hosts produce the same warning, it is shown only once.
-    pub(super) fn warn(&mut self, (file, line): At, warning: impl std::fmt::Display) {
+    pub(super) fn warn(&mut self, (file, line): FileLine, warning: impl std::fmt::Display) {
         self.warnings.push(format!("{}:{line}: {warning}", file.display()));
     }
 
     /// Reports unknown or misspelt variable names and group names.
-    fn spelling(&mut self, tree: &Tree) {
-        let ansibles: Vec<&str> = access::used().collect();
+    fn check_spelling(&mut self, tree: &Tree) {
+        let ansibles: Vec<&str> = access::used_variables().collect();
         // Only the names for nodes are checked for misspellings. Near matches of sidecar names,
         // such as `paxos-sidecars`, were valid in earlier releases, so inventories may use them for
         // other purposes.
@@ -291,7 +291,7 @@ impl Checker {
         let groups = [&GROUPS[..], &[SIDECARS]].concat();
         for (name, file, line) in &tree.given {
             let meant = misspelt(name, &VARIABLES).or_else(|| misspelt(name, &ansibles));
-            let is_unknown = name.starts_with(OURS) && !variables.contains(&name.as_str());
+            let is_unknown = name.starts_with(PAXOS_PREFIX) && !variables.contains(&name.as_str());
             if meant.is_some() || is_unknown {
                 let nearest = meant.map(str::to_owned).or_else(|| nearest(name, &variables));
                 let fault = Fault::UnknownVariable { name: name.clone(), nearest };
@@ -300,7 +300,7 @@ impl Checker {
         }
         for (name, line) in &tree.groups {
             let meant = misspelt(name, &GROUPS);
-            let is_unknown = name.starts_with(OURS) && !groups.contains(&name.as_str());
+            let is_unknown = name.starts_with(PAXOS_PREFIX) && !groups.contains(&name.as_str());
             if meant.is_some() || is_unknown {
                 let nearest = meant.map(str::to_owned).or_else(|| nearest(name, &groups));
                 let fault = Fault::UnknownGroup { name: name.clone(), nearest };
@@ -310,19 +310,19 @@ impl Checker {
     }
 
     fn cluster(&mut self, tree: &Tree) -> Option<Desired> {
-        let ours: Vec<&Host> = tree.hosts.iter().filter(|host| is_ours(host)).collect();
+        let ours: Vec<&Host> = tree.hosts.iter().filter(|host| is_node(host)).collect();
         let cluster = self.cluster_name(tree, &ours)?;
         let by_groups = tree.groups.keys().any(|group| GROUPS.contains(&group.as_str()));
-        let mut placed = Vec::new();
+        let mut located = Vec::new();
         for host in &ours {
-            placed.extend(self.node(host, &cluster, by_groups));
+            located.extend(self.node(host, &cluster, by_groups));
         }
-        self.unique(&placed);
+        self.check_unique(&located);
         let sizes = self.quorum_sizes(&ours);
-        if placed.len() < ours.len() {
+        if located.len() < ours.len() {
             return None;
         }
-        let mut nodes: Vec<NodeSpec> = placed.into_iter().map(|placed| placed.node).collect();
+        let mut nodes: Vec<NodeSpec> = located.into_iter().map(|located| located.node).collect();
         tuning::add_zones(&mut nodes);
         self.leader_zones(&ours, &nodes);
         let written = sizes.clone().map(|size| size.map(|(size, _)| size));
@@ -332,7 +332,7 @@ impl Checker {
         let specs = self.sidecars(tree, &cluster);
         let sidecars = specs.iter().map(|spec| spec.host.clone()).collect();
         let mut notes = std::mem::take(&mut self.warnings);
-        keep_first(&mut notes);
+        deduplicate(&mut notes);
         let topology =
             Topology { file, cluster, nodes, sidecars, quorums, sizes: written, warnings: notes };
         Some(Desired { topology, sidecars: specs, logins, people })
@@ -376,7 +376,7 @@ impl Checker {
         first.map(|(name, _)| name)
     }
 
-    fn node(&mut self, host: &Host, cluster: &str, by_groups: bool) -> Option<Placed> {
+    fn node(&mut self, host: &Host, cluster: &str, by_groups: bool) -> Option<LocatedNode> {
         let here = (self.file.clone(), host.line);
         if !is_node_name(&host.name) {
             self.problem(here.clone(), Fault::Name(host.name.clone(), "node"));
@@ -421,10 +421,10 @@ impl Checker {
         let address_at = port_at.or(address_at).unwrap_or_else(|| here.clone());
         let proposer_at = proposer_at.unwrap_or_else(|| id_at.clone());
         let directory_at = directory_at.unwrap_or(here);
-        Some(Placed { node, id_at, proposer_at, address_at, directory_at })
+        Some(LocatedNode { node, id_at, proposer_at, address_at, directory_at })
     }
 
-    fn id(&mut self, host: &Host) -> Option<(u64, At)> {
+    fn id(&mut self, host: &Host) -> Option<(u64, FileLine)> {
         if !host.variables.contains_key("paxos_id") {
             let hint = "give each host a number of its own that never changes and is never reused";
             self.missing(host, "paxos_id", hint);
@@ -453,7 +453,7 @@ impl Checker {
         host: &Host,
         proposes: bool,
         id: Option<u64>,
-    ) -> (Option<ProposerId>, Option<At>) {
+    ) -> (Option<ProposerId>, Option<FileLine>) {
         let own = self.number(host, "paxos_proposer_id", 0..=u64::MAX, "a whole number, 0 to 99");
         let at = own.as_ref().map(|(_, at)| at.clone());
         let Some(wanted) = own.map(|(wanted, _)| wanted).or(id) else { return (None, at) };
@@ -470,12 +470,12 @@ impl Checker {
         }
     }
 
-    fn unique(&mut self, placed: &[Placed]) {
+    fn check_unique(&mut self, located: &[LocatedNode]) {
         let mut ids = BTreeMap::new();
         let mut proposers = BTreeMap::new();
         let mut addresses = BTreeMap::new();
         let mut directories = BTreeMap::new();
-        for Placed { node, id_at, proposer_at, address_at, directory_at } in placed {
+        for LocatedNode { node, id_at, proposer_at, address_at, directory_at } in located {
             let second = node.name.clone();
             if let Some(first) = ids.insert(node.id, second.clone()) {
                 let fault = Fault::IdTwice { id: node.id.0, first, second: second.clone() };
@@ -509,7 +509,7 @@ impl Checker {
 
     /// Reads the quorum sizes for phases 1 and 2, which must be the same on all hosts. Returns each
     /// size with the location of its last definition.
-    fn quorum_sizes(&mut self, ours: &[&Host]) -> [Option<(u64, At)>; 2] {
+    fn quorum_sizes(&mut self, ours: &[&Host]) -> [Option<(u64, FileLine)>; 2] {
         let mut sizes = [None, None];
         let names = ["paxos_quorum_phase1", "paxos_quorum_phase2"];
         for (name, size) in names.into_iter().zip(&mut sizes) {
@@ -539,7 +539,7 @@ impl Checker {
     fn quorums(
         &mut self,
         nodes: &[NodeSpec],
-        [phase1, phase2]: [Option<(u64, At)>; 2],
+        [phase1, phase2]: [Option<(u64, FileLine)>; 2],
     ) -> Option<QuorumSystem> {
         let start = (self.file.clone(), 0);
         let has = |role: fn(&NodeSpec) -> bool| nodes.iter().any(role);
@@ -559,7 +559,7 @@ impl Checker {
         let count = u16::try_from(count).unwrap_or(u16::MAX);
         let majority = QuorumSystem::majority(count).ok()?;
         let at = phase2.as_ref().or(phase1.as_ref()).map(|(_, at)| at.clone());
-        let size = |given: Option<(u64, At)>, default: usize| {
+        let size = |given: Option<(u64, FileLine)>, default: usize| {
             given.map_or(default as u16, |(size, _)| u16::try_from(size).unwrap_or(u16::MAX))
         };
         let first = size(phase1, majority.phase1());
@@ -578,7 +578,7 @@ impl Checker {
 ///
 /// A host that runs only a sidecar still inherits node variables such as `paxos_cluster` from the
 /// group `all`. So `paxos_id` is the only variable that makes a sidecar's host a node.
-fn is_ours(host: &Host) -> bool {
+fn is_node(host: &Host) -> bool {
     let counting = if host.groups.contains(SIDECARS) { &["paxos_id"][..] } else { &VARIABLES };
     host.variables.keys().any(|name| counting.contains(&name.as_str()))
         || host.groups.iter().any(|group| GROUPS.contains(&group.as_str()))

@@ -4,20 +4,20 @@
 pub const SECTIONS: [&str; 3] = ["hosts", "children", "vars"];
 
 /// The prefix of the inventory variables and groups that `paxos-ctl` defines.
-pub const OURS: &str = "paxos_";
+pub const PAXOS_PREFIX: &str = "paxos_";
 
 /// The prefix of Ansible's own variables.
-const ANSIBLES: &str = "ansible_";
+const ANSIBLE_PREFIX: &str = "ansible_";
 
 /// Returns whether a name starts with `paxos_` or `ansible_`, ignoring case and similar differences
 /// in spelling.
 pub fn is_relevant(variable: &str) -> bool {
     let folded = folded(variable);
-    folded.starts_with(OURS) || folded.starts_with(ANSIBLES)
+    folded.starts_with(PAXOS_PREFIX) || folded.starts_with(ANSIBLE_PREFIX)
 }
 
 /// Returns whether a key in a group is at most one typo away from `hosts`, `children` or `vars`.
-pub fn is_slip_of_section(key: &str) -> bool {
+pub fn is_section_typo(key: &str) -> bool {
     let folded = folded(key);
     SECTIONS.iter().any(|section| strsim::damerau_levenshtein(&folded, section) <= 1)
 }
@@ -38,7 +38,7 @@ pub fn nearest(name: &str, known: &[&str]) -> Option<String> {
     let best = known.iter().min_by_key(distance)?;
     // Accept an edit distance of up to half the name's length, not counting the prefix `paxos_`. A
     // name that differs more is unlikely to be a typo.
-    (distance(&best) * 2 <= name.len().saturating_sub(OURS.len()).max(2))
+    (distance(&best) * 2 <= name.len().saturating_sub(PAXOS_PREFIX.len()).max(2))
         .then(|| (*best).to_string())
 }
 
@@ -72,7 +72,7 @@ mod tests {
         assert_eq!(misspelt("ansible_host", &known), None);
         assert_eq!(misspelt("ansible_hosts", &known), None);
         assert!(!is_relevant("http_port"));
-        assert!(is_slip_of_section("Hosts") && is_slip_of_section("host"));
-        assert!(!is_slip_of_section("x-defaults"));
+        assert!(is_section_typo("Hosts") && is_section_typo("host"));
+        assert!(!is_section_typo("x-defaults"));
     }
 }

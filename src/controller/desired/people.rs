@@ -43,7 +43,7 @@ impl Checker {
     pub(super) fn people(&mut self, ours: &[&Host]) -> Vec<PlainKey> {
         let first = ours.first().and_then(|host| host.variables.get(PEOPLE));
         for host in ours.iter().skip(1) {
-            if !agree(ours[0], host, PEOPLE) {
+            if !have_same_value(ours[0], host, PEOPLE) {
                 let at = host.variables.get(PEOPLE).map(|it| (it.file.clone(), it.line));
                 let fault = Fault::Differs {
                     host: host.name.clone(),
@@ -58,7 +58,12 @@ impl Checker {
             return Vec::new();
         };
         let Value::Map(_) = value else {
-            self.shape((file, line), PEOPLE.to_owned(), &value, "a mapping from names to keys");
+            self.wrong_type(
+                (file, line),
+                PEOPLE.to_owned(),
+                &value,
+                "a mapping from names to keys",
+            );
             return Vec::new();
         };
         let (mut people, mut holders) = (Vec::new(), BTreeMap::new());
@@ -70,7 +75,7 @@ impl Checker {
                     let wanted = "another key for each name: rights are found by the key";
                     let value = format!("the key of {other}");
                     let variable = format!("{PEOPLE}: {}", person.name);
-                    self.misfit((file.clone(), entry.line), &variable, value, wanted);
+                    self.invalid((file.clone(), entry.line), &variable, value, wanted);
                 }
                 None => {
                     holders.insert(key, &entry.key);
@@ -85,7 +90,7 @@ impl Checker {
         let at = (file.to_owned(), *line);
         let variable = format!("{PEOPLE}: {name}");
         let Value::Map(parts) = &node.value else {
-            self.shape(at, variable, &node.value, "a mapping with rights and key");
+            self.wrong_type(at, variable, &node.value, "a mapping with rights and key");
             return None;
         };
         let (mut rights, mut key) = (None, None);
@@ -129,7 +134,13 @@ impl Checker {
         }
     }
 
-    fn shape(&mut self, at: (PathBuf, u64), what: String, found: &Value, wanted: &'static str) {
+    fn wrong_type(
+        &mut self,
+        at: (PathBuf, u64),
+        what: String,
+        found: &Value,
+        wanted: &'static str,
+    ) {
         let found = found.kind();
         self.problem(at, Fault::Shape { what, found, wanted });
     }
@@ -181,7 +192,7 @@ fn scalar(node: &Node) -> Option<String> {
 }
 
 /// Returns whether `variable` has the same value on both hosts, or is unset on both.
-pub(super) fn agree(one: &Host, other: &Host, variable: &str) -> bool {
+pub(super) fn have_same_value(one: &Host, other: &Host, variable: &str) -> bool {
     match [one, other].map(|host| host.variables.get(variable)) {
         [Some(one), Some(other)] => {
             Arc::ptr_eq(one, other) || canonical(&one.value) == canonical(&other.value)

@@ -8,7 +8,7 @@
 use super::Checker;
 use super::groups::Host;
 use super::problem::Fault;
-use super::values::At;
+use super::values::FileLine;
 use crate::controller::host::pod::{CONTAINER, Pod, is_label, is_pod_name};
 use crate::files::home_path;
 
@@ -48,7 +48,7 @@ const NAME_WANTED: &str = "a name of Kubernetes: lower-case letters, digits and 
 impl Checker {
     /// Reads the pod settings of a host. `address` is the value of `ansible_host`, which Ansible
     /// uses as the default pod name.
-    pub(super) fn pod(&mut self, host: &Host, address: Option<&(String, At)>) -> Pod {
+    pub(super) fn pod(&mut self, host: &Host, address: Option<&(String, FileLine)>) -> Pod {
         for variable in IN_KUBECONFIG {
             if let Some(setting) = host.variables.get(variable) {
                 let at = (setting.file.clone(), setting.line);
@@ -59,12 +59,12 @@ impl Checker {
         let name = self.text_option(host, &[POD]).or_else(|| address.cloned());
         let (name, at) = name.unwrap_or_else(|| (host.name.clone(), here));
         if !is_pod_name(&name) {
-            self.misfit(at, POD, name.clone(), NAME_WANTED);
+            self.invalid(at, POD, name.clone(), NAME_WANTED);
         }
         let mut label = |variable: &'static str| {
             let (name, at) = self.text_option(host, &[variable])?;
             if !is_label(&name) {
-                self.misfit(at, variable, name.clone(), NAME_WANTED);
+                self.invalid(at, variable, name.clone(), NAME_WANTED);
             }
             Some(name)
         };

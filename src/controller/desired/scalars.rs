@@ -8,9 +8,9 @@ use super::yaml::{Form, Scalar};
 /// The type that YAML 1.1 gives an unquoted value.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Plain {
-    Truth(bool),
-    Whole(i64),
-    Fraction(f64),
+    Bool(bool),
+    Integer(i64),
+    Float(f64),
     Text,
 }
 
@@ -19,9 +19,9 @@ impl Scalar {
     /// is 22.
     pub fn whole(&self) -> Option<i64> {
         match (self.form, plain(&self.text)) {
-            (Form::Plain, Plain::Whole(number)) => Some(number),
+            (Form::Plain, Plain::Integer(number)) => Some(number),
             // Truncate the fraction, like Python's `int()`.
-            (Form::Plain, Plain::Fraction(number)) if number.abs() < 1e15 => Some(number as i64),
+            (Form::Plain, Plain::Float(number)) if number.abs() < 1e15 => Some(number as i64),
             _ => digits(self.text.trim(), 10),
         }
     }
@@ -29,7 +29,7 @@ impl Scalar {
     /// Like [`Scalar::whole`], but also converts true to 1 and false to 0, as Python does.
     pub fn whole_or_truth(&self) -> Option<i64> {
         match (self.form, plain(&self.text)) {
-            (Form::Plain, Plain::Truth(truth)) => Some(i64::from(truth)),
+            (Form::Plain, Plain::Bool(truth)) => Some(i64::from(truth)),
             _ => self.whole(),
         }
     }
@@ -42,9 +42,9 @@ impl Scalar {
     pub fn to_text(&self) -> Option<String> {
         match plain(&self.text) {
             _ if self.form != Form::Plain => Some(self.text.clone()),
-            Plain::Truth(_) => None,
-            Plain::Whole(number) => Some(number.to_string()),
-            Plain::Fraction(number) => Some(format!("{number:?}")),
+            Plain::Bool(_) => None,
+            Plain::Integer(number) => Some(number.to_string()),
+            Plain::Float(number) => Some(format!("{number:?}")),
             Plain::Text => Some(self.text.clone()),
         }
     }
@@ -95,10 +95,10 @@ fn digits(text: &str, radix: u32) -> Option<i64> {
 fn plain(text: &str) -> Plain {
     match text {
         "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => {
-            return Plain::Truth(true);
+            return Plain::Bool(true);
         }
         "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => {
-            return Plain::Truth(false);
+            return Plain::Bool(false);
         }
         _ => {}
     }
@@ -118,10 +118,10 @@ fn plain(text: &str) -> Plain {
         _ => digits(rest, 10),
     };
     if let Some(number) = whole {
-        return Plain::Whole(sign * number);
+        return Plain::Integer(sign * number);
     }
-    match fraction(rest) {
-        Some(number) => Plain::Fraction(f64::from(sign as i32) * number),
+    match parse_float(rest) {
+        Some(number) => Plain::Float(f64::from(sign as i32) * number),
         None => Plain::Text,
     }
 }
@@ -139,7 +139,7 @@ fn sexagesimal(text: &str) -> Option<i64> {
 }
 
 /// Parses a YAML 1.1 float. The decimal point is required, and an exponent must have a sign.
-fn fraction(text: &str) -> Option<f64> {
+fn parse_float(text: &str) -> Option<f64> {
     let (mantissa, exponent) = match text.split_once(['e', 'E']) {
         Some((mantissa, exponent)) => (mantissa, Some(exponent)),
         None => (text, None),
@@ -166,21 +166,21 @@ mod tests {
     #[test]
     fn values_without_quotes_are_those_of_yaml_1_1() {
         for (text, expected) in [
-            ("22", Plain::Whole(22)),
-            ("022", Plain::Whole(18)),
+            ("22", Plain::Integer(22)),
+            ("022", Plain::Integer(18)),
             ("08", Plain::Text),
-            ("0x16", Plain::Whole(22)),
-            ("0b11", Plain::Whole(3)),
-            ("1_000", Plain::Whole(1000)),
-            ("+5", Plain::Whole(5)),
-            ("-5", Plain::Whole(-5)),
-            ("1:30", Plain::Whole(90)),
+            ("0x16", Plain::Integer(22)),
+            ("0b11", Plain::Integer(3)),
+            ("1_000", Plain::Integer(1000)),
+            ("+5", Plain::Integer(5)),
+            ("-5", Plain::Integer(-5)),
+            ("1:30", Plain::Integer(90)),
             ("1:60", Plain::Text),
-            ("1.10", Plain::Fraction(1.1)),
+            ("1.10", Plain::Float(1.1)),
             ("1e3", Plain::Text),
-            ("1.0e+3", Plain::Fraction(1000.0)),
+            ("1.0e+3", Plain::Float(1000.0)),
             ("10.0.0.1", Plain::Text),
-            ("no", Plain::Truth(false)),
+            ("no", Plain::Bool(false)),
             ("nO", Plain::Text),
             ("y", Plain::Text),
             ("db1", Plain::Text),

@@ -10,7 +10,7 @@ use super::access::Access;
 use super::etcd_port::EtcdPort;
 use super::groups::{Host, Tree};
 use super::problem::Fault;
-use super::tuning::for_ansible;
+use super::tuning::find_unusable;
 use crate::controller::host::Layout;
 use crate::controller::host::connection::Connection;
 use crate::files::yaml::Value;
@@ -88,7 +88,7 @@ impl Checker {
             {
                 let value = format!("{first} and {}", host.name);
                 let wanted = "different machines: root installs one sidecar for each cluster";
-                self.misfit((self.file.clone(), host.line), SIDECARS, value, wanted);
+                self.invalid((self.file.clone(), host.line), SIDECARS, value, wanted);
             }
             sidecars.push((host, sidecar));
         }
@@ -97,7 +97,7 @@ impl Checker {
     }
 
     fn sidecar(&mut self, host: &Host, cluster: &str) -> Option<SidecarSpec> {
-        self.must_be_nameable(host, cluster);
+        self.check_names(host, cluster);
         let Access { connection, layout, .. } = self.access(host, cluster);
         let directory = self.sidecar_directory(host, cluster, &connection, &layout);
         let port = self.number(host, ETCD_PORT, PORT_MIN.into()..=65_535, "a port, 1024 to 65535");
@@ -123,7 +123,7 @@ impl Checker {
             self.missing(host, RIGHTS, "say what its applications may do, such as write:/service/");
         }
         let settings = host.variables.get(SETTINGS).and_then(|it| {
-            let read = further_settings(&it.value, it.line);
+            let read = extra_settings(&it.value, it.line);
             read.map_err(|(line, fault)| self.problem((it.file.clone(), line), fault)).ok()
         });
         let settings = settings.unwrap_or_default();
@@ -137,15 +137,15 @@ impl Checker {
 
     /// Checks that the host name and the cluster name are usable in file paths and in a
     /// certificate.
-    fn must_be_nameable(&mut self, host: &Host, cluster: &str) {
+    fn check_names(&mut self, host: &Host, cluster: &str) {
         let here = (self.file.clone(), host.line);
         if !is_node_name(&host.name) || !is_person_name(&key_name(&host.name)) {
             let wanted = "a name of at most 56 small letters, digits and . _ -";
-            self.misfit(here.clone(), "the host of a sidecar", host.name.clone(), wanted);
+            self.invalid(here.clone(), "the host of a sidecar", host.name.clone(), wanted);
         }
         if cluster == "sidecar" {
             let wanted = "another name: its nodes and all sidecars would share /run/paxos-sidecar";
-            self.misfit(here, "paxos_cluster", cluster.to_owned(), wanted);
+            self.invalid(here, "paxos_cluster", cluster.to_owned(), wanted);
         }
         let wanted = "the cluster of this inventory's nodes";
         self.parsed(host, "paxos_cluster", wanted, |text| (text == cluster).then_some(()));
@@ -164,7 +164,7 @@ impl Checker {
             (Connection::Kubectl(_), _) => {
                 let wanted = "local or ssh for a sidecar; a pod gets one from its manifest";
                 let at = (self.file.clone(), host.line);
-                self.misfit(at, "ansible_connection", connection.to_string(), wanted);
+                self.invalid(at, "ansible_connection", connection.to_string(), wanted);
                 return None;
             }
             (Connection::Local, None) => self.state_home.join("paxos"),
@@ -172,9 +172,9 @@ impl Checker {
             (Connection::Ssh(login), Some((path, at))) => {
                 if login.becomes_root || login.user.as_deref() == Some("root") {
                     let wanted = "left out where root installs";
-                    self.misfit(at, DIRECTORY, path.display().to_string(), wanted);
+                    self.invalid(at, DIRECTORY, path.display().to_string(), wanted);
                 } else if !path.is_absolute() {
-                    self.misfit(at, DIRECTORY, path.display().to_string(), "an absolute path");
+                    self.invalid(at, DIRECTORY, path.display().to_string(), "an absolute path");
                 }
                 path
             }
@@ -228,9 +228,9 @@ fn http_address(text: &str) -> Option<Option<SocketAddr>> {
 
 /// Validates `paxos_sidecar_settings` in the same way as the sidecar will. An error includes its
 /// line number.
-fn further_settings(value: &Value, line: u64) -> Result<BTreeMap<String, String>, (u64, Fault)> {
+fn extra_settings(value: &Value, line: u64) -> Result<BTreeMap<String, String>, (u64, Fault)> {
     let wrong = |line, what: &str| (line, Fault::Setting(format!("{SETTINGS}: {what}")));
-    let entries = match (for_ansible(SETTINGS, line, value), value) {
+    let entries = match (find_unusable(SETTINGS, line, value), value) {
         (Some(fault), _) => return Err(fault),
         (None, Value::Map(entries)) => &entries[..],
         (None, Value::Null) => &[],

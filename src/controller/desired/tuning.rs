@@ -47,7 +47,7 @@ const LEADER_ZONE: &str = "leader.zone";
 /// The settings that are not allowed in `paxos_settings`, because they are derived from the rest of
 /// the inventory. Each is paired with the variable that the error message tells the user to set
 /// instead.
-const ELSEWHERE: [(&str, &str); 11] = [
+const DERIVED: [(&str, &str); 11] = [
     ("cluster", "paxos_cluster"),
     ("node", "the host's name"),
     ("id", "paxos_id"),
@@ -142,7 +142,7 @@ impl Checker {
             match scalar.truth() {
                 Some(true) => _ = tuning.insert(DIALS_OUT.0, true.to_string()),
                 Some(false) => {}
-                None => self.misfit(at, DIALS_OUT.1, scalar.text, "true or false"),
+                None => self.invalid(at, DIALS_OUT.1, scalar.text, "true or false"),
             }
         }
         let listed: Option<u64> = tuning.remove(CONNECTIONS).and_then(|text| text.parse().ok());
@@ -153,7 +153,7 @@ impl Checker {
         };
         if listed.is_some_and(|listed| listed != own) {
             let wanted = "the same as connections_max in paxos_settings; remove one of them";
-            self.misfit(at, variable, own.to_string(), wanted);
+            self.invalid(at, variable, own.to_string(), wanted);
         }
         (tuning, Some(own))
     }
@@ -164,7 +164,7 @@ impl Checker {
             let Setting { file, line, value } = &**setting;
             let node = Node { line: *line, value: value.clone() };
             let read = read_some(&[Entry { key: key.to_owned(), line: *line, node }]);
-            let fault = match (for_ansible(variable, *line, value), read) {
+            let fault = match (find_unusable(variable, *line, value), read) {
                 (Some((_, fault)), _) => fault,
                 _ if tuning.contains_key(key) => {
                     Fault::SetElsewhere { key: key.to_owned(), instead: variable }
@@ -194,7 +194,7 @@ impl Checker {
                     found: other.kind(),
                     wanted: "a mapping from settings to values",
                 };
-                let (line, fault) = for_ansible(SETTINGS, *line, other).unwrap_or((*line, shape));
+                let (line, fault) = find_unusable(SETTINGS, *line, other).unwrap_or((*line, shape));
                 self.problem((file.clone(), line), fault);
                 return Tuning::new();
             }
@@ -203,10 +203,11 @@ impl Checker {
         for entry in entries {
             let first = entry.key.split('.').next().unwrap_or_default();
             let name = format!("{SETTINGS}: {}", entry.key);
-            if let Some((_, instead)) = ELSEWHERE.into_iter().find(|(key, _)| *key == first) {
+            if let Some((_, instead)) = DERIVED.into_iter().find(|(key, _)| *key == first) {
                 let fault = Fault::SetElsewhere { key: entry.key.clone(), instead };
                 self.problem((file.clone(), entry.line), fault);
-            } else if let Some((line, fault)) = for_ansible(&name, entry.line, &entry.node.value) {
+            } else if let Some((line, fault)) = find_unusable(&name, entry.line, &entry.node.value)
+            {
                 self.problem((file.clone(), line), fault);
             } else {
                 usable.push(entry.clone());
@@ -232,15 +233,15 @@ impl Checker {
 
 /// Searches `value` recursively for a template or an encrypted value, which only Ansible can
 /// evaluate. Returns the line and the error for the first match.
-pub(super) fn for_ansible(name: &str, line: u64, value: &Value) -> Option<(u64, Fault)> {
+pub(super) fn find_unusable(name: &str, line: u64, value: &Value) -> Option<(u64, Fault)> {
     match value {
         Value::Null => None,
         Value::Scalar(scalar) => unusable(name, scalar).map(|fault| (line, fault)),
         Value::List(items) => {
-            items.iter().find_map(|item| for_ansible(name, item.line, &item.value))
+            items.iter().find_map(|item| find_unusable(name, item.line, &item.value))
         }
         Value::Map(entries) => entries.iter().find_map(|entry| {
-            for_ansible(&format!("{name}.{}", entry.key), entry.line, &entry.node.value)
+            find_unusable(&format!("{name}.{}", entry.key), entry.line, &entry.node.value)
         }),
     }
 }

@@ -14,25 +14,25 @@ use std::ops::RangeInclusive;
 use std::path::{Component, PathBuf};
 
 /// A source location: a file and a line number.
-pub(super) type At = (PathBuf, u64);
+pub(super) type FileLine = (PathBuf, u64);
 
 /// The Unicode replacement character, which marks bytes that could not be decoded.
-const LOST_LETTER: char = '\u{fffd}';
+const REPLACEMENT_CHAR: char = '\u{fffd}';
 
 /// The opening delimiters of Jinja expressions, statements and comments.
 const TEMPLATE_MARKS: [&str; 3] = ["{{", "{%", "{#"];
 
 /// The value of an Ansible option, with its source location.
-pub(super) struct Given {
+pub(super) struct OptionValue {
     /// The variable that set the option. An option can have several variable names.
     pub(super) name: &'static str,
     pub(super) scalar: Scalar,
-    pub(super) at: At,
+    pub(super) at: FileLine,
 }
 
 impl Checker {
     /// Returns a scalar `paxos_*` variable exactly as written, with its location.
-    pub(super) fn text(&mut self, host: &Host, variable: &str) -> Option<(String, At)> {
+    pub(super) fn text(&mut self, host: &Host, variable: &str) -> Option<(String, FileLine)> {
         self.single(host, variable).map(|(scalar, at)| (scalar.text, at))
     }
 
@@ -42,12 +42,12 @@ impl Checker {
         variable: &str,
         range: RangeInclusive<u64>,
         wanted: &'static str,
-    ) -> Option<(u64, At)> {
+    ) -> Option<(u64, FileLine)> {
         let (scalar, at) = self.single(host, variable)?;
         match scalar.count() {
             Some(number) if range.contains(&number) => Some((number, at)),
             _ => {
-                self.misfit(at, variable, scalar.text, wanted);
+                self.invalid(at, variable, scalar.text, wanted);
                 None
             }
         }
@@ -59,7 +59,7 @@ impl Checker {
     /// If several of these variables are set, the one that comes last in `names` takes precedence.
     /// It does not matter whether a variable is set for the host or for one of its groups. Null and
     /// the empty string count as unset.
-    pub(super) fn option(&mut self, host: &Host, names: &[&'static str]) -> Option<Given> {
+    pub(super) fn option(&mut self, host: &Host, names: &[&'static str]) -> Option<OptionValue> {
         let is_set = |name: &&&'static str| {
             host.variables.get(**name).is_some_and(|setting| match &setting.value {
                 Value::Null => false,
@@ -69,7 +69,7 @@ impl Checker {
         };
         let name = *names.iter().rev().find(is_set)?;
         let (scalar, at) = self.single(host, name)?;
-        Some(Given { name, scalar, at })
+        Some(OptionValue { name, scalar, at })
     }
 
     /// Like [`Checker::option`], but converts the value to a string.
@@ -77,50 +77,56 @@ impl Checker {
         &mut self,
         host: &Host,
         names: &[&'static str],
-    ) -> Option<(String, At)> {
-        let Given { name, scalar, at } = self.option(host, names)?;
+    ) -> Option<(String, FileLine)> {
+        let OptionValue { name, scalar, at } = self.option(host, names)?;
         match scalar.to_text() {
             Some(text) => Some((text, at)),
             None => {
                 let wanted = "text; YAML reads this as true or false, so write it in quotes";
-                self.misfit(at, name, scalar.text, wanted);
+                self.invalid(at, name, scalar.text, wanted);
                 None
             }
         }
     }
 
-    /// Reads a path, which must be absolute or start with `~/`. If `is_here` is true, the path is
+    /// Reads a path, which must be absolute or start with `~/`. If `is_local` is true, the path is
     /// local and `~` is expanded now. Otherwise the remote host expands it later.
     pub(super) fn path(
         &mut self,
         host: &Host,
         variable: &str,
-        is_here: bool,
-    ) -> Option<(PathBuf, At)> {
+        is_local: bool,
+    ) -> Option<(PathBuf, FileLine)> {
         let (text, at) = self.text(host, variable)?;
-        let path = if is_here { home_path::resolved(&text) } else { PathBuf::from(&text) };
-        let is_whole = path.is_absolute() || !is_here && text.starts_with("~/");
+        let path = if is_local { home_path::resolved(&text) } else { PathBuf::from(&text) };
+        let is_whole = path.is_absolute() || !is_local && text.starts_with("~/");
         let plain = !text.chars().any(char::is_control) && text.trim() == text;
         let climbs = path.components().any(|part| part == Component::ParentDir);
         if is_whole && path.components().count() > 1 && plain && !climbs {
             return Some((path, at));
         }
         let wanted = "an absolute path, without \"..\", line breaks or blanks at its ends";
-        self.misfit(at, variable, text, wanted);
+        self.invalid(at, variable, text, wanted);
         None
     }
 
-    pub(super) fn misfit(&mut self, at: At, variable: &str, value: String, wanted: &'static str) {
+    pub(super) fn invalid(
+        &mut self,
+        at: FileLine,
+        variable: &str,
+        value: String,
+        wanted: &'static str,
+    ) {
         self.problem(at, Fault::Value { variable: variable.to_owned(), value, wanted });
     }
 
     /// Returns a variable's scalar value. Records a problem if the value is not a scalar, is
     /// encrypted, contains a template, or has bytes that could not be decoded.
-    pub(super) fn single(&mut self, host: &Host, variable: &str) -> Option<(Scalar, At)> {
+    pub(super) fn single(&mut self, host: &Host, variable: &str) -> Option<(Scalar, FileLine)> {
         let Setting { file, line, value } = &**host.variables.get(variable)?;
         let at = (file.clone(), *line);
         let Value::Scalar(scalar) = value else {
-            self.misfit(at, variable, value.kind().to_owned(), "a single value");
+            self.invalid(at, variable, value.kind().to_owned(), "a single value");
             return None;
         };
         match unusable(variable, scalar) {
@@ -143,5 +149,5 @@ pub(super) fn unusable(variable: &str, scalar: &Scalar) -> Option<Fault> {
     if TEMPLATE_MARKS.iter().any(|mark| value.contains(mark)) {
         return Some(Fault::Template { variable, value });
     }
-    value.contains(LOST_LETTER).then_some(Fault::LostLetter { variable, value })
+    value.contains(REPLACEMENT_CHAR).then_some(Fault::LostLetter { variable, value })
 }

@@ -3,7 +3,7 @@
 
 use super::state::{ClusterState, STATE};
 use crate::controller::desired::PlainKey;
-use crate::controller::desired::logins::Who;
+use crate::controller::desired::logins::Grantee;
 use crate::controller::host::error::HostError;
 use crate::controller::host::interface::Host;
 use crate::controller::host::{HostState, NodePaths, Wanted, names};
@@ -25,7 +25,7 @@ pub(crate) struct Lists {
 }
 
 /// Maps user names to UIDs, and group names to GIDs.
-pub(crate) type Numbers = BTreeMap<Who, Who>;
+pub(crate) type Numbers = BTreeMap<Grantee, Grantee>;
 
 impl Lists {
     pub fn of(found: &HostState) -> Lists {
@@ -34,9 +34,9 @@ impl Lists {
     }
 
     /// Returns the entries of the accounts list, each with its permissions.
-    pub fn accounts(&self) -> impl Iterator<Item = (Who, &str)> {
+    pub fn accounts(&self) -> impl Iterator<Item = (Grantee, &str)> {
         let lines = self.accounts.lines().filter_map(|line| line.trim().rsplit_once(' '));
-        lines.filter_map(|(who, rights)| Some((Who::parse(who)?, rights)))
+        lines.filter_map(|(who, rights)| Some((Grantee::parse(who)?, rights)))
     }
 }
 
@@ -48,33 +48,34 @@ impl Lists {
 pub(crate) fn look_up(
     host: &dyn Host,
     paths: &NodePaths,
-    named: &[Who],
-    numbered: &[Who],
+    named: &[Grantee],
+    numbered: &[Grantee],
 ) -> Result<Option<Numbers>, HostError> {
     let mut numbers = Numbers::new();
     if named.is_empty() && numbered.is_empty() {
         return Ok(Some(numbers));
     }
     // A binary that does not support lookups responds as if the account did not exist. To detect
-    // such a binary, also look up UID 0, which exists on every host. `Who::All` serves as the
+    // such a binary, also look up UID 0, which exists on every host. `Grantee::All` serves as the
     // placeholder for this extra lookup.
     let queries = numbered.iter().map(|who| (names::NAME_OF, who));
-    let queries = queries.chain(named.iter().chain([&Who::All]).map(|who| (names::NUMBER_OF, who)));
+    let queries =
+        queries.chain(named.iter().chain([&Grantee::All]).map(|who| (names::NUMBER_OF, who)));
     let files = Vec::from_iter(queries.clone().map(|(query, who)| match who {
-        Who::Group(name) => format!("{query}group/{name}"),
-        Who::User(name) => format!("{query}passwd/{name}"),
-        Who::All => format!("{query}passwd/0"),
+        Grantee::Group(name) => format!("{query}group/{name}"),
+        Grantee::User(name) => format!("{query}passwd/{name}"),
+        Grantee::All => format!("{query}passwd/0"),
     }));
     let results = host.find(paths, &Wanted { executable: None, files: &files })?.files;
     for ((query, who), result) in queries.zip(results) {
         let Some(result) = result.and_then(|it| String::from_utf8(it).ok()) else { continue };
         if query == names::NAME_OF {
-            numbers.insert(who.called(result), who.clone());
+            numbers.insert(who.with_name(result), who.clone());
         } else if result.parse::<u32>().is_ok() {
-            numbers.insert(who.clone(), who.called(result));
+            numbers.insert(who.clone(), who.with_name(result));
         }
     }
-    Ok(Some(numbers).filter(|numbers| named.is_empty() || numbers.contains_key(&Who::All)))
+    Ok(Some(numbers).filter(|numbers| named.is_empty() || numbers.contains_key(&Grantee::All)))
 }
 
 impl ClusterKeys {

@@ -148,7 +148,7 @@ impl Sidecar {
 pub(crate) fn setup(paths: &SidecarPaths, spec: &SidecarSpec) -> Setup {
     let needs_token = spec.etcd.listen.is_some()
         && !spec.is_open
-        && !spec.etcd.has_proofs()
+        && !spec.etcd.authenticates_clients()
         && !spec.settings.contains_key("token_file");
     let mut settings =
         "# Written by paxos-ctl from the inventory; deploy replaces it.\n".to_owned();

@@ -4,7 +4,7 @@
 //! same deployment may be removing another user's access, and a typo must not delay that.
 
 use crate::controller::desired::Desired;
-use crate::controller::desired::logins::Who;
+use crate::controller::desired::logins::Grantee;
 use crate::controller::facts::access::{Lists, Numbers};
 use crate::controller::facts::found::{Facts, NodeFacts};
 use crate::controller::host::found::FileState;
@@ -68,9 +68,9 @@ fn grants(lists: &Lists, numbers: Option<&Numbers>) -> Grants {
     let names = BTreeMap::from_iter(numbers.into_iter().flatten().map(|(name, id)| (id, name)));
     for (who, permissions) in lists.accounts() {
         let who = match names.get(&who).copied().unwrap_or(&who) {
-            Who::User(name) => format!("account {name}"),
-            Who::Group(name) => format!("group {name}"),
-            Who::All => "all accounts".to_owned(),
+            Grantee::User(name) => format!("account {name}"),
+            Grantee::Group(name) => format!("group {name}"),
+            Grantee::All => "all accounts".to_owned(),
         };
         grant(who, permissions.to_owned());
     }
@@ -143,11 +143,11 @@ pub(crate) fn numbered(
     for (who, permissions) in lists.accounts() {
         if let Some(number) = numbers.get(&who) {
             text += &format!("{} {permissions}\n", number.to_text());
-        } else if let Who::User(name) | Who::Group(name) = &who {
+        } else if let Grantee::User(name) | Grantee::Group(name) = &who {
             let kept = nameless
-                .extract_if(.., |it| it.0.called(name.clone()) == who && it.1 == permissions);
+                .extract_if(.., |it| it.0.with_name(name.clone()) == who && it.1 == permissions);
             text.extend(kept.map(|(number, _)| format!("{} {permissions}\n", number.to_text())));
-            let kind = if matches!(who, Who::User(_)) { "account" } else { "group" };
+            let kind = if matches!(who, Grantee::User(_)) { "account" } else { "group" };
             let message = format!("{node}: its host has no {kind} {name:?}");
             let hint = "correct paxos_accounts, where a group is written \"%GROUP\", or make it on \
                         the host";
@@ -165,7 +165,7 @@ mod tests {
     fn an_unknown_name_keeps_its_number_and_holds_back_no_removal() {
         let list = |text: &str| Lists { accounts: text.to_owned(), ..Lists::default() };
         let installed = list("user 1 admin\nuser 2 admin\nuser 3 read\n");
-        let numbers = [(Who::User("bob".into()), Who::User("2".into()))].into();
+        let numbers = [(Grantee::User("bob".into()), Grantee::User("2".into()))].into();
         let mut faults = Vec::new();
         let text = numbered(&list("user ann admin\n"), &installed, "n1", &numbers, &mut faults);
         let shown = changes(&grants(&installed, Some(&numbers)), &grants(&list(&text), None));

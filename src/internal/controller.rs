@@ -81,7 +81,7 @@ pub fn check_locally(
         topology,
         file,
         keys_dir,
-        tool,
+        own_binary: tool,
         binary: None,
         backup: None,
         host,

@@ -9,7 +9,7 @@ use crate::controller::apply::deploy::resume::how_to_go_on;
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::journal;
 use crate::controller::facts::journal::Journal;
-use crate::controller::facts::placement::homes::give_back_keys;
+use crate::controller::facts::placement::homes::restore_keys_owner;
 use crate::controller::facts::state::STATE;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::one_line;
@@ -43,7 +43,7 @@ pub(crate) fn journaled<T>(
             format!("paxos-ctl: the journal of this run is cut short: {error}\n").as_bytes(),
         );
     }
-    give_back_keys(cluster);
+    restore_keys_owner(cluster);
     result
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn try_journaled<T>(
             format!("paxos-ctl: this {verb} is not in the journal: {error}\n").as_bytes(),
         );
     }
-    give_back_keys(cluster);
+    restore_keys_owner(cluster);
     result
 }
 
@@ -112,7 +112,7 @@ pub(crate) fn audit(cluster: &Cluster, runs: &[String]) -> Result<Reply, Failure
             let runs = journal::runs(&cluster.keys_dir);
             let runs = runs.map_err(|error| unable("the journals", &error))?;
             let rows = runs.iter().map(|run| {
-                let took = run.seconds.map_or("-".to_owned(), journal::short);
+                let took = run.seconds.map_or("-".to_owned(), journal::format_seconds);
                 let detail = run.detail.clone().unwrap_or_default();
                 let outcome = run.outcome.to_owned();
                 [run.id.clone(), run.verb.clone(), run.by.clone(), took, outcome, detail]
@@ -141,9 +141,11 @@ fn format_record(line: &journal::Record) -> String {
             format!("{at} {verb}{} by {by}, with version {version}", words.collect::<String>())
         }
         journal::Record::Step { at, what } => format!("{at} {what}"),
-        journal::Record::Done { seconds } => format!("  done in {}", journal::short(*seconds)),
+        journal::Record::Done { seconds } => {
+            format!("  done in {}", journal::format_seconds(*seconds))
+        }
         journal::Record::End { at, seconds, error, interrupted } => {
-            let took = journal::short(*seconds);
+            let took = journal::format_seconds(*seconds);
             match error {
                 None => format!("{at} done, in {took}"),
                 Some(why) if *interrupted => format!("{at} interrupted after {took}: {why}"),

@@ -261,7 +261,7 @@ fn suggested_commands(
     let nodes: Vec<&str> = cluster.topology.nodes.iter().map(|node| node.name.as_str()).collect();
     let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else { return Vec::new() };
     let file = std::fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
-    let tool = quote(&cluster.tool);
+    let tool = quote(&cluster.own_binary);
     let keys = with_invocation(|invocation| invocation.keys_flag.clone());
     let mut lines = vec![format!("{ssh} {first} paxos status")];
     // A pending import from etcd needs an empty store, so do not suggest a write in that case.

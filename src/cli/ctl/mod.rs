@@ -161,7 +161,7 @@ fn execute(
         }
         ClusterVerb::Upgrade { raise: true, .. } => raise(&cluster, given, None),
         ClusterVerb::Upgrade { binary, .. } => {
-            let binary = binary.clone().unwrap_or_else(|| cluster.tool.clone());
+            let binary = binary.clone().unwrap_or_else(|| cluster.own_binary.clone());
             upgrade(&mut cluster, given, &binary)
         }
         ClusterVerb::Rollback { .. } => rollback(&mut cluster, given),

@@ -71,7 +71,17 @@ pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired)
     let ask = passphrase::prompt;
     let (binary, backup, force) = (None, None, false);
     Ok((
-        Cluster { topology, file, keys_dir, tool, binary, backup, host, prompt: ask, force },
+        Cluster {
+            topology,
+            file,
+            keys_dir,
+            own_binary: tool,
+            binary,
+            backup,
+            host,
+            prompt: ask,
+            force,
+        },
         desired,
     ))
 }

@@ -12,7 +12,7 @@
 
 use crate::cli::output;
 use crate::cli::progress_view::{self, LiveDisplay};
-use crate::controller::facts::journal::short;
+use crate::controller::facts::journal::format_seconds;
 use crate::controller::host::wait::was_cut_short;
 use crate::controller::host::watch::Watch;
 use crate::wire::error::{Code, Failure};
@@ -198,7 +198,7 @@ impl ShownRun {
                 display.clear();
                 let node = node.map_or(String::new(), |node| format!("{node}: "));
                 let failed = if ended == StepEnd::Failed { "failed after " } else { "" };
-                let line = format!("- {node}{what} ({failed}{})\n", short(seconds));
+                let line = format!("- {node}{what} ({failed}{})\n", format_seconds(seconds));
                 let _unread = output::stdout(line.as_bytes());
             }
         }

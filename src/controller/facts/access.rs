@@ -18,19 +18,19 @@ use std::path::Path;
 
 /// The contents of a node's three access list files. A missing file is treated as an empty list.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Lists {
+pub(crate) struct AccessLists {
     pub people: String,
     pub accounts: String,
     pub user_cas: String,
 }
 
 /// Maps user names to UIDs, and group names to GIDs.
-pub(crate) type Numbers = BTreeMap<Grantee, Grantee>;
+pub(crate) type AccountIds = BTreeMap<Grantee, Grantee>;
 
-impl Lists {
-    pub fn of(found: &HostState) -> Lists {
+impl AccessLists {
+    pub fn of(found: &HostState) -> AccessLists {
         let text = |name| String::from_utf8_lossy(file_in(found, name).unwrap_or_default()).into();
-        Lists { people: text(PEOPLE), accounts: text(ACCOUNTS), user_cas: text(USER_CAS) }
+        AccessLists { people: text(PEOPLE), accounts: text(ACCOUNTS), user_cas: text(USER_CAS) }
     }
 
     /// Returns the entries of the accounts list, each with its permissions.
@@ -50,8 +50,8 @@ pub(crate) fn look_up(
     paths: &NodePaths,
     named: &[Grantee],
     numbered: &[Grantee],
-) -> Result<Option<Numbers>, HostError> {
-    let mut numbers = Numbers::new();
+) -> Result<Option<AccountIds>, HostError> {
+    let mut numbers = AccountIds::new();
     if named.is_empty() && numbered.is_empty() {
         return Ok(Some(numbers));
     }

@@ -25,7 +25,7 @@ pub(crate) struct Cluster {
     /// The absolute path of the directory that holds the cluster's keys and the controller's state.
     pub keys_dir: PathBuf,
     /// The controller's own executable, which is installed on nodes by default.
-    pub tool: PathBuf,
+    pub own_binary: PathBuf,
     /// An executable to install on all nodes. It takes precedence over the executable set in the
     /// inventory, and over the executable installed by the last upgrade.
     pub binary: Option<PathBuf>,
@@ -116,7 +116,7 @@ impl Cluster {
     }
 
     /// Like [`Cluster::state`], but fails if the cluster has not been deployed.
-    pub(crate) fn formed(&self) -> Result<ClusterState, Failure> {
+    pub(crate) fn deployed_state(&self) -> Result<ClusterState, Failure> {
         self.state()?.ok_or_else(|| {
             let message = format!("cluster {} was never deployed from here", self.topology.cluster);
             Failure::new(Code::BadSettings, message, ctl_hint!("deploy it first: {}", "deploy"))
@@ -131,7 +131,7 @@ impl Cluster {
         let upgraded = state.and_then(|state| state.program.as_ref());
         let upgraded = upgraded.map(|program| program.path(&self.keys_dir));
         let given = self.binary.clone().or_else(|| node.binary.clone());
-        given.or(upgraded).unwrap_or_else(|| self.tool.clone())
+        given.or(upgraded).unwrap_or_else(|| self.own_binary.clone())
     }
 
     /// Returns the state of a node's host, without file contents.
@@ -141,7 +141,7 @@ impl Cluster {
 
     /// Returns whether the node's process exists. This includes a process that is not serving yet
     /// because it is waiting for its key files to be installed.
-    pub(crate) fn runs(&self, node: &NodeSpec) -> Result<bool, Failure> {
+    pub(crate) fn is_running(&self, node: &NodeSpec) -> Result<bool, Failure> {
         let found = self.inspect(node)?;
         Ok(found.running.or(found.waiting).is_some())
     }
@@ -172,8 +172,9 @@ impl Cluster {
     /// through its host. An unreachable host is reported later, when its node is queried.
     pub(crate) fn node_client(&self) -> Result<NodeClient, Failure> {
         let nodes = self.topology.nodes.iter();
-        let far: Vec<&NodeSpec> = nodes.filter(|node| node.connection.login().is_some()).collect();
-        in_parallel(&far, |node| self.inspect(node).is_ok());
+        let remote: Vec<&NodeSpec> =
+            nodes.filter(|node| node.connection.login().is_some()).collect();
+        in_parallel(&remote, |node| self.inspect(node).is_ok());
         NodeClient::new(&self.existing_keys()?, &self.topology.cluster)
     }
 }

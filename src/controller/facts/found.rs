@@ -4,7 +4,7 @@
 //! A *genesis* file holds the initial cluster configuration, from which a new node initialises its
 //! log. A *trust bundle* holds the CA keys and revocations, and is versioned by an epoch.
 
-use super::access::{Lists, Numbers};
+use super::access::{AccessLists, AccountIds};
 use super::observe::membership::Membership;
 use super::placement::homes::Elsewhere;
 use super::sidecar_files::SidecarFacts;
@@ -28,7 +28,7 @@ pub(crate) struct NodeFacts {
     pub running: Option<u32>,
     /// Whether the node's process is waiting for its keys and genesis file. It continues
     /// automatically once they are installed.
-    pub waits: bool,
+    pub is_waiting: bool,
     /// How the node's executable compares with the desired executable.
     pub executable: FileState,
     /// The version that the node reports, if it responds.
@@ -44,16 +44,16 @@ pub(crate) struct NodeFacts {
     pub settings_reload: bool,
     /// Whether some desired settings are left out of `settings_text` for now, because the node's
     /// binary, or the binary about to be installed, may not support them.
-    pub settings_wait: bool,
+    pub settings_deferred: bool,
     /// How the node's installed keys and certificates compare with the desired files.
     pub keys: FileState,
     /// Whether the node needs new certificates.
     pub uncertified: bool,
     /// The access lists installed on the node.
-    pub lists: Lists,
+    pub lists: AccessLists,
     /// The UIDs and GIDs of the accounts in the installed and the desired access lists. `None` if
     /// the host cannot look them up.
-    pub accounts: Option<Result<Numbers, Failure>>,
+    pub accounts: Option<Result<AccountIds, Failure>>,
     /// The DNS error, if the controller must connect to the node's new address but cannot resolve
     /// it.
     pub unresolved: Option<String>,
@@ -65,7 +65,7 @@ pub(crate) struct NodeFacts {
     /// epoch but different contents.
     pub newer_bundle: Option<Newer>,
     /// The reason, if any, why the desired executable is incompatible with this cluster.
-    pub unfit: Option<String>,
+    pub incompatible: Option<String>,
     /// The node's listen addresses that other processes are using.
     pub held: Vec<PortHolder>,
     /// The node's new listen addresses that its host does not have.
@@ -77,7 +77,7 @@ pub(crate) struct NodeFacts {
     /// The name of a different node whose settings were found in this node's directory.
     pub occupant: Option<String>,
     /// The error message and a hint, if the host could not be inspected.
-    pub out_of_reach: Option<(String, String)>,
+    pub unreachable: Option<(String, String)>,
 }
 
 impl From<&HostState> for NodeFacts {
@@ -86,7 +86,7 @@ impl From<&HostState> for NodeFacts {
             log: found.log,
             genesis_waiting: found.genesis,
             running: found.running,
-            waits: found.waiting.is_some(),
+            is_waiting: found.waiting.is_some(),
             executable: found.executable,
             held: found.held.clone(),
             settings_outdated: found.outdated.settings,
@@ -200,13 +200,13 @@ impl Facts {
 
     /// Returns whether the cluster version supports membership changes. Assumes that it does if the
     /// version is unknown.
-    pub(crate) fn members_change(&self) -> bool {
+    pub(crate) fn can_change_members(&self) -> bool {
         self.version.is_none_or(|version| version >= SNAPSHOTS_VERSION)
     }
 
     /// Returns whether a node must first be added as a member, or be given a new log, before it can
     /// take part in the cluster.
-    pub(crate) fn begins_anew(&self, node: &str, found: &NodeFacts) -> bool {
+    pub(crate) fn needs_join(&self, node: &str, found: &NodeFacts) -> bool {
         let Some(members) = self.members() else { return false };
         let founder = self.state.as_ref().and_then(|state| state.node(node));
         let is_founded = founder.is_some_and(|founder| founder.genesis == Handout::Pending);

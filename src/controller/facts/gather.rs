@@ -1,18 +1,18 @@
 //! Collects the observed state that the planner needs from the local keys directory, the hosts and
 //! the running nodes. Nothing is changed.
 
-use super::access::{Lists, look_up};
+use super::access::{AccessLists, look_up};
 use super::cluster::Cluster;
 use super::found::{Facts, MemberOptions, NodeFacts};
 use super::node_settings::{
-    has_fixed_values, knows_settings, lacks_call_backs, settings, without_deferred,
+    can_reload_to, lacks_call_backs, settings, supports_reload, without_deferred,
 };
 use super::observe::client::{NodeClient, QUERY_TIMEOUT, leader};
 use super::observe::faults::ClusterFaults;
 use super::observe::membership::{Membership, voteless};
 use super::placement::homes::{elsewhere, must_not_be_elsewhere};
 use super::placement::host_records::recorded_paths;
-use super::placement::whereabouts::{Evidence, Owner, found_elsewhere, listed, owner};
+use super::placement::locate::{Evidence, Owner, found_elsewhere, listed, owner};
 use super::sidecar_files::inspect;
 use super::state::ClusterState;
 use crate::config::{Environment, Loaded, overlaps};
@@ -31,7 +31,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 /// The timeout for resolving a host name. After a timeout, the name is assumed to be valid.
-const RESOLVE_LIMIT: Duration = Duration::from_secs(3);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Collects all the facts for a plan. If `sidecars` is given, only those sidecars are inspected.
 /// Fails if a required file exists but cannot be read.
@@ -45,7 +45,7 @@ pub(crate) fn gather(
     let (nodes, members) = (&cluster.topology.nodes, facts.members());
     let results = in_parallel(nodes, |node| {
         let found = &facts.nodes[&node.name];
-        if found.out_of_reach.is_some() {
+        if found.unreachable.is_some() {
             return (None, None);
         }
         let named = desired.logins.accounts.get(&node.name).into_iter().flatten();
@@ -82,7 +82,7 @@ fn unresolved(node: &NodeSpec, members: &Membership) -> Option<String> {
         return None;
     }
     std::thread::spawn(move || sender.send(crate::names::resolve_address(&address).err()));
-    Some(response.recv_timeout(RESOLVE_LIMIT).ok()??.to_string())
+    Some(response.recv_timeout(RESOLVE_TIMEOUT).ok()??.to_string())
 }
 
 /// Collects the facts that depend only on the topology. Unlike `gather`, this skips sidecars,
@@ -119,9 +119,9 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
                 let accepted = without_deferred(cluster, facts.state.as_ref(), node, &found);
                 let settings = settings(cluster, facts.state.as_ref(), &accepted)?;
                 must_be_accepted(node, &settings)?;
-                must_leave_ports(node, &cluster.topology.nodes)?;
+                check_http_port(node, &cluster.topology.nodes)?;
                 let mut of_node = with_keys(keys.as_ref(), node, &found)?;
-                of_node.settings_wait = accepted != *node;
+                of_node.settings_deferred = accepted != *node;
                 let there = found.files.last().and_then(Option::as_deref);
                 of_node.occupant = SettingsOwner::other_than(&node.name, there);
                 of_node.installed_settings = there.map(|it| String::from_utf8_lossy(it).into());
@@ -131,16 +131,16 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
                     of_node.missing_addresses = cluster.host.missing_addresses(&paths)?;
                 }
                 of_node.settings_reload = of_node.settings == FileState::Differs
-                    && has_fixed_values(&found, &settings)
+                    && can_reload_to(&found, &settings)
                     && found.executable == FileState::Same
-                    && knows_settings(cluster, &cluster.executable(facts.state.as_ref(), node));
+                    && supports_reload(cluster, &cluster.executable(facts.state.as_ref(), node));
                 leave_to_kubernetes(node, &mut of_node);
-                NodeFacts { settings_text: settings, lists: Lists::of(&found), ..of_node }
+                NodeFacts { settings_text: settings, lists: AccessLists::of(&found), ..of_node }
             }
             Err(error) if node.connection != Connection::Local => {
                 let why = format!("cannot {}: {}", error.what, error.reason);
                 let out_of_reach = Some((why, error.hint));
-                NodeFacts { out_of_reach, ..NodeFacts::default() }
+                NodeFacts { unreachable: out_of_reach, ..NodeFacts::default() }
             }
             Err(error) => return Err(Failure::from(error)),
         };
@@ -148,7 +148,7 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
         facts.nodes.insert(node.name.clone(), found);
     }
     // Ignore an unknown root key on a host, unless most of the reachable hosts have one.
-    let results = facts.nodes.values_mut().filter(|found| found.out_of_reach.is_none());
+    let results = facts.nodes.values_mut().filter(|found| found.unreachable.is_none());
     discount(results.map(|found| &mut found.newer_bundle));
     if let Some(keys) = keys.filter(|_| facts.operator) {
         query_running_nodes(cluster, &keys, &mut facts)?;
@@ -163,7 +163,7 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
 fn leave_to_kubernetes(node: &NodeSpec, of_node: &mut NodeFacts) {
     if node.layout == Layout::Image {
         (of_node.executable, of_node.settings) = (FileState::Same, FileState::Same);
-        (of_node.settings_outdated, of_node.settings_wait) = (false, false);
+        (of_node.settings_outdated, of_node.settings_deferred) = (false, false);
         of_node.installed_settings = None;
     }
 }
@@ -180,7 +180,7 @@ fn must_be_accepted(node: &NodeSpec, settings: &str) -> Result<(), Failure> {
 
 /// Checks that the node's HTTP port is not the SSH port of any node on the same host. Otherwise the
 /// HTTP server could take that port while the other node restarts.
-fn must_leave_ports(node: &NodeSpec, all: &[NodeSpec]) -> Result<(), Failure> {
+fn check_http_port(node: &NodeSpec, all: &[NodeSpec]) -> Result<(), Failure> {
     let Some(http) = node.http.as_ref().and_then(|http| http.parse().ok()) else { return Ok(()) };
     let conflicts = |other: &&NodeSpec| {
         other.host == node.host && other.listen.iter().any(|listen| overlaps(http, listen))
@@ -318,7 +318,7 @@ fn query_running_nodes(
     // leader must then be connected to a clone of the node. If the leader lists the node as unable
     // to vote, this describes the clone, so remove the node from the list.
     facts.voteless.retain(|name| {
-        let is_stopped = |it: &NodeFacts| it.running.is_none() && it.out_of_reach.is_none();
+        let is_stopped = |it: &NodeFacts| it.running.is_none() && it.unreachable.is_none();
         let is_connected = facts.leader.is_some() && !facts.down.contains(name);
         !(is_connected && facts.nodes.get(name).is_some_and(is_stopped))
     });
@@ -333,24 +333,24 @@ fn query_running_nodes(
     let version = responses.values().flatten().filter_map(|status| status.cluster_version);
     facts.version = version.max();
     if let Some(version) = facts.version {
-        find_unfit(cluster, facts, version);
+        mark_incompatible(cluster, facts, version);
     }
     Ok(())
 }
 
 /// Marks the nodes whose desired binary does not support the current cluster version. An unreadable
 /// binary is reported later, when it is uploaded.
-fn find_unfit(cluster: &Cluster, facts: &mut Facts, version: u16) {
+fn mark_incompatible(cluster: &Cluster, facts: &mut Facts, version: u16) {
     let mut known: BTreeMap<PathBuf, Option<Build>> = BTreeMap::new();
     for node in &cluster.topology.nodes {
         let executable = cluster.executable(facts.state.as_ref(), node);
         let Some(found) = facts.nodes.get_mut(&node.name) else { continue };
-        if found.executable == FileState::Same || found.out_of_reach.is_some() {
+        if found.executable == FileState::Same || found.unreachable.is_some() {
             continue;
         }
         let read = |path: &PathBuf| Build::of(&crate::files::bounded::read_executable(path).ok()?);
         let build = known.entry(executable.clone()).or_insert_with(|| read(&executable));
-        found.unfit = build.as_ref().filter(|build| !build.runs(version)).map(|build| {
+        found.incompatible = build.as_ref().filter(|build| !build.runs(version)).map(|build| {
             let (oldest, newest) = build.cluster_versions;
             format!(
                 "runs clusters of version {oldest} to {newest} ({}), and the cluster is at \
@@ -370,7 +370,7 @@ fn find_without_call_backs(cluster: &Cluster, facts: &mut Facts) {
         let program = known.entry(cluster.executable(facts.state.as_ref(), node));
         let why = program.or_insert_with_key(|program| lacks_call_backs(cluster, program));
         if let Some(found) = facts.nodes.get_mut(&node.name) {
-            found.unfit = found.unfit.take().or_else(|| why.clone());
+            found.incompatible = found.incompatible.take().or_else(|| why.clone());
         }
     }
 }

@@ -92,12 +92,12 @@ impl Journal {
         let id = id_of(now);
         let path = directory.join(format!("{id}.jsonl"));
         let file = OpenOptions::new().append(true).create_new(true).mode(0o600).open(path)?;
-        forget_oldest(&directory)?;
+        delete_oldest(&directory)?;
         let mut journal = Journal { id, file, begun: Instant::now(), step: None };
         journal.write(&Record::Begin {
             at: time(now),
             verb: verb.to_owned(),
-            by: whoever_it_is(),
+            by: user_at_host(),
             version: Build::own().version.clone(),
             words: args.iter().map(|word| without_private_keys(word).into_owned()).collect(),
         })?;
@@ -267,7 +267,7 @@ fn ids(directory: &Path) -> io::Result<Vec<String>> {
     Ok(ids)
 }
 
-fn forget_oldest(directory: &Path) -> io::Result<()> {
+fn delete_oldest(directory: &Path) -> io::Result<()> {
     let ids = ids(directory)?;
     for id in ids.iter().take(ids.len().saturating_sub(RUNS_KEPT)) {
         // Another controller may have deleted the file concurrently.
@@ -292,14 +292,14 @@ fn time(at: SystemTime) -> String {
 }
 
 /// Returns `user@host` for this process. Under `sudo`, it uses the name of the invoking user.
-pub(crate) fn whoever_it_is() -> String {
+pub(crate) fn user_at_host() -> String {
     let user = std::env::var("SUDO_USER").or_else(|_| std::env::var("USER"));
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     format!("{}@{host}", user.unwrap_or_else(|_| "unknown".to_owned()))
 }
 
 /// Formats a duration for display, such as `1.5s`.
-pub fn short(seconds: f64) -> String {
+pub fn format_seconds(seconds: f64) -> String {
     format!("{:.1}s", Duration::try_from_secs_f64(seconds).unwrap_or_default().as_secs_f64())
 }
 

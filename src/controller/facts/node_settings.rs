@@ -16,7 +16,7 @@ use std::path::Path;
 
 /// The top-level keys that the first release of `paxos` supports. That release rejects a file with
 /// any other key.
-const FIRST_KEYS: [&str; 8] =
+const FIRST_RELEASE_KEYS: [&str; 8] =
     ["cluster", "node", "id", "listen", "data_dir", "keys_dir", "peers", "election_timeout"];
 
 /// Returns a copy of `node` with only the settings that the first release supports.
@@ -67,7 +67,7 @@ fn with_old_tenant_names(mut node: NodeSpec) -> NodeSpec {
 /// It is safe if the node is stopped, already runs the desired binary, or already has such a name
 /// in its file. In any other case, the node may still be running an older binary. That binary could
 /// reload the file before the planned restart, and would reject the file.
-fn runs_with_new_tenant_names(found: &HostState) -> bool {
+fn accepts_new_tenant_names(found: &HostState) -> bool {
     let has_such_name = || {
         let file = found.files.last().and_then(Option::as_deref).unwrap_or_default();
         Loaded::parse(file, &Environment::default()).is_ok_and(|loaded| {
@@ -80,7 +80,7 @@ fn runs_with_new_tenant_names(found: &HostState) -> bool {
 
 /// Returns the capabilities of an executable. An unreadable file has no capabilities.
 fn capabilities(cluster: &Cluster, executable: &Path) -> Capabilities {
-    if executable == cluster.tool {
+    if executable == cluster.own_binary {
         return Capabilities::own();
     }
     crate::files::bounded::read_executable(executable)
@@ -101,10 +101,10 @@ pub(crate) fn without_deferred(
         return first;
     }
     let known = with_known_keys(node, &capabilities(cluster, &cluster.executable(state, node)));
-    if known == *node && !runs_with_new_keys(found) {
+    if known == *node && !accepts_new_keys(found) {
         // Assume that the running binary supports only the first release's settings.
         first
-    } else if runs_with_new_tenant_names(found) {
+    } else if accepts_new_tenant_names(found) {
         known
     } else {
         with_old_tenant_names(known)
@@ -126,7 +126,7 @@ pub(crate) fn settings_for_recovery(
 
 /// Returns whether an executable can reload its settings while it runs. Such an executable also
 /// accepts more settings than the first release.
-pub(crate) fn knows_settings(cluster: &Cluster, executable: &Path) -> bool {
+pub(crate) fn supports_reload(cluster: &Cluster, executable: &Path) -> bool {
     capabilities(cluster, executable).has(Capability::LiveSettings)
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn lacks_call_backs(cluster: &Cluster, executable: &Path) -> Option<S
 
 /// Returns whether the installed settings and the `wanted` settings agree on every value that
 /// requires a restart.
-pub(crate) fn has_fixed_values(found: &HostState, wanted: &str) -> bool {
+pub(crate) fn can_reload_to(found: &HostState, wanted: &str) -> bool {
     let fixed = |bytes: &[u8]| {
         let loaded = Loaded::parse(bytes, &Environment::default());
         loaded.ok().map(|loaded| loaded.fixed_values())
@@ -158,12 +158,13 @@ pub(crate) fn has_fixed_values(found: &HostState, wanted: &str) -> bool {
 /// setting in its file. In any other case, the node may still be running the first release. If the
 /// node then crashed before its binary was replaced, it would reject the file at startup and stay
 /// down.
-fn runs_with_new_keys(found: &HostState) -> bool {
+fn accepts_new_keys(found: &HostState) -> bool {
     let file = found.files.last().and_then(Option::as_deref).unwrap_or_default();
     let file = String::from_utf8_lossy(file);
     let mut keys = file.lines().filter_map(|line| Some(line.split_once(':')?.0));
-    let is_new =
-        |key: &str| key.starts_with(|c: char| c.is_ascii_lowercase()) && !FIRST_KEYS.contains(&key);
+    let is_new = |key: &str| {
+        key.starts_with(|c: char| c.is_ascii_lowercase()) && !FIRST_RELEASE_KEYS.contains(&key)
+    };
     keys.any(is_new) || found.running.is_none() || found.executable == FileState::Same
 }
 
@@ -202,7 +203,7 @@ mod tests {
             (host(Some(7), FileState::Same, old), true),
             (host(None, FileState::Differs, old), true),
         ] {
-            assert_eq!(runs_with_new_keys(&found), expected, "{found:?}");
+            assert_eq!(accepts_new_keys(&found), expected, "{found:?}");
         }
     }
 
@@ -221,7 +222,7 @@ mod tests {
             (Some("cluster: c\n".to_owned()), with(""), false),
             (None, with(""), false),
         ] {
-            assert_eq!(has_fixed_values(&found(there), &wanted), expected, "{wanted}");
+            assert_eq!(can_reload_to(&found(there), &wanted), expected, "{wanted}");
         }
     }
 

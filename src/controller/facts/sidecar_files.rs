@@ -39,13 +39,13 @@ use std::time::{Duration, SystemTime};
 const LIFETIME: Duration = DAY.saturating_mul(90);
 
 /// A certificate is renewed when its remaining lifetime falls below this value.
-pub(crate) const RENEW_LEFT: Duration = DAY.saturating_mul(30);
+pub(crate) const RENEW_BEFORE: Duration = DAY.saturating_mul(30);
 
 /// Returns whether a certificate needs renewal, because it expires soon or was not signed by the
 /// current CA.
-pub(crate) fn is_due(keys: &ClusterKeys, certificate: &Certificate) -> bool {
+pub(crate) fn needs_renewal(keys: &ClusterKeys, certificate: &Certificate) -> bool {
     !keys.serves(CaRole::Operator, certificate)
-        || !is_valid_for(certificate, SystemTime::now(), RENEW_LEFT)
+        || !is_valid_for(certificate, SystemTime::now(), RENEW_BEFORE)
 }
 
 pub(crate) fn is_revoked(keys: &ClusterKeys, certificate: &Certificate) -> bool {
@@ -89,7 +89,7 @@ pub(crate) fn program(
     let upgraded = cluster.state()?.and_then(|state| state.program);
     let upgraded = upgraded.map(|program| program.path(&cluster.keys_dir));
     let program = own.or_else(|| cluster.binary.clone()).or(upgraded);
-    Ok(for_architecture(program.as_ref().unwrap_or(&cluster.tool), architecture.as_deref()))
+    Ok(for_architecture(program.as_ref().unwrap_or(&cluster.own_binary), architecture.as_deref()))
 }
 
 impl Sidecar {
@@ -348,7 +348,7 @@ pub(crate) fn inspect(
             program: (file, program),
             rights: grant.map(|grant| grant.rights),
             is_certified: issued.zip(key).is_some_and(|((keys, one), key)| {
-                !is_due(keys, one) && key.key_data() == one.public_key()
+                !needs_renewal(keys, one) && key.key_data() == one.public_key()
             }),
             is_revoked: issued.is_some_and(|(keys, one)| is_revoked(keys, one)),
             needs_revocation: match valid {

@@ -370,11 +370,11 @@ impl ClusterState {
 
     /// Returns the most recent membership that the controller has recorded.
     pub fn known(&self) -> KnownMembers {
-        self.changed.clone().unwrap_or_else(|| self.known_at_first())
+        self.changed.clone().unwrap_or_else(|| self.base_members())
     }
 
     /// Returns the membership after the last recovery, or else the initial membership.
-    fn known_at_first(&self) -> KnownMembers {
+    fn base_members(&self) -> KnownMembers {
         let member = |node: &Founder| {
             let acceptor = self.acceptors().any(|voter| voter.name == node.name);
             let (proposer, learner) = (node.proposer.is_some(), node.learner);
@@ -459,7 +459,7 @@ impl ClusterState {
         }
         self.removed.extend(self.known().members.iter().map(|member| member.id));
         self.removed.retain(|id| members.members.iter().all(|member| member.id != *id));
-        let changed = (members != self.known_at_first()).then_some(members);
+        let changed = (members != self.base_members()).then_some(members);
         std::mem::replace(&mut self.changed, changed) != self.changed
     }
 
@@ -483,7 +483,7 @@ impl ClusterState {
     }
 
     /// Clears `raise_to` if the cluster's `version` has reached it. Returns whether it was cleared.
-    pub(crate) fn is_raised_by(&mut self, version: Option<u16>) -> bool {
+    pub(crate) fn clear_reached_raise(&mut self, version: Option<u16>) -> bool {
         self.raise_to.take_if(|due| Some(*due) <= version).is_some()
     }
 

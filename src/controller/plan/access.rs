@@ -5,7 +5,7 @@
 
 use crate::controller::desired::Desired;
 use crate::controller::desired::logins::Grantee;
-use crate::controller::facts::access::{Lists, Numbers};
+use crate::controller::facts::access::{AccessLists, AccountIds};
 use crate::controller::facts::found::{Facts, NodeFacts};
 use crate::controller::host::found::FileState;
 use crate::transport::pki::certify::{PublicKey, print, public_line};
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The access lists to install on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Access {
-    pub lists: Lists,
+    pub lists: AccessLists,
     /// Whether `lists` still contains account names that have to be resolved to UIDs and GIDs. The
     /// `paxos` binary on the host performs this lookup, so the binary must be installed first.
     pub has_names: bool,
@@ -50,7 +50,7 @@ pub(super) fn changes(before: &Grants, after: &Grants) -> Vec<Change> {
 /// Returns the permissions that `lists` grant. The name of a person or principal in the result
 /// includes a key fingerprint. Replacing a key therefore appears as a change in the plan, even if
 /// the permissions stay the same.
-fn grants(lists: &Lists, numbers: Option<&Numbers>) -> Grants {
+fn grants(lists: &AccessLists, numbers: Option<&AccountIds>) -> Grants {
     let mut grants = Grants::new();
     let mut grant = |who: String, permissions: String| {
         grants
@@ -78,9 +78,13 @@ fn grants(lists: &Lists, numbers: Option<&Numbers>) -> Grants {
 }
 
 /// Returns the lists that all nodes share.
-pub(super) fn of_cluster(desired: &Desired, facts: &Facts, faults: &mut Vec<Failure>) -> Lists {
+pub(super) fn of_cluster(
+    desired: &Desired,
+    facts: &Facts,
+    faults: &mut Vec<Failure>,
+) -> AccessLists {
     let people = desired.people.iter().flat_map(|person| person.line()).map(|line| line + "\n");
-    let mut lists = Lists { people: people.collect(), ..Lists::default() };
+    let mut lists = AccessLists { people: people.collect(), ..AccessLists::default() };
     for CaPrincipal { ca, principal, rights: permissions, key } in &desired.logins.user_cas {
         if facts.own_cas.iter().map(PublicKey::key_data).any(|own| own == key.key_data()) {
             let message = format!("{ca} in paxos_user_cas is a CA of this cluster");
@@ -100,7 +104,7 @@ pub(super) fn of_cluster(desired: &Desired, facts: &Facts, faults: &mut Vec<Fail
 pub(super) fn of_node(
     desired: &Desired,
     (node, found): (&str, &NodeFacts),
-    mut lists: Lists,
+    mut lists: AccessLists,
     faults: &mut Vec<Failure>,
 ) -> Option<Access> {
     for (who, permissions) in desired.logins.accounts.get(node).into_iter().flatten() {
@@ -131,10 +135,10 @@ pub(super) fn of_node(
 /// * Its permissions equal those configured for the unresolved name.
 /// * No other name has resolved to its ID.
 pub(crate) fn numbered(
-    lists: &Lists,
-    installed: &Lists,
+    lists: &AccessLists,
+    installed: &AccessLists,
     node: &str,
-    numbers: &Numbers,
+    numbers: &AccountIds,
     faults: &mut Vec<Failure>,
 ) -> String {
     let mut text = String::new();
@@ -163,7 +167,7 @@ mod tests {
 
     #[test]
     fn an_unknown_name_keeps_its_number_and_holds_back_no_removal() {
-        let list = |text: &str| Lists { accounts: text.to_owned(), ..Lists::default() };
+        let list = |text: &str| AccessLists { accounts: text.to_owned(), ..AccessLists::default() };
         let installed = list("user 1 admin\nuser 2 admin\nuser 3 read\n");
         let numbers = [(Grantee::User("bob".into()), Grantee::User("2".into()))].into();
         let mut faults = Vec::new();

@@ -454,7 +454,7 @@ pub(crate) fn blocker(node: &NodeSpec, found: &NodeFacts, facts: &Facts) -> Opti
     if let Some(recovery) = state.and_then(|state| state.lost(&node.name)) {
         return Some(Blocker::GivenUp { node: name, at: recovery.at.clone() });
     }
-    if let Some((why, hint)) = &found.out_of_reach {
+    if let Some((why, hint)) = &found.unreachable {
         let (why, hint, formed) = (why.clone(), hint.clone(), state.is_some());
         return Some(Blocker::OutOfReach { node: name, why, hint, formed });
     }
@@ -462,7 +462,7 @@ pub(crate) fn blocker(node: &NodeSpec, found: &NodeFacts, facts: &Facts) -> Opti
     if let Some(other) = &found.occupant {
         return Some(Blocker::Occupied(name, other.clone()));
     }
-    if members.member(&node.name).is_none() && !facts.members_change() {
+    if members.member(&node.name).is_none() && !facts.can_change_members() {
         return Some(Blocker::NotAMember(name));
     }
     if members.member(&node.name).is_none() && facts.had_id(node.id) {

@@ -32,9 +32,9 @@ pub(crate) fn changed(node: &NodeSpec, facts: &Facts) -> Option<Attribute> {
     let mut same = vec![
         (Attribute::Id, node.id.0 == known.id),
         (Attribute::ProposerId, formed.is_none() || proposes.is_none() || formed == proposes),
-        (Attribute::Address, facts.members_change() || node.address() == known.address),
+        (Attribute::Address, facts.can_change_members() || node.address() == known.address),
     ];
-    if let Some(founder) = founder.filter(|_| !facts.members_change()) {
+    if let Some(founder) = founder.filter(|_| !facts.can_change_members()) {
         same.extend([
             (Attribute::Proposer, proposes.is_some() == formed.is_some()),
             (Attribute::Acceptor, node.acceptor == founder.generation.is_some()),

@@ -24,7 +24,7 @@ pub(crate) fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Fa
     let is_member =
         |name: &String| members.as_ref().is_some_and(|members| members.member(name).is_some());
     let is_requested = !remove.is_empty() || !replace.is_empty();
-    if is_requested && !facts.members_change() {
+    if is_requested && !facts.can_change_members() {
         let hint = ctl_hint!("raise the cluster version first: {}", "upgrade --raise");
         return bad("members change only from cluster version 3 on".to_owned(), &hint);
     }
@@ -66,7 +66,7 @@ fn must_have_quorum_to_replace(facts: &Facts) -> Result<(), Failure> {
         return Ok(());
     };
     let is_gone = |name: &&str| {
-        let found = facts.nodes.get(*name).filter(|found| found.out_of_reach.is_none());
+        let found = facts.nodes.get(*name).filter(|found| found.unreachable.is_none());
         found.is_some_and(|found| found.running.is_none() && facts.has_lost_log(name, found))
     };
     let (gone, left): (Vec<&str>, Vec<&str>) =
@@ -94,7 +94,9 @@ fn awaited<'a>(topology: &'a Topology, now: &Membership, usable: &[&str]) -> Opt
 /// Returns the membership steps in execution order. `usable` lists the nodes that can be deployed
 /// to.
 pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) -> Vec<Step> {
-    let Some(now) = facts.members().filter(|_| facts.members_change()) else { return Vec::new() };
+    let Some(now) = facts.members().filter(|_| facts.can_change_members()) else {
+        return Vec::new();
+    };
     let may_go = awaited(topology, &now, usable).is_none();
     let going = facts.options.remove.iter();
     let going: Vec<&String> = going.filter(|name| may_go || now.member(name).is_none()).collect();
@@ -120,7 +122,7 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
         if member.is_none() {
             step(Action::AddMember);
         }
-        let begins_anew = facts.begins_anew(name, &found);
+        let begins_anew = facts.needs_join(name, &found);
         if begins_anew {
             if is_elsewhere(node, &now) {
                 step(Action::Move(node.address()));
@@ -182,7 +184,7 @@ fn waits_for_voter<'a>(
 /// can commit such a change without the affected node.
 fn demotions_out_of_reach(topology: &Topology, facts: &Facts, now: &Membership) -> Vec<Step> {
     let step = |node: &NodeSpec| {
-        let is_lost = facts.nodes.get(&node.name).is_some_and(|n| n.out_of_reach.is_some());
+        let is_lost = facts.nodes.get(&node.name).is_some_and(|n| n.unreachable.is_some());
         let (has, wanted) = (now.member(&node.name)?.role_set(), node.role_set());
         let has_more = has != wanted && has.with(wanted) == has;
         (is_lost && has_more).then(|| Step::of(Action::SetRoles(wanted), &node.name))
@@ -260,7 +262,7 @@ fn is_elsewhere(node: &NodeSpec, now: &Membership) -> bool {
 /// Returns whether a node changes its address while keeping its log.
 pub(super) fn is_moving(node: &NodeSpec, facts: &Facts, now: &Membership) -> bool {
     let found = facts.nodes.get(&node.name).cloned().unwrap_or_default();
-    is_elsewhere(node, now) && facts.members_change() && !facts.begins_anew(&node.name, &found)
+    is_elsewhere(node, now) && facts.can_change_members() && !facts.needs_join(&node.name, &found)
 }
 
 /// Adds quorum size changes to `steps`. Majority quorums adjust automatically when acceptors
@@ -423,7 +425,7 @@ mod tests {
         let table = [
             (
                 NodeFacts {
-                    out_of_reach: Some((why.clone(), hint.clone())),
+                    unreachable: Some((why.clone(), hint.clone())),
                     ..NodeFacts::default()
                 },
                 Blocker::OutOfReach { node: n4(), why, hint, formed: true },
@@ -458,10 +460,10 @@ mod tests {
         let roles = |node: &str, roles: &str| format!("{node}: catch up and become {roles}");
         let expected = [roles("n3", "learner, acceptor, proposer"), roles("n4", "learner")];
         assert_eq!(found, expected);
-        at(&mut facts, "n3").out_of_reach = Some(("down".to_owned(), "start it".to_owned()));
+        at(&mut facts, "n3").unreachable = Some(("down".to_owned(), "start it".to_owned()));
         let made = plan_nodes(&topology, &facts);
         assert_eq!((made.steps, made.notes), (vec![], vec!["n4 votes until n3 can vote".into()]));
-        at(&mut facts, "n4").out_of_reach = Some(("down".to_owned(), "start it".to_owned()));
+        at(&mut facts, "n4").unreachable = Some(("down".to_owned(), "start it".to_owned()));
         assert!(plan_nodes(&topology, &facts).steps.is_empty(), "its node may run all the same");
     }
 
@@ -470,7 +472,7 @@ mod tests {
         let mut topology = some_nodes(5, "");
         (topology.nodes[4].proposer, topology.nodes[4].acceptor) = (None, false);
         let mut facts = five();
-        at(&mut facts, "n5").out_of_reach = Some(("down".to_owned(), "start it".to_owned()));
+        at(&mut facts, "n5").unreachable = Some(("down".to_owned(), "start it".to_owned()));
         let made = plan_nodes(&topology, &facts);
         let steps: Vec<String> = made.steps.iter().map(ToString::to_string).collect();
         assert_eq!(steps, ["n5: catch up and become learner"]);

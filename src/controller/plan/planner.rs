@@ -75,13 +75,13 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
             None => usable.push(Usable {
                 name: &node.name,
                 found,
-                begins_anew: facts.begins_anew(&node.name, found),
+                begins_anew: facts.needs_join(&node.name, found),
                 moves: members.as_ref().is_some_and(|now| is_moving(node, facts, now))
                     && found.restarts_to_move(),
             }),
         }
         plan.blockers.extend(beside(node, found));
-        plan.notes.extend(found.settings_wait.then(|| {
+        plan.notes.extend(found.settings_deferred.then(|| {
             let name = &node.name;
             format!(
                 "some settings of {name} wait until it runs a program that knows them; then deploy \
@@ -94,7 +94,7 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
         None if logs.is_empty() => {}
         None => plan.blockers.push(Blocker::FormedElsewhere(logs)),
         Some(_) if !facts.keys => plan.blockers.push(Blocker::KeysGone),
-        Some(state) if !facts.members_change() => {
+        Some(state) if !facts.can_change_members() => {
             plan.blockers.extend(other_quorums(topology, state));
             let reported = facts.reported.iter();
             plan.blockers.extend(reported.flat_map(|reported| drift(topology, state, reported)));
@@ -164,7 +164,7 @@ fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) 
     };
     steps.extend(each(Action::GiveGenesis, established(&is_new)));
     let stopped = established(&|_, found| found.running.is_none());
-    let startable = established(&|_, found| found.running.is_none() && !found.waits);
+    let startable = established(&|_, found| found.running.is_none() && !found.is_waiting);
     steps.extend(each(Action::Start, startable));
     // A running node can reload its keys and most settings. A node that is restarted below needs no
     // reload step, because it loads everything at startup.
@@ -186,7 +186,7 @@ fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) 
 fn beside(node: &NodeSpec, facts: &NodeFacts) -> Vec<Blocker> {
     let name = || node.name.clone();
     let newer = facts.newer_bundle.map(|newer| Blocker::OldKeys(name(), newer));
-    let unfit = facts.unfit.clone().map(|why| Blocker::Unfit(name(), why));
+    let unfit = facts.incompatible.clone().map(|why| Blocker::Unfit(name(), why));
     let held = facts.held.iter().map(|holder| Blocker::PortHeld(name(), holder.clone()));
     let missing = facts.missing_addresses.iter().cloned();
     let missing = missing.map(|address| Blocker::NoAddress { node: name(), address });
@@ -270,7 +270,7 @@ pub(crate) mod tests {
         let (why, hint) = ("down".to_owned(), "start it".to_owned());
         let table: [(Change, Blocker); 3] = [
             (
-                |n2| n2.out_of_reach = Some(("down".to_owned(), "start it".to_owned())),
+                |n2| n2.unreachable = Some(("down".to_owned(), "start it".to_owned())),
                 Blocker::OutOfReach { node: n2(), why, hint, formed: true },
             ),
             (|n2| (n2.revoked, n2.keys) = (true, FileState::Differs), Blocker::KeyRevoked(n2())),
@@ -298,7 +298,7 @@ pub(crate) mod tests {
         });
         let unfit = settled(|facts| {
             let why = "runs clusters of version 1 to 1 (0.1.0), and the cluster is at version 2";
-            at(facts, "n1").unfit = Some(why.to_owned());
+            at(facts, "n1").incompatible = Some(why.to_owned());
             at(facts, "n1").executable = FileState::Differs;
         });
         for (facts, part) in [(old_keys, "epoch 3"), (unfit, "at version 2")] {
@@ -558,7 +558,7 @@ pub(crate) mod tests {
 
     #[test]
     fn deferred_settings_are_reported() {
-        let made = plan_nodes(&three_nodes(), &settled(|f| at(f, "n2").settings_wait = true));
+        let made = plan_nodes(&three_nodes(), &settled(|f| at(f, "n2").settings_deferred = true));
         assert!(made.is_empty() && made.blockers.is_empty());
         assert!(made.notes[0].contains("some settings of n2 wait"), "{:?}", made.notes);
     }

@@ -49,7 +49,7 @@ fn down(facts: &Facts, plan: &Plan) -> BTreeSet<String> {
         let starts = |step: &&Step| matches!(step.action, Action::Start | Action::Wait);
         plan.steps.iter().filter(starts).any(|step| step.nodes.contains(name))
     };
-    let is_down = |name: &String| match facts.nodes.get(name).filter(|it| it.out_of_reach.is_none())
+    let is_down = |name: &String| match facts.nodes.get(name).filter(|it| it.unreachable.is_none())
     {
         Some(found) => found.running.is_none() && !is_started(name),
         None => facts.down.contains(name),

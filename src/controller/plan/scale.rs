@@ -33,7 +33,7 @@ pub(crate) fn check_voters(
         let hint = ctl_hint!("change paxos_acceptors and paxos_learners there, then: {}", "deploy");
         return bad(message.to_owned(), &hint);
     }
-    if !facts.members_change() {
+    if !facts.can_change_members() {
         let hint = ctl_hint!("raise the cluster version first: {}", "upgrade --raise");
         return bad("members change only from cluster version 3 on".to_owned(), &hint);
     }
@@ -182,7 +182,7 @@ mod tests {
         assert_eq!(changes(&topology, &five(&["n1", "n2"], 3)), ["n3 votes"]);
         let mut facts = five(&NAMES, 3);
         let out_of_reach = Some(("down".to_owned(), "start it".to_owned()));
-        let found = NodeFacts { out_of_reach, ..NodeFacts::default() };
+        let found = NodeFacts { unreachable: out_of_reach, ..NodeFacts::default() };
         facts.nodes.insert("n3".to_owned(), found);
         assert_eq!(changes(&topology, &facts), ["n3 learns", "n2 learns"]);
         facts.leader = Some("n2".to_owned());

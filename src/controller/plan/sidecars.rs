@@ -152,7 +152,7 @@ fn revoke_wider(one: &SidecarFacts, switches: bool, facts: &Facts, plan: &mut Pl
     for id in &one.wider_certificates {
         let why = if !switches {
             "this deployment cannot switch the sidecar to a new one"
-        } else if facts.nodes.values().all(|node| node.out_of_reach.is_some()) {
+        } else if facts.nodes.values().all(|node| node.unreachable.is_some()) {
             "no node's host is reachable"
         } else if one.can_revoke_wider {
             plan.steps.push(step(one, SidecarAction::RevokeOld(id.clone()), vec![]));

@@ -41,7 +41,7 @@ fn cluster(folder: &Path, name: &str) -> Cluster {
         topology: Topology::from_sources(&sources, &folder.join("state")).unwrap(),
         file: "i.yaml".into(),
         keys_dir: folder.join("keys"),
-        tool: PathBuf::from("/bin/true"),
+        own_binary: PathBuf::from("/bin/true"),
         binary: None,
         backup: None,
         force: false,
@@ -308,7 +308,7 @@ fn a_cluster_is_not_formed_while_a_founder_is_unreachable() {
     let inventory = Topology::load(&file).unwrap();
     assert!(plan_nodes(&inventory, &Facts::default()).stopper().is_none());
     let out_of_reach = Some(("it is down".to_owned(), "start it".to_owned()));
-    let facts = NodeFacts { out_of_reach, ..NodeFacts::default() };
+    let facts = NodeFacts { unreachable: out_of_reach, ..NodeFacts::default() };
     let facts = Facts { nodes: [("node2".to_owned(), facts)].into(), ..Facts::default() };
     let plan = plan_nodes(&inventory, &facts);
     assert!(plan.steps.is_empty(), "a cluster is not formed without its founders");

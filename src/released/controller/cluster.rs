@@ -47,7 +47,7 @@ impl Cluster {
 
             file: self.file.clone(),
             keys_dir: self.keys_dir.clone(),
-            tool: self.tool.clone(),
+            own_binary: self.tool.clone(),
             binary: self.binary.clone(),
             backup: self.backup.clone(),
             host: Arc::new(Current(self.host.clone())),

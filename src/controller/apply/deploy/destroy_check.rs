@@ -11,8 +11,8 @@ use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::observe::client::QUERY_TIMEOUT;
 use crate::controller::facts::observe::membership::newest;
 use crate::controller::facts::placement::host_records::recorded_nodes;
-use crate::controller::facts::placement::whereabouts::{
-    Owner, Stray, listed, owner, remembered_members, stray,
+use crate::controller::facts::placement::locate::{
+    Owner, Stray, listed, owner, recorded_members, stray,
 };
 use crate::controller::facts::state::{KnownMember, KnownMembers};
 use crate::controller::host::NodePaths;
@@ -33,7 +33,7 @@ const MARK_BYTES: usize = 4;
 /// not in the inventory. Such nodes are normally former members. If a current member is among them,
 /// the operator must have confirmed with the mark.
 pub(crate) fn check_destroy_target(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>, Failure> {
-    let remembered = remembered_members(cluster);
+    let remembered = recorded_members(cluster);
     let members = reported_members(cluster).unwrap_or_else(|| remembered.clone());
     let strays = in_parallel(&members, |one| stray(cluster, &one.name, Some(&one.address)));
     let mut strays: Vec<Stray> = strays.into_iter().flatten().collect();

@@ -13,7 +13,9 @@ use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::found::NodeFacts;
 use crate::controller::facts::observe::membership::newest;
-use crate::controller::facts::placement::host_records::{forget_host, left_at, recorded_paths};
+use crate::controller::facts::placement::host_records::{
+    forget_host, recorded_paths, state_if_owned,
+};
 use crate::controller::host::found::FileState;
 use crate::controller::host::{NodePaths, names};
 use crate::controller::keys::files::write_text;
@@ -96,7 +98,7 @@ impl Deployer<'_> {
         for name in nodes.iter().map(|node| &node.name) {
             let old = self.issuer.keys().node_path(name, NODE_KEY);
             let is_lost = |found: &NodeFacts| {
-                self.facts.begins_anew(name, found) && found.keys == FileState::Absent
+                self.facts.needs_join(name, found) && found.keys == FileState::Absent
             };
             let line = fs::read_to_string(&old).ok();
             let Some(line) = line.filter(|_| self.facts.nodes.get(name).is_some_and(is_lost))
@@ -156,7 +158,7 @@ impl Deployer<'_> {
         let Some(paths) = recorded_paths(cluster, name) else { return Ok(()) };
         // Check that the directory still belongs to the removed node, because this deployment may
         // have reused it for another node.
-        let is_there = left_at(cluster, &paths)?.is_some();
+        let is_there = state_if_owned(cluster, &paths)?.is_some();
         if is_there {
             stop_node(cluster, &paths)?;
         }
@@ -186,7 +188,7 @@ impl Deployer<'_> {
 pub(crate) fn save_voters(cluster: &Cluster, voters: usize) -> Result<(), Failure> {
     // Keeps another controller from writing the state at the same time.
     let _lock = cluster.open_or_make_keys()?;
-    let mut state = cluster.formed()?;
+    let mut state = cluster.deployed_state()?;
     set_voters(&mut state, &cluster.topology, voters);
     Ok(state.save(&cluster.keys_dir)?)
 }

@@ -193,7 +193,7 @@ impl<'a> Deployer<'a> {
             self.update_outbound_nodes(steps);
         }
         self.record_version(self.facts.version)?;
-        if self.facts.reported.is_some() && self.facts.members_change() {
+        if self.facts.reported.is_some() && self.facts.can_change_members() {
             self.remember_members()?;
         }
         record_directories(self.cluster);
@@ -357,7 +357,7 @@ impl<'a> Deployer<'a> {
     /// raised. If the current `version` has reached that target, marks the raise as done.
     fn record_version(&mut self, version: Option<u16>) -> Result<(), Failure> {
         if let Some(state) = &mut self.state
-            && state.is_raised_by(version)
+            && state.clear_reached_raise(version)
         {
             state.save(&self.cluster.keys_dir)?;
         }
@@ -415,7 +415,7 @@ impl<'a> Deployer<'a> {
 /// The settings file must then be replaced first. In the other order, a node that crashed between
 /// the two writes would fail to restart, because its binary would reject its settings.
 fn has_settings_too_new(found: &NodeFacts) -> bool {
-    found.settings_wait && found.settings == FileState::Differs
+    found.settings_deferred && found.settings == FileState::Differs
 }
 
 pub(crate) fn install_settings(
@@ -428,7 +428,7 @@ pub(crate) fn install_settings(
 
 /// Starts a node, unless it was started since the facts were gathered.
 pub(crate) fn start(cluster: &Cluster, node: &NodeSpec) -> Result<(), Failure> {
-    if !cluster.runs(node)? {
+    if !cluster.is_running(node)? {
         cluster.host.start(&NodePaths::of(node))?;
     }
     Ok(())

@@ -11,7 +11,7 @@ use crate::controller::apply::nodes::NodeManager;
 use crate::controller::apply::nodes::guard::Disruption;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::observe::faults::takes_part;
+use crate::controller::facts::observe::faults::has_quorum;
 use crate::controller::host::error::HostError;
 use crate::controller::host::wait::{comes_true, in_parallel};
 use crate::controller::host::{NodePaths, in_keys};
@@ -52,8 +52,8 @@ impl NodeManager<'_> {
         let mut serves = false;
         comes_true(CONNECT_TIMEOUT, POLL_INTERVAL, || {
             let responses = self.query_all();
-            serves = responses.values().flatten().any(takes_part);
-            serves && responses.values().flatten().all(takes_part)
+            serves = responses.values().flatten().any(has_quorum);
+            serves && responses.values().flatten().all(has_quorum)
         });
         serves
     }
@@ -122,7 +122,7 @@ impl Deployer<'_> {
         let (name, address) = (node.name.clone(), node.address());
         let change = MemberChange::Address { name, address };
         let found = self.facts.nodes.get(&node.name).cloned().unwrap_or_default();
-        if self.facts.begins_anew(&node.name, &found) {
+        if self.facts.needs_join(&node.name, &found) {
             // A later step starts this node with an empty log, so there is nothing to restart.
             return self.manager()?.change(change).map(|_restart| ());
         }

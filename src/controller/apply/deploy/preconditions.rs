@@ -16,7 +16,7 @@
 use super::{Deployer, has_settings_too_new, stale_plan_error};
 use crate::controller::apply::rotation::commands::KeyManager;
 use crate::controller::desired::NodeSpec;
-use crate::controller::facts::access::Lists;
+use crate::controller::facts::access::AccessLists;
 use crate::controller::facts::found::{Facts, NodeFacts};
 use crate::controller::facts::gather::of_nodes;
 use crate::controller::facts::sidecar_files::{SidecarFacts, is_revoked};
@@ -65,7 +65,7 @@ impl Deployer<'_> {
 
     /// Checks a node's access lists, just before a step overwrites them.
     pub(super) fn check_lists(&self, node: &NodeSpec) -> Result<(), Failure> {
-        let now = Lists::of(&KeyManager::of(self.cluster).inspect(node)?);
+        let now = AccessLists::of(&KeyManager::of(self.cluster).inspect(node)?);
         compare_lists(&node.name, &self.facts.nodes[&node.name].lists, &now)
     }
 
@@ -124,10 +124,10 @@ fn unchanged<T: PartialEq>(host: &str, entry: &str, planned: &T, now: &T) -> Res
 /// Fails if a node's access lists, keys or settings have changed. Ignores its binary, and files
 /// that the node changes itself.
 fn compare_node(name: &str, planned: &NodeFacts, now: &NodeFacts) -> Result<(), Failure> {
-    if planned.out_of_reach.is_some() {
+    if planned.unreachable.is_some() {
         return Ok(());
     }
-    if let Some((why, hint)) = &now.out_of_reach {
+    if let Some((why, hint)) = &now.unreachable {
         let message = format!("{name} became unreachable since the plan was made: {why}");
         // Accept an unreachable host if nothing was installed on it, because it has no entries to
         // compare. The steps that deploy to this host will report the connection error.
@@ -149,8 +149,8 @@ fn compare_node(name: &str, planned: &NodeFacts, now: &NodeFacts) -> Result<(), 
     unchanged(name, "settings", &planned.installed_settings, &now.installed_settings)
 }
 
-fn compare_lists(name: &str, planned: &Lists, now: &Lists) -> Result<(), Failure> {
-    let Lists { people, accounts, user_cas } = planned;
+fn compare_lists(name: &str, planned: &AccessLists, now: &AccessLists) -> Result<(), Failure> {
+    let AccessLists { people, accounts, user_cas } = planned;
     unchanged(name, "people", people, &now.people)?;
     unchanged(name, "accounts", accounts, &now.accounts)?;
     unchanged(name, "user CAs", user_cas, &now.user_cas)

@@ -38,7 +38,7 @@ pub(crate) fn cluster_version(responses: &BTreeMap<String, NodeResponse>) -> Res
 /// That requires the disks of a phase-1 quorum of acceptors. Such a quorum overlaps the quorum that
 /// accepted the last version change, so at least one of the disks holds the latest version.
 pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failure> {
-    let members = Membership::from(&cluster.formed()?);
+    let members = Membership::from(&cluster.deployed_state()?);
     let responses = NodeManager::of(cluster)?.query_all();
     let mut message = match cluster_version(&responses) {
         Ok(version) => return Ok(version),
@@ -89,8 +89,8 @@ pub(crate) fn version(cluster: &Cluster) -> Result<(u16, bool), Failure> {
 pub(crate) fn raise_version(cluster: &Cluster, next: u16) -> Result<(), Failure> {
     let _exclusive = ClusterLock::of_all(cluster, "raise the cluster version")?;
     NodeManager::of(cluster)?.raise(next)?;
-    let mut state = cluster.formed()?;
-    if state.is_raised_by(Some(next)) {
+    let mut state = cluster.deployed_state()?;
+    if state.clear_reached_raise(Some(next)) {
         // Opening the keys directory locks it, so that no other controller can write the state file
         // at the same time.
         let _lock = cluster.open_or_make_keys()?;

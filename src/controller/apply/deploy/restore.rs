@@ -89,7 +89,7 @@ pub(crate) fn can_jump_revision(cluster: &Cluster) -> bool {
 /// Returns whether a binary supports cluster version 4.
 pub(crate) fn supports_version_4(cluster: &Cluster, program: &Path) -> bool {
     let build = || Build::of(&bounded::read_executable(program).ok()?);
-    program == cluster.tool || build().is_some_and(|build| build.runs(COORDINATION_VERSION))
+    program == cluster.own_binary || build().is_some_and(|build| build.runs(COORDINATION_VERSION))
 }
 
 /// Returns whether the state file records a restore, finished or not.

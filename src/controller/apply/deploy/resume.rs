@@ -169,7 +169,7 @@ pub(crate) fn unfinished_work(cluster: &Cluster) -> Unfinished {
 /// Returns whether the current user started `run`, on any machine.
 fn is_own(run: &Run) -> bool {
     let user = |by: &str| by.rsplit_once('@').map(|(user, _host)| user.to_owned());
-    user(&run.by) == user(&journal::whoever_it_is())
+    user(&run.by) == user(&journal::user_at_host())
 }
 
 /// Chooses the run for a `resume` without arguments. This is the newest run that has work left.

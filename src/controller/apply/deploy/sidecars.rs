@@ -119,7 +119,7 @@ impl Deployer<'_> {
     /// node causes a warning rather than an error, because the sidecar has stopped using the old
     /// certificate.
     fn revoke_old_certificate(&mut self, id: &str, on_step: Say<'_>) -> Result<(), Failure> {
-        let unreachable = self.facts.nodes.iter().filter(|(_, node)| node.out_of_reach.is_some());
+        let unreachable = self.facts.nodes.iter().filter(|(_, node)| node.unreachable.is_some());
         let left_out: Vec<String> = unreachable.map(|(name, _)| name.clone()).collect();
         let manager = KeyManager { cluster: self.cluster, left_out: &left_out };
         let (old, why) = (Target::KeyId(id.to_owned()), "its permissions were narrowed");

@@ -91,7 +91,7 @@ impl ProgramChange {
         let replaced = self.replaced.as_ref().and_then(|fetched| fetched.as_ref().ok());
         // Keeps another controller from writing the state at the same time.
         let _lock = cluster.open_or_make_keys()?;
-        let now = cluster.formed()?;
+        let now = cluster.deployed_state()?;
         let state =
             facts.state.as_mut().filter(|it| **it == now).ok_or_else(super::stale_plan_error)?;
         if state.program.as_ref() == Some(program) {
@@ -128,7 +128,7 @@ impl ProgramChange {
 /// Returns the binary that the cluster ran before its last upgrade. A rollback does not change the
 /// result, so a second rollback never undoes the first.
 pub(super) fn previous(cluster: &Cluster) -> Result<Program, Failure> {
-    let state = cluster.formed()?;
+    let state = cluster.deployed_state()?;
     let previous = if state.is_back { state.program } else { state.previous };
     let previous = previous.ok_or_else(|| {
         let name = &cluster.topology.cluster;

@@ -21,7 +21,7 @@
 //! changes those nodes when it wakes up.
 
 use crate::controller::facts::cluster::Cluster;
-use crate::controller::facts::journal::whoever_it_is;
+use crate::controller::facts::journal::user_at_host;
 use crate::controller::facts::placement::homes::must_not_be_elsewhere;
 use crate::controller::host::error::HostError;
 use crate::controller::host::interface::Host;
@@ -91,7 +91,7 @@ impl ClusterLock {
         let reached = in_parallel(nodes, |node| cluster.inspect(node).is_ok_and(|f| wanted(&f)));
         let reached = nodes.iter().zip(reached).filter(|(_, reached)| *reached);
         let run = format!("{:016x}", rand::rng().random::<u64>());
-        let who = format!("{}: {what}", whoever_it_is());
+        let who = format!("{}: {what}", user_at_host());
         ClusterLock {
             host: Arc::clone(&cluster.host),
             all_paths: reached.map(|(node, _)| NodePaths::of(node)).collect(),

@@ -14,7 +14,7 @@ use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::observe::client::{
     Contact, NodeClient, NodeResponse, QUERY_TIMEOUT, leader,
 };
-use crate::controller::facts::observe::faults::{ClusterFaults, takes_part};
+use crate::controller::facts::observe::faults::{ClusterFaults, has_quorum};
 use crate::controller::facts::observe::membership::Membership;
 use crate::controller::facts::observe::starting::is_progress;
 use crate::controller::facts::placement::homes::must_be_here;
@@ -108,7 +108,7 @@ pub(crate) fn rolling_restart(
 pub(crate) fn wait_until_serving(cluster: &Cluster) -> Result<(), Failure> {
     let mut running = cluster.named_nodes(&[])?;
     // Skip a node if its host is unreachable. The deployment has already reported that error.
-    running.retain(|node| cluster.runs(node).unwrap_or(false));
+    running.retain(|node| cluster.is_running(node).unwrap_or(false));
     NodeManager::of(cluster)?.wait(&running)
 }
 
@@ -207,7 +207,10 @@ impl<'a> NodeManager<'a> {
     pub(crate) fn query_faults(&self) -> Result<Option<ClusterFaults>, Failure> {
         let MemberSurvey { membership, responses, margins } = self.survey()?;
         let may_run = |name: &str| {
-            self.cluster.known_node(name).and_then(|node| self.cluster.runs(node)).unwrap_or(true)
+            self.cluster
+                .known_node(name)
+                .and_then(|node| self.cluster.is_running(node))
+                .unwrap_or(true)
         };
         Ok(membership
             .map(|members| ClusterFaults::reported(members, &responses, &margins, may_run)))
@@ -283,7 +286,7 @@ impl<'a> NodeManager<'a> {
                 waiting.retain(|node| !responses.get(&node.name).is_some_and(Result::is_ok));
                 let before = std::mem::take(&mut missing);
                 for node in &waiting {
-                    if !self.cluster.runs(node)? {
+                    if !self.cluster.is_running(node)? {
                         missing.push(node);
                     }
                 }
@@ -350,7 +353,7 @@ impl<'a> NodeManager<'a> {
         let mut responses = BTreeMap::new();
         let poll = || -> Result<Option<()>, Failure> {
             responses = self.client.query(nodes, QUERY_TIMEOUT);
-            Ok(responses.values().flatten().any(takes_part).then_some(()))
+            Ok(responses.values().flatten().any(has_quorum).then_some(()))
         };
         if poll_unless_stopped(grace, LEADER_TIMEOUT, POLL_INTERVAL, poll)?.is_some() {
             return Ok(());

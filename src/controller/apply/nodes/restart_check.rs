@@ -62,7 +62,8 @@ impl NodeManager<'_> {
     fn disk_problem(&self, paths: &NodePaths, pid: u32) -> Option<String> {
         let host = (paths.layout != Layout::Image).then_some(&self.cluster.host)?;
         let error = host.receive(paths, names::PID, 0o600, format!("{pid}\n").as_bytes()).err()?;
-        let found = host.find(paths, &Wanted { executable: Some(&self.cluster.tool), files: &[] });
+        let found =
+            host.find(paths, &Wanted { executable: Some(&self.cluster.own_binary), files: &[] });
         let copes =
             error.is_disk_full && found.is_ok_and(|found| found.executable == FileState::Same);
         (!copes).then(|| format!("cannot {}: {}", error.what, error.reason))

@@ -10,10 +10,10 @@ use crate::controller::apply::nodes::NodeManager;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::observe::client::{NodeResponse, QUERY_TIMEOUT};
-use crate::controller::facts::observe::faults::takes_part;
+use crate::controller::facts::observe::faults::has_quorum;
 use crate::controller::facts::observe::membership::newest;
 use crate::controller::facts::placement::homes::must_be_here;
-use crate::controller::facts::placement::whereabouts::{found_elsewhere, listed};
+use crate::controller::facts::placement::locate::{found_elsewhere, listed};
 use crate::controller::facts::state::ClusterState;
 use crate::controller::host::HostState;
 use crate::controller::host::remains::Remains;
@@ -58,7 +58,7 @@ pub(crate) fn inspect_survivors(
     cluster: &Cluster,
     lost: &[String],
 ) -> Result<SurvivorReport, Failure> {
-    let state = cluster.formed()?;
+    let state = cluster.deployed_state()?;
     let open = state.recoveries.iter().find(|recovery| !recovery.done).cloned();
     let lost = match &open {
         _ if !lost.is_empty() => lost.to_vec(),
@@ -241,7 +241,7 @@ impl<'a> Recovery<'a> {
         let statuses = || responses.values().flatten();
         let led = statuses().filter(|status| status.leader.is_some());
         let led_to = led.map(|status| status.chosen_slot).max().unwrap_or(0);
-        let serves = statuses().any(takes_part);
+        let serves = statuses().any(has_quorum);
         for node in &running {
             let report = responses.get(&node.name).and_then(|response| response.as_ref().ok());
             unresponsive.extend(report.is_none().then(|| node.name.clone()));

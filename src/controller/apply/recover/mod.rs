@@ -151,7 +151,7 @@ pub(crate) fn recover(
     }
     manager.must_be_newest(issuer.keys())?;
     let _exclusive = ClusterLock::of_all(cluster, "recover")?;
-    let mut recovery = Recovery { cluster, lost, state: cluster.formed()?, revision };
+    let mut recovery = Recovery { cluster, lost, state: cluster.deployed_state()?, revision };
     recovery.execute(from, &mut issuer, on_step)
 }
 
@@ -286,7 +286,7 @@ impl<'a> Recovery<'a> {
         order.sort_by_key(|node| node.name != from.name);
         let manager = NodeManager::of(self.cluster)?;
         for node in &order {
-            if !self.cluster.runs(node)? {
+            if !self.cluster.is_running(node)? {
                 on_step(&format!("{}: start", node.name))?;
                 self.start(node)?;
             }

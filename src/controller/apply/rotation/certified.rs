@@ -9,7 +9,7 @@ use super::delivery::{Missed, resume_hint, unfinished};
 use super::sidecars;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Say;
-use crate::controller::facts::sidecar_files::is_due;
+use crate::controller::facts::sidecar_files::needs_renewal;
 use crate::controller::host::error::HostError;
 use crate::controller::host::wait::in_parallel;
 use crate::controller::keys::KeysError;
@@ -68,7 +68,7 @@ impl KeyManager<'_> {
         let sign = |node: &NodeSpec, line: &str| issuer.renew_if_due(node, line, now);
         let mut certified = self.certify_nodes(&self.cluster.named_nodes(&[])?, key_of, sign)?;
         sidecars::adopt_permissions(self.cluster, issuer, self.left_out, |_, certificate| {
-            is_due(issuer.keys(), certificate)
+            needs_renewal(issuer.keys(), certificate)
         });
         certified.people = certified.signed(issuer.recertify_people(now))?.unwrap_or_default();
         certified.signed(issuer.ensure_operator(now))?;

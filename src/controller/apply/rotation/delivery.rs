@@ -14,7 +14,7 @@
 use super::commands::KeyManager;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Say;
-use crate::controller::facts::placement::whereabouts::found_elsewhere;
+use crate::controller::facts::placement::locate::found_elsewhere;
 use crate::controller::host::wait::in_parallel;
 use crate::controller::keys::ClusterKeys;
 use crate::controller::plan::step::{CaAction, Step};

@@ -143,7 +143,7 @@ fn of_cluster(cluster: &Cluster, job: &Job<'_>, verb: &[&str], more: &[String]) 
     args.push(format!("--inventory={}", cluster.file.display()));
     args.push(format!("--keys-dir={}", cluster.keys_dir.display()));
     args.extend_from_slice(more);
-    units_for(job, &cluster.topology.cluster, &user, &cluster.tool, &args)
+    units_for(job, &cluster.topology.cluster, &user, &cluster.own_binary, &args)
 }
 
 /// Writes units into a directory, and returns their paths.

@@ -13,7 +13,7 @@
 
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::sidecar_files::{
-    RENEW_LEFT, certificate_in, checksum, is_accepted, is_due, is_revoked,
+    RENEW_BEFORE, certificate_in, checksum, is_accepted, is_revoked, needs_renewal,
 };
 use crate::controller::facts::sidecars::{self as record, Sidecar};
 use crate::controller::host::sidecar::call::{Files, SidecarState, Task};
@@ -74,7 +74,7 @@ pub(crate) fn renew(
     let (keys, mut result) = (issuer.keys(), RenewedSidecars::default());
     warn_about_revoked(cluster, keys, on_step)?;
     let mut due = certified(cluster, keys, &mut result.missed);
-    due.retain(|(_, old)| is_due(keys, old));
+    due.retain(|(_, old)| needs_renewal(keys, old));
     for ((sidecar, old), permissions) in due.iter().zip(read_permissions(cluster, keys, &due)) {
         let Some(permissions) = permissions.transpose() else {
             on_step(&conflict_warning(sidecar))?;
@@ -107,7 +107,7 @@ pub(crate) fn renew(
         let failure = copied.map_or_else(Some, |found| found.fault(sidecar.name()));
         result.missed.extend(failure.map(|failure| (sidecar.key_name(), failure)));
     }
-    result.next_due = all.iter().filter_map(|(_, one)| time_with_left(one, RENEW_LEFT)).min();
+    result.next_due = all.iter().filter_map(|(_, one)| time_with_left(one, RENEW_BEFORE)).min();
     Ok(result)
 }
 
@@ -156,7 +156,7 @@ fn conflict_error(sidecar: &Sidecar) -> Failure {
 
 /// Returns whether the certificate on a host is missing or due for renewal.
 fn needs_certificate(keys: &ClusterKeys, installed: &Files) -> bool {
-    certificate_in(installed).is_none_or(|on_host| is_due(keys, &on_host))
+    certificate_in(installed).is_none_or(|on_host| needs_renewal(keys, &on_host))
 }
 
 /// Returns the permissions for a sidecar's next certificate. Compares the `local` certificate in

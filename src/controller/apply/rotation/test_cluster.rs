@@ -198,7 +198,7 @@ impl TestCluster {
             topology,
             file,
             keys_dir,
-            tool,
+            own_binary: tool,
             binary,
             backup,
             host,

@@ -105,7 +105,7 @@ impl NodeClient {
     }
 
     /// Restricts the client to trusting host certificates signed by `ca`.
-    pub(crate) fn believing_only(mut self, ca: PublicKey) -> NodeClient {
+    pub(crate) fn trusting_only(mut self, ca: PublicKey) -> NodeClient {
         self.check = HostCheck::by(vec![ca]);
         self
     }
@@ -116,9 +116,9 @@ impl NodeClient {
     }
 
     /// Installs a Ctrl-C handler, and returns a flag that is set when Ctrl-C is pressed.
-    pub(crate) fn heed_interrupts(&self) -> Arc<AtomicBool> {
-        let came = Arc::new(AtomicBool::new(false));
-        let seen = Arc::clone(&came);
+    pub(crate) fn catch_interrupts(&self) -> Arc<AtomicBool> {
+        let interrupted = Arc::new(AtomicBool::new(false));
+        let seen = Arc::clone(&interrupted);
         self.runtime.block_on(async {
             // If the handler cannot be installed, Ctrl-C keeps its default effect of terminating
             // the process.
@@ -131,7 +131,7 @@ impl NodeClient {
                 });
             }
         });
-        came
+        interrupted
     }
 
     pub(crate) fn endpoint(&self, node: &Contact) -> NodeEndpoint {

@@ -17,7 +17,7 @@ pub(crate) struct ClusterFaults {
 }
 
 /// Returns whether a node reports a leader and a quorum.
-pub(crate) fn takes_part(status: &StatusReport) -> bool {
+pub(crate) fn has_quorum(status: &StatusReport) -> bool {
     status.leader.is_some() && status.health != "no_quorum"
 }
 
@@ -34,7 +34,7 @@ impl ClusterFaults {
         may_run: impl Fn(&str) -> bool,
     ) -> ClusterFaults {
         let statuses = || responses.values().flatten();
-        let leader = leader(responses).filter(|_| statuses().any(takes_part));
+        let leader = leader(responses).filter(|_| statuses().any(has_quorum));
         let with_role = members.members.iter().filter(|member| !member.roles.is_empty());
         let names: Vec<&str> = with_role.map(|member| member.name.as_str()).collect();
         let mut faults = BTreeSet::new();
@@ -47,7 +47,7 @@ impl ClusterFaults {
                 faults.insert(MemberFault::new(name, cause));
                 continue;
             };
-            if leader.is_some() && !takes_part(status) {
+            if leader.is_some() && !has_quorum(status) {
                 faults.insert(MemberFault::new(name, Cause::Unknown));
             }
             // A peer that this node cannot reach may still be running, so record only a link fault.

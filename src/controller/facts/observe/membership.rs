@@ -114,7 +114,7 @@ pub(crate) fn voteless(
 
 /// The desired and the actual state of a member, in that order. `None` means that the node is not a
 /// member.
-pub(crate) type Difference<'a> = (Option<&'a MemberRoles>, Option<&'a MemberRoles>);
+pub(crate) type MemberPair<'a> = (Option<&'a MemberRoles>, Option<&'a MemberRoles>);
 
 impl Membership {
     /// Returns the membership reported by the node with the highest chosen slot, or `None` if no
@@ -140,7 +140,7 @@ impl Membership {
     }
 
     /// Returns the members that are missing, extra or different compared with `wanted`.
-    pub(crate) fn differences<'a>(&'a self, wanted: &'a Membership) -> Vec<Difference<'a>> {
+    pub(crate) fn differences<'a>(&'a self, wanted: &'a Membership) -> Vec<MemberPair<'a>> {
         let both = wanted.members.iter().map(|member| (Some(member), self.member(&member.name)));
         let more = self.members.iter().filter(|member| wanted.member(&member.name).is_none());
         both.chain(more.map(|member| (None, Some(member)))).filter(|(a, b)| a != b).collect()
@@ -207,8 +207,8 @@ mod tests {
         let reported = Membership::reported(&responses).unwrap();
         assert_eq!((reported.phase1, reported.phase2, reported.members.len()), (2, 2, 3));
         assert_eq!(reported.members[0].roles, ["proposer", "acceptor", "learner"]);
-        let nobody = [("n1".to_owned(), Ok(blank)), ("n2".to_owned(), Err("gone".to_owned()))];
-        assert_eq!(Membership::reported(&nobody.into()), None);
+        let no_members = [("n1".to_owned(), Ok(blank)), ("n2".to_owned(), Err("gone".to_owned()))];
+        assert_eq!(Membership::reported(&no_members.into()), None);
         let state = state(&three_nodes(), &[]);
         let remembered = Membership::from(&state);
         assert_eq!((remembered.phase1, remembered.phase2), (2, 2));

@@ -161,7 +161,7 @@ pub(crate) fn recorded_directory(cluster: &Cluster, node: &str) -> Option<PathBu
 
 /// Changes the owner of root-owned files in the keys directory to the user who owns the directory.
 /// Running `paxos-ctl` under `sudo` creates such files.
-pub(crate) fn give_back_keys(cluster: &Cluster) {
+pub(crate) fn restore_keys_owner(cluster: &Cluster) {
     let names = key_names();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     ownership::give_back(&cluster.keys_dir, &names);

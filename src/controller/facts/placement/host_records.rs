@@ -3,7 +3,7 @@
 //! removed from the inventory.
 
 use super::homes::recorded_directory;
-use super::whereabouts::{Owner, owner};
+use super::locate::{Owner, owner};
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::host::connection::Connection;
@@ -52,7 +52,7 @@ pub(crate) fn record_hosts(cluster: &Cluster) {
             // Update the record only if the node's data exists at the new location, so that a wrong
             // inventory cannot overwrite a correct record.
             record(node, &path, || {
-                let found = left_at(cluster, &NodePaths::of(node)).ok().flatten();
+                let found = state_if_owned(cluster, &NodePaths::of(node)).ok().flatten();
                 found.is_some_and(|found| found.log || found.genesis)
             });
         }
@@ -81,7 +81,7 @@ pub(crate) fn recorded_paths(cluster: &Cluster, node: &str) -> Option<NodePaths>
 ///
 /// Returns `None` if the directory now belongs to a different node, of this or another cluster.
 /// That node's process and data must not be touched.
-pub(crate) fn left_at(
+pub(crate) fn state_if_owned(
     cluster: &Cluster,
     paths: &NodePaths,
 ) -> Result<Option<HostState>, HostError> {

@@ -4,8 +4,8 @@
 //!   home directory.
 //! * [`host_records`] records each node's host, so that the controller can still find a node that
 //!   has been removed from the inventory.
-//! * [`whereabouts`] checks whether a node still exists at its recorded location.
+//! * [`locate`] checks whether a node still exists at its recorded location.
 
 pub(crate) mod homes;
 pub(crate) mod host_records;
-pub(crate) mod whereabouts;
+pub(crate) mod locate;

@@ -5,7 +5,7 @@ use super::overview::{Observed, Overview};
 use crate::controller::apply::recover::Recovery;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::observe::membership::Membership;
-use crate::controller::facts::placement::whereabouts::remembered_members;
+use crate::controller::facts::placement::locate::recorded_members;
 use crate::controller::host::HostState;
 
 /// Overrides the advice in `overview` if the cluster must be recovered or restored from a backup.
@@ -19,7 +19,7 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
         return;
     }
     let (mut wiped, mut unreached, mut all_run) = (Vec::new(), Vec::new(), true);
-    let names: Vec<String> = remembered_members(cluster).into_iter().map(|m| m.name).collect();
+    let names: Vec<String> = recorded_members(cluster).into_iter().map(|m| m.name).collect();
     for name in names.iter().cloned() {
         let responds = seen.responses.get(&name).is_some_and(Result::is_ok);
         match seen.found.get(&name) {

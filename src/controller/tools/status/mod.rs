@@ -18,7 +18,7 @@ use crate::controller::facts::observe::differences::Difference;
 use crate::controller::facts::observe::membership::Membership;
 use crate::controller::facts::observe::starting::{LINES, progress};
 use crate::controller::facts::placement::homes::elsewhere;
-use crate::controller::facts::placement::whereabouts::remembered_members;
+use crate::controller::facts::placement::locate::recorded_members;
 use crate::controller::facts::state::KnownMember;
 use crate::controller::host::wait::in_parallel;
 use crate::controller::host::{HostState, NodePaths};
@@ -129,7 +129,7 @@ fn has_moved(cluster: &Cluster, seen: &Observed) -> bool {
     };
     seen.blockers.is_empty()
         && seen.failure.is_none()
-        && remembered_members(cluster).iter().any(moves)
+        && recorded_members(cluster).iter().any(moves)
 }
 
 fn inspect_hosts(cluster: &Cluster) -> HostStates {
@@ -176,7 +176,7 @@ fn facts(cluster: &Cluster, seen: &Observed) -> Result<Facts, Failure> {
     let nodes = seen.found.iter().map(|(name, found)| {
         let unknown = |why: &String| {
             let hint = ctl_hint!("{} shows what to do about its host", "plan");
-            NodeFacts { out_of_reach: Some((why.clone(), hint)), ..NodeFacts::default() }
+            NodeFacts { unreachable: Some((why.clone(), hint)), ..NodeFacts::default() }
         };
         (name.clone(), found.as_ref().map_or_else(unknown, NodeFacts::from))
     });

@@ -88,7 +88,7 @@ pub struct SshNodes {
 impl SshNodes {
     pub fn new(node_client: NodeClient, contacts: impl IntoIterator<Item = Contact>) -> SshNodes {
         let contacts = contacts.into_iter().map(|node| (node.name.clone(), node)).collect();
-        let interrupted = node_client.heed_interrupts();
+        let interrupted = node_client.catch_interrupts();
         SshNodes { node_client, contacts, silent: RefCell::default(), interrupted }
     }
 

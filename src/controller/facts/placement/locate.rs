@@ -117,7 +117,7 @@ fn describe(paths: &NodePaths) -> String {
 }
 
 /// Returns the members that may have been started, according to the controller's saved state.
-pub(crate) fn remembered_members(cluster: &Cluster) -> Vec<KnownMember> {
+pub(crate) fn recorded_members(cluster: &Cluster) -> Vec<KnownMember> {
     let Ok(Some(state)) = cluster.state() else { return Vec::new() };
     let mut members = state.known().members;
     members.retain(|member| {
@@ -130,7 +130,7 @@ pub(crate) fn remembered_members(cluster: &Cluster) -> Vec<KnownMember> {
 /// Returns the members among `names` that were observed somewhere other than their inventory
 /// location.
 pub(crate) fn found_elsewhere(cluster: &Cluster, names: &[String]) -> Vec<Stray> {
-    let mut members = remembered_members(cluster);
+    let mut members = recorded_members(cluster);
     members.retain(|member| names.contains(&member.name));
     let strays = in_parallel(&members, |one| stray(cluster, &one.name, Some(&one.address)));
     strays.into_iter().flatten().filter(Stray::is_certain).collect()

@@ -67,7 +67,7 @@ impl From<HostError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::host::agent::local::failed;
+    use crate::controller::host::agent::local::context;
     use std::io::{self, ErrorKind};
     use std::path::Path;
 
@@ -79,7 +79,7 @@ mod tests {
             (ErrorKind::QuotaExceeded, "Quota exceeded", true),
             (ErrorKind::ReadOnlyFilesystem, "/d/No space left is read-only", false),
         ] {
-            let error = failed(&paths, "write", Err::<(), _>(io::Error::new(kind, message)));
+            let error = context(&paths, "write", Err::<(), _>(io::Error::new(kind, message)));
             let received = Answer::from(error.unwrap_err()).into_result(&paths).unwrap_err();
             assert_eq!(received.is_disk_full, expected, "{message}");
         }

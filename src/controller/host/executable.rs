@@ -17,28 +17,28 @@ use std::time::{Duration, SystemTime};
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 
 /// The checksum of an executable, and its version if it is a `paxos` binary.
-type Checked = (Digest, Option<String>);
+type BinaryInfo = (Digest, Option<String>);
 
 /// Cached results by path. The file's size and modification time are stored to detect changes.
-type Cache = HashMap<PathBuf, (u64, Option<SystemTime>, Checked)>;
+type Cache = HashMap<PathBuf, (u64, Option<SystemTime>, BinaryInfo)>;
 
 /// Returns the checksum and version of an executable. The result is cached, because the same file
 /// is usually sent to many hosts.
-pub(crate) fn checked(path: &Path) -> io::Result<Checked> {
+pub(crate) fn binary_info(path: &Path) -> io::Result<BinaryInfo> {
     static CACHE: LazyLock<Mutex<Cache>> = LazyLock::new(Mutex::default);
     let metadata = fs::metadata(path)?;
     let (length, modified) = (metadata.len(), metadata.modified().ok());
     let mut cache = CACHE.lock().expect("no holder of this lock panics");
-    if let Some((cached_length, cached_time, checked)) = cache.get(path)
+    if let Some((cached_length, cached_time, binary_info)) = cache.get(path)
         && (*cached_length, *cached_time) == (length, modified)
     {
-        return Ok(checked.clone());
+        return Ok(binary_info.clone());
     }
     let bytes = crate::files::bounded::read_executable(path)?;
     let version = Build::of(&bytes).map(|build| build.version);
-    let checked = (sha256(path)?, version);
-    cache.insert(path.to_owned(), (length, modified, checked.clone()));
-    Ok(checked)
+    let binary_info = (sha256(path)?, version);
+    cache.insert(path.to_owned(), (length, modified, binary_info.clone()));
+    Ok(binary_info)
 }
 
 /// Returns the SHA-256 checksum of a file.
@@ -64,7 +64,7 @@ pub(crate) fn compare(
         // Without `/proc`, the process's executable cannot be read. Assume that it is the installed
         // file if the process started after the file was written. Allow one second for rounding by
         // `ps`.
-        let process = ps::one(pid).map(|it| it.age.saturating_sub(Duration::from_secs(1)));
+        let process = ps::find(pid).map(|it| it.age.saturating_sub(Duration::from_secs(1)));
         same = process <= fs::metadata(installed)?.modified()?.elapsed().ok();
     } else if let Some(pid) = running.filter(|_| same) {
         let runs = PathBuf::from(format!("/proc/{pid}/exe"));
@@ -94,7 +94,7 @@ pub(crate) const MACHINES: [(&str, u16); 6] = [
 
 /// Returns the reason, if any, why an executable with this ELF `header` cannot run on
 /// `architecture`.
-pub(crate) fn misfit(header: &[u8; ELF_HEADER_BYTES], architecture: &str) -> Option<String> {
+pub(crate) fn arch_mismatch(header: &[u8; ELF_HEADER_BYTES], architecture: &str) -> Option<String> {
     if !header.starts_with(b"\x7fELF") {
         return Some("is no program for Linux".to_owned());
     }
@@ -119,16 +119,16 @@ mod tests {
     #[test]
     fn a_program_for_another_machine_is_not_sent() {
         let mut header = [0; ELF_HEADER_BYTES];
-        assert_eq!(misfit(&header, "x86_64").as_deref(), Some("is no program for Linux"));
+        assert_eq!(arch_mismatch(&header, "x86_64").as_deref(), Some("is no program for Linux"));
         header[..6].copy_from_slice(b"\x7fELF\x02\x01");
         header[18] = 62;
-        assert_eq!(misfit(&header, "x86_64"), None);
-        let aarch64 = misfit(&header, "aarch64");
+        assert_eq!(arch_mismatch(&header, "x86_64"), None);
+        let aarch64 = arch_mismatch(&header, "aarch64");
         assert_eq!(aarch64.as_deref(), Some("is for x86_64, and the host is aarch64"));
-        assert_eq!(misfit(&header, "a machine of tomorrow"), None, "it may well run it");
+        assert_eq!(arch_mismatch(&header, "a machine of tomorrow"), None, "it may well run it");
         header[18] = 243;
         assert_eq!(
-            misfit(&header, "s390x").as_deref(),
+            arch_mismatch(&header, "s390x").as_deref(),
             Some("is for riscv64, and the host is s390x")
         );
     }

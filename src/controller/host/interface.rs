@@ -9,7 +9,7 @@
 use super::connection::Connection;
 use super::error::HostError;
 use super::examine::{Examined, Unexamined};
-use super::executable::checked;
+use super::executable::binary_info;
 use super::lock::{Busy, LockOwner};
 use super::probed::{Dial, Dialled};
 use super::protocol::{Answer, Call};
@@ -99,7 +99,7 @@ impl dyn Host + '_ {
     pub fn find(&self, paths: &NodePaths, wanted: &Wanted<'_>) -> Result<HostState, HostError> {
         let program =
             wanted.executable.map(|source| release::for_host(source, || self.architecture(paths)));
-        let executable = match program.as_deref().map(checked).transpose() {
+        let executable = match program.as_deref().map(binary_info).transpose() {
             // The executable to be installed cannot be read. Its checksum is not needed yet,
             // because the node has no installed executable to compare with. Ignore the error here;
             // the installation step will report it.
@@ -230,8 +230,8 @@ impl dyn Host + '_ {
         ask!(self, Call::Remove(paths.clone()), Answer::Left(left) => left)
     }
 
-    /// Starts a temporary SSH server on the node's addresses to test connectivity; `dismiss` stops
-    /// it. Returns the public key, in OpenSSH format, of the CA that signed the server's host
+    /// Starts a temporary SSH server on the node's addresses to test connectivity; `stop_listener`
+    /// stops it. Returns the public key, in OpenSSH format, of the CA that signed the server's host
     /// certificate.
     ///
     /// Call `examine` on the host first.
@@ -247,7 +247,7 @@ impl dyn Host + '_ {
 
     /// Stops the server started by `test_listener`, if it is running. Call `examine` on the host
     /// first.
-    pub fn dismiss(&self, paths: &NodePaths) -> Result<(), HostError> {
+    pub fn stop_listener(&self, paths: &NodePaths) -> Result<(), HostError> {
         ask!(self, Call::Unlisten(paths.clone()), Answer::Done => ())
     }
 

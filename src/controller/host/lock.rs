@@ -222,8 +222,8 @@ impl HostLock {
     ) -> io::Result<Result<HostLock, Busy>> {
         let mut file = locked(path, true)?;
         let content = read(&mut file);
-        let passed_by = content.last().filter(|last| last.run != holder.run);
-        if let Some(last) = passed_by.filter(|_| holder.comes_again) {
+        let other_run = content.last().filter(|last| last.run != holder.run);
+        if let Some(last) = other_run.filter(|_| holder.comes_again) {
             let (who, renewed_seconds) = (last.who.clone(), since_renewal(&file)?.as_secs());
             return Ok(Err(Busy { who, renewed_seconds, took_it: true }));
         }

@@ -7,7 +7,7 @@
 //! through the pidfd. Where pidfds are unavailable (macOS, and Linux before 5.3), the check is made
 //! immediately before the signal is sent.
 
-use super::wait::{comes_true, poll_until};
+use super::wait::{becomes_true, poll_until};
 use super::{ps, system};
 use crate::transport::pki::no_follow;
 use rustix::io::Errno;
@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long to wait for a process to finish `exec`. During `exec`, `/proc` briefly shows the new
 /// executable with an empty command line, and this can last longer on a busy machine.
-const EXEC_LIMIT: Duration = Duration::from_secs(1);
+const EXEC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The polling interval while waiting for `exec` to finish.
 const EXEC_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -102,20 +102,22 @@ impl Identity {
     /// process, only the command line is visible, so only the command line is checked.
     pub fn is_process(&self, pid: u32) -> bool {
         if ps::IS_NEEDED {
-            return ps::one(pid)
-                .is_some_and(|it| self.is_program(it.program()) && self.is_given(&it.args));
+            return ps::find(pid).is_some_and(|it| {
+                self.is_program(it.program()) && self.has_settings_arg(&it.args)
+            });
         }
         wait_for_exec(pid);
         match fs::read_link(format!("/proc/{pid}/exe")) {
             Ok(link) => {
                 let bytes = link.into_os_string().into_vec();
                 let path = bytes.strip_suffix(DELETED).unwrap_or(&bytes);
-                self.is_program(path) && args_of(pid).is_some_and(|args| self.is_given(&args))
+                self.is_program(path)
+                    && args_of(pid).is_some_and(|args| self.has_settings_arg(&args))
             }
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 let args = command_line(pid).unwrap_or_default();
                 let program = args.split(|byte| *byte == 0).next().unwrap_or_default();
-                self.is_program(program) && self.is_given(&args)
+                self.is_program(program) && self.has_settings_arg(&args)
             }
             Err(_gone) => false,
         }
@@ -130,7 +132,7 @@ impl Identity {
 
     /// Returns whether one of the NUL-separated arguments in `args` is a path to the node's
     /// settings file.
-    fn is_given(&self, args: &[u8]) -> bool {
+    fn has_settings_arg(&self, args: &[u8]) -> bool {
         let wanted = self.settings.as_os_str().as_bytes();
         let mut args = args.split(|byte| *byte == 0).filter(|arg| !arg.is_empty());
         if args.clone().any(|arg| arg == wanted) {
@@ -166,7 +168,7 @@ impl Identity {
 
     /// Waits up to `limit` for the node's process `pid` to exit, and returns whether it did.
     pub fn wait_gone(&self, pid: u32, limit: Duration) -> bool {
-        comes_true(limit, POLL_INTERVAL, || !self.is_process(pid))
+        becomes_true(limit, POLL_INTERVAL, || !self.is_process(pid))
     }
 }
 
@@ -195,7 +197,7 @@ fn is_supervised(pid: u32) -> bool {
 
 /// Returns the start time of a process in clock ticks since boot, or `None` if the process does not
 /// exist.
-pub(crate) fn began(pid: u32) -> Option<u64> {
+pub(crate) fn start_time(pid: u32) -> Option<u64> {
     // The start time is field 22 in proc_pid_stat(5). Field 2 is the command name in parentheses,
     // which may contain spaces, so count the fields after the closing parenthesis.
     const FIELDS_BETWEEN: usize = 19;
@@ -207,7 +209,7 @@ pub(crate) fn began(pid: u32) -> Option<u64> {
 /// Returns the pids of all processes. Without `/proc`, returns only the `paxos` processes.
 pub(crate) fn pids() -> Option<impl Iterator<Item = u32>> {
     if ps::IS_NEEDED {
-        return Some(ps::ours()?.into_iter());
+        return Some(ps::paxos_pids()?.into_iter());
     }
     let entries = fs::read_dir("/proc").ok()?.flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -228,7 +230,7 @@ fn wait_for_exec(pid: u32) {
             if parent == u64::from(std::process::id()) && flags & FORKED_WITHOUT_EXEC != 0);
         Ok((!is_starting).then_some(()))
     };
-    let _ended = poll_until(EXEC_LIMIT, EXEC_POLL_INTERVAL, poll);
+    let _ended = poll_until(EXEC_TIMEOUT, EXEC_POLL_INTERVAL, poll);
 }
 
 /// Reads a process's command line with a single `read`. If the process called `exec` between two
@@ -244,7 +246,7 @@ fn command_line(pid: u32) -> io::Result<Vec<u8>> {
 /// `exec`. Returns `None` if the process has exited.
 fn args_of(pid: u32) -> Option<Vec<u8>> {
     if ps::IS_NEEDED {
-        return Some(ps::one(pid)?.args);
+        return Some(ps::find(pid)?.args);
     }
     let poll = || -> io::Result<Option<Vec<u8>>> {
         let args = command_line(pid)?;
@@ -253,7 +255,7 @@ fn args_of(pid: u32) -> Option<Vec<u8>> {
         fs::read_link(format!("/proc/{pid}/exe"))?;
         Ok((!args.is_empty()).then_some(args))
     };
-    poll_until(EXEC_LIMIT, EXEC_POLL_INTERVAL, poll).ok().flatten()
+    poll_until(EXEC_TIMEOUT, EXEC_POLL_INTERVAL, poll).ok().flatten()
 }
 
 /// Returns whether a process has a SIGHUP handler. A node that is still starting, or that runs an
@@ -263,7 +265,7 @@ pub fn catches_hangup(pid: u32) -> bool {
         // On macOS, there is no way to see another process's signal handlers. A node installs its
         // handler at the very start, so assume that the handler exists once the process is one
         // second old.
-        return ps::one(pid).is_some_and(|process| !process.age.is_zero());
+        return ps::find(pid).is_some_and(|process| !process.age.is_zero());
     }
     hangup_is_in(pid, "SigCgt:")
 }
@@ -302,7 +304,7 @@ pub(crate) fn settings_of(pid: u32) -> Option<PathBuf> {
 /// Returns the UID that a process runs as.
 pub(crate) fn user_of(pid: u32) -> Option<u32> {
     if ps::IS_NEEDED {
-        return Some(ps::one(pid)?.user);
+        return Some(ps::find(pid)?.user);
     }
     fs::metadata(format!("/proc/{pid}")).ok().map(|process| process.uid())
 }
@@ -366,7 +368,7 @@ mod tests {
     /// A deployment inspects a process immediately after starting it, when `exec` may still be in
     /// progress.
     #[test]
-    fn a_process_that_becomes_the_node_just_now_is_the_node() {
+    fn a_node_is_recognised_right_after_it_is_spawned() {
         let (_folder, identity) = node();
         for _ in 0..500 {
             let ours = start(&identity.executable, "600");

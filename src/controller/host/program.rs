@@ -65,7 +65,7 @@ impl Program {
 
     /// Copies `file` into the keys directory, together with the same release's binaries for other
     /// architectures. Skips copies that already exist. A failure never leaves a partial copy.
-    pub(crate) fn keep_in(&self, file: &Path, keys_dir: &Path) -> Result<(), Failure> {
+    pub(crate) fn store_copy(&self, file: &Path, keys_dir: &Path) -> Result<(), Failure> {
         let path = self.path(keys_dir);
         let unable = |error: io::Error| {
             let message = format!("cannot keep a copy of {}: {error}", file.display());
@@ -95,11 +95,11 @@ impl Program {
         if !path.exists() {
             copy(file, &path).map_err(unable)?;
         }
-        self.check_in(keys_dir)
+        self.verify_copy(keys_dir)
     }
 
     /// Checks that the stored copy exists and has the expected checksum.
-    pub(crate) fn check_in(&self, keys_dir: &Path) -> Result<(), Failure> {
+    pub(crate) fn verify_copy(&self, keys_dir: &Path) -> Result<(), Failure> {
         let path = self.path(keys_dir);
         if Program::of(&path)?.sum == self.sum {
             return Ok(());
@@ -137,20 +137,20 @@ mod tests {
         let (one, one_file) = make("1");
         let (two, two_file) = make("2");
         assert_ne!(one.name(), two.name(), "two builds of one version");
-        one.keep_in(&one_file, &keys).unwrap();
-        one.keep_in(&one_file, &keys).unwrap();
-        two.keep_in(&two_file, &keys).unwrap();
+        one.store_copy(&one_file, &keys).unwrap();
+        one.store_copy(&one_file, &keys).unwrap();
+        two.store_copy(&two_file, &keys).unwrap();
         assert_eq!(fs::read(two.path(&keys)).unwrap(), fs::read(&two_file).unwrap());
         for build in [&one_file, &two_file] {
             let other = release::file_name("aarch64");
             fs::copy(build, folder.path().join(&other)).unwrap();
-            two.keep_in(&two_file, &keys).unwrap();
+            two.store_copy(&two_file, &keys).unwrap();
             assert_eq!(sha256(&two.path(&keys).with_file_name(other)).ok(), sha256(build).ok());
         }
         Program::forget_others(&keys, &[&two]).unwrap();
         assert!(!one.path(&keys).exists() && two.path(&keys).exists());
         fs::write(two.path(&keys), fs::read(&one_file).unwrap()).unwrap();
-        assert_eq!(two.check_in(&keys).unwrap_err().code, Code::Corrupt);
+        assert_eq!(two.verify_copy(&keys).unwrap_err().code, Code::Corrupt);
         let text = folder.path().join("notes.txt");
         fs::write(&text, "no program").unwrap();
         assert_eq!(Program::of(&text).unwrap_err().code, Code::BadSettings);

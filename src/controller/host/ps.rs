@@ -12,7 +12,7 @@ pub(super) const IS_NEEDED: bool = !cfg!(target_os = "linux");
 
 /// A running process.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Listed {
+pub(super) struct PsEntry {
     pub(super) pid: u32,
     pub(super) user: u32,
     /// The time since the process started, in whole seconds.
@@ -21,27 +21,27 @@ pub(super) struct Listed {
     pub(super) args: Vec<u8>,
 }
 
-impl Listed {
+impl PsEntry {
     pub(super) fn program(&self) -> &[u8] {
         self.args.split(|byte| *byte == 0).next().unwrap_or_default()
     }
 }
 
 /// Looks up process `pid`. Returns `None` if it has exited.
-pub(super) fn one(pid: u32) -> Option<Listed> {
+pub(super) fn find(pid: u32) -> Option<PsEntry> {
     list(&["-p", &pid.to_string()])?.pop()
 }
 
 /// Returns the pids of processes that may be nodes or sidecars, because the name of their program
 /// ends in `paxos`. Returning all pids would be slow, because the caller runs `ps` again for each
 /// pid.
-pub(super) fn ours() -> Option<Vec<u32>> {
+pub(super) fn paxos_pids() -> Option<Vec<u32>> {
     let mut all = list(&["-A"])?;
     all.retain(|process| process.program().ends_with(b"paxos"));
     Some(all.iter().map(|process| process.pid).collect())
 }
 
-fn list(which: &[&str]) -> Option<Vec<Listed>> {
+fn list(which: &[&str]) -> Option<Vec<PsEntry>> {
     let columns = ["pid=", "uid=", "state=", "etime=", "args="].map(|column| ["-o", column]);
     // Start `ps` so that Ctrl-C does not interrupt it. An interrupted `ps` prints nothing, and the
     // caller would conclude that the process it is looking for has exited.
@@ -50,7 +50,7 @@ fn list(which: &[&str]) -> Option<Vec<Listed>> {
     Some(String::from_utf8_lossy(&output.ok()?.stdout).lines().filter_map(parse).collect())
 }
 
-fn parse(mut line: &str) -> Option<Listed> {
+fn parse(mut line: &str) -> Option<PsEntry> {
     let mut field = || {
         let (first, rest) = line.trim_start().split_once(' ')?;
         line = rest;
@@ -58,7 +58,7 @@ fn parse(mut line: &str) -> Option<Listed> {
     };
     let (pid, user) = (field()?.parse().ok()?, field()?.parse().ok()?);
     let (is_zombie, age) = (field()?.starts_with('Z'), age(field()?)?);
-    (!is_zombie).then(|| Listed { pid, user, age, args: args(line.trim_start()) })
+    (!is_zombie).then(|| PsEntry { pid, user, age, args: args(line.trim_start()) })
 }
 
 /// Parses `[[DAYS-]HOURS:]MINUTES:SECONDS`.
@@ -104,7 +104,7 @@ mod tests {
         let args = b"/opt/A B c/paxos\0node\0--config\0/A B/n.yaml\0--supervised\0".to_vec();
         assert_eq!(
             parse(line),
-            Some(Listed { pid: 7, user: 501, age: Duration::from_secs(62), args })
+            Some(PsEntry { pid: 7, user: 501, age: Duration::from_secs(62), args })
         );
         assert_eq!(parse("  8  501 Z    00:00 (paxos)"), None);
     }
@@ -115,11 +115,11 @@ mod tests {
             return eprintln!("SKIPPED: there is no ps");
         }
         let mut child = Command::new("sleep").arg("30").spawn().unwrap();
-        let listed = one(child.id());
+        let listed = find(child.id());
         child.kill().unwrap();
         child.wait().unwrap();
         let listed = listed.unwrap();
         assert_eq!(listed.user, rustix::process::geteuid().as_raw());
-        assert_eq!((listed.pid, one(child.id())), (child.id(), None));
+        assert_eq!((listed.pid, find(child.id())), (child.id(), None));
     }
 }

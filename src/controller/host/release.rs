@@ -4,7 +4,7 @@
 //! other architecture. These files are in the same directory as the main binary, or in
 //! `../lib/paxos` if they were installed from a package.
 
-use super::executable::{ELF_HEADER_BYTES, MACHINES, checked, misfit};
+use super::executable::{ELF_HEADER_BYTES, MACHINES, arch_mismatch, binary_info};
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ pub(crate) fn file_name(architecture: &str) -> String {
 /// version.
 pub(crate) fn others(program: &Path) -> Vec<PathBuf> {
     let Some(folder) = program.parent() else { return Vec::new() };
-    let version = |file: &Path| checked(file).ok()?.1;
+    let version = |file: &Path| binary_info(file).ok()?.1;
     let find = |(architecture, _): (&str, u16)| {
         let directories = [folder.to_owned(), folder.join("../lib/paxos")];
         let mut files =
@@ -31,18 +31,19 @@ pub(crate) fn others(program: &Path) -> Vec<PathBuf> {
 
 /// Returns the reason why `program` cannot run on `architecture`. Returns `None` if it can run, or
 /// if the file cannot be read.
-pub(crate) fn unfit(program: &Path, architecture: &str) -> Option<String> {
+pub(crate) fn incompatibility(program: &Path, architecture: &str) -> Option<String> {
     let mut header = [0; ELF_HEADER_BYTES];
     File::open(program).and_then(|mut file| file.read_exact(&mut header)).ok()?;
-    misfit(&header, architecture)
+    arch_mismatch(&header, architecture)
 }
 
 /// Returns a binary that runs on `architecture`: either `program` itself, or another binary of the
 /// same release. Falls back to `program` if no binary matches.
 pub(crate) fn for_architecture(program: &Path, architecture: Option<&str>) -> PathBuf {
-    let wanted = architecture.filter(|wanted| unfit(program, wanted).is_some());
-    let fitting = |wanted| others(program).into_iter().find(|file| unfit(file, wanted).is_none());
-    wanted.and_then(fitting).unwrap_or_else(|| program.to_owned())
+    let wanted = architecture.filter(|wanted| incompatibility(program, wanted).is_some());
+    let compatible =
+        |wanted| others(program).into_iter().find(|file| incompatibility(file, wanted).is_none());
+    wanted.and_then(compatible).unwrap_or_else(|| program.to_owned())
 }
 
 /// Like `for_architecture`, but queries the host's architecture only if the release has more than

@@ -25,14 +25,17 @@ pub(crate) fn remove_known(
         let name = entry.file_name();
         let name = name.to_string_lossy();
         // The temporary file for `NAME` is called `.NAME.SUFFIX`.
-        let becomes = |known: &str| {
+        let is_temporary = |known: &str| {
             name.strip_prefix('.').is_some_and(|base| base.starts_with(&format!("{known}.")))
         };
-        let was = |known: &str| {
+        let is_rotated = |known: &str| {
             [OF_NODE, OF_SIDECAR].contains(&known)
                 && rotated_names(known).iter().any(|n| *n == name)
         };
-        match names.iter().position(|known| *known == name || becomes(known) || was(known)) {
+        match names
+            .iter()
+            .position(|known| *known == name || is_temporary(known) || is_rotated(known))
+        {
             Some(position) => ours.push((position, entry)),
             None => left.push(directory.path().join(entry.file_name())),
         }

@@ -77,7 +77,7 @@ pub fn note(paths: &NodePaths) -> io::Result<()> {
 /// writing a record. Call this before replacing any of the node's files, so that the record
 /// describes the files that the node has loaded.
 pub fn note_first(paths: &NodePaths) -> io::Result<()> {
-    let is_due = paths.layout == Layout::Image && !waits(paths);
+    let is_due = paths.layout == Layout::Image && !awaits_deployment(paths);
     if is_due && Sums::recorded(paths)?.is_none() { note(paths) } else { Ok(()) }
 }
 
@@ -128,7 +128,7 @@ fn sum_of(texts: impl IntoIterator<Item = Vec<u8>>) -> String {
 
 /// Returns whether a running node process is still waiting for its keys and initial cluster
 /// configuration. This happens only in a pod, which the kubelet starts before the node is deployed.
-pub(crate) fn waits(paths: &NodePaths) -> bool {
+pub(crate) fn awaits_deployment(paths: &NodePaths) -> bool {
     let has_log = || paths.open().is_ok_and(|directory| has_log(paths, &directory));
     paths.layout == Layout::Image && !has_log()
 }

@@ -137,7 +137,7 @@ pub fn prepare(paths: &NodePaths) -> io::Result<Account> {
     }
     let account = make_account(ACCOUNT, STATE)?;
     for directory in [SETTINGS, STATE] {
-        let_in(Path::new(directory), account)?;
+        allow_entry(Path::new(directory), account)?;
     }
     Ok(account)
 }
@@ -161,9 +161,9 @@ pub(crate) fn make_public(directory: &Path) -> io::Result<()> {
 
 /// Ensures that `account` has permission to enter `directory`. A mode that already grants this
 /// permission is left unchanged, because the operator may have set that mode deliberately.
-fn let_in(directory: &Path, account: Account) -> io::Result<()> {
+fn allow_entry(directory: &Path, account: Account) -> io::Result<()> {
     match unless_missing(fs::metadata(directory))? {
-        Some(found) if !enters(&found, Some(account)) => {
+        Some(found) if !mode_allows_entry(&found, Some(account)) => {
             set_mode(directory, found.mode() & 0o777 | PUBLIC)
         }
         _ => Ok(()),
@@ -172,7 +172,7 @@ fn let_in(directory: &Path, account: Account) -> io::Result<()> {
 
 /// Returns whether a directory's mode bits let `account` enter it. If `account` is `None`, checks
 /// the bits for other users.
-pub(crate) fn enters(found: &fs::Metadata, account: Option<Account>) -> bool {
+pub(crate) fn mode_allows_entry(found: &fs::Metadata, account: Option<Account>) -> bool {
     let bit = match account {
         Some(account) if account.user == found.uid() => 0o100,
         Some(account) if account.group == found.gid() => 0o010,
@@ -393,10 +393,10 @@ mod tests {
             (0o711, Account { user: other, group }, 0o711),
         ] {
             set_mode(&made, before).unwrap();
-            let_in(&made, account).unwrap();
+            allow_entry(&made, account).unwrap();
             assert_eq!(mode(&made), after, "{before:o}");
         }
-        let_in(&folder.path().join("missing"), Account { user: 1, group: 1 }).unwrap();
+        allow_entry(&folder.path().join("missing"), Account { user: 1, group: 1 }).unwrap();
     }
 
     #[test]

@@ -31,7 +31,11 @@ pub fn poll_until<T, E>(
 }
 
 /// Polls `poll` and returns whether it became true within `limit`.
-pub(crate) fn comes_true(limit: Duration, every: Duration, mut poll: impl FnMut() -> bool) -> bool {
+pub(crate) fn becomes_true(
+    limit: Duration,
+    every: Duration,
+    mut poll: impl FnMut() -> bool,
+) -> bool {
     poll_until(limit, every, || Ok::<_, ()>(poll().then_some(()))) == Ok(Some(()))
 }
 
@@ -65,7 +69,7 @@ pub(crate) fn was_cut_short() -> bool {
 
 /// Fails with `interrupted` once `grace` has passed since a stop signal. Call this in every
 /// iteration of a long wait.
-pub(crate) fn heed_stop(grace: Duration) -> Result<(), Failure> {
+pub(crate) fn check_stop_signal(grace: Duration) -> Result<(), Failure> {
     let mut stop = stop();
     let Some(stop) = stop.as_mut().filter(|stop| stop.at.elapsed() >= grace) else { return Ok(()) };
     stop.has_ended_wait = true;
@@ -81,7 +85,7 @@ pub(crate) fn poll_unless_stopped<T>(
     mut poll: impl FnMut() -> Result<Option<T>, Failure>,
 ) -> Result<Option<T>, Failure> {
     poll_until(limit, interval, || match poll()? {
-        None => heed_stop(grace).map(|()| None),
+        None => check_stop_signal(grace).map(|()| None),
         seen => Ok(seen),
     })
 }

@@ -349,12 +349,12 @@ impl Program {
     /// from the same release for other CPU architectures. Existing copies are kept. A failure
     /// leaves no partial copy.
     pub fn keep(&self, file: &Path, keys_dir: &Path) -> Result<(), Failure> {
-        Ok(self.keep_in(file, keys_dir)?)
+        Ok(self.store_copy(file, keys_dir)?)
     }
 
     /// Checks that the stored copy of the executable exists and is intact.
     pub fn check(&self, keys_dir: &Path) -> Result<(), Failure> {
-        Ok(self.check_in(keys_dir)?)
+        Ok(self.verify_copy(keys_dir)?)
     }
 }
 
@@ -416,7 +416,7 @@ impl ConnectError {
     /// Returns whether sshd closed the connection before authentication.
     pub fn is_crowded(&self) -> bool {
         let stderr = self.reason.strip_prefix("ssh ended: ");
-        stderr.is_some_and(|stderr| SshExit::of(stderr, true) == SshExit::Crowded)
+        stderr.is_some_and(|stderr| SshExit::of(stderr, true) == SshExit::Throttled)
     }
 }
 

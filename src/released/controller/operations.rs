@@ -310,7 +310,7 @@ impl dyn Host + '_ {
 
     /// Stops the test listener, if one is running. Call `examine` first.
     pub fn dismiss(&self, paths: &NodePaths) -> Result<(), HostError> {
-        <dyn interface::Host>::dismiss(&Current(self), paths).map_err(HostError::of)
+        <dyn interface::Host>::stop_listener(&Current(self), paths).map_err(HostError::of)
     }
 
     /// Tries to connect from this host to each target in `to`, and returns the results in the same

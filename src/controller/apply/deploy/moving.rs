@@ -13,7 +13,7 @@ use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::observe::faults::has_quorum;
 use crate::controller::host::error::HostError;
-use crate::controller::host::wait::{comes_true, in_parallel};
+use crate::controller::host::wait::{becomes_true, in_parallel};
 use crate::controller::host::{NodePaths, in_keys};
 use crate::controller::plan::step::{Action, Step};
 use crate::paxos::members::change::MemberChange;
@@ -50,7 +50,7 @@ impl NodeManager<'_> {
     /// restart another node.
     pub(crate) fn serves_soon(&self) -> bool {
         let mut serves = false;
-        comes_true(CONNECT_TIMEOUT, POLL_INTERVAL, || {
+        becomes_true(CONNECT_TIMEOUT, POLL_INTERVAL, || {
             let responses = self.query_all();
             serves = responses.values().flatten().any(has_quorum);
             serves && responses.values().flatten().all(has_quorum)

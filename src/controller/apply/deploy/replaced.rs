@@ -152,7 +152,7 @@ impl FetchedBinary {
         if self.program == *new {
             return Ok(None);
         }
-        self.program.keep_in(&self.folder.0.join("paxos"), &cluster.keys_dir)?;
+        self.program.store_copy(&self.folder.0.join("paxos"), &cluster.keys_dir)?;
         Ok(Some(self.program.clone()))
     }
 }

@@ -95,9 +95,9 @@ impl ProgramChange {
         let state =
             facts.state.as_mut().filter(|it| **it == now).ok_or_else(super::stale_plan_error)?;
         if state.program.as_ref() == Some(program) {
-            return program.keep_in(file, keys_dir);
+            return program.store_copy(file, keys_dir);
         }
-        program.keep_in(file, keys_dir)?;
+        program.store_copy(file, keys_dir)?;
         // Choose the binary that a later rollback returns to. In order of preference, it is the
         // target of the last upgrade, the binary just downloaded from the hosts, or the binary that
         // an earlier deployment saved.
@@ -136,7 +136,7 @@ pub(super) fn previous(cluster: &Cluster) -> Result<Program, Failure> {
         let hint = ctl_hint!("name the program instead: {}", "upgrade --binary FILE");
         Failure::new(Code::NotFound, message, hint)
     })?;
-    previous.check_in(&cluster.keys_dir)?;
+    previous.verify_copy(&cluster.keys_dir)?;
     must_support_version(cluster, &previous)?;
     Ok(previous)
 }
@@ -148,7 +148,7 @@ fn must_fit_hosts(cluster: &Cluster, binary: &Path) -> Result<(), Failure> {
     for (node, architecture) in nodes.iter().zip(architectures) {
         let Some(architecture) = architecture else { continue };
         let program = release::for_architecture(binary, Some(&architecture));
-        if let Some(why) = release::unfit(&program, &architecture) {
+        if let Some(why) = release::incompatibility(&program, &architecture) {
             let message = format!("{}: {} {why}; nothing was changed", node.name, binary.display());
             let hint =
                 format!("put {} of its release beside it", release::file_name(&architecture));

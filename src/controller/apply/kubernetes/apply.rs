@@ -5,7 +5,7 @@
 
 use crate::controller::host::pod::{KUBECTL, PROGRAM, Pod};
 use crate::controller::host::reach::child::{Tethered, deaf};
-use crate::controller::host::reach::pipe::{Complaints, Inlet};
+use crate::controller::host::reach::pipe::{StderrCollector, TimedReader};
 use crate::wire::show::redact::{REDACTED, without_encoded};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
@@ -128,7 +128,7 @@ fn run_piped(command: &mut Command, input: Vec<u8>, limit: Duration) -> Result<V
     let (Some(mut stdin), Some(stdout), Some(stderr)) = pipes else {
         return Err("it has no pipes".to_owned());
     };
-    let (mut output, stderr_tail) = (Inlet::new(stdout), Complaints::new(stderr));
+    let (mut output, stderr_tail) = (TimedReader::new(stdout), StderrCollector::new(stderr));
     // Write from a thread, so that a child that does not read cannot block us. The write returns
     // when the child exits.
     std::thread::spawn(move || {

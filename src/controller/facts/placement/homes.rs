@@ -164,7 +164,7 @@ pub(crate) fn recorded_directory(cluster: &Cluster, node: &str) -> Option<PathBu
 pub(crate) fn restore_keys_owner(cluster: &Cluster) {
     let names = key_names();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    ownership::give_back(&cluster.keys_dir, &names);
+    ownership::restore_owner(&cluster.keys_dir, &names);
 }
 
 /// Guesses a node's data directory, for clusters deployed by versions that did not record it.

@@ -26,7 +26,7 @@ pub(super) fn nearest(directory: &Path) -> PathBuf {
 
 /// Returns the state of the data directory, or an error that explains why it is unusable.
 fn inspect(paths: &NodePaths, nearest: &Path) -> Result<DirectoryState, String> {
-    if let Some(why) = hindrance(paths, nearest) {
+    if let Some(why) = start_blocker(paths, nearest) {
         return Err(why);
     }
     let directory = &paths.directory;
@@ -60,7 +60,7 @@ fn inspect(paths: &NodePaths, nearest: &Path) -> Result<DirectoryState, String> 
 }
 
 /// Returns the reason, if any, why the node could not start even with a writable data directory.
-fn hindrance(paths: &NodePaths, nearest: &Path) -> Option<String> {
+fn start_blocker(paths: &NodePaths, nearest: &Path) -> Option<String> {
     match paths.layout {
         // In this layout the binary is installed in the data directory, so the mount must allow
         // execution.
@@ -96,7 +96,7 @@ fn may_enter(path: &Path, account: Option<Account>) -> bool {
             let result = test.arg("-x").arg(path).current_dir("/").uid(user).gid(group).status();
             result.is_ok_and(|status| status.success())
         }
-        account => fs::metadata(path).is_ok_and(|found| system::enters(&found, account)),
+        account => fs::metadata(path).is_ok_and(|found| system::mode_allows_entry(&found, account)),
     }
 }
 

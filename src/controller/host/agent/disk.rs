@@ -22,11 +22,11 @@ const BLOCK_BYTES: usize = 4096;
 
 /// The measurement stops after this time, even if it has fewer than `SYNCS` samples. The samples
 /// taken by then are enough to show that the disk is slow.
-const SYNC_LIMIT: Duration = Duration::from_secs(2);
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A scratch file is considered abandoned if it has not been modified for this long. The time is
 /// generous, so that a running check does not lose its file while the disk stalls.
-const SCRATCH_IS_LEFT: Duration = Duration::from_secs(600);
+const ABANDONED_AFTER: Duration = Duration::from_secs(600);
 
 /// The byte that fills each block. It is not zero because a file system may skip writing zeros.
 const PATTERN: u8 = 0x5a;
@@ -63,7 +63,7 @@ const SCRATCH: &str = ".paxos-check-";
 impl Scratch {
     fn create(directory: &Path) -> io::Result<Scratch> {
         let directory = Confined::open_own(directory)?;
-        forget_scratch(&directory, SCRATCH_IS_LEFT);
+        remove_scratch(&directory, ABANDONED_AFTER);
         let name = format!("{SCRATCH}{:016x}", rand::rng().random::<u64>());
         let file = directory.create(&name, 0o600)?;
         Ok(Scratch { file, name, directory })
@@ -77,7 +77,7 @@ impl Drop for Scratch {
 }
 
 /// Removes the scratch files in `directory` that have not been modified for at least `age`.
-pub(crate) fn forget_scratch(directory: &Confined, age: Duration) {
+pub(crate) fn remove_scratch(directory: &Confined, age: Duration) {
     let is_ours = |name: &str| {
         let number = name.strip_prefix(SCRATCH).unwrap_or_default();
         number.len() == 16 && number.bytes().all(|byte| byte.is_ascii_hexdigit())
@@ -103,7 +103,7 @@ fn measure(directory: &Path) -> io::Result<Syncs> {
     let scratch = Scratch::create(directory)?;
     scratch.file.write_all_at(&vec![0; SYNCS * BLOCK_BYTES], 0)?;
     scratch.file.sync_all()?;
-    let deadline = Instant::now() + SYNC_LIMIT;
+    let deadline = Instant::now() + MEASURE_TIMEOUT;
     let mut took = Vec::with_capacity(SYNCS);
     for block in 0..SYNCS {
         let started = Instant::now();

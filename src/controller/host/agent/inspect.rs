@@ -1,17 +1,17 @@
 //! Inspects a node's files and process on this host, without changing anything.
 
-use super::local::failed;
+use super::local::context;
 use super::ownership;
-use super::ports::{held, held_elsewhere, missing};
+use super::ports::{missing, new_port_conflicts, port_conflicts};
 use super::remains::{SURVEY_VERSION, survey};
 use crate::client::endpoint::NodeEndpoint;
 use crate::config::{Environment, Loaded};
 use crate::controller::host::error::HostError;
 use crate::controller::host::found::FileState;
 use crate::controller::host::node_command::run_on_node;
-use crate::controller::host::process::began;
+use crate::controller::host::process::start_time;
 use crate::controller::host::protocol::Digest;
-use crate::controller::host::started::{self, Outdated, has_log, waits};
+use crate::controller::host::started::{self, Outdated, awaits_deployment, has_log};
 use crate::controller::host::{
     HostState, Layout, NodePaths, executable, names, system, unless_missing,
 };
@@ -23,7 +23,7 @@ use std::io::{self, BufRead};
 use std::time::Duration;
 
 /// How long a node may take to report its status.
-const STATUS_LIMIT: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of bytes to read from the end of a node's log files.
 const TAIL_BYTES_MAX: u64 = 4 << 20;
@@ -38,26 +38,27 @@ pub(crate) fn find(
     let process = paths.identity().find();
     let other_user = process.and_then(ownership::other_user);
     let opened = unless_hidden(unless_missing(paths.open()), other_user.as_ref());
-    let directory = failed(paths, format!("open {}", paths.directory.display()), opened)?;
+    let directory = context(paths, format!("open {}", paths.directory.display()), opened)?;
     let read = |name: &String| {
         if name == names::CLUSTER_VERSION {
             return Ok(Some(survey::<u16>(paths, SURVEY_VERSION)?.to_be_bytes().into()));
         }
         if let Some(found) = system::look_up(name) {
-            return failed(paths, "look up its accounts", found);
+            return context(paths, "look up its accounts", found);
         }
-        failed(paths, format!("read {name}"), unless_hidden(paths.read(name), other_user.as_ref()))
+        context(paths, format!("read {name}"), unless_hidden(paths.read(name), other_user.as_ref()))
     };
     let settings_at = files.iter().position(|name| name == names::SETTINGS);
     let files: Vec<Option<Vec<u8>>> = files.iter().map(read).collect::<Result<_, _>>()?;
     let log = directory.as_ref().is_some_and(|directory| has_log(paths, directory));
-    let (running, waiting) = if waits(paths) { (None, process) } else { (process, None) };
+    let (running, waiting) =
+        if awaits_deployment(paths) { (None, process) } else { (process, None) };
     let key = directory.as_ref().map(|directory| {
         let keys = unless_missing(directory.folder(names::KEYS))?;
         keys.map_or(Ok(None), |keys| node_key::line_in_use(&keys))
     });
     let key = unless_hidden(key.transpose(), other_user.as_ref());
-    let node_key = failed(paths, "read its public key", key)?.flatten();
+    let node_key = context(paths, "read its public key", key)?.flatten();
     let executable = match (&other_user, wanted) {
         (None, Some(wanted)) => executable::compare(&paths.executable(), running, wanted),
         _ => Ok(FileState::Absent),
@@ -67,12 +68,12 @@ pub(crate) fn find(
         _ => Ok(Outdated::default()),
     };
     let held = match running {
-        None => held(&paths.listen, &paths.node),
+        None => port_conflicts(&paths.listen, &paths.node),
         // Find out whether other processes use the wanted ports. Exclude the ports on which the
         // running node itself listens. Those are read from the settings file, so nothing is checked
         // if `files` omits that file.
         Some(_) => listens_on(paths, settings_at.and_then(|at| files[at].as_deref()))
-            .map_or_else(Vec::new, |now| held_elsewhere(&paths.listen, &now, &paths.node)),
+            .map_or_else(Vec::new, |now| new_port_conflicts(&paths.listen, &now, &paths.node)),
     };
     Ok(HostState {
         directory: directory.is_some(),
@@ -80,12 +81,12 @@ pub(crate) fn find(
         genesis: directory.is_some_and(|held| held.has(names::GENESIS).unwrap_or(false)),
         running,
         waiting,
-        began: process.and_then(began),
-        executable: failed(paths, "compare the executable", executable)?,
+        began: process.and_then(start_time),
+        executable: context(paths, "compare the executable", executable)?,
         node_key,
         files,
         held,
-        outdated: failed(paths, "see what it runs with", outdated)?,
+        outdated: context(paths, "see what it runs with", outdated)?,
         other_user,
     })
 }
@@ -123,7 +124,7 @@ pub(crate) fn status(paths: &NodePaths) -> Result<String, HostError> {
         let (path, _held) = paths.open()?.socket(names::SOCKET)?;
         let endpoint = NodeEndpoint::Socket(path);
         let output =
-            runtime.block_on(run_on_node(&endpoint, "paxos status -o json", STATUS_LIMIT))?;
+            runtime.block_on(run_on_node(&endpoint, "paxos status -o json", STATUS_TIMEOUT))?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     };
     query().map_err(|reason| {
@@ -140,7 +141,7 @@ pub(crate) fn log_tail(paths: &NodePaths, lines: usize) -> Result<Vec<String>, H
         let (bytes, _) = read_end(log.into_iter().chain(rotated), TAIL_BYTES_MAX)?;
         last_lines(&bytes[..], lines)
     });
-    failed(paths, format!("read {}", paths.path(names::OUTPUT).display()), read)
+    context(paths, format!("read {}", paths.path(names::OUTPUT).display()), read)
 }
 
 /// Returns the last `lines` lines of `text`. The final newline is optional.

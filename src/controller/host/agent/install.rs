@@ -1,6 +1,6 @@
 //! Installs a node's keys, settings and executable on this host.
 
-use super::local::failed;
+use super::local::context;
 use crate::controller::host::error::HostError;
 use crate::controller::host::executable::CHUNK_BYTES;
 use crate::controller::host::watch::Watched;
@@ -21,11 +21,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 fn prepare(paths: &NodePaths) -> Result<Confined, HostError> {
     if !matches!(paths.layout, Layout::System { .. }) {
         let made = private_directory(&paths.directory).and_then(|()| paths.open());
-        return failed(paths, "make its directory", made);
+        return context(paths, "make its directory", made);
     }
-    let account = failed(paths, "lay the host out", system::prepare(paths))?;
+    let account = context(paths, "lay the host out", system::prepare(paths))?;
     let taken = system::take_directory(&paths.directory, account);
-    failed(paths, format!("take {}", paths.directory.display()), taken)
+    context(paths, format!("take {}", paths.directory.display()), taken)
 }
 
 /// Creates a directory and its missing parents, accessible only to their owner.
@@ -36,21 +36,21 @@ pub(super) fn private_directory(path: &Path) -> io::Result<()> {
 /// Opens the keys directory inside the node's data directory, creating both if necessary.
 fn keys(paths: &NodePaths) -> Result<Confined, HostError> {
     let made = prepare(paths)?.make_folder(names::KEYS);
-    failed(paths, format!("make {}", paths.path(names::KEYS).display()), made)
+    context(paths, format!("make {}", paths.path(names::KEYS).display()), made)
 }
 
 pub(crate) fn ensure_node_key(paths: &NodePaths, comment: &str) -> Result<String, HostError> {
     let key = node_key::ensure(&keys(paths)?, comment);
-    Ok(certify::public_line(&failed(paths, "make its key", key)?))
+    Ok(certify::public_line(&context(paths, "make its key", key)?))
 }
 
 pub(crate) fn next_node_key(paths: &NodePaths, comment: &str) -> Result<String, HostError> {
     let key = node_key::ensure_next(&keys(paths)?, comment);
-    Ok(certify::public_line(&failed(paths, "make its next key", key)?))
+    Ok(certify::public_line(&context(paths, "make its next key", key)?))
 }
 
 pub(crate) fn settle_node_key(paths: &NodePaths) -> Result<(), HostError> {
-    failed(paths, "keep its next key only", node_key::settle(&keys(paths)?))
+    context(paths, "keep its next key only", node_key::settle(&keys(paths)?))
 }
 
 /// A placeholder file that reserves disk space in the keys directory.
@@ -76,9 +76,9 @@ pub(crate) fn receive(
     mode: u32,
     bytes: &[u8],
 ) -> Result<(), HostError> {
-    must_be_valid_here(paths, name, bytes)?;
+    check_certificate_dates(paths, name, bytes)?;
     let directory = prepare(paths)?;
-    failed(paths, "note what it runs with", started::note_first(paths))?;
+    context(paths, "note what it runs with", started::note_first(paths))?;
     let write = || {
         let path = paths.path(name);
         let (above, file) = no_follow::split(&path)?;
@@ -98,7 +98,7 @@ pub(crate) fn receive(
         }
         written
     };
-    failed(paths, format!("write {name}"), write())
+    context(paths, format!("write {name}"), write())
 }
 
 /// Rejects a node certificate that, according to this host's clock:
@@ -107,7 +107,7 @@ pub(crate) fn receive(
 /// * has expired and would replace a valid certificate.
 ///
 /// Files other than the node's certificates are always accepted.
-fn must_be_valid_here(paths: &NodePaths, name: &str, bytes: &[u8]) -> Result<(), HostError> {
+fn check_certificate_dates(paths: &NodePaths, name: &str, bytes: &[u8]) -> Result<(), HostError> {
     if ![HOST_CERTIFICATE, PEER_CERTIFICATE].iter().any(|file| name == in_keys(file)) {
         return Ok(());
     }
@@ -149,7 +149,7 @@ pub(crate) fn receive_part(
         io::Write::write_all(&mut file, bytes)?;
         file.sync_data()
     };
-    failed(paths, format!("write {name}"), write())
+    context(paths, format!("write {name}"), write())
 }
 
 /// Installs the local file `source` as the node's executable, and reports progress to `watched`.
@@ -158,8 +158,8 @@ pub(crate) fn receive_executable(
     source: &Path,
     watched: &Watched,
 ) -> Result<(), HostError> {
-    must_run(paths, "install the program")?;
-    failed(paths, "make its directory", private_directory(&paths.directory))?;
+    check_not_noexec(paths, "install the program")?;
+    context(paths, "make its directory", private_directory(&paths.directory))?;
     let target = paths.path(names::EXECUTABLE);
     let temporary = paths.path(&format!(".{}.new", names::EXECUTABLE));
     let copy = || -> io::Result<()> {
@@ -183,7 +183,7 @@ pub(crate) fn receive_executable(
         fs::rename(&temporary, &target)?;
         File::open(&paths.directory)?.sync_all()
     };
-    failed(paths, format!("copy {} to {}", source.display(), target.display()), copy())
+    context(paths, format!("copy {} to {}", source.display(), target.display()), copy())
 }
 
 /// Makes `executable`, which is already on the host, the current version of a system-wide
@@ -192,11 +192,11 @@ pub(crate) fn adopt(paths: &NodePaths, executable: &Path) -> Result<(), HostErro
     if paths.layout == Layout::Own {
         return Ok(());
     }
-    failed(paths, "make it the current version", system::adopt(executable))
+    context(paths, "make it the current version", system::adopt(executable))
 }
 
 /// Fails if the node's binary would be on a file system that is mounted with `noexec`.
-pub(super) fn must_run(paths: &NodePaths, what: &str) -> Result<(), HostError> {
+pub(super) fn check_not_noexec(paths: &NodePaths, what: &str) -> Result<(), HostError> {
     let directory = paths.directory.ancestors().find(|path| path.is_dir());
     match directory.and_then(mount::noexec) {
         Some(reason) if paths.layout == Layout::Own => {

@@ -8,10 +8,10 @@
 //!   process is root. Otherwise it runs under the supervisor built into the `paxos` binary.
 
 use super::background::Daemon;
-use super::disk::forget_scratch;
-use super::install::must_run;
-use super::local::failed;
-use super::ownership::{self, give_back};
+use super::disk::remove_scratch;
+use super::install::check_not_noexec;
+use super::local::context;
+use super::ownership::{self, restore_owner};
 use super::service::{self, Service};
 use super::systemd::{self, Systemd};
 use crate::controller::host::error::HostError;
@@ -33,11 +33,11 @@ pub const STOP_LIMIT: Duration = Duration::from_secs(20);
 
 /// How long to wait for a process to exit after SIGKILL. A process that is blocked on a failed disk
 /// can take longer.
-const KILL_LIMIT: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long to wait for a starting node to install its SIGHUP handler, which is the first thing a
 /// node does.
-const HANGUP_LIMIT: Duration = Duration::from_secs(2);
+const HANGUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The polling interval while waiting for the SIGHUP handler.
 const HANGUP_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -101,10 +101,10 @@ pub(crate) fn is_unit(paths: &NodePaths) -> bool {
     paths.unit().is_some()
 }
 
-/// Converts an error like [`failed`]. If the node has a systemd unit, the hint suggests `systemctl`
-/// and `journalctl`.
-fn failed_unit<T>(paths: &NodePaths, what: &str, result: io::Result<T>) -> Result<T, HostError> {
-    failed(paths, what, result).map_err(|error| {
+/// Converts an error like [`context`]. If the node has a systemd unit, the hint suggests
+/// `systemctl` and `journalctl`.
+fn unit_context<T>(paths: &NodePaths, what: &str, result: io::Result<T>) -> Result<T, HostError> {
+    context(paths, what, result).map_err(|error| {
         let Some((_, unit)) = paths.unit() else { return error };
         let hint = format!("on the host, see systemctl status {unit} and journalctl -u {unit}");
         HostError { hint, ..error }
@@ -113,12 +113,12 @@ fn failed_unit<T>(paths: &NodePaths, what: &str, result: io::Result<T>) -> Resul
 
 /// Starts the node and returns its pid.
 pub(crate) fn start(paths: &NodePaths) -> Result<u32, HostError> {
-    must_run(paths, "start it")?;
-    failed(paths, "note what it is started with", started::note(paths))?;
+    check_not_noexec(paths, "start it")?;
+    context(paths, "note what it is started with", started::note(paths))?;
     if paths.layout == Layout::Own {
-        give_back(&paths.directory, &names::ALL);
+        restore_owner(&paths.directory, &names::ALL);
     }
-    failed_unit(paths, "start it", service::start(paths))
+    unit_context(paths, "start it", service::start(paths))
 }
 
 /// Stops or kills the node's process and waits for it to exit.
@@ -127,14 +127,14 @@ pub(crate) fn halt(paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
     let (found, signal, limit) = match how {
         Halt::Gently => (identity.find(), Signal::TERM, STOP_LIMIT),
         // Simulate a crash: kill only the node, so that its supervisor restarts it.
-        Halt::AtOnce => (identity.find_beneath(), Signal::KILL, KILL_LIMIT),
+        Halt::AtOnce => (identity.find_beneath(), Signal::KILL, KILL_TIMEOUT),
     };
     let is_stopping =
-        how == Halt::Gently && failed_unit(paths, "stop it", service::begin_stop(paths))?;
+        how == Halt::Gently && unit_context(paths, "stop it", service::begin_stop(paths))?;
     let Some(pid) = found else {
         return match paths.open() {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                failed(paths, "see whether it runs", Err(error))
+                context(paths, "see whether it runs", Err(error))
             }
             _ => Ok(Halted::WasNotRunning),
         };
@@ -145,7 +145,7 @@ pub(crate) fn halt(paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
             let reason = format!("it runs as user {user}, and this is {}", ownership::this_user());
             return Err(HostError::new(paths, what, reason, format!("run paxos-ctl as {user}")));
         }
-        if !failed(paths, what, identity.signal(pid, signal))? {
+        if !context(paths, what, identity.signal(pid, signal))? {
             return Ok(Halted::WasNotRunning);
         }
     }
@@ -157,17 +157,19 @@ pub(crate) fn halt(paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
 /// running.
 pub(crate) fn reload(paths: &NodePaths) -> Result<Option<u32>, HostError> {
     let identity = paths.identity();
-    let Some(pid) = identity.find().filter(|_| !started::waits(paths)) else { return Ok(None) };
+    let Some(pid) = identity.find().filter(|_| !started::awaits_deployment(paths)) else {
+        return Ok(None);
+    };
     let ready = || {
         let there = identity.is_process(pid);
         let caught = process::catches_hangup(pid);
         Ok::<_, Infallible>((caught || !there).then_some(caught))
     };
-    match poll_until(HANGUP_LIMIT, HANGUP_POLL_INTERVAL, ready) {
+    match poll_until(HANGUP_TIMEOUT, HANGUP_POLL_INTERVAL, ready) {
         Ok(Some(true)) => {
             let sent = identity.signal(pid, Signal::HUP);
-            let sent = failed(paths, format!("signal process {pid}"), sent)?;
-            failed(paths, "record its active keys", started::note_keys(paths))?;
+            let sent = context(paths, format!("signal process {pid}"), sent)?;
+            context(paths, "record its active keys", started::note_keys(paths))?;
             Ok(sent.then_some(pid))
         }
         Ok(Some(false)) => Ok(None),
@@ -186,13 +188,13 @@ pub(crate) fn reload(paths: &NodePaths) -> Result<Option<u32>, HostError> {
 /// Stops the node and its supervisor, and removes the node's files. Returns the paths that were
 /// kept because they do not belong to the node.
 pub(crate) fn remove(paths: &NodePaths) -> Result<Vec<PathBuf>, HostError> {
-    failed_unit(paths, "take its unit away", service::remove_unit(paths))?;
-    failed(paths, "end what still runs of it", service::kill(paths, KILL_LIMIT))?;
+    unit_context(paths, "take its unit away", service::remove_unit(paths))?;
+    context(paths, "end what still runs of it", service::kill(paths, KILL_TIMEOUT))?;
     if let Ok(directory) = paths.open() {
-        forget_scratch(&directory, Duration::ZERO);
+        remove_scratch(&directory, Duration::ZERO);
     }
     let removed = remove_known(paths.open(), &names::ALL);
-    let left = failed(paths, format!("remove {}", paths.directory.display()), removed)?;
+    let left = context(paths, format!("remove {}", paths.directory.display()), removed)?;
     let Some(cluster) = cluster_of(paths) else { return Ok(left) };
     system::close_to_accounts(cluster);
     // Remove the settings file last, because its presence marks the cluster as installed on this
@@ -200,11 +202,11 @@ pub(crate) fn remove(paths: &NodePaths) -> Result<Vec<PathBuf>, HostError> {
     for name in [names::STARTED, names::LOCK, names::SETTINGS] {
         let path = paths.path(name);
         let removed = unless_missing(fs::remove_file(&path));
-        failed(paths, format!("remove {}", path.display()), removed)?;
+        context(paths, format!("remove {}", path.display()), removed)?;
     }
-    let was_last = failed(paths, "remove what no cluster uses any more", system::remove_shared())?;
+    let was_last = context(paths, "remove what no cluster uses any more", system::remove_shared())?;
     if let Some((systemd, _)) = paths.unit().filter(|_| was_last) {
-        failed_unit(paths, "take its unit away", systemd.remove_template())?;
+        unit_context(paths, "take its unit away", systemd.remove_template())?;
     }
     Ok(left)
 }

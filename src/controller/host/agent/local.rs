@@ -7,7 +7,7 @@
 //! it. They touch only the node's own files and processes. See
 //! [`process`](crate::controller::host::process) for how those processes are identified.
 
-use super::ownership::{self, give_back};
+use super::ownership::{self, restore_owner};
 use super::remains::{SURVEY, survey};
 use super::{inspect, install, lifecycle, probe, test_listener, trial_login};
 use crate::controller::host::error::HostError;
@@ -74,7 +74,7 @@ impl Host for LocalHost {
                 Answer::Line(test_listener::listen(&paths, &cluster, &callers)?)
             }
             Call::Unlisten(paths) => {
-                test_listener::dismiss(&paths);
+                test_listener::stop_listening(&paths);
                 Answer::Done
             }
             Call::Sidecar(call) => actions::execute(&call)
@@ -91,7 +91,7 @@ impl Host for LocalHost {
     ) -> Result<(), HostError> {
         let mut sources = paths.program_sources(running).into_iter();
         let source = sources.find(|file| file.is_file()).unwrap_or_else(|| paths.executable());
-        failed(paths, FETCH, std::fs::copy(source, to)).map(drop)
+        context(paths, FETCH, std::fs::copy(source, to)).map(drop)
     }
 
     fn receive_executable(&self, paths: &NodePaths, source: &Path) -> Result<(), HostError> {
@@ -116,7 +116,7 @@ impl LocalHost {
             Layout::System { .. } => system::make_public(Path::new(system::SETTINGS)),
         };
         let taken = made.and_then(|()| self.locks.acquire(&path, holder));
-        failed(paths, format!("take the lock {}", path.display()), taken)
+        context(paths, format!("take the lock {}", path.display()), taken)
     }
 
     /// Renews the lock on a node's host.
@@ -126,7 +126,7 @@ impl LocalHost {
     pub(crate) fn renew(&self, paths: &NodePaths) -> Result<(), HostError> {
         let path = paths.path(names::LOCK);
         let renewed = self.locks.renew(&path);
-        if failed(paths, format!("renew the lock {}", path.display()), renewed)? {
+        if context(paths, format!("renew the lock {}", path.display()), renewed)? {
             return Ok(());
         }
         let reason = "another controller took its host over, on purpose or because this one was \
@@ -138,14 +138,14 @@ impl LocalHost {
     fn release(&self, paths: &NodePaths) {
         self.locks.release(&paths.path(names::LOCK));
         if paths.layout == Layout::Own {
-            give_back(&paths.directory, &names::ALL);
+            restore_owner(&paths.directory, &names::ALL);
         }
     }
 }
 
 /// Converts the error of a local file or process operation into a `HostError` with a hint for the
 /// operator. `what` describes the operation.
-pub(crate) fn failed<T, E: Error + 'static>(
+pub(crate) fn context<T, E: Error + 'static>(
     paths: &NodePaths,
     what: impl Into<String>,
     result: Result<T, E>,
@@ -236,10 +236,10 @@ mod tests {
     }
 
     /// Runs `act` and returns its result. Panics if `act` hangs.
-    fn soon<T: Send + 'static>(act: impl FnOnce() -> T + Send + 'static) -> T {
-        let (sender, came) = std::sync::mpsc::sync_channel(1);
+    fn with_timeout<T: Send + 'static>(act: impl FnOnce() -> T + Send + 'static) -> T {
+        let (sender, outcome) = std::sync::mpsc::sync_channel(1);
         std::thread::spawn(move || sender.send(act()));
-        came.recv_timeout(Duration::from_secs(10)).expect("it hangs")
+        outcome.recv_timeout(Duration::from_secs(10)).expect("it hangs")
     }
 
     /// Runs the host operations that need no node process, and returns the name and result of each.
@@ -285,7 +285,7 @@ mod tests {
             let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
             let fifo = rustix::fs::FileType::Fifo;
             rustix::fs::mknodat(rustix::fs::CWD, paths.path(name), fifo, mode, 0).unwrap();
-            soon(move || run_operations(&paths));
+            with_timeout(move || run_operations(&paths));
         }
     }
 
@@ -298,8 +298,8 @@ mod tests {
             fs::write(&secret, "root:x:0:0\n").unwrap();
             fs::set_permissions(&secret, fs::Permissions::from_mode(0o640)).unwrap();
             std::os::unix::fs::symlink(&secret, paths.path(name)).unwrap();
-            for (what, came) in run_operations(&paths) {
-                let text = came.unwrap_or_else(|error| error.to_string());
+            for (what, outcome) in run_operations(&paths) {
+                let text = outcome.unwrap_or_else(|error| error.to_string());
                 // The secret could appear as text or as the `Debug` output of its bytes.
                 for form in ["root:x", "114, 111, 111, 116"] {
                     assert!(!text.contains(form), "{what} reads {name}: {text}");

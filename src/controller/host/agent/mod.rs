@@ -65,11 +65,11 @@ pub fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
                 call => call?,
             };
-            agent.works.store(true, Ordering::Relaxed);
+            agent.is_busy.store(true, Ordering::Relaxed);
             let missing_addresses =
                 Reply::queries_addresses(&call).map_or_else(Vec::new, inspect::missing_addresses);
             let response = agent.execute(call).unwrap_or_else(Answer::from);
-            agent.works.store(false, Ordering::Relaxed);
+            agent.is_busy.store(false, Ordering::Relaxed);
             write_frame(&mut output, &Reply { response, missing_addresses }.encode())?;
         }
     })
@@ -79,7 +79,7 @@ pub fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
 struct Agent {
     host: LocalHost,
     /// Whether a call is in progress.
-    works: AtomicBool,
+    is_busy: AtomicBool,
 }
 
 impl Agent {
@@ -91,7 +91,7 @@ impl Agent {
     /// therefore expire, even if its connection still appears open.
     fn keep_renewing(&self, ended: Receiver<()>) {
         while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(RENEW_EVERY) {
-            if self.works.load(Ordering::Relaxed) {
+            if self.is_busy.load(Ordering::Relaxed) {
                 self.host.locks.renew_all();
             }
         }

@@ -43,16 +43,21 @@ pub(super) fn runs_as(paths: &NodePaths) -> Option<Account> {
 
 /// Makes the owner of `directory` also the owner of the entries `names` in it, and of their
 /// contents. Only files and directories that belong to root are changed.
-pub(crate) fn give_back(directory: &Path, names: &[&str]) {
+pub(crate) fn restore_owner(directory: &Path, names: &[&str]) {
     let Some(owner) = owner_of(directory) else { return };
     let Ok(folder) = Confined::open_own(directory) else { return };
     for name in names {
         // Ignore errors. If a later command cannot access the file, that command reports it.
-        let _left = give(&folder, name, owner, DEPTH_MAX);
+        let _left = chown_recursively(&folder, name, owner, DEPTH_MAX);
     }
 }
 
-fn give(folder: &Confined, name: &str, owner: Account, depth: usize) -> io::Result<()> {
+fn chown_recursively(
+    folder: &Confined,
+    name: &str,
+    owner: Account,
+    depth: usize,
+) -> io::Result<()> {
     let (user, group) = (Some(owner.user), Some(owner.group));
     if let Ok(inner) = folder.folder(name) {
         let held = inner.held_path();
@@ -61,7 +66,7 @@ fn give(folder: &Confined, name: &str, owner: Account, depth: usize) -> io::Resu
         }
         let names = if depth == 0 { Vec::new() } else { inner.names()? };
         for name in names.iter().filter_map(|name| name.to_str()) {
-            let _left = give(&inner, name, owner, depth - 1);
+            let _left = chown_recursively(&inner, name, owner, depth - 1);
         }
         return Ok(());
     }

@@ -16,7 +16,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 /// Returns the addresses in `listen` that are already in use, with the process that holds each.
-pub(crate) fn held(listen: &[String], node: &str) -> Vec<PortHolder> {
+pub(crate) fn port_conflicts(listen: &[String], node: &str) -> Vec<PortHolder> {
     let in_use = |address: &SocketAddr| match TcpListener::bind(address) {
         Err(error) if error.kind() == ErrorKind::AddrInUse => true,
         // Without root, `bind` cannot test a port below 1024. Read `/proc/net/tcp` instead.
@@ -27,7 +27,7 @@ pub(crate) fn held(listen: &[String], node: &str) -> Vec<PortHolder> {
     };
     let addresses = listen.iter().filter_map(|text| address_of(text));
     let found = addresses.filter(in_use).map(|address| {
-        let process = listener(address).or_else(|| hidden(address.port(), node));
+        let process = listener(address).or_else(|| guess_listener(address.port(), node));
         let node = process.as_ref().and_then(|(pid, _)| node_of(*pid));
         PortHolder { address: address.to_string(), process, node }
     });
@@ -36,11 +36,11 @@ pub(crate) fn held(listen: &[String], node: &str) -> Vec<PortHolder> {
 
 /// Returns the port conflicts that a running node would have after moving from its current
 /// addresses (`now`) to `listen`.
-pub(super) fn held_elsewhere(listen: &[String], now: &[String], node: &str) -> Vec<PortHolder> {
+pub(super) fn new_port_conflicts(listen: &[String], now: &[String], node: &str) -> Vec<PortHolder> {
     let port = |text: &String| text.rsplit_once(':').map(|(_, port)| port.to_owned());
     // Skip the node's current ports, which the node itself holds.
     let other_ports = listen.iter().filter(|it| now.iter().all(|old| port(old) != port(it)));
-    held(&other_ports.cloned().collect::<Vec<_>>(), node)
+    port_conflicts(&other_ports.cloned().collect::<Vec<_>>(), node)
 }
 
 /// Returns the addresses in `listen` that this machine does not have. The node's current addresses
@@ -69,12 +69,13 @@ fn address_of(text: &str) -> Option<SocketAddr> {
 ///
 /// This is the fallback for another user's process, whose file descriptors cannot be read. It finds
 /// the user who owns the socket, and searches that user's processes for a node named `node`.
-fn hidden(port: u16, node: &str) -> Option<(u32, String)> {
+fn guess_listener(port: u16, node: &str) -> Option<(u32, String)> {
     let users: Vec<u32> = listening(port).into_iter().map(|(_, user)| user).collect();
     let is_it = |pid: &u32| {
         process::user_of(*pid).is_some_and(|user| users.contains(&user))
-            && process::settings_of(*pid)
-                .is_some_and(|settings| named(&settings).is_some_and(|(_, name)| name == node))
+            && process::settings_of(*pid).is_some_and(|settings| {
+                cluster_and_node(&settings).is_some_and(|(_, name)| name == node)
+            })
     };
     let pid = process::pids()?.find(is_it)?;
     Some((pid, process::name_of(pid)))
@@ -83,7 +84,7 @@ fn hidden(port: u16, node: &str) -> Option<(u32, String)> {
 /// Describes the node that runs as process `pid`, or returns `None` if the process is not a node.
 fn node_of(pid: u32) -> Option<OtherNode> {
     let settings = process::settings_of(pid)?;
-    let (cluster, name) = named(&settings)?;
+    let (cluster, name) = cluster_and_node(&settings)?;
     // A node's working directory is its data directory. If the working directory cannot be read,
     // assume that the data directory is the one that contains the node's settings file.
     let directory = fs::read_link(format!("/proc/{pid}/cwd")).ok().filter(|path| path.is_dir());
@@ -152,7 +153,7 @@ impl SettingsOwner {
 
 /// Returns the cluster name and node name from a settings file. If the file cannot be read, takes
 /// the names from its path, which is assumed to end in `CLUSTER/NODE/config.yaml`.
-fn named(settings: &Path) -> Option<(String, String)> {
+fn cluster_and_node(settings: &Path) -> Option<(String, String)> {
     let read = no_follow::read(settings).ok();
     if let Some(SettingsOwner { cluster, node, .. }) = SettingsOwner::of(read.as_deref()) {
         return Some((cluster, node));
@@ -170,17 +171,17 @@ mod tests {
     fn a_port_in_use_is_reported_with_its_holder() {
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap().to_string();
-        let found = held(std::slice::from_ref(&address), "n1");
+        let found = port_conflicts(std::slice::from_ref(&address), "n1");
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].address, address);
         assert_eq!(found[0].process.as_ref().map(|(pid, _)| *pid), Some(std::process::id()));
         assert_eq!(found[0].node, None, "it is no node");
         let by_name = format!("localhost:{}", socket.local_addr().unwrap().port());
-        assert_eq!(held(&[by_name], "n1").len(), 1);
+        assert_eq!(port_conflicts(&[by_name], "n1").len(), 1);
         drop(socket);
         // The port may stay in use for a moment, so retry. If another test has just forked, its
         // child holds a copy of the socket until the child calls `exec`.
-        let free = |_| held(std::slice::from_ref(&address), "n1").is_empty();
+        let free = |_| port_conflicts(std::slice::from_ref(&address), "n1").is_empty();
         assert!((0..1000).any(free), "the port is free");
     }
 
@@ -189,9 +190,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let settings = folder.path().join("paxos/c/n1/config.yaml");
         let is = |cluster: &str, node: &str| Some((cluster.to_owned(), node.to_owned()));
-        assert_eq!(named(&settings), is("c", "n1"), "they cannot be read");
+        assert_eq!(cluster_and_node(&settings), is("c", "n1"), "they cannot be read");
         fs::create_dir_all(settings.parent().unwrap()).unwrap();
         fs::write(&settings, "cluster: d\nnode: n2\nid: 2\nlisten: []\n").unwrap();
-        assert_eq!(named(&settings), is("d", "n2"));
+        assert_eq!(cluster_and_node(&settings), is("d", "n2"));
     }
 }

@@ -73,7 +73,7 @@ fn available(text: &str) -> Option<u64> {
 /// the node would inherit from its systemd unit or from this process.
 fn open_files_of(paths: &NodePaths, running: Option<u32>) -> Option<u64> {
     match running.and_then(limits_of) {
-        Some(limits) => limits.at_first,
+        Some(limits) => limits.soft,
         None if is_unit(paths) => Some(unit_open_files(limits_of(SYSTEMD))),
         None => getrlimit(Resource::Nofile).current,
     }
@@ -81,30 +81,30 @@ fn open_files_of(paths: &NodePaths, running: Option<u32>) -> Option<u64> {
 
 /// Returns the limit on open files that a node gets when systemd starts it. The unit file requests
 /// `FILES_MAX`, but in a container systemd cannot grant more than its own hard limit.
-fn unit_open_files(of_systemd: Option<Limits>) -> u64 {
-    let most = of_systemd.and_then(|limits| limits.at_most).unwrap_or(u64::MAX);
+fn unit_open_files(of_systemd: Option<OpenFileLimits>) -> u64 {
+    let most = of_systemd.and_then(|limits| limits.hard).unwrap_or(u64::MAX);
     most.min(unit::FILES_MAX.into())
 }
 
-/// The soft (`at_first`) and hard (`at_most`) limits on open files. `None` means unlimited.
+/// The soft (`soft`) and hard (`hard`) limits on open files. `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Limits {
-    at_first: Option<u64>,
-    at_most: Option<u64>,
+struct OpenFileLimits {
+    soft: Option<u64>,
+    hard: Option<u64>,
 }
 
-fn limits_of(pid: u32) -> Option<Limits> {
+fn limits_of(pid: u32) -> Option<OpenFileLimits> {
     open_files(&fs::read_to_string(format!("/proc/{pid}/limits")).ok()?)
 }
 
 /// Parses `/proc/PID/limits`.
-fn open_files(text: &str) -> Option<Limits> {
+fn open_files(text: &str) -> Option<OpenFileLimits> {
     let line = text.lines().find_map(|line| line.strip_prefix("Max open files"))?;
     let mut numbers = line.split_whitespace().map(|word| match word {
         "unlimited" => Some(None),
         number => number.parse().ok().map(Some),
     });
-    Some(Limits { at_first: numbers.next()??, at_most: numbers.next()?? })
+    Some(OpenFileLimits { soft: numbers.next()??, hard: numbers.next()?? })
 }
 
 /// Returns the name of the host's C library, including the version for glibc.
@@ -137,7 +137,7 @@ mod tests {
         let limits = |soft: &str, hard: &str| {
             open_files(&format!("{head}Max open files   {soft}  {hard}   files"))
         };
-        let are = |at_first, at_most| Some(Limits { at_first, at_most });
+        let are = |at_first, at_most| Some(OpenFileLimits { soft: at_first, hard: at_most });
         assert_eq!(limits("1024", "524288"), are(Some(1024), Some(524_288)));
         assert_eq!(limits("1024", "unlimited"), are(Some(1024), None));
         assert_eq!(limits("unlimited", "unlimited"), are(None, None));
@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn a_unit_has_the_files_that_it_asks_for_if_systemd_may_allow_them() {
-        let most = |at_most| unit_open_files(Some(Limits { at_first: Some(1024), at_most }));
+        let most =
+            |at_most| unit_open_files(Some(OpenFileLimits { soft: Some(1024), hard: at_most }));
         assert_eq!(most(Some(1 << 20)), u64::from(unit::FILES_MAX));
         assert_eq!(most(None), u64::from(unit::FILES_MAX));
         assert_eq!(most(Some(20_000)), 20_000);

@@ -6,7 +6,7 @@
 //! long as starting the node.
 
 use crate::controller::host::error::HostError;
-use crate::controller::host::reach::pipe::{Complaints, Inlet};
+use crate::controller::host::reach::pipe::{StderrCollector, TimedReader};
 use crate::controller::host::wait::poll_until;
 use crate::controller::host::{NodePaths, names, system};
 use crate::wire::agent_frame::read_frame;
@@ -27,7 +27,7 @@ pub(crate) const SURVEY_VERSION: &str = "survey-version";
 
 /// The time limit for reading a log. A node also reads its log at startup, so this equals the
 /// startup time that a node is allowed in a Kubernetes pod.
-const READ_LIMIT: Duration = Duration::from_secs(30 * 60);
+const READ_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// How long to wait for the child process to exit after killing it. A hung disk can delay the exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -60,7 +60,7 @@ pub(crate) fn survey<T: DeserializeOwned>(
     let child = command.spawn().map_err(|error| {
         failed(format!("{} cannot be run: {error}", paths.executable().display()))
     })?;
-    read_response(child, READ_LIMIT).map_err(failed)
+    read_response(child, READ_TIMEOUT).map_err(failed)
 }
 
 /// Waits up to `limit` for the child's response, and then kills the child.
@@ -68,19 +68,19 @@ fn read_response<T: DeserializeOwned>(mut child: Child, limit: Duration) -> Resu
     let (Some(output), Some(errors)) = (child.stdout.take(), child.stderr.take()) else {
         return Err("its program has no pipes".to_owned());
     };
-    let (mut output, complaints) = (Inlet::new(output), Complaints::new(errors));
+    let (mut output, stderr_tail) = (TimedReader::new(output), StderrCollector::new(errors));
     let deadline = Instant::now() + limit;
     let response = read_frame(|part| output.read_exact(part, deadline));
     if response.is_err() {
-        complaints.finish();
+        stderr_tail.finish();
     }
     // Kill the child even if it has responded, instead of waiting for it to exit by itself. The
     // child runs under the node's Unix account, so an attacker who controls that account could keep
     // it from exiting.
     let _ended_already = child.kill();
     let _ended_or_hangs = poll_until(EXIT_TIMEOUT, POLL_INTERVAL, || child.try_wait());
-    response.map_err(|error| match complaints.text() {
-        complaint if !complaint.is_empty() => complaint,
+    response.map_err(|error| match stderr_tail.text() {
+        message if !message.is_empty() => message,
         _ if error.kind() == io::ErrorKind::TimedOut => {
             format!("its program did not read the log within {limit:?}")
         }

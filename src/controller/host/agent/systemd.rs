@@ -34,7 +34,7 @@ const SYSTEMCTL: &str = "systemctl";
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long systemd may take to spawn a process. This excludes the process's own initialisation.
-const START_LIMIT: Duration = Duration::from_secs(15);
+const SPAWN_TIMEOUT: Duration = Duration::from_secs(15);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -158,8 +158,8 @@ impl Systemd {
             let ended = state.invocation != before.invocation && state.has_exited();
             ended.then(|| state.last_pid()).transpose()
         };
-        poll_until(START_LIMIT, POLL_INTERVAL, poll)?.ok_or_else(|| {
-            let message = format!("systemd started no process of {name} within {START_LIMIT:?}");
+        poll_until(SPAWN_TIMEOUT, POLL_INTERVAL, poll)?.ok_or_else(|| {
+            let message = format!("systemd started no process of {name} within {SPAWN_TIMEOUT:?}");
             io::Error::other(message)
         })
     }
@@ -167,7 +167,7 @@ impl Systemd {
     /// Requests that the unit stop, without waiting. Returns whether the unit was running or
     /// waiting to restart.
     pub(crate) fn begin_stop(&self, name: &str) -> io::Result<bool> {
-        if self.show(name)?.is_over() {
+        if self.show(name)?.is_stopped() {
             return Ok(false);
         }
         self.run(&["stop", "--no-block", name]).map(|_nothing| true)
@@ -175,7 +175,7 @@ impl Systemd {
 
     fn stop_and_wait(&self, name: &str) -> io::Result<UnitState> {
         self.begin_stop(name)?;
-        let over = || Ok::<_, io::Error>(Some(self.show(name)?).filter(UnitState::is_over));
+        let over = || Ok::<_, io::Error>(Some(self.show(name)?).filter(UnitState::is_stopped));
         poll_until(STOP_LIMIT, POLL_INTERVAL, over)?.ok_or_else(|| {
             let message = format!("{name} did not stop within {STOP_LIMIT:?}");
             io::Error::new(io::ErrorKind::TimedOut, message)
@@ -294,13 +294,13 @@ impl UnitState {
     }
 
     /// Returns whether the unit has stopped and will not be restarted.
-    fn is_over(&self) -> bool {
+    fn is_stopped(&self) -> bool {
         matches!(self.active.as_str(), "" | "inactive" | "failed")
     }
 
     /// Returns whether the unit's process has exited, even if systemd will restart it.
     fn has_exited(&self) -> bool {
-        self.is_over() || self.sub.starts_with("auto-restart")
+        self.is_stopped() || self.sub.starts_with("auto-restart")
     }
 
     /// Returns the pid of the process that exited. Fails if systemd could not execute the binary.
@@ -406,7 +406,7 @@ esac
                 pid_file: path("paxos.pid"),
             };
             let host = FakeSystemd { folder, systemd, identity, started: Cell::new(None) };
-            host.is(&["ActiveState=inactive", "InvocationID="]);
+            host.set_state(&["ActiveState=inactive", "InvocationID="]);
             host
         }
 
@@ -415,7 +415,7 @@ esac
         }
 
         /// Sets the output of `show`.
-        fn is(&self, lines: &[&str]) {
+        fn set_state(&self, lines: &[&str]) {
             fs::write(self.path("systemctl.state"), format!("{}\n", lines.join("\n"))).unwrap();
         }
 
@@ -472,7 +472,12 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
             fs::write(host.path("units/paxos@.service"), unit::template()).unwrap();
             host.on_start(RUNS);
             let stale = format!("NeedDaemonReload={stale}");
-            host.is(&["ActiveState=failed", "InvocationID=1", "UnitFileState=enabled", &stale]);
+            host.set_state(&[
+                "ActiveState=failed",
+                "InvocationID=1",
+                "UnitFileState=enabled",
+                &stale,
+            ]);
             host.started.set(Some(host.start("/var/lib/paxos/c").unwrap()));
             assert_eq!(host.calls(), calls);
         }
@@ -500,7 +505,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
                      ExecMainPID=7\\nExecMainCode=1\\nExecMainStatus=";
         for (status, runs) in [("203", false), ("226", false), ("78", true), ("1", true)] {
             host.on_start(&format!("printf '{state}{status}\\n' > \"$0.state\""));
-            host.is(&["ActiveState=inactive", "InvocationID=1"]);
+            host.set_state(&["ActiveState=inactive", "InvocationID=1"]);
             let started = host.start("/var/lib/paxos/c");
             assert_eq!(started.is_ok(), runs, "{status}: {started:?}");
         }
@@ -510,12 +515,12 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
     fn a_unit_is_stopped_if_there_is_anything_to_stop() {
         let host = FakeSystemd::new();
         for state in ["inactive", "failed"] {
-            host.is(&[&format!("ActiveState={state}")]);
+            host.set_state(&[&format!("ActiveState={state}")]);
             assert!(!host.systemd.stop("c").unwrap());
         }
         assert!(host.calls().is_empty());
         for state in ["active", "activating"] {
-            host.is(&[&format!("ActiveState={state}")]);
+            host.set_state(&[&format!("ActiveState={state}")]);
             assert!(host.systemd.stop("c").unwrap());
             assert_eq!(host.calls(), ["stop --no-block paxos@c.service"]);
         }
@@ -529,11 +534,11 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
         fs::write(drop_ins.join(unit::DROP_IN), format!("{}.\n", unit::MARK)).unwrap();
         fs::write(drop_ins.join("override.conf"), "[Service]\n").unwrap();
         fs::write(host.path("units/paxos@.service"), unit::template()).unwrap();
-        host.is(&["ActiveState=inactive", "UnitFileState=enabled"]);
+        host.set_state(&["ActiveState=inactive", "UnitFileState=enabled"]);
         host.systemd.forget("c").unwrap();
         assert_eq!(host.calls(), ["disable --quiet paxos@c.service", "daemon-reload"]);
         assert!(drop_ins.join("override.conf").exists() && !drop_ins.join(unit::DROP_IN).exists());
-        host.is(&["ActiveState=inactive"]);
+        host.set_state(&["ActiveState=inactive"]);
         host.systemd.forget("c").unwrap();
         assert!(host.calls().is_empty(), "twice is fine");
         host.systemd.remove_template().unwrap();

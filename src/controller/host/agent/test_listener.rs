@@ -6,7 +6,7 @@
 //! * The listener never executes anything for a client. Clients have no permissions, and their
 //!   requests are dropped unread.
 //! * The listener never stays open indefinitely. It stops on the controller's request, when its
-//!   process exits, or after [`LISTEN_LIMIT`].
+//!   process exits, or after [`LISTEN_TIMEOUT`].
 //!
 //! The cost is one thread on each host, and a port that is open for a few seconds.
 
@@ -37,10 +37,10 @@ use std::time::{Duration, UNIX_EPOCH};
 use tokio_util::sync::CancellationToken;
 
 /// The maximum lifetime of a test listener, in case the controller fails to stop it.
-pub const LISTEN_LIMIT: Duration = Duration::from_secs(60);
+pub const LISTEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a test listener may take to bind its addresses, including host name resolution.
-const BIND_LIMIT: Duration = Duration::from_secs(10);
+const BIND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The validity period of a test listener's certificates: 100 years from 1970. The certificates are
 /// thus accepted even by a host whose clock is wrong. `paxos-ctl check` tests the clocks
@@ -48,9 +48,9 @@ const BIND_LIMIT: Duration = Duration::from_secs(10);
 const VALID_FOR: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// Drops all messages and requests to a test listener.
-struct Nobody;
+struct DiscardHandler;
 
-impl PeerEvents for Nobody {
+impl PeerEvents for DiscardHandler {
     fn frame(&self, _from: NodeId, _lane: Lane, _body: Bytes) {}
 
     fn link_up(&self, _peer: NodeId, _lane: Lane) {}
@@ -58,7 +58,7 @@ impl PeerEvents for Nobody {
     fn link_down(&self, _peer: NodeId, _lane: Lane, _why: LinkDown) {}
 }
 
-impl Sessions for Nobody {
+impl Sessions for DiscardHandler {
     fn start(&self, session: ExecSession) {
         drop(session);
     }
@@ -84,20 +84,20 @@ impl TestListener {
     ) -> Result<TestListener, String> {
         let (options, ca) = options(node, cluster, callers).map_err(|error| error.to_string())?;
         let stop = CancellationToken::new();
-        let (listens, heard) = sync_channel(1);
+        let (listens, bound) = sync_channel(1);
         let (addresses, until) = (listen.to_vec(), stop.clone());
         let thread = std::thread::Builder::new().name("stand-in".to_owned());
         let thread = thread.spawn(move || serve(&addresses, options, &until, &listens));
         let thread = Some(thread.map_err(|error| format!("cannot start a thread: {error}"))?);
         let mut test_listener = TestListener { ca, stop, thread };
-        match heard.recv_timeout(BIND_LIMIT) {
+        match bound.recv_timeout(BIND_TIMEOUT) {
             Ok(Ok(())) => Ok(test_listener),
             Ok(Err(reason)) => Err(reason),
             Err(_timed_out_or_gone) => {
                 // The thread is still resolving a host name, so detach it. It exits when the lookup
                 // finishes.
                 test_listener.thread = None;
-                Err(format!("it did not listen within {} s", BIND_LIMIT.as_secs()))
+                Err(format!("it did not listen within {} s", BIND_TIMEOUT.as_secs()))
             }
         }
     }
@@ -129,10 +129,11 @@ fn options(
     let signer = certify::new_key("stand-in")?;
     let key = certify::new_key("stand-in")?;
     let valid = Validity { after: UNIX_EPOCH, before: UNIX_EPOCH + VALID_FOR };
-    let (subject, nobody) = (key.public_key(), NodeId(0));
+    let (subject, dummy_id) = (key.public_key(), NodeId(0));
     let host_certificate = certify::host_certificate(&signer, subject, node, cluster, 1, valid)?;
     // The listener dials no node, so this certificate is never presented.
-    let peer_certificate = certify::peer_certificate(&signer, subject, nobody, cluster, 1, valid)?;
+    let peer_certificate =
+        certify::peer_certificate(&signer, subject, dummy_id, cluster, 1, valid)?;
     let key = Arc::new(key);
     let (host_key, peer_key) = (Arc::clone(&key), key);
     let keys = NodeKeys { host_key, host_certificate, peer_key, peer_certificate };
@@ -151,12 +152,12 @@ fn options(
     };
     let trust = Trust::from_bundle(bundle, people.collect::<Result<_, Box<dyn Error>>>()?);
     let options = ServerOptions {
-        local: LocalNode { id: nobody, cluster: cluster.to_owned(), cluster_id: String::new() },
+        local: LocalNode { id: dummy_id, cluster: cluster.to_owned(), cluster_id: String::new() },
         settings: Settings { login_grace: DIAL_TIMEOUT, ..Settings::default() },
         trust: Arc::new(LiveTrust::new(trust)),
         keys: Arc::new(ArcSwap::from_pointee(keys)),
-        peers: Arc::new(Nobody),
-        sessions: Arc::new(Nobody),
+        peers: Arc::new(DiscardHandler),
+        sessions: Arc::new(DiscardHandler),
         counters: Arc::new(Counters::default()),
         watchdog: Watchdog::default(),
     };
@@ -183,7 +184,7 @@ fn serve(
         };
         report(Ok(()));
         let end = async {
-            let _either = tokio::time::timeout(LISTEN_LIMIT, stop.cancelled()).await;
+            let _either = tokio::time::timeout(LISTEN_TIMEOUT, stop.cancelled()).await;
             stop.cancel();
         };
         tokio::join!(server.run(stop.clone()), end);
@@ -220,7 +221,7 @@ pub(crate) fn listen(
 }
 
 /// Stops the node's test listener, if there is one.
-pub(crate) fn dismiss(paths: &NodePaths) {
+pub(crate) fn stop_listening(paths: &NodePaths) {
     let test_listener = listeners().remove(&paths.node);
     drop(test_listener);
 }

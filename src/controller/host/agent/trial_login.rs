@@ -33,10 +33,10 @@ use std::time::{Duration, Instant};
 const DIALS_AT_ONCE: usize = 32;
 
 /// The minimum time to wait for the peer to acknowledge the large packets of the MTU test.
-const PROBE_LIMIT_MIN: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// The private key that this process uses to log in to test listeners. It exists only in memory.
-static CALLER: LazyLock<Result<Arc<PrivateKey>, String>> = LazyLock::new(|| {
+static CLIENT_KEY: LazyLock<Result<Arc<PrivateKey>, String>> = LazyLock::new(|| {
     let key = certify::new_key("paxos-ctl check");
     key.map(Arc::new).map_err(|error| error.to_string())
 });
@@ -44,7 +44,7 @@ static CALLER: LazyLock<Result<Arc<PrivateKey>, String>> = LazyLock::new(|| {
 /// Returns the public key, in OpenSSH format, that this process logs in with. Fails only if key
 /// generation fails, which would be a bug.
 pub fn caller() -> Result<String, String> {
-    CALLER.clone().map(|key| certify::public_line(key.public_key()))
+    CLIENT_KEY.clone().map(|key| certify::public_line(key.public_key()))
 }
 
 pub(super) fn event_loop() -> io::Result<tokio::runtime::Runtime> {
@@ -59,7 +59,7 @@ pub fn dial_all(paths: &NodePaths, to: &[Dial]) -> Result<Vec<Dialled>, HostErro
         HostError::new(paths, "log in at the others", reason, hint)
     };
     let runtime = event_loop().map_err(|e| unable(format!("cannot start an event loop: {e}")))?;
-    let caller = CALLER.as_ref().map_err(|reason| unable(reason.clone()))?;
+    let caller = CLIENT_KEY.as_ref().map_err(|reason| unable(reason.clone()))?;
     let settings = Settings { dial_timeout: DIAL_TIMEOUT, ..Settings::default() };
     let keys = paths.open().and_then(|directory| directory.folder(names::KEYS)).ok();
     let own = keys.and_then(|keys| NodeKeys::load_confined(&keys).ok());
@@ -101,7 +101,7 @@ async fn try_one(
     let mut loses_large_packets = false;
     let outcome = match dial(&endpoint, &identity, settings).await {
         Ok(connection) => {
-            let left = DIAL_TIMEOUT.saturating_sub(started.elapsed()).max(PROBE_LIMIT_MIN);
+            let left = DIAL_TIMEOUT.saturating_sub(started.elapsed()).max(PROBE_TIMEOUT_MIN);
             match tokio::time::timeout(left, connection.receipt(&PROBE)).await {
                 Ok(true) => {
                     connection.close().await;
@@ -256,8 +256,8 @@ mod tests {
         let stranger = certify::new_key("").unwrap();
         let other = dial_to(port, &certify::public_line(stranger.public_key()));
         assert!(matches!(outcome(other), Outcome::Stranger(_)), "somebody else signed for it");
-        let nobody = Dial { ca_keys: Vec::new(), ..right.clone() };
-        assert_eq!(outcome(nobody), Outcome::Answered);
+        let without_ca = Dial { ca_keys: Vec::new(), ..right.clone() };
+        assert_eq!(outcome(without_ca), Outcome::Answered);
         let taken = TestListener::open(listen, "n3", "c", &callers);
         assert!(taken.is_err_and(|reason| reason.contains(&address)), "the port is taken");
         drop(test_listener);

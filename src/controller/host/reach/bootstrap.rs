@@ -13,7 +13,7 @@
 use super::connect_error::{ConnectError, SshExit};
 use super::login::Login;
 use super::remote_process::RemoteProcess;
-use crate::controller::host::executable::{ELF_HEADER_BYTES, hex, misfit, sha256};
+use crate::controller::host::executable::{ELF_HEADER_BYTES, arch_mismatch, hex, sha256};
 use crate::controller::host::protocol::Digest;
 use crate::controller::host::release;
 use std::fs::File;
@@ -23,13 +23,13 @@ use std::time::{Duration, Instant};
 
 /// The timeout for logging in and receiving the host's description. It allows for network latency,
 /// a bastion and a slow `sudo`.
-const GREETING_LIMIT: Duration = Duration::from_secs(30);
+const GREETING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout for a one-line response from the script.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout for transferring an executable. It allows for 50 MB at 100 kB/s.
-const UPLOAD_LIMIT: Duration = Duration::from_secs(600);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The size limit for a downloaded executable. Even a binary with all its symbols is much smaller.
 const FETCHED_BYTES_MAX: usize = 1 << 30;
@@ -139,7 +139,7 @@ pub struct Machine {
 
 pub(crate) enum LoginError {
     /// The sshd had too many logins in progress. A retry may succeed.
-    Crowded(ConnectError),
+    Throttled(ConnectError),
     Failed(ConnectError),
 }
 
@@ -150,7 +150,9 @@ impl From<ConnectError> for LoginError {
 }
 
 impl From<LoginError> for ConnectError {
-    fn from((LoginError::Crowded(error) | LoginError::Failed(error)): LoginError) -> ConnectError {
+    fn from(
+        (LoginError::Throttled(error) | LoginError::Failed(error)): LoginError,
+    ) -> ConnectError {
         error
     }
 }
@@ -179,7 +181,7 @@ impl Bootstrap {
     ) -> Result<Bootstrap, LoginError> {
         let command = command_line(login.becomes_root, private, candidates);
         let mut ssh = RemoteProcess::over_ssh(login, &command)?;
-        let deadline = Instant::now() + GREETING_LIMIT;
+        let deadline = Instant::now() + GREETING_TIMEOUT;
         let mut before = String::new();
         let mut greet = || -> io::Result<(Machine, String, String)> {
             let mut line = || ssh.output.read_line(deadline);
@@ -199,7 +201,7 @@ impl Bootstrap {
         let (machine, fault, found) = greeted.map_err(|error| {
             let explained = ssh.explain(&error);
             match ssh.exit_reason() {
-                SshExit::Crowded => LoginError::Crowded(explained),
+                SshExit::Throttled => LoginError::Throttled(explained),
                 SshExit::Silent if !before.is_empty() && error.kind() != ErrorKind::TimedOut => {
                     ConnectError::of_login_shell(&before).into()
                 }
@@ -265,8 +267,8 @@ impl Bootstrap {
         let mut header = [0; ELF_HEADER_BYTES];
         file.read_exact(&mut header).and_then(|()| file.rewind()).map_err(here)?;
         let architecture = &self.machine.architecture;
-        if let Some(misfit) = misfit(&header, architecture) {
-            let reason = format!("{} {misfit}", source.display());
+        if let Some(mismatch) = arch_mismatch(&header, architecture) {
+            let reason = format!("{} {mismatch}", source.display());
             let hint = format!(
                 "put {} of the same release beside it, or give the host a program with \
                  paxos_binary",
@@ -277,8 +279,8 @@ impl Bootstrap {
         if self.request(&format!("put {size} {} {}", hex(digest), path.display()))? == "have" {
             return Ok(());
         }
-        let deadline = Instant::now() + UPLOAD_LIMIT;
-        let _watchdog = self.ssh.kill_after(UPLOAD_LIMIT);
+        let deadline = Instant::now() + TRANSFER_TIMEOUT;
+        let _watchdog = self.ssh.kill_after(TRANSFER_TIMEOUT);
         let mut buffer = vec![0; CHUNK_BYTES];
         let mut left = size;
         while left > 0 {
@@ -304,25 +306,25 @@ impl Bootstrap {
                  another file system",
             )),
             _failed => Err(ConnectError::new(
-                format!("cannot write {}: {}", path.display(), self.ssh.complaint()),
+                format!("cannot write {}: {}", path.display(), self.ssh.last_error_line()),
                 "see that there is space on the host and the directory can be written",
             )),
         }
     }
 
     /// Downloads the executable `self.found` to the local file `to`. The script then exits.
-    pub(super) fn get_found(mut self, to: &Path) -> Result<(), ConnectError> {
+    pub(super) fn download(mut self, to: &Path) -> Result<(), ConnectError> {
         let failed = |reason: String| ConnectError::new(reason, "try again");
         let path = self.found.take().ok_or_else(|| failed("there is none".to_owned()))?;
         let sum = self.request(&format!("get {FETCHED_BYTES_MAX} - {}", path.display()))?;
-        let _watchdog = self.ssh.kill_after(UPLOAD_LIMIT);
+        let _watchdog = self.ssh.kill_after(TRANSFER_TIMEOUT);
         let here = |error| failed(format!("cannot write {}: {error}", to.display()));
         let mut file = File::create(to).map_err(here)?;
-        let deadline = Instant::now() + UPLOAD_LIMIT;
+        let deadline = Instant::now() + TRANSFER_TIMEOUT;
         let copied = self.ssh.output.copy_to(&mut file, FETCHED_BYTES_MAX, deadline);
         copied.map_err(|error| failed(format!("{} did not arrive: {error}", path.display())))?;
         if hex(&sha256(to).map_err(here)?) != sum {
-            let text = self.ssh.complaint();
+            let text = self.ssh.last_error_line();
             return Err(failed(format!("{} did not arrive whole: {text}", path.display())));
         }
         Ok(())

@@ -25,7 +25,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 /// A shell script that executes its arguments with SIGINT ignored.
-const DEAF: &str = r#"trap "" INT; exec "$0" "$@""#;
+const IGNORE_SIGINT: &str = r#"trap "" INT; exec "$0" "$@""#;
 
 /// The text that precedes the command's name in the shell's "not found" error.
 pub(crate) const NOT_FOUND: &str = "exec: ";
@@ -46,7 +46,7 @@ fn running() -> MutexGuard<'static, BTreeSet<u32>> {
 /// Returns a command that runs `program` with SIGINT ignored.
 pub fn deaf(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("sh");
-    command.args(["-c", DEAF]).arg(program);
+    command.args(["-c", IGNORE_SIGINT]).arg(program);
     command
 }
 

@@ -28,7 +28,7 @@ pub(crate) enum SshExit {
     Unreachable,
     /// The sshd closed the connection before authentication. It does so at random when too many
     /// logins are in progress (see `MaxStartups` in `sshd_config`).
-    Crowded,
+    Throttled,
     /// `ssh` printed no error message.
     Silent,
     Other,
@@ -58,7 +58,7 @@ impl SshExit {
             ["Connection closed by", "Connection reset by", "kex_exchange_identification"];
         match known.into_iter().find(|(needle, _)| !responded && stderr.contains(needle)) {
             Some((_, end)) => end,
-            None if hung_up.iter().any(|needle| last.starts_with(needle)) => SshExit::Crowded,
+            None if hung_up.iter().any(|needle| last.starts_with(needle)) => SshExit::Throttled,
             None => SshExit::Other,
         }
     }
@@ -141,7 +141,7 @@ impl ConnectError {
                 let reason = format!("the connection ended: {error}");
                 ConnectError::new(reason, or_try("see whether this works"))
             }
-            SshExit::Crowded | SshExit::Other => {
+            SshExit::Throttled | SshExit::Other => {
                 ConnectError::new(format!("ssh ended: {last}"), or_try("see whether this works"))
             }
         }
@@ -289,8 +289,8 @@ mod tests {
             let trouble = ConnectError::explain(&login(), stderr, &error, false);
             assert!(trouble.reason.contains(reason), "{trouble:?}");
             assert!(trouble.hint.contains(hint), "{trouble:?}");
-            let is_crowded = SshExit::of(stderr, false) == SshExit::Crowded;
-            assert_eq!(is_crowded, stderr.contains("Connection closed by"), "{stderr}");
+            let is_throttled = SshExit::of(stderr, false) == SshExit::Throttled;
+            assert_eq!(is_throttled, stderr.contains("Connection closed by"), "{stderr}");
         }
     }
 }

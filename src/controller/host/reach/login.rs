@@ -23,7 +23,7 @@ use std::time::Duration;
 pub const SSH: &str = "ssh";
 
 /// The mandatory options for every login.
-const ALWAYS: [&str; 10] = [
+const MANDATORY_OPTIONS: [&str; 10] = [
     // Connect only to known hosts, and never prompt.
     "StrictHostKeyChecking=yes",
     "BatchMode=yes",
@@ -48,7 +48,7 @@ const CONNECT_TIMEOUT: &str = "ConnectTimeout=5";
 /// The timeout for testing whether a host's sshd allows port forwarding, including the login. The
 /// test connects to the node's port. If the node's process is suspended, it never closes that
 /// connection, so the test would hang without a timeout.
-const FORWARDING_TRIAL_LIMIT: Duration = Duration::from_secs(5);
+const FORWARDING_TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How to reach a host's own sshd.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -85,7 +85,7 @@ impl Login {
 
     /// Like [`Login::words`], but inserts the arguments `ours` after the mandatory options.
     pub fn words_with(&self, ours: &[&str]) -> Vec<OsString> {
-        let always = ALWAYS.into_iter().flat_map(|option| ["-o", option]);
+        let always = MANDATORY_OPTIONS.into_iter().flat_map(|option| ["-o", option]);
         let mut args: Vec<OsString> = always.map(OsString::from).collect();
         args.extend(ours.iter().map(OsString::from));
         args.extend(self.arguments.iter().map(OsString::from));
@@ -173,7 +173,7 @@ impl Login {
         let mut child = ssh.spawn().ok()?;
         let (stderr, (sender, errors)) = (child.stderr.take(), mpsc::sync_channel(1));
         std::thread::spawn(move || sender.send(stderr.map(std::io::read_to_string)));
-        let errors = errors.recv_timeout(FORWARDING_TRIAL_LIMIT);
+        let errors = errors.recv_timeout(FORWARDING_TEST_TIMEOUT);
         let (output, child) = (child.stdout.take(), Tethered::new(child));
         if let (Err(_), Some(output)) = (&errors, output) {
             login.finish_unused(child.id(), output.into(), child);
@@ -188,8 +188,8 @@ impl Login {
         let forward = [SSH, "-W", "%h:%p"].map(str::to_owned);
         let mut all: Vec<String> = forward.into_iter().chain(args).collect();
         // Remove `ClearAllForwardings`, which would also cancel the forwarding requested by `-W`.
-        if let Some(paths) = all.iter().position(no_forwardings) {
-            all.drain(paths - 1..=paths);
+        if let Some(index) = all.iter().position(no_forwardings) {
+            all.drain(index - 1..=index);
         }
         all
     }

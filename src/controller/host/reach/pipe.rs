@@ -44,20 +44,20 @@ pub(super) fn each_chunk(
 }
 
 /// A reader for a process's standard output that supports deadlines.
-pub(crate) struct Inlet {
+pub(crate) struct TimedReader {
     chunks: Receiver<Vec<u8>>,
     rest: Vec<u8>,
     at: usize,
 }
 
-impl Inlet {
-    pub(crate) fn new(from: impl Read + Send + 'static) -> Inlet {
+impl TimedReader {
+    pub(crate) fn new(from: impl Read + Send + 'static) -> TimedReader {
         let (sender, chunks) = sync_channel(CHUNKS_MAX);
         std::thread::spawn(move || {
             let _gone =
                 each_chunk(from, |chunk| sender.send(chunk.to_vec()).map_err(io::Error::other));
         });
-        Inlet { chunks, rest: Vec::new(), at: 0 }
+        TimedReader { chunks, rest: Vec::new(), at: 0 }
     }
 
     /// Waits until at least one byte is buffered. Fails at the deadline or at end of file.
@@ -145,18 +145,18 @@ impl Inlet {
 }
 
 /// Collects the tail of a process's standard error in the background.
-pub(crate) struct Complaints {
+pub(crate) struct StderrCollector {
     text: Arc<Mutex<Vec<u8>>>,
     /// A channel that disconnects when the reader thread reaches end of file. It carries no
     /// messages.
     end: Receiver<()>,
 }
 
-impl Complaints {
-    pub(crate) fn new(mut from: impl Read + Send + 'static) -> Complaints {
+impl StderrCollector {
+    pub(crate) fn new(mut from: impl Read + Send + 'static) -> StderrCollector {
         let (until_the_end, end) = sync_channel::<()>(0);
-        let complaints = Complaints { text: Arc::default(), end };
-        let text = Arc::clone(&complaints.text);
+        let stderr = StderrCollector { text: Arc::default(), end };
+        let text = Arc::clone(&stderr.text);
         std::thread::spawn(move || {
             let _dropped_last = until_the_end;
             let mut buffer = [0; 4096];
@@ -167,7 +167,7 @@ impl Complaints {
                 text.drain(..over);
             }
         });
-        complaints
+        stderr
     }
 
     pub(crate) fn text(&self) -> String {
@@ -196,21 +196,21 @@ mod tests {
 
     #[test]
     fn lines_and_bytes_are_told_apart_and_the_end_is_seen() {
-        let mut inlet = Inlet::new(&b"one\ntwo\n\x00\x01rest"[..]);
-        assert_eq!(inlet.read_line(soon()).unwrap(), "one");
-        assert_eq!(inlet.read_line(soon()).unwrap(), "two");
+        let mut input = TimedReader::new(&b"one\ntwo\n\x00\x01rest"[..]);
+        assert_eq!(input.read_line(soon()).unwrap(), "one");
+        assert_eq!(input.read_line(soon()).unwrap(), "two");
         let mut bytes = [9; 2];
-        inlet.read_exact(&mut bytes, soon()).unwrap();
+        input.read_exact(&mut bytes, soon()).unwrap();
         assert_eq!(bytes, [0, 1]);
-        assert_eq!(inlet.read_line(soon()).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+        assert_eq!(input.read_line(soon()).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
     }
 
     #[test]
     fn the_end_of_an_output_is_kept_however_long_its_lines_are() {
         let text = [vec![b'x'; 3 * CHUNK_BYTES], b"\nlast".to_vec()].concat();
         let read = |bytes_max| {
-            let mut inlet = Inlet::new(io::Cursor::new(text.clone()));
-            Vec::from(inlet.read_tail(bytes_max, soon()).unwrap())
+            let mut input = TimedReader::new(io::Cursor::new(text.clone()));
+            Vec::from(input.read_tail(bytes_max, soon()).unwrap())
         };
         assert!(read(usize::MAX) == text);
         assert_eq!(read(6), b"x\nlast");
@@ -219,24 +219,24 @@ mod tests {
     #[test]
     fn a_read_from_a_silent_pipe_times_out() {
         let (reader, _writer) = io::pipe().unwrap();
-        let mut inlet = Inlet::new(reader);
+        let mut input = TimedReader::new(reader);
         let now = Instant::now();
-        assert_eq!(inlet.read_line(now).unwrap_err().kind(), io::ErrorKind::TimedOut);
+        assert_eq!(input.read_line(now).unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 
     #[test]
     fn final_output_is_read_even_if_another_process_keeps_the_pipe_open() {
         let (reader, mut writer) = io::pipe().unwrap();
-        let complaints = Complaints::new(reader);
+        let stderr = StderrCollector::new(reader);
         writer.write_all(b"it timed out\n").unwrap();
-        complaints.finish();
-        assert_eq!(complaints.text(), "it timed out");
+        stderr.finish();
+        assert_eq!(stderr.text(), "it timed out");
         drop(writer);
     }
 
     #[test]
     fn a_line_without_an_end_is_refused() {
-        let mut inlet = Inlet::new(io::repeat(b'x'));
-        assert_eq!(inlet.read_line(soon()).unwrap_err().kind(), io::ErrorKind::InvalidData);
+        let mut input = TimedReader::new(io::repeat(b'x'));
+        assert_eq!(input.read_line(soon()).unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 }

@@ -16,7 +16,7 @@ use crate::controller::host::examine::{Examined, Unexamined};
 use crate::controller::host::interface::{Host, unexpected};
 use crate::controller::host::pod::{PROGRAM, Pod, SETTINGS};
 use crate::controller::host::protocol::{Answer, Call};
-use crate::controller::host::wait::{STOP_GRACE, heed_stop, poll_until};
+use crate::controller::host::wait::{STOP_GRACE, check_stop_signal, poll_until};
 use crate::controller::host::watch::Watched;
 use crate::controller::host::{Halt, Halted, HostState, NodePaths};
 use std::io;
@@ -26,13 +26,13 @@ use std::time::{Duration, Instant};
 /// How long to wait for the kubelet to restart a container. This is slightly more than five
 /// minutes, which is how long the kubelet delays the restart of a container that has exited
 /// repeatedly.
-const NEXT_LIMIT: Duration = Duration::from_secs(330);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(330);
 
 /// The interval for polling a pod. It is fairly long because each poll may start `kubectl`.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The timeout for `kubectl logs`.
-const LOGS_LIMIT: Duration = Duration::from_secs(30);
+const LOGS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The maximum number of log lines to request from `kubectl logs`. This many lines take a few
 /// megabytes, which is similar to `LOG_BYTES_MAX`.
@@ -52,14 +52,14 @@ pub struct PodHost {
 impl Host for PodHost {
     fn call(&self, call: Call) -> Result<Answer, HostError> {
         match call {
-            Call::Halt(paths, Halt::Gently) => self.replace(&paths).map(Answer::Halted),
+            Call::Halt(paths, Halt::Gently) => self.restart(&paths).map(Answer::Halted),
             Call::Halt(paths, Halt::AtOnce) => {
                 let reason =
                     "the kernel protects the first process of a container from that signal";
                 let hint = self.pod.to_command("delete --force --grace-period=0 pod");
                 Err(HostError::new(&paths, "end it", reason, hint))
             }
-            Call::Start(paths) => self.next(&paths, "start it", None).map(Answer::Pid),
+            Call::Start(paths) => self.wait_for_node(&paths, "start it", None).map(Answer::Pid),
             Call::LogTail(paths, lines) => {
                 let lines = self.log_tail(lines);
                 let lines = lines.map_err(|error| error.on_host(&paths, "read its log"));
@@ -93,7 +93,7 @@ impl PodHost {
     }
 
     /// Stops the node, and waits until the kubelet has restarted it.
-    fn replace(&self, paths: &NodePaths) -> Result<Halted, HostError> {
+    fn restart(&self, paths: &NodePaths) -> Result<Halted, HostError> {
         let before = self.inspect(paths)?;
         let Some(pid) = before.running.or(before.waiting) else { return Ok(Halted::WasNotRunning) };
         // Ignore errors, because the agent is usually killed with the node before it can respond.
@@ -103,19 +103,24 @@ impl PodHost {
         {
             return Ok(Halted::StillRunning(pid));
         }
-        self.next(paths, "restart it", before.began).map(|_next| Halted::Stopped(pid))
+        self.wait_for_node(paths, "restart it", before.began).map(|_next| Halted::Stopped(pid))
     }
 
     /// Waits until the container runs a node process whose start time differs from `old`, and
     /// returns its pid.
-    fn next(&self, paths: &NodePaths, what: &str, old: Option<u64>) -> Result<u32, HostError> {
+    fn wait_for_node(
+        &self,
+        paths: &NodePaths,
+        what: &str,
+        old: Option<u64>,
+    ) -> Result<u32, HostError> {
         let failed = |reason: &str| {
             let hint = format!("see why: {}", self.pod.to_command("describe pod"));
             HostError::new(paths, what, reason, hint)
         };
         let (mut last, mut unchanged_since) = (String::new(), None);
         let poll = || -> Result<Option<u32>, HostError> {
-            heed_stop(STOP_GRACE).map_err(|stopped| failed(&stopped.message))?;
+            check_stop_signal(STOP_GRACE).map_err(|stopped| failed(&stopped.message))?;
             self.agent.try_again();
             let found = match self.inspect(paths) {
                 Ok(found) => found,
@@ -138,9 +143,12 @@ impl PodHost {
                 Ok(None)
             }
         };
-        let next = poll_until(NEXT_LIMIT, POLL_INTERVAL, poll)?;
+        let next = poll_until(RESTART_TIMEOUT, POLL_INTERVAL, poll)?;
         next.ok_or_else(|| {
-            failed(&format!("no node runs in the pod after {} s: {last}", NEXT_LIMIT.as_secs()))
+            failed(&format!(
+                "no node runs in the pod after {} s: {last}",
+                RESTART_TIMEOUT.as_secs()
+            ))
         })
     }
 
@@ -148,7 +156,7 @@ impl PodHost {
     fn log_tail(&self, lines: usize) -> Result<Vec<String>, ConnectError> {
         let args = self.pod.logs(lines.min(LOG_LINES_MAX));
         let mut kubectl = RemoteProcess::at_pod(&self.pod, &args)?;
-        let read = kubectl.output.read_tail(LOG_BYTES_MAX, Instant::now() + LOGS_LIMIT);
+        let read = kubectl.output.read_tail(LOG_BYTES_MAX, Instant::now() + LOGS_TIMEOUT);
         let read = read.and_then(|text| last_lines(text, lines));
         let read = read.map_err(|error| kubectl.explain(&error))?;
         if kubectl.child.must_have_succeeded().is_ok() {

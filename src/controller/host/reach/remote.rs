@@ -38,7 +38,7 @@ const TRY_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
 /// How long `release` waits for the connection to become free. Nodes on the same host share the
 /// connection, so it may be busy with a call for another node.
-const RELEASE_LIMIT: Duration = Duration::from_secs(2);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The polling interval while waiting for the connection to become free.
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -88,7 +88,7 @@ impl Host for RemoteHost {
         running: Option<u32>,
         to: &Path,
     ) -> Result<(), HostError> {
-        let fetch = |login| log_in(login, true, &paths.program_sources(running))?.get_found(to);
+        let fetch = |login| log_in(login, true, &paths.program_sources(running))?.download(to);
         let fetched = match &self.target {
             Destination::Host(login) => fetch(login),
             Destination::Pod(_) => Err(ConnectError::new("it is a pod", "keep its image")),
@@ -207,7 +207,7 @@ impl RemoteHost {
                     *session = None;
                     return Ok(response);
                 }
-                (None, Some(Session::Bare(shell)), Task::Look(_) | Task::Remove) => {
+                (None, Some(Session::Shell(shell)), Task::Look(_) | Task::Remove) => {
                     let inspected = shell.look(&about.paths.settings_directory());
                     inspected.map(|it| SidecarState { lacks_program: it.0, ..Default::default() })
                 }
@@ -288,7 +288,7 @@ impl RemoteHost {
         // Wait only briefly for the connection, because another call may be hanging. It is safe to
         // give up, because the lock is released anyway when the connection closes.
         let free = || Ok::<_, Infallible>(self.session.try_lock().ok());
-        if let Ok(Some(mut session)) = poll_until(RELEASE_LIMIT, RELEASE_POLL_INTERVAL, free) {
+        if let Ok(Some(mut session)) = poll_until(RELEASE_TIMEOUT, RELEASE_POLL_INTERVAL, free) {
             Session::request(&mut session, call)?;
         }
         Ok(Answer::Done)
@@ -324,7 +324,7 @@ impl RemoteHost {
     /// Inspects a host without an agent, through the shell.
     fn inspect_by_shell(&self, paths: &NodePaths) -> Result<HostState, HostError> {
         let mut session = self.session();
-        let Some(Session::Bare(bootstrap)) = session.as_mut() else {
+        let Some(Session::Shell(bootstrap)) = session.as_mut() else {
             return Ok(HostState::default());
         };
         let inspected = bootstrap.look(&paths.directory);
@@ -358,7 +358,7 @@ impl RemoteHost {
         let connected = Session::open(&self.target, paths, &agents);
         let connected = connected.map_err(failed(FailedAt::Reach, "log in"))?;
         let source = release::for_architecture(source, connected.architecture());
-        if let Session::Bare(_) = session.insert(connected) {
+        if let Session::Shell(_) = session.insert(connected) {
             let installed =
                 Session::install(&mut session, &self.target, paths, &source, &self.watched);
             installed.map_err(failed(FailedAt::Program, "run the program there"))?;

@@ -5,7 +5,7 @@ use super::child;
 use super::child::Tethered;
 use super::connect_error::{ConnectError, NO_CLIENT, NO_KUBECTL, SshExit};
 use super::login::{Login, SSH};
-use super::pipe::{Complaints, Inlet};
+use super::pipe::{StderrCollector, TimedReader};
 use crate::controller::host::pod::{KUBECTL, Pod};
 use crate::wire::agent_frame::{read_frame, write_frame};
 use crate::wire::error::REPORT_DEFECT;
@@ -36,8 +36,8 @@ pub(crate) struct RemoteProcess {
     /// The local process. It is killed on drop, because it might never exit by itself if the host
     /// is unreachable.
     pub(super) child: Tethered,
-    pub(crate) output: Inlet,
-    complaints: Complaints,
+    pub(crate) output: TimedReader,
+    stderr_tail: StderrCollector,
     /// Whether an SSH host has responded yet. Until it has, any error output comes from `ssh`
     /// itself.
     pub(crate) responded: bool,
@@ -77,13 +77,13 @@ impl RemoteProcess {
         let (input @ Some(_), Some(output), Some(errors)) = pipes else {
             return Err(ConnectError::new(format!("{program} has no pipes"), REPORT_DEFECT));
         };
-        let (output, complaints) = (Inlet::new(output), Complaints::new(errors));
+        let (output, stderr_tail) = (TimedReader::new(output), StderrCollector::new(errors));
         Ok(RemoteProcess {
             target,
             child,
             input,
             output,
-            complaints,
+            stderr_tail,
             responded: false,
             home: None,
             architecture: None,
@@ -143,8 +143,8 @@ impl RemoteProcess {
             self.child.kill();
         }
         self.child.wait();
-        self.complaints.finish();
-        let stderr = self.complaints.text();
+        self.stderr_tail.finish();
+        let stderr = self.stderr_tail.text();
         if timed_out && stderr.is_empty() {
             let command = match &self.target {
                 Destination::Host(login) => format!("{} true", login.to_command()),
@@ -163,12 +163,12 @@ impl RemoteProcess {
 
     /// Returns the reason why `ssh` exited. Call [`RemoteProcess::explain`] first.
     pub(super) fn exit_reason(&self) -> SshExit {
-        SshExit::of(&self.complaints.text(), self.responded)
+        SshExit::of(&self.stderr_tail.text(), self.responded)
     }
 
     /// Returns the last line of the process's standard error.
-    pub(super) fn complaint(&self) -> String {
-        let text = self.complaints.text();
+    pub(super) fn last_error_line(&self) -> String {
+        let text = self.stderr_tail.text();
         text.lines().last().unwrap_or("it did not say why").to_owned()
     }
 }

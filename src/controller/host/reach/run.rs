@@ -64,7 +64,7 @@ pub fn run(on: &Connection, sudo: bool, line: &str) -> Result<CommandOutput, Str
             shell
         }
     };
-    let ran = watch(&mut command).map_err(|error| format!("cannot run it: {error}"))?;
+    let ran = capture(&mut command).map_err(|error| format!("cannot run it: {error}"))?;
     match (on.login(), ran.exit) {
         (Some(_), Some(SSH_FAILED)) => Err(String::from_utf8_lossy(&ran.stderr).trim().to_owned()),
         _ => Ok(ran),
@@ -76,7 +76,7 @@ fn run_in_pod(pod: &Pod, sudo: bool, line: &str) -> Result<CommandOutput, String
     if sudo {
         return Err("a pod has no sudo; leave --sudo away".to_owned());
     }
-    let ran = watch(Command::new(KUBECTL).args(pod.exec(&args)));
+    let ran = capture(Command::new(KUBECTL).args(pod.exec(&args)));
     let ran = ran.map_err(|error| format!("cannot run {KUBECTL}: {error}; {NO_KUBECTL}"))?;
     let stderr = String::from_utf8_lossy(&ran.stderr);
     if ran.exit != Some(0) && lacks_program(&stderr) {
@@ -105,7 +105,7 @@ fn kubectl_failed(ran: &CommandOutput) -> bool {
     ran.exit == Some(KUBECTL_FAILED) && is_whole && !stderr.ends_with(COMMAND_FAILED.as_bytes())
 }
 
-fn watch(command: &mut Command) -> io::Result<CommandOutput> {
+fn capture(command: &mut Command) -> io::Result<CommandOutput> {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn()?;
     let (output, errors) = (child.stdout.take(), child.stderr.take());
@@ -122,12 +122,12 @@ fn watch(command: &mut Command) -> io::Result<CommandOutput> {
     // Wait only briefly for the end of standard error. With a jump host, `ssh` starts a second
     // `ssh` process, which may keep running and hold the pipe open.
     let _ended_or_too_late = ended.recv_timeout(STDERR_DRAIN_TIMEOUT);
-    let stderr = std::mem::take(&mut *whole(&kept_errors));
-    let stdout = std::mem::take(&mut *whole(&kept_output));
+    let stderr = std::mem::take(&mut *locked(&kept_errors));
+    let stdout = std::mem::take(&mut *locked(&kept_output));
     Ok(CommandOutput { exit, stdout, stderr })
 }
 
-fn whole(kept: &Mutex<Vec<u8>>) -> MutexGuard<'_, Vec<u8>> {
+fn locked(kept: &Mutex<Vec<u8>>) -> MutexGuard<'_, Vec<u8>> {
     // The captured output is still valid if the mutex is poisoned.
     kept.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -137,7 +137,7 @@ fn whole(kept: &Mutex<Vec<u8>>) -> MutexGuard<'_, Vec<u8>> {
 fn keep(from: Option<impl Read>, into: &Mutex<Vec<u8>>) {
     let Some(from) = from else { return };
     let _broken = each_chunk(from, |chunk| {
-        let mut kept = whole(into);
+        let mut kept = locked(into);
         let space = KEPT_BYTES_MAX.saturating_sub(kept.len());
         kept.write_all(&chunk[..chunk.len().min(space)])
     });

@@ -9,7 +9,7 @@ use super::connect_error::ConnectError;
 use super::login::Login;
 use super::remote_process::{Destination, RemoteProcess};
 use crate::controller::host::error::HostError;
-use crate::controller::host::executable::checked;
+use crate::controller::host::executable::binary_info;
 use crate::controller::host::protocol::{AGENT, Answer, Call, Hello, PROTOCOL, Reply};
 use crate::controller::host::sidecar::call::Task;
 use crate::controller::host::wait::poll_until;
@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 /// The default timeout for a call. When a call stops a node, the agent waits for the node to exit,
 /// so this timeout must be longer than that wait.
-const CALL_LIMIT: Duration = Duration::from_secs(60);
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The timeout for quick calls, which only read the host's state, signal a process, or manage a
 /// lock. The slowest such call computes an executable's checksum. The timeout is short because a
@@ -32,16 +32,16 @@ const CALL_LIMIT: Duration = Duration::from_secs(60);
 const QUICK_CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long to retry a login that the sshd rejected because too many logins were in progress.
-const CROWD_LIMIT: Duration = Duration::from_secs(5);
+const LOGIN_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The delay between login retries. A jitter of ±50% prevents logins that were rejected together
 /// from retrying together.
-const CROWD_PAUSE: Duration = Duration::from_millis(500);
+const LOGIN_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// An open connection to a host.
 pub(crate) enum Session {
     /// The host has no usable `paxos` binary, so only the bootstrap script is running.
-    Bare(Box<Bootstrap>),
+    Shell(Box<Bootstrap>),
     /// The agent is running.
     Agent(Box<RemoteProcess>),
 }
@@ -68,7 +68,7 @@ impl Session {
     /// Returns the output of `uname -m` on the host, or `None` for a pod.
     pub(crate) fn architecture(&self) -> Option<&str> {
         match self {
-            Session::Bare(bootstrap) => Some(&bootstrap.machine.architecture),
+            Session::Shell(bootstrap) => Some(&bootstrap.machine.architecture),
             Session::Agent(agent) => agent.architecture.as_deref(),
         }
     }
@@ -90,7 +90,7 @@ impl Session {
                 Err(_) => bootstrap = log_in(login, private, &[])?,
             }
         }
-        Ok(Session::Bare(Box::new(bootstrap)))
+        Ok(Session::Shell(Box::new(bootstrap)))
     }
 
     /// Uploads `source` to the node's installation path and starts it as the agent. Returns the
@@ -106,7 +106,7 @@ impl Session {
             let reason = "the program there comes with the image";
             return Err(ConnectError::new(reason, "change the image of the pod"));
         };
-        let (digest, version) = checked(source).map_err(|error| unreadable(source, &error))?;
+        let (digest, version) = binary_info(source).map_err(|error| unreadable(source, &error))?;
         let version = version.ok_or_else(|| {
             let reason = format!("{} is not a paxos program", source.display());
             let hint = "give the path of a paxos program for the host with paxos_binary";
@@ -133,9 +133,9 @@ impl Session {
         subcommand: &str,
         sent: impl Fn(u64, u64),
     ) -> Result<(), ConnectError> {
-        let (digest, _version) = checked(source).map_err(|error| unreadable(source, &error))?;
+        let (digest, _version) = binary_info(source).map_err(|error| unreadable(source, &error))?;
         let mut bootstrap = match session.take() {
-            Some(Session::Bare(bootstrap)) => *bootstrap,
+            Some(Session::Shell(bootstrap)) => *bootstrap,
             older => {
                 // Close the old session first. Otherwise OpenSSH's `ControlMaster` would run the
                 // new session over the old session's connection, and closing the old session would
@@ -174,8 +174,8 @@ impl Session {
             Call::Sidecar(call) if matches!(call.action, Task::Look(_)) => QUICK_CALL_TIMEOUT,
             // Restarting a sidecar takes longer: it must stop, be started by systemd, and connect
             // to a node.
-            Call::Sidecar(_) => 2 * CALL_LIMIT,
-            _ => CALL_LIMIT,
+            Call::Sidecar(_) => 2 * CALL_TIMEOUT,
+            _ => CALL_TIMEOUT,
         };
         let resolved = agent.home.as_deref().and_then(|home| call.resolved(home));
         let response: io::Result<Answer> = agent.exchange(resolved.as_ref().unwrap_or(call), limit);
@@ -199,15 +199,16 @@ pub(super) fn log_in(
     agents: &[PathBuf],
 ) -> Result<Bootstrap, ConnectError> {
     let mut rejected = None;
-    let pause = CROWD_PAUSE.mul_f64(rand::rng().random_range(0.5..1.5));
-    let logged_in =
-        poll_until(CROWD_LIMIT, pause, || match Bootstrap::log_in(login, private, agents) {
-            Err(LoginError::Crowded(error)) => {
+    let pause = LOGIN_RETRY_DELAY.mul_f64(rand::rng().random_range(0.5..1.5));
+    let logged_in = poll_until(LOGIN_RETRY_TIMEOUT, pause, || {
+        match Bootstrap::log_in(login, private, agents) {
+            Err(LoginError::Throttled(error)) => {
                 rejected = Some(error);
                 Ok(None)
             }
             opened => opened.map(Some).map_err(ConnectError::from),
-        })?;
+        }
+    })?;
     logged_in.ok_or_else(|| rejected.expect("it tried at least once"))
 }
 

@@ -25,15 +25,15 @@ pub fn run(port: u16, input: impl Read + Send + 'static, output: impl Write) -> 
     std::thread::spawn(move || {
         // Ignore errors while copying from the client to the node. The shutdown below tells the
         // node that the input has ended.
-        let _broken = pass(input, &to_node);
+        let _broken = relay(input, &to_node);
         let _closed_already = to_node.shutdown(Shutdown::Write);
     });
-    pass(stream, output)
+    relay(stream, output)
 }
 
 /// Copies `from` to `to`. Flushes after every chunk, because the sender may be waiting for a
 /// response.
-fn pass(from: impl Read, mut to: impl Write) -> io::Result<()> {
+fn relay(from: impl Read, mut to: impl Write) -> io::Result<()> {
     each_chunk(from, |chunk| to.write_all(chunk).and_then(|()| to.flush()))
 }
 
@@ -48,10 +48,10 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         let node = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
-            let mut heard = Vec::new();
-            stream.read_to_end(&mut heard).unwrap();
-            heard.reverse();
-            stream.write_all(&heard).unwrap();
+            let mut received = Vec::new();
+            stream.read_to_end(&mut received).unwrap();
+            received.reverse();
+            stream.write_all(&received).unwrap();
         });
         let mut response = Vec::new();
         run(port, &b"\x00\x01abc"[..], &mut response).unwrap();

@@ -21,7 +21,7 @@ use std::{fs, io};
 
 /// How long to wait for a sidecar to connect to a node or to load new keys. A sidecar checks its
 /// key files every two seconds, and waits up to five seconds for each node.
-const WAIT_LIMIT: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -225,7 +225,7 @@ fn wait_for_reload(paths: &SidecarPaths, expected: &Expected) -> Result<(), Fail
         return Ok(());
     }
     let mut missing = None;
-    poll_until(WAIT_LIMIT, POLL_INTERVAL, || {
+    poll_until(WAIT_TIMEOUT, POLL_INTERVAL, || {
         missing = expected.missing_in(Report::of(paths));
         Ok::<_, Failure>(missing.is_none().then_some(()))
     })?;
@@ -246,9 +246,9 @@ fn wait_for_node(paths: &SidecarPaths) -> Result<(), Failure> {
         }
         None => Ok(None),
     };
-    poll_until(WAIT_LIMIT, POLL_INTERVAL, poll)?.ok_or_else(|| {
+    poll_until(WAIT_TIMEOUT, POLL_INTERVAL, poll)?.ok_or_else(|| {
         let why = trouble.as_deref().unwrap_or("it does not answer");
-        not_working(paths, &format!("it reached no node within {WAIT_LIMIT:?}: {why}"))
+        not_working(paths, &format!("it reached no node within {WAIT_TIMEOUT:?}: {why}"))
     })
 }
 

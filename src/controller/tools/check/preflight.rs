@@ -16,7 +16,7 @@ use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::placement::homes::elsewhere;
 use crate::controller::host::NodePaths;
-use crate::controller::host::agent::test_listener::LISTEN_LIMIT;
+use crate::controller::host::agent::test_listener::LISTEN_TIMEOUT;
 use crate::controller::host::error::HostError;
 use crate::controller::host::examine::{Examined, Unexamined};
 use crate::controller::host::probed::{Dial, Disk};
@@ -28,8 +28,8 @@ use std::time::{Duration, Instant};
 
 /// The test logins must begin within this time after the test listeners were started. A test
 /// listener is a temporary SSH server that stands in for a node that is not running. It exits after
-/// [`LISTEN_LIMIT`], and the logins must have finished by then.
-const DIAL_WITHIN: Duration = LISTEN_LIMIT.saturating_sub(Duration::from_secs(15));
+/// [`LISTEN_TIMEOUT`], and the logins must have finished by then.
+const DIAL_WITHIN: Duration = LISTEN_TIMEOUT.saturating_sub(Duration::from_secs(15));
 
 struct ExaminedHost<'a> {
     node: &'a NodeSpec,
@@ -97,7 +97,7 @@ fn try_logins<'a>(
         if dials.iter().any(|dial| dial.test_listener && dial.node == subject.node.name) {
             // Ignore a failure to stop the listener. It exits anyway when the controller's helper
             // process (the agent) on that host exits.
-            let _gone = cluster.host.dismiss(&subject.paths);
+            let _gone = cluster.host.stop_listener(&subject.paths);
         }
     });
     let names = subjects.iter().map(|subject| subject.node.name.as_str());

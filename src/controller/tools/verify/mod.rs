@@ -16,7 +16,7 @@ pub mod verdict;
 
 use crate::controller::facts::observe::client::{NodeResponse, QUERY_TIMEOUT, ROUND_TRIP, leader};
 use crate::controller::facts::observe::membership::Membership;
-use crate::controller::host::wait::{comes_true, poll_until};
+use crate::controller::host::wait::{becomes_true, poll_until};
 use crate::wire::words::logs::LOG_LINES_MAX;
 use recorded::{Mark, Recording, after, mark, reaches, read};
 use std::cell::RefCell;
@@ -219,7 +219,7 @@ impl Checks<'_> {
 
     /// Polls `poll` until it returns true, `limit` passes, or the user interrupts.
     fn settle(&self, limit: Duration, mut poll: impl FnMut() -> bool) {
-        comes_true(limit, POLL_INTERVAL, || poll() || self.nodes.interrupted());
+        becomes_true(limit, POLL_INTERVAL, || poll() || self.nodes.interrupted());
     }
 
     fn everybody(&self) -> Vec<&str> {

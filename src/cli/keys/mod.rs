@@ -24,7 +24,7 @@ use crate::controller::apply::rotation::revoke::other_copies_warning;
 use crate::controller::apply::rotation::rotate::Goal;
 use crate::controller::desired::{Desired, PlainKey};
 use crate::controller::facts::cluster::{Cluster, Say};
-use crate::controller::keys::issued::{Cause, Issued, State, Target};
+use crate::controller::keys::issued::{Issued, IssuedState, RevocationCause, Target};
 use crate::controller::keys::{ConfigFiles, OPERATOR};
 use crate::transport::pki::certify::PersonGrant;
 use crate::transport::pki::rights::Rights;
@@ -409,12 +409,12 @@ fn list(cluster: &Cluster) -> Result<Reply, Failure> {
     let now = SystemTime::now();
     let issued = keys.issued()?;
     let state = |one: &Issued| match one.state(now) {
-        State::Valid => "valid",
-        State::NotValidYet => "not valid yet",
-        State::Expired => "ran out",
-        State::Revoked => "revoked",
-        State::CaDropped => "CA dropped",
-        State::CaUnknown => "CA unknown",
+        IssuedState::Valid => "valid",
+        IssuedState::NotValidYet => "not valid yet",
+        IssuedState::Expired => "ran out",
+        IssuedState::Revoked => "revoked",
+        IssuedState::CaDropped => "CA dropped",
+        IssuedState::CaUnknown => "CA unknown",
     };
     let rows = issued.iter().map(|one| {
         let (id, role) = (one.key_id.clone(), one.role.name().to_owned());
@@ -525,7 +525,7 @@ impl KeysCommand<'_> {
     ) -> Result<Reply, Failure> {
         let target = target(what, &self.cluster.topology.cluster);
         let request = resumed.unwrap_or_else(|| format!("request-{:x}", rand::random::<u64>()));
-        let cause = Cause { reason, request: Some(&request) };
+        let cause = RevocationCause { reason, request: Some(&request) };
         let operation = KeyOperation::Revoke {
             target: what.to_owned(),
             reason: reason.to_owned(),

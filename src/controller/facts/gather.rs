@@ -22,7 +22,7 @@ use crate::controller::host::error::HostError;
 use crate::controller::host::found::FileState;
 use crate::controller::host::wait::in_parallel;
 use crate::controller::host::{HostState, Layout, NodePaths, Wanted, in_keys, names};
-use crate::controller::keys::newer::{discount, newer};
+use crate::controller::keys::newer::{ignore_minority_roots, newer};
 use crate::controller::keys::{ClusterKeys, SshTarget};
 use crate::wire::build::Build;
 use crate::wire::error::{Code, Failure};
@@ -149,7 +149,7 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
     }
     // Ignore an unknown root key on a host, unless most of the reachable hosts have one.
     let results = facts.nodes.values_mut().filter(|found| found.unreachable.is_none());
-    discount(results.map(|found| &mut found.newer_bundle));
+    ignore_minority_roots(results.map(|found| &mut found.newer_bundle));
     if let Some(keys) = keys.filter(|_| facts.operator) {
         query_running_nodes(cluster, &keys, &mut facts)?;
     }

@@ -44,7 +44,7 @@ pub(crate) const RENEW_BEFORE: Duration = DAY.saturating_mul(30);
 /// Returns whether a certificate needs renewal, because it expires soon or was not signed by the
 /// current CA.
 pub(crate) fn needs_renewal(keys: &ClusterKeys, certificate: &Certificate) -> bool {
-    !keys.serves(CaRole::Operator, certificate)
+    !keys.is_from_current_ca(CaRole::Operator, certificate)
         || !is_valid_for(certificate, SystemTime::now(), RENEW_BEFORE)
 }
 
@@ -334,8 +334,10 @@ pub(crate) fn inspect(
         let grant = issued.and_then(|(_, one)| PersonGrant::of(one, &cluster.topology.cluster));
         let files = issued.map(|(keys, _)| sidecar.files(cluster, keys)).transpose()?;
         let (name, leaves) = (Target::Name(sidecar.key_name()), sidecar.wanted.is_none());
-        let valid =
-            keys.as_ref().filter(|_| leaves).map(|it| it.may_revoke(&name, SystemTime::now()));
+        let valid = keys
+            .as_ref()
+            .filter(|_| leaves)
+            .map(|it| it.would_change_bundle(&name, SystemTime::now()));
         let wider = match keys.as_ref().zip(specs.get(sidecar.name())) {
             Some((keys, spec)) => wider_certificates(keys, &sidecar, &spec.rights, &there.files)?,
             None => BTreeSet::new(),

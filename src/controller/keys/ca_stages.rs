@@ -46,7 +46,7 @@ impl Phase {
 
     /// Returns whether this stage makes nodes close connections. Dropping a root key does not,
     /// because root keys do not authenticate connections.
-    pub(crate) fn cuts(self, role: CaRole) -> bool {
+    pub(crate) fn closes_connections(self, role: CaRole) -> bool {
         self.drops_ca() && role != CaRole::Root
     }
 }
@@ -178,7 +178,7 @@ impl Issuer {
 
     /// Undoes one stage of a rotation. If the new CA is already the signer, the old CA becomes the
     /// signer again. Otherwise the new CA is removed from the bundle.
-    pub(crate) fn go_back(&mut self, role: CaRole) -> Result<(), KeysError> {
+    pub(crate) fn revert_rotation(&mut self, role: CaRole) -> Result<(), KeysError> {
         let has_switched = self.keys.at(role, CaStage::Retiring).is_some();
         if has_switched {
             self.must_be_able_to_sign(role, CaStage::Retiring)?;
@@ -203,7 +203,7 @@ impl Issuer {
             // over it. Here that file is missing, because the new key is stored elsewhere or an
             // interrupted command has already renamed it. So delete the old key explicitly, if it
             // is still there.
-            self.put_away_retired(role, &directory.join(&old))?;
+            self.delete_retired_key(role, &directory.join(&old))?;
         }
         // Handle the `.pub` file last, because it marks the rotation as unfinished.
         for end in ["", ".pub"] {
@@ -220,7 +220,7 @@ impl Issuer {
     }
 
     /// Deletes the private key at `path`, unless it is the current signing key.
-    fn put_away_retired(&self, role: CaRole, path: &Path) -> Result<(), KeysError> {
+    fn delete_retired_key(&self, role: CaRole, path: &Path) -> Result<(), KeysError> {
         if !exists(path)? {
             return Ok(());
         }
@@ -260,7 +260,7 @@ mod tests {
         assert_eq!(phase(&stages), Phase::Switched);
         let new = signs(&stages);
         assert_ne!(new, old);
-        stages.go_back(ROLE).unwrap();
+        stages.revert_rotation(ROLE).unwrap();
         assert_eq!((phase(&stages), signs(&stages)), (Phase::Returning, old.clone()));
         stages.drop_ca(ROLE).unwrap();
         assert_eq!((phase(&stages), signs(&stages)), (Phase::DroppingNew, old.clone()));
@@ -268,7 +268,7 @@ mod tests {
         assert_eq!((phase(&stages), signs(&stages)), (Phase::Settled, old.clone()));
 
         stages.begin_rotation(ROLE).unwrap();
-        stages.go_back(ROLE).unwrap();
+        stages.revert_rotation(ROLE).unwrap();
         assert_eq!(phase(&stages), Phase::DroppingNew);
         // The abandoned CA never reached a node, so the next rotation may reuse its key.
         stages.begin_rotation(ROLE).unwrap();
@@ -308,7 +308,7 @@ mod tests {
         stages.switch(role).unwrap();
         assert_eq!(stages.keys().root().key_data(), new.key_data(), "nodes are given this one");
         assert_eq!(signed_by(&stages, [&old, &new]), [true, true]);
-        stages.go_back(role).unwrap();
+        stages.revert_rotation(role).unwrap();
         assert_eq!(stages.keys().root().key_data(), old.key_data());
         assert_eq!(signed_by(&stages, [&old, &new]), [true, true]);
         stages.drop_ca(role).unwrap();
@@ -354,18 +354,18 @@ mod tests {
         }
         issuer.switch(ROLE).unwrap();
         fs::rename(file("operator-authority"), file("aside")).unwrap();
-        let error = issuer.go_back(ROLE).unwrap_err();
+        let error = issuer.revert_rotation(ROLE).unwrap_err();
         assert!(error.to_string().contains("operator-authority"), "{error}");
         assert_eq!((phase(&issuer), issuer.keys().trust_bundle().epoch), (Phase::Switched, 3));
         // A rotation can be undone even if the new key is lost, provided that the new key has not
         // become the signer.
         fs::rename(file("aside"), file("operator-authority")).unwrap();
-        issuer.go_back(ROLE).unwrap();
+        issuer.revert_rotation(ROLE).unwrap();
         issuer.drop_ca(ROLE).unwrap();
         issuer.settle(ROLE).unwrap();
         issuer.begin_rotation(ROLE).unwrap();
         fs::remove_file(file("operator-authority.new")).unwrap();
-        issuer.go_back(ROLE).unwrap();
+        issuer.revert_rotation(ROLE).unwrap();
         issuer.settle(ROLE).unwrap();
         assert_eq!(phase(&issuer), Phase::Settled);
     }

@@ -121,7 +121,7 @@ impl Advise for KeysError {
 impl KeysError {
     /// Returns whether the error only means that a signing key is currently unavailable: the key
     /// was not found, it could not be decrypted, or the ssh-agent refused to sign.
-    pub(crate) fn is_unsigned(&self) -> bool {
+    pub(crate) fn is_key_unavailable(&self) -> bool {
         matches!(
             self,
             KeysError::NoSigner { .. }

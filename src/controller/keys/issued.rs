@@ -34,7 +34,7 @@ pub(crate) const REVOKED: &str = "revoked";
 
 /// A certificate needs no revocation once it has been expired for this long. The delay allows for
 /// nodes whose clocks are behind.
-const RAN_OUT_LONG_AGO: Duration = DAY;
+const EXPIRY_MARGIN: Duration = DAY;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Issued {
@@ -61,7 +61,7 @@ pub(crate) struct Issued {
 
 /// Whether nodes accept a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum IssuedState {
     Valid,
     NotValidYet,
     Expired,
@@ -73,14 +73,14 @@ pub(crate) enum State {
 }
 
 impl Issued {
-    pub(crate) fn state(&self, now: SystemTime) -> State {
+    pub(crate) fn state(&self, now: SystemTime) -> IssuedState {
         match self.is_ca_trusted {
-            _ if self.revoked_by.is_some() => State::Revoked,
-            _ if self.valid_before <= now => State::Expired,
-            Some(false) => State::CaDropped,
-            _ if self.valid_after > now => State::NotValidYet,
-            None => State::CaUnknown,
-            Some(true) => State::Valid,
+            _ if self.revoked_by.is_some() => IssuedState::Revoked,
+            _ if self.valid_before <= now => IssuedState::Expired,
+            Some(false) => IssuedState::CaDropped,
+            _ if self.valid_after > now => IssuedState::NotValidYet,
+            None => IssuedState::CaUnknown,
+            Some(true) => IssuedState::Valid,
         }
     }
 }
@@ -143,21 +143,21 @@ struct RevocationRecord {
 
 /// Why a revocation is made, and by which command.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Cause<'a> {
+pub(crate) struct RevocationCause<'a> {
     pub(crate) reason: &'a str,
     /// Identifies a `keys revoke` command. It stays the same when the command is resumed.
     pub(crate) request: Option<&'a str>,
 }
 
-impl<'a> From<&'a str> for Cause<'a> {
+impl<'a> From<&'a str> for RevocationCause<'a> {
     fn from(reason: &'a str) -> Self {
-        Cause { reason, request: None }
+        RevocationCause { reason, request: None }
     }
 }
 
 /// A line of [`REVOKED`] that lists the trust bundle entries that one command asked for.
 #[derive(Debug, Serialize, Deserialize)]
-struct Requested {
+struct RevokeRequestRecord {
     request: String,
     lines: Vec<String>,
 }
@@ -219,8 +219,10 @@ impl ClusterKeys {
         let mut wider = self.issued_to(&grant.name)?;
         wider.retain(|issued| {
             let older = certificates.get(&issued.key_id).and_then(|one| self.grant_of(one));
-            matches!(issued.state(now), State::Valid | State::NotValidYet | State::CaUnknown)
-                && older.is_none_or(|older| !grant.covers(&older))
+            matches!(
+                issued.state(now),
+                IssuedState::Valid | IssuedState::NotValidYet | IssuedState::CaUnknown
+            ) && older.is_none_or(|older| !grant.covers(&older))
         });
         if wider.iter().all(|issued| issued.permissions.is_none()) {
             wider.clear();
@@ -239,11 +241,11 @@ impl ClusterKeys {
     pub(crate) fn signed_for(
         &self,
         target: &Target,
-        cause: Cause<'_>,
+        cause: RevocationCause<'_>,
     ) -> Result<Option<Revoked>, KeysError> {
         let entry =
             |line: &String| self.bundle.revocations.iter().find(|it| it.to_string() == *line);
-        let signed: Option<Vec<Revocation>> = (self.records::<Requested>()?.iter().rev())
+        let signed: Option<Vec<Revocation>> = (self.records::<RevokeRequestRecord>()?.iter().rev())
             .filter(|record| Some(record.request.as_str()) == cause.request)
             .find_map(|record| record.lines.iter().map(|line| entry(line).cloned()).collect());
         let Some(revocations) = signed else { return Ok(None) };
@@ -281,7 +283,11 @@ impl ClusterKeys {
     }
 
     /// Returns whether revoking `target` with [`Coverage::Recorded`] would change the trust bundle.
-    pub(crate) fn may_revoke(&self, target: &Target, now: SystemTime) -> Result<bool, KeysError> {
+    pub(crate) fn would_change_bundle(
+        &self,
+        target: &Target,
+        now: SystemTime,
+    ) -> Result<bool, KeysError> {
         let wanted = self.revocations(target, Coverage::Recorded, now)?;
         Ok(wanted.iter().any(|line| !self.bundle.revocations.contains(line)))
     }
@@ -393,7 +399,7 @@ impl ClusterKeys {
     ) -> Result<Vec<Revocation>, KeysError> {
         let theirs = self.issued_to(name)?;
         let mut lines: Vec<Revocation> = (theirs.iter())
-            .filter(|issued| issued.valid_before + RAN_OUT_LONG_AGO > now)
+            .filter(|issued| issued.valid_before + EXPIRY_MARGIN > now)
             .map(|issued| self.revocation_of_one(issued.role, issued.serial, &issued.key_id))
             .collect();
         if coverage == Coverage::AllCopies {
@@ -435,7 +441,7 @@ impl Issuer {
         &mut self,
         target: &Target,
         coverage: Coverage,
-        cause: Cause<'_>,
+        cause: RevocationCause<'_>,
         now: SystemTime,
     ) -> Result<Revoked, KeysError> {
         if let Some(earlier) = self.keys.signed_for(target, cause)? {
@@ -444,7 +450,7 @@ impl Issuer {
             // issued a new certificate since then, because that certificate must stay valid.
             let can_widen = earlier.misses_other_copies
                 && coverage == Coverage::AllCopies
-                && !matches!(self.keys.may_revoke(target, now), Ok(true));
+                && !matches!(self.keys.would_change_bundle(target, now), Ok(true));
             if !can_widen {
                 return Ok(earlier);
             }
@@ -470,7 +476,10 @@ impl Issuer {
             })?;
         }
         if let Some(request) = cause.request {
-            self.record(&Requested { request: request.to_owned(), lines: revoked.lines() })?;
+            self.record(&RevokeRequestRecord {
+                request: request.to_owned(),
+                lines: revoked.lines(),
+            })?;
         }
         if let Some(signed) = signed {
             self.adopt(&signed)?;
@@ -612,7 +621,7 @@ mod tests {
         for target in [Target::Serial(5), Target::Name("dave".to_owned())] {
             let (folder, mut issuer, now) = new_keys();
             append(&folder.path().join(ISSUED), "5 dave@c/5 SHA256:x 0 99999999999\n").unwrap();
-            assert_eq!(issuer.keys().issued().unwrap()[0].state(now), State::Valid);
+            assert_eq!(issuer.keys().issued().unwrap()[0].state(now), IssuedState::Valid);
             assert_eq!(issuer.revoke(&target, "", now).unwrap().lines(), ["key-id dave@c/5"]);
             assert!(RANDOM_SERIALS.contains(&issue(&issuer, "carol", HOUR, now)));
         }
@@ -654,8 +663,8 @@ mod tests {
         issuer.recertify_people(now).unwrap();
         issuer.drop_ca(CaRole::Operator).unwrap();
         let issued = issuer.keys().issued().unwrap();
-        let states: Vec<State> = issued.iter().map(|one| one.state(now)).collect();
-        assert_eq!(states, [State::CaUnknown, State::CaDropped, State::Valid]);
+        let states: Vec<IssuedState> = issued.iter().map(|one| one.state(now)).collect();
+        assert_eq!(states, [IssuedState::CaUnknown, IssuedState::CaDropped, IssuedState::Valid]);
     }
 
     #[test]

@@ -95,16 +95,16 @@ pub fn default_directory(inventory: &Path, cluster: &str) -> PathBuf {
 
 fn directory_for(folder: &Path, home: Option<&Path>, cluster: &str) -> PathBuf {
     let above = folder.join("..").join("keys");
-    let beside = above.join(cluster);
+    let usual = above.join(cluster);
     let is_writable = |path: &Path| access(path, Access::WRITE_OK | Access::EXEC_OK).is_ok();
-    if is_writable(&beside) {
-        return beside;
+    if is_writable(&usual) {
+        return usual;
     }
     let is_at_root = folder.parent().is_some_and(|parent| parent.parent().is_none());
     let is_own = home != Some(folder) && (!is_at_root || above.exists());
     let parent = if above.exists() { above } else { folder.join("..") };
     if is_own && (is_writable(&parent) || !is_writable(folder)) {
-        beside
+        usual
     } else {
         folder.join("keys").join(cluster)
     }
@@ -223,7 +223,7 @@ impl ClusterKeys {
     }
 
     /// Returns whether the certificate was signed by the current CA and is not revoked.
-    pub(super) fn serves(&self, role: CaRole, certificate: &Certificate) -> bool {
+    pub(super) fn is_from_current_ca(&self, role: CaRole, certificate: &Certificate) -> bool {
         self.signing_key(role).is_ok_and(|key| key.key_data() == certificate.signature_key())
             && self.revocation(role, certificate).is_none()
     }

@@ -86,7 +86,7 @@ pub(crate) fn newer(keys: &ClusterKeys, found: &HostState) -> Option<Newer> {
 
 /// Clears every `Newer::Root` in `nodes`, unless more than half of the nodes have one. An unknown
 /// root key cannot be verified, so a compromised node could have made it up.
-pub(crate) fn discount<'a>(nodes: impl Iterator<Item = &'a mut Option<Newer>>) {
+pub(crate) fn ignore_minority_roots<'a>(nodes: impl Iterator<Item = &'a mut Option<Newer>>) {
     let nodes: Vec<_> = nodes.collect();
     let claims = nodes.iter().filter(|newer| ***newer == Some(Newer::Root)).count();
     if claims * 2 <= nodes.len() {

@@ -50,7 +50,7 @@ impl ClusterKeys {
             let is_current = certificate.is_some_and(|certificate| {
                 certificate.public_key() == subject.key_data()
                     && certificate.valid_principals() == [principal]
-                    && self.serves(role, &certificate)
+                    && self.is_from_current_ca(role, &certificate)
                     && is_valid_for(&certificate, now, RENEW_LEFT)
             });
             if !is_current {
@@ -102,7 +102,11 @@ impl ClusterKeys {
     }
 
     /// Returns whether either of the node's certificates is not yet valid.
-    pub(crate) fn node_is_early(&self, node: &str, now: SystemTime) -> Result<bool, KeysError> {
+    pub(crate) fn node_is_not_yet_valid(
+        &self,
+        node: &str,
+        now: SystemTime,
+    ) -> Result<bool, KeysError> {
         for (_, file) in CERTIFICATES {
             if read_certificate(&self.node_path(node, file))?
                 .is_some_and(|one| !has_begun(&one, now))

@@ -165,7 +165,7 @@ const ARGUMENT: Subject =
 
 /// `ConnectTimeout` for direct connections. It is long enough for a busy node. Without it, ssh
 /// would hang on a suspended node, whose kernel still accepts TCP connections.
-const CONNECT_LIMIT_S: u32 = 10;
+const CONNECT_TIMEOUT_S: u32 = 10;
 
 /// `ConnectTimeout` through a bastion. It leaves time to enter a passphrase or find a hardware
 /// token.
@@ -175,7 +175,7 @@ const PROXY_TIMEOUT_S: u32 = 60;
 const ALIVE_INTERVAL_S: u32 = 5;
 
 /// Timeout for probing a node when resolving the alias `any`.
-const PROBE_LIMIT_S: u32 = 2;
+const PROBE_TIMEOUT_S: u32 = 2;
 
 impl SshTarget {
     /// Checks that the path of the keys directory and the nodes' addresses can be expressed in
@@ -190,7 +190,7 @@ impl SshTarget {
     fn options(&self, cluster: &str) -> Result<String, KeysError> {
         let SshTarget { name, host, port, proxy_command } = self;
         let (alias, host) = (identity::host_principal(name, cluster), ADDRESS.word(host)?);
-        let limit = if proxy_command.is_some() { PROXY_TIMEOUT_S } else { CONNECT_LIMIT_S };
+        let limit = if proxy_command.is_some() { PROXY_TIMEOUT_S } else { CONNECT_TIMEOUT_S };
         let mut options = format!(
             "  HostName {host}\n  Port {port}\n  HostKeyAlias {alias}\n  ConnectTimeout {limit}\n"
         );
@@ -207,11 +207,11 @@ impl SshTarget {
         let command = match proxy_command {
             // ssh-keyscan does not log in, so the user need not touch a hardware token.
             None if is_plain(host) => format!(
-                "ssh-keyscan -T {PROBE_LIMIT_S} -p {port} -t ed25519 {host} 2>/dev/null \
+                "ssh-keyscan -T {PROBE_TIMEOUT_S} -p {port} -t ed25519 {host} 2>/dev/null \
                  | grep -q ed25519"
             ),
             Some(_) if is_plain(config) => format!(
-                "exec ssh -F {config} -o BatchMode=yes -o ConnectTimeout={CONNECT_LIMIT_S} \
+                "exec ssh -F {config} -o BatchMode=yes -o ConnectTimeout={CONNECT_TIMEOUT_S} \
                  {name} paxos health 2>/dev/null"
             ),
             _ => return None,
@@ -231,7 +231,7 @@ impl SshTarget {
         let SshTarget { host, port, proxy_command, .. } = self;
         let command = format!(
             "bash --norc -c 'exec < <(exec 3<>/dev/tcp/{host}/{port} && echo && \
-             echo SSH-2.0-probe >&3 && read -rt {PROBE_LIMIT_S} -d @ <&3 && echo); \
+             echo SSH-2.0-probe >&3 && read -rt {PROBE_TIMEOUT_S} -d @ <&3 && echo); \
              if read -t {}; then read; else kill $! ; false; fi' 2>/dev/null",
             SILENT_AFTER.as_secs_f32()
         );

@@ -74,7 +74,7 @@ impl ClusterKeys {
         let certificate = read_certificate(&self.person_path(OPERATOR, CERTIFICATE))?;
         Ok(certificate.is_some_and(|certificate| {
             certificate.public_key() == key.public_key().key_data()
-                && self.serves(CaRole::Operator, &certificate)
+                && self.is_from_current_ca(CaRole::Operator, &certificate)
                 && is_valid_for(&certificate, now, left)
         }))
     }
@@ -240,7 +240,7 @@ impl Issuer {
     /// start date is kept too, because a later renewal derives the lifetime from the two dates.
     pub(crate) fn recertify_people(&self, now: SystemTime) -> Result<Vec<String>, KeysError> {
         let mut outdated = self.keys.valid_people(now)?;
-        outdated.retain(|(_, old)| !self.keys.serves(CaRole::Operator, old));
+        outdated.retain(|(_, old)| !self.keys.is_from_current_ca(CaRole::Operator, old));
         let since_1970 = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         let same_dates = |old: &Certificate| {
             let left = Duration::from_secs(old.valid_before()).saturating_sub(since_1970);
@@ -280,7 +280,7 @@ impl Issuer {
 }
 
 /// Returns a certificate's total lifetime.
-fn life(certificate: &Certificate) -> Duration {
+fn lifetime_of(certificate: &Certificate) -> Duration {
     Duration::from_secs(certificate.valid_before().saturating_sub(certificate.valid_after()))
 }
 
@@ -288,13 +288,13 @@ fn life(certificate: &Certificate) -> Duration {
 fn left_when_due(name: &str, certificate: &Certificate) -> Duration {
     match name {
         OPERATOR => OPERATOR_RENEW_LEFT,
-        _ => life(certificate) / RENEW_LEFT_PART,
+        _ => lifetime_of(certificate) / RENEW_LEFT_PART,
     }
 }
 
 /// Returns a validity period that starts at `now` and is as long as that of `old`.
 fn renewed(old: &Certificate, now: SystemTime) -> Validity {
-    Validity::starting(now, life(old).saturating_sub(BACKDATE).min(LIFETIME_MAX))
+    Validity::starting(now, lifetime_of(old).saturating_sub(BACKDATE).min(LIFETIME_MAX))
 }
 
 #[cfg(test)]

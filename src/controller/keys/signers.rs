@@ -78,7 +78,7 @@ struct PromptCache {
     /// Keys that stayed locked, and why. The operator is not asked for them again in this run.
     locked: BTreeMap<String, String>,
     /// Set once the operator interrupts a prompt. No further prompts are shown.
-    is_over: bool,
+    is_interrupted: bool,
 }
 
 /// Omits keys and passphrases.
@@ -186,11 +186,11 @@ impl Signers {
     }
 
     fn unlocked(&self, key: &PrivateKey) -> Option<Unlocked> {
-        self.cache().open.get(&print_of(key)).cloned()
+        self.cache().open.get(&fingerprint_of(key)).cloned()
     }
 
     fn keep(&self, key: &PrivateKey, passphrase: &Passphrase) {
-        self.cache().open.insert(print_of(key), (key.clone(), passphrase.clone()));
+        self.cache().open.insert(fingerprint_of(key), (key.clone(), passphrase.clone()));
     }
 
     fn cache(&self) -> MutexGuard<'_, PromptCache> {
@@ -219,22 +219,22 @@ impl Signers {
                 return Ok((key, known));
             }
         }
-        if let Some(why) = self.cache().locked.get(&print_of(key)) {
+        if let Some(why) = self.cache().locked.get(&fingerprint_of(key)) {
             return Err(locked(why.clone()));
         }
         let mut reason = String::new();
         for attempt in 0..PASSPHRASE_TRIES {
-            if self.cache().is_over {
+            if self.cache().is_interrupted {
                 return Err(KeysError::Interrupted);
             }
             let given = (self.prompt)(path, attempt > 0).map_err(|cause| match cause {
                 Unasked::Nobody(cause) => {
                     let why = format!("{why}, and {cause}");
-                    self.cache().locked.insert(print_of(key), why.clone());
+                    self.cache().locked.insert(fingerprint_of(key), why.clone());
                     locked(why)
                 }
                 Unasked::Interrupted => {
-                    self.cache().is_over = true;
+                    self.cache().is_interrupted = true;
                     KeysError::Interrupted
                 }
             })?;
@@ -247,7 +247,7 @@ impl Signers {
             }
         }
         let why = format!("what was given {PASSPHRASE_TRIES} times is not it ({reason})");
-        self.cache().locked.insert(print_of(key), why.clone());
+        self.cache().locked.insert(fingerprint_of(key), why.clone());
         Err(locked(why))
     }
 
@@ -322,6 +322,6 @@ fn query_agent() -> Result<Agent, String> {
     }
 }
 
-fn print_of(key: &PrivateKey) -> String {
+fn fingerprint_of(key: &PrivateKey) -> String {
     certify::print(key.public_key())
 }

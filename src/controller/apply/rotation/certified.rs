@@ -98,7 +98,7 @@ impl Certified {
     ) -> Result<Option<T>, Failure> {
         match outcome {
             Ok(signed) => Ok(Some(signed)),
-            Err(error) if error.is_unsigned() || matches!(error, KeysError::Interrupted) => {
+            Err(error) if error.is_key_unavailable() || matches!(error, KeysError::Interrupted) => {
                 self.unsigned.get_or_insert(error.into());
                 Ok(None)
             }

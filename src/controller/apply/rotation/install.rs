@@ -56,7 +56,8 @@ impl KeyManager<'_> {
         let serials = keys.node_serials(&node.name, line).map_err(unreadable)?;
         // Do not deliver certificates that are not yet valid. The signing machine's clock was wrong
         // when they were issued, so they must be renewed.
-        let is_early = keys.node_is_early(&node.name, SystemTime::now()).map_err(unreadable)?;
+        let is_early =
+            keys.node_is_not_yet_valid(&node.name, SystemTime::now()).map_err(unreadable)?;
         let serials = serials.filter(|_| !is_early);
         let files = match serials {
             Some(_) => keys.credentials(&node.name),

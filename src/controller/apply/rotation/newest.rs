@@ -102,7 +102,7 @@ impl KeyManager<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::keys::newer::discount;
+    use crate::controller::keys::newer::ignore_minority_roots;
 
     #[test]
     fn newer_keys_need_one_proof_or_claims_from_a_majority() {
@@ -120,10 +120,10 @@ mod tests {
         assert_eq!(credible(vec![root]), Some(1));
         assert_eq!(credible(Vec::new()), None);
         let mut facts = [Some(Newer::Root), None, Some(proven)];
-        discount(facts.iter_mut());
+        ignore_minority_roots(facts.iter_mut());
         assert_eq!(facts, [None, None, Some(proven)]);
         let mut facts = [Some(Newer::Root), None, Some(Newer::Root)];
-        discount(facts.iter_mut());
+        ignore_minority_roots(facts.iter_mut());
         assert_eq!(facts, [Some(Newer::Root), None, Some(Newer::Root)]);
     }
 }

@@ -5,7 +5,7 @@ use super::certified::Certified;
 use super::commands::{KeyManager, Signing, defer_key_error};
 use super::delivery::Delivered;
 use crate::controller::facts::cluster::Say;
-use crate::controller::keys::issued::{Cause, Revoked, Target};
+use crate::controller::keys::issued::{RevocationCause, Revoked, Target};
 use crate::controller::keys::{Issuer, KeysError};
 use crate::transport::pki::identity::is_person_name;
 use crate::wire::error::Failure;
@@ -48,7 +48,7 @@ impl KeyManager<'_> {
     pub(crate) fn revoke<'a>(
         &self,
         target: &Target,
-        cause: impl Into<Cause<'a>>,
+        cause: impl Into<RevocationCause<'a>>,
         take_over: bool,
         on_step: Say<'_>,
     ) -> Result<(Revoked, Vec<Delivered>), Failure> {
@@ -61,7 +61,7 @@ impl KeyManager<'_> {
         &self,
         issuer: &mut Issuer,
         target: &Target,
-        cause: impl Into<Cause<'a>>,
+        cause: impl Into<RevocationCause<'a>>,
         take_over: Option<bool>,
         on_step: Say<'_>,
     ) -> Result<(Revoked, Vec<Delivered>), Failure> {
@@ -75,7 +75,7 @@ impl KeyManager<'_> {
         let is_person = issuer.keys().person_in(target)?.is_some();
         let cause = cause.into();
         let earlier = issuer.keys().signed_for(target, cause)?;
-        match issuer.keys().may_revoke(target, earliest) {
+        match issuer.keys().would_change_bundle(target, earliest) {
             // An earlier run has already signed a bundle with this revocation. The bundle only has
             // to be delivered, so the root key is not needed.
             _ if earlier.as_ref().is_some_and(|it| !it.misses_other_copies) => {}

@@ -103,7 +103,7 @@ fn stage(
         Phase::DroppingOld | Phase::DroppingNew => (vec![CaAction::Settle(role)], None),
     };
     let mut steps = vec![CaAction::Certify.into()];
-    if phase.cuts(role) {
+    if phase.closes_connections(role) {
         steps.extend(nodes.iter().map(|node| Step::of(CaAction::Drop(role), node)));
     }
     steps.push(CaAction::Deliver(epoch).into());
@@ -231,7 +231,7 @@ impl KeyManager<'_> {
         loop {
             let phase = issuer.keys().phase(role)?;
             let mut nodes = Vec::new();
-            if phase.cuts(role) {
+            if phase.closes_connections(role) {
                 // `drop_order` logs in to the nodes with the operator's certificate, so renew the
                 // certificate if it has expired. An error can be ignored here, because the
                 // `Certify` step will report it.
@@ -261,7 +261,7 @@ impl KeyManager<'_> {
                             sidecars::deliver(self.cluster, issuer, self.left_out, on_step)?;
                     }
                     CaAction::Switch(_) => issuer.switch(role)?,
-                    CaAction::Return(_) => issuer.go_back(role)?,
+                    CaAction::Return(_) => issuer.revert_rotation(role)?,
                     CaAction::Prove => self.prove(issuer.keys(), &delivered)?,
                     CaAction::Retire(_) => issuer.drop_ca(role)?,
                     CaAction::Drop(_) => self.drop_at(issuer.keys(), &step.nodes)?,

@@ -163,7 +163,7 @@ pub(super) fn show_and_confirm(
     given: Invocation<'_>,
     heading: &str,
 ) -> Result<(), Failure> {
-    if let Some(blocker) = plan.stopper() {
+    if let Some(blocker) = plan.fatal_blocker() {
         return Err(blocker.to_failure());
     }
     let shown = format!("{heading}{}", plan_text(plan, &cluster.topology.cluster));

@@ -23,7 +23,7 @@ pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Resu
     let facts = of_nodes(cluster, Default::default())?;
     let mut plan = plan_nodes(&cluster.topology, &facts).limited(Some(&nodes));
     let is_new = |step: &Step| matches!(step.action, Action::Form | Action::GiveGenesis);
-    if plan.stopper().is_none() && plan.steps.iter().any(is_new) {
+    if plan.fatal_blocker().is_none() && plan.steps.iter().any(is_new) {
         let message = format!("cluster {} is not deployed yet", cluster.topology.cluster);
         let hint = ctl_hint!("deploy it first: {}", "deploy");
         return Err(Failure::new(Code::NotFound, message, hint));

@@ -115,9 +115,10 @@ pub(super) fn of_node(
     faults.extend(found.accounts.clone().and_then(Result::err));
     let has_names = found.accounts.is_none() && found.executable != FileState::Same;
     if !has_names {
-        let numbered = numbers.map(|numbers| numbered(&lists, &found.lists, node, numbers, faults));
+        let resolved =
+            numbers.map(|numbers| resolve_accounts(&lists, &found.lists, node, numbers, faults));
 
-        lists.accounts = numbered.unwrap_or_else(|| found.lists.accounts.clone());
+        lists.accounts = resolved.unwrap_or_else(|| found.lists.accounts.clone());
     }
     (lists != found.lists).then(|| {
         let changes = changes(&grants(&found.lists, numbers), &grants(&lists, numbers));
@@ -134,7 +135,7 @@ pub(super) fn of_node(
 ///
 /// * Its permissions equal those configured for the unresolved name.
 /// * No other name has resolved to its ID.
-pub(crate) fn numbered(
+pub(crate) fn resolve_accounts(
     lists: &AccessLists,
     installed: &AccessLists,
     node: &str,
@@ -171,7 +172,8 @@ mod tests {
         let installed = list("user 1 admin\nuser 2 admin\nuser 3 read\n");
         let numbers = [(Grantee::User("bob".into()), Grantee::User("2".into()))].into();
         let mut faults = Vec::new();
-        let text = numbered(&list("user ann admin\n"), &installed, "n1", &numbers, &mut faults);
+        let text =
+            resolve_accounts(&list("user ann admin\n"), &installed, "n1", &numbers, &mut faults);
         let shown = changes(&grants(&installed, Some(&numbers)), &grants(&list(&text), None));
         assert_eq!((&*text, faults.len()), ("user 1 admin\n", 1));
         assert_eq!(Vec::from_iter(shown.iter().map(|it| &it.who)), ["account 3", "account bob"]);

@@ -346,12 +346,15 @@ fn describe_lost_log(node: &str) -> (String, String) {
 
 fn describe_lost_logs(cluster: &str, nodes: &[String], running: bool) -> (String, String) {
     let hint = if running {
-        format!("the nodes that run hold the data in memory only; {}", from_backup(cluster, true))
+        format!(
+            "the nodes that run hold the data in memory only; {}",
+            from_backup_hint(cluster, true)
+        )
     } else {
         format!(
             "if the disk with their directories is not mounted, mount it, and if the inventory \
              names other hosts than the cluster has, correct it; otherwise {}",
-            from_backup(cluster, false)
+            from_backup_hint(cluster, false)
         )
     };
     (format!("the logs of all nodes are gone ({})", nodes.join(", ")), hint)
@@ -362,7 +365,7 @@ fn describe_lost_logs(cluster: &str, nodes: &[String], running: bool) -> (String
 /// If `can_save` is true, the instructions are three shell commands: back up a running node,
 /// destroy the cluster, and restore the backup. The commands are chained with `&&`, so that the
 /// cluster is not destroyed if the backup fails.
-pub(crate) fn from_backup(cluster: &str, can_save: bool) -> String {
+pub(crate) fn from_backup_hint(cluster: &str, can_save: bool) -> String {
     let destroy = ctl_hint!("{}", "destroy --confirm {cluster}");
     if can_save {
         ctl_hint!(

@@ -36,8 +36,8 @@ pub(crate) fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Fa
     // nodes.
     let is_known =
         |name: &String| *is_resumed || is_member(name) || facts.leaving.contains_key(name);
-    let stranger = remove.iter().find(|name| !is_known(name));
-    if let Some(name) = stranger.or_else(|| replace.iter().find(|name| !is_member(name))) {
+    let unknown = remove.iter().find(|name| !is_known(name));
+    if let Some(name) = unknown.or_else(|| replace.iter().find(|name| !is_member(name))) {
         let names = members.iter().flat_map(|members| &members.members);
         let names: Vec<&str> = names.map(|member| member.name.as_str()).collect();
         let message = format!("{name} is no member of cluster {}", topology.cluster);
@@ -122,8 +122,8 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
         if member.is_none() {
             step(Action::AddMember);
         }
-        let begins_anew = facts.needs_join(name, &found);
-        if begins_anew {
+        let starts_empty = facts.needs_join(name, &found);
+        if starts_empty {
             if is_elsewhere(node, &now) {
                 step(Action::Move(node.address()));
             }
@@ -136,7 +136,7 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
         }
         // The `SetRoles` step also waits until the node has caught up. A node that starts with an
         // empty log therefore gets this step even if its roles do not change.
-        let is_awaited = has == wanted && begins_anew && !votes_again;
+        let is_awaited = has == wanted && starts_empty && !votes_again;
         let keeps_vote = is_short && has.acceptor && !wanted.acceptor;
         if is_awaited || has.with(wanted) != has {
             step(Action::SetRoles(wanted));
@@ -196,8 +196,8 @@ fn demotions_out_of_reach(topology: &Topology, facts: &Facts, now: &Membership) 
 /// inventory that lists no current member.
 pub(super) fn member_blockers(topology: &Topology, facts: &Facts) -> Vec<Blocker> {
     let members = facts.members().map_or_else(Vec::new, |now| now.members);
-    let is_strange = |member: &MemberRoles| topology.node(&member.name).is_none();
-    if !members.is_empty() && members.iter().all(is_strange) {
+    let is_unlisted = |member: &MemberRoles| topology.node(&member.name).is_none();
+    if !members.is_empty() && members.iter().all(is_unlisted) {
         let names = members.into_iter().map(|member| member.name);
         return vec![Blocker::OnlyNewNodes(names.collect())];
     }
@@ -486,7 +486,7 @@ mod tests {
         let members = ["n1", "n2", "n3"].map(str::to_owned).to_vec();
         let made = plan_nodes(&topology, &settled(|_| ()));
         let blocker = Blocker::OnlyNewNodes(members);
-        assert_eq!((made.stopper(), made.steps.len()), (Some(&blocker), 0));
+        assert_eq!((made.fatal_blocker(), made.steps.len()), (Some(&blocker), 0));
         assert!(blocker.hint().contains("--remove n1,n2,n3"), "{}", blocker.hint());
     }
 

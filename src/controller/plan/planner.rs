@@ -30,7 +30,7 @@ pub(crate) fn plan(desired: &Desired, facts: &Facts) -> Plan {
     let mut plan = with_access(&desired.topology, facts, &access);
     plan.blockers.extend(skipped);
     plan.notes.extend(limits::warnings(desired, facts));
-    if plan.stopper().is_none() {
+    if plan.fatal_blocker().is_none() {
         add_sidecars(&desired.sidecars, facts, &mut plan);
     }
     plan.settings = changed_settings(&plan.steps, facts);
@@ -75,12 +75,12 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
             None => usable.push(Usable {
                 name: &node.name,
                 found,
-                begins_anew: facts.needs_join(&node.name, found),
+                starts_empty: facts.needs_join(&node.name, found),
                 moves: members.as_ref().is_some_and(|now| is_moving(node, facts, now))
                     && found.restarts_to_move(),
             }),
         }
-        plan.blockers.extend(beside(node, found));
+        plan.blockers.extend(host_blockers(node, found));
         plan.notes.extend(found.settings_deferred.then(|| {
             let name = &node.name;
             format!(
@@ -103,7 +103,7 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
     }
     let names: Vec<&str> = usable.iter().map(|node| node.name).collect();
     plan.notes.extend(notes_on_members(topology, facts, &names));
-    if plan.stopper().is_none() {
+    if plan.fatal_blocker().is_none() {
         let raise = first_raise(topology, facts).filter(|_| plan.blockers.is_empty());
         plan.steps = steps(&usable, facts, access);
         plan.steps.extend(raise.map(|version| Step::from(Action::Raise(version))));
@@ -118,7 +118,7 @@ struct Usable<'a> {
     found: &'a NodeFacts,
     /// Whether the node starts with an empty log. The steps that start such a node come from
     /// [`member_steps`].
-    begins_anew: bool,
+    starts_empty: bool,
     /// Whether the node restarts at a new address. The `Move` step then installs its settings.
     moves: bool,
 }
@@ -130,7 +130,7 @@ fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) 
     };
     let those = |wanted: &dyn Fn(&str, &NodeFacts) -> bool| names(&|n| wanted(n.name, n.found));
     let established = |wanted: &dyn Fn(&str, &NodeFacts) -> bool| {
-        names(&|node| !node.begins_anew && !node.moves && wanted(node.name, node.found))
+        names(&|node| !node.starts_empty && !node.moves && wanted(node.name, node.found))
     };
     let once = |action: Action, is_due: bool| is_due.then(|| Step::from(action));
     let together =
@@ -183,7 +183,7 @@ fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) 
 
 /// Returns the blockers of a node that `blocker` does not check for: the controller's keys are
 /// older than the node's, the binary is incompatible, or an address or port is unavailable.
-fn beside(node: &NodeSpec, facts: &NodeFacts) -> Vec<Blocker> {
+fn host_blockers(node: &NodeSpec, facts: &NodeFacts) -> Vec<Blocker> {
     let name = || node.name.clone();
     let newer = facts.newer_bundle.map(|newer| Blocker::OldKeys(name(), newer));
     let unfit = facts.incompatible.clone().map(|why| Blocker::Unfit(name(), why));
@@ -285,7 +285,7 @@ pub(crate) mod tests {
                     at(facts, "n3").running = None;
                 }),
             );
-            assert_eq!((plan.stopper(), &plan.steps[..]), (None, &start("n3")[..]));
+            assert_eq!((plan.fatal_blocker(), &plan.steps[..]), (None, &start("n3")[..]));
             assert_eq!(plan.blockers, [blocker]);
         }
     }
@@ -303,9 +303,9 @@ pub(crate) mod tests {
         });
         for (facts, part) in [(old_keys, "epoch 3"), (unfit, "at version 2")] {
             let plan = plan_nodes(&three_nodes(), &facts);
-            let stopper = plan.stopper().expect("it stops everything");
-            assert!(stopper.to_string().contains(part), "{stopper}");
-            assert!(stopper.hint().contains("newest copy of the keys"), "{}", stopper.hint());
+            let fatal = plan.fatal_blocker().expect("it stops everything");
+            assert!(fatal.to_string().contains(part), "{fatal}");
+            assert!(fatal.hint().contains("newest copy of the keys"), "{}", fatal.hint());
             assert_eq!(plan.steps, []);
         }
     }
@@ -511,7 +511,7 @@ pub(crate) mod tests {
         for (change, blocker, hint) in table {
             let plan = plan_nodes(&three_nodes(), &settled(change));
             assert_eq!(plan.steps, [], "{blocker}");
-            assert_eq!(plan.stopper(), Some(&blocker));
+            assert_eq!(plan.fatal_blocker(), Some(&blocker));
             assert!(blocker.hint().contains(hint), "{}", blocker.hint());
         }
     }
@@ -541,7 +541,7 @@ pub(crate) mod tests {
         for (formed, wanted, expected) in table {
             let plan = plan_nodes(wanted, &facts(formed));
             let expected = expected.map(|(formed, wanted)| Blocker::Quorums { formed, wanted });
-            assert_eq!(plan.stopper(), expected.as_ref(), "{:?}", wanted.sizes);
+            assert_eq!(plan.fatal_blocker(), expected.as_ref(), "{:?}", wanted.sizes);
             assert_eq!(plan.steps.is_empty(), expected.is_some());
         }
     }

@@ -25,10 +25,11 @@ pub(crate) fn rehearse(topology: &Topology, facts: &Facts, force: bool, plan: &m
     let last_removed = facts.state.iter().filter(|state| Membership::from(*state) == members);
     let last_removed = last_removed.flat_map(|state| state.last_removed.clone()).collect();
     let (leader, voteless) = (facts.leader.clone(), facts.voteless.iter().cloned().collect());
-    let mut stage = Stage { down: down(facts, plan), voteless, members, leader, last_removed };
+    let mut model =
+        SimulatedCluster { down: down(facts, plan), voteless, members, leader, last_removed };
     let mut checked = plan.steps.iter().filter(|step| !force || step.action != Action::Restart);
     let refusal = unresolved(topology, facts, plan)
-        .or_else(|| checked.try_for_each(|step| stage.take(topology, step)).err());
+        .or_else(|| checked.try_for_each(|step| model.apply(topology, step)).err());
     let is_address_gone =
         |step: &Step| matches!(step.action, Action::RemoveMember | Action::Move(_));
     if let Some(failure) = refusal {
@@ -70,7 +71,7 @@ fn unresolved(topology: &Topology, facts: &Facts, plan: &Plan) -> Option<Failure
 }
 
 /// The simulated cluster state between two steps.
-struct Stage {
+struct SimulatedCluster {
     members: Membership,
     /// The current leader. Becomes `None` when a step restarts that node, because the next leader
     /// cannot be predicted.
@@ -81,11 +82,11 @@ struct Stage {
     last_removed: Vec<String>,
 }
 
-impl Stage {
-    fn take(&mut self, topology: &Topology, step: &Step) -> Result<(), Failure> {
+impl SimulatedCluster {
+    fn apply(&mut self, topology: &Topology, step: &Step) -> Result<(), Failure> {
         let name = step.nodes.first().cloned().unwrap_or_default();
         match &step.action {
-            Action::Restart => return self.spare(&name, step),
+            Action::Restart => return self.check_restart(&name, step),
             Action::StartNew => {
                 // This step starts the node with an empty log. If the node is an acceptor, it
                 // counts as down until the `Replace` step readmits it as a voter.
@@ -163,7 +164,7 @@ impl Stage {
         Err(failure)
     }
 
-    fn spare(&mut self, name: &str, step: &Step) -> Result<(), Failure> {
+    fn check_restart(&mut self, name: &str, step: &Step) -> Result<(), Failure> {
         // Take the current leader into account. Restarting a follower causes no election, so the
         // remaining nodes only need to form a phase-2 (write) quorum.
         let cluster = Availability { leader: self.leader.as_deref(), ..self.availability() };
@@ -221,7 +222,7 @@ mod tests {
         let mut members = Membership { phase1: 2, phase2: 2, ..Membership::from(&topology) };
         members.members.pop();
         let down = down.iter().map(|name| (*name).to_owned()).collect();
-        let mut stage = Stage {
+        let mut model = SimulatedCluster {
             members,
             leader: None,
             down,
@@ -229,7 +230,7 @@ mod tests {
             last_removed: Vec::new(),
         };
         let mut steps = steps.iter().map(|(action, node)| Step::of(action.clone(), node));
-        steps.try_for_each(|step| stage.take(&topology, &step)).err().map(|it| it.message)
+        steps.try_for_each(|step| model.apply(&topology, &step)).err().map(|it| it.message)
     }
 
     #[test]
@@ -256,9 +257,14 @@ mod tests {
     fn take(topology: &Topology, down: usize, action: Action, node: &str) -> Result<(), Failure> {
         let down = topology.nodes.iter().rev().take(down).map(|it| it.name.clone()).collect();
         let (members, leader) = (Membership::from(topology), Some("n1".to_owned()));
-        let mut stage =
-            Stage { members, leader, down, voteless: BTreeSet::new(), last_removed: Vec::new() };
-        stage.take(topology, &Step::of(action, node))
+        let mut model = SimulatedCluster {
+            members,
+            leader,
+            down,
+            voteless: BTreeSet::new(),
+            last_removed: Vec::new(),
+        };
+        model.apply(topology, &Step::of(action, node))
     }
 
     #[test]
@@ -286,8 +292,8 @@ mod tests {
         let topology = some_nodes(3, "");
         let (members, voteless) = (Membership::from(&topology), ["n3".to_owned()].into());
         let (leader, down, last_removed) = Default::default();
-        let mut stage = Stage { members, leader, down, voteless, last_removed };
-        let mut take = |action, node| stage.take(&topology, &Step::of(action, node));
+        let mut model = SimulatedCluster { members, leader, down, voteless, last_removed };
+        let mut take = |action, node| model.apply(&topology, &Step::of(action, node));
         assert!(take(Action::StartNew, "n2").is_err());
         take(Action::StartNew, "n3").unwrap();
         take(Action::Replace, "n3").unwrap();

@@ -81,7 +81,7 @@ impl Plan {
     }
 
     /// Returns the first blocker that stops the whole deployment.
-    pub fn stopper(&self) -> Option<&Blocker> {
+    pub fn fatal_blocker(&self) -> Option<&Blocker> {
         self.blockers.iter().find(|blocker| blocker.stops_everything())
     }
 }

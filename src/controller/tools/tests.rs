@@ -306,13 +306,13 @@ fn a_lost_key_changes_all_nodes_but_a_lost_log_only_its_own() {
 fn a_cluster_is_not_formed_while_a_founder_is_unreachable() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("inventory/three-hosts.yaml");
     let inventory = Topology::load(&file).unwrap();
-    assert!(plan_nodes(&inventory, &Facts::default()).stopper().is_none());
+    assert!(plan_nodes(&inventory, &Facts::default()).fatal_blocker().is_none());
     let out_of_reach = Some(("it is down".to_owned(), "start it".to_owned()));
     let facts = NodeFacts { unreachable: out_of_reach, ..NodeFacts::default() };
     let facts = Facts { nodes: [("node2".to_owned(), facts)].into(), ..Facts::default() };
     let plan = plan_nodes(&inventory, &facts);
     assert!(plan.steps.is_empty(), "a cluster is not formed without its founders");
-    let stopper = plan.stopper().expect("a host is missing");
+    let stopper = plan.fatal_blocker().expect("a host is missing");
     assert_eq!(stopper.node(), Some("node2"));
     assert!(stopper.to_string().ends_with("is unreachable: it is down"), "{stopper}");
     assert_eq!(stopper.hint(), "start it");

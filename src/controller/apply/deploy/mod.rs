@@ -52,7 +52,7 @@ use crate::controller::host::wait::in_parallel;
 use crate::controller::host::{NodePaths, names};
 use crate::controller::keys::{Issuer, KeyFile};
 use crate::controller::plan::Blocker;
-use crate::controller::plan::access::{Access, numbered};
+use crate::controller::plan::access::{Access, resolve_accounts};
 use crate::controller::plan::first_raise::first_version;
 use crate::controller::plan::step::{Action, Plan, SidecarAction, Step};
 use crate::transport::pki::{identity, logins};
@@ -100,7 +100,7 @@ pub(crate) fn apply(
     revision: Option<u64>,
     on_step: Say<'_>,
 ) -> Result<PathBuf, Failure> {
-    if let Some(blocker) = plan.stopper() {
+    if let Some(blocker) = plan.fatal_blocker() {
         return Err(blocker.to_failure());
     }
     let (first, mut steps) = (plan.steps.first(), plan.steps.as_slice());
@@ -382,8 +382,9 @@ impl<'a> Deployer<'a> {
         if access.has_names {
             let named = Vec::from_iter(lists.accounts().map(|(who, _)| who));
             let numbers = look_up(&*self.cluster.host, &NodePaths::of(node), &named, &[])?;
-            let text = numbers
-                .map(|it| numbered(&lists, &Default::default(), &node.name, &it, &mut self.faults));
+            let text = numbers.map(|it| {
+                resolve_accounts(&lists, &Default::default(), &node.name, &it, &mut self.faults)
+            });
             lists.accounts = text.unwrap_or_default();
         }
         let files = [

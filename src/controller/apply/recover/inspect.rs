@@ -18,7 +18,7 @@ use crate::controller::facts::state::ClusterState;
 use crate::controller::host::HostState;
 use crate::controller::host::remains::Remains;
 use crate::controller::host::wait::in_parallel;
-use crate::controller::plan::blocker::from_backup;
+use crate::controller::plan::blocker::from_backup_hint;
 use crate::paxos::ballot::VoterGeneration;
 use crate::wire::build::COORDINATION_VERSION;
 use crate::wire::error::{Code, Failure};
@@ -175,7 +175,7 @@ impl Survivors<'_> {
             "{}if a lost node may come back, wait for it; otherwise replace hosts that are gone in \
              the inventory (destroy then names them, and asks for a second confirmation), and {}",
             start.unwrap_or_default(),
-            from_backup(&self.state.cluster, best.is_some())
+            from_backup_hint(&self.state.cluster, best.is_some())
         )
     }
 }
@@ -273,7 +273,7 @@ impl<'a> Recovery<'a> {
         }
         if survivors.is_empty() {
             let message = "no survivor is left";
-            let hint = from_backup(&self.state.cluster, false);
+            let hint = from_backup_hint(&self.state.cluster, false);
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
         let inspected = in_parallel(&survivors, |node| self.cluster.inspect(node));

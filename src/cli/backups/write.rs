@@ -70,7 +70,7 @@ fn refused(path: &Path, why: &str, hint: &str) -> Failure {
     Failure::usage(format!("cannot write a backup to {}: {why}", path.display()), hint)
 }
 
-fn unwritten(path: &Path) -> impl Fn(io::Error) -> Failure {
+fn write_error(path: &Path) -> impl Fn(io::Error) -> Failure {
     move |error| {
         let message = format!("cannot write {}: {error}", path.display());
         let hint = match error.kind() {
@@ -105,7 +105,7 @@ pub(crate) fn is_folder(path: &Path) -> bool {
 /// readable only by its owner.
 pub(crate) fn private_stdout() -> Result<File, Failure> {
     let path = Path::new("standard output");
-    let stdout = io::stdout().as_fd().try_clone_to_owned().map_err(unwritten(path))?;
+    let stdout = io::stdout().as_fd().try_clone_to_owned().map_err(write_error(path))?;
     let stdout = File::from(stdout);
     if stdout.is_terminal() {
         return Err(refused(path, "it is a terminal", "redirect it, or name a file"));
@@ -143,7 +143,11 @@ impl Destination {
     /// to retain in it.
     pub(crate) fn open(path: &Path, keep: Option<u64>) -> Result<Destination, Failure> {
         if is_folder(path) {
-            DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(unwritten(path))?;
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(path)
+                .map_err(write_error(path))?;
             // All backups to this folder use the same name for their temporary file. If a backup is
             // killed, the next backup therefore finds the leftover file and removes it.
             let part = path.join("paxos.snapshot.part");
@@ -172,7 +176,7 @@ impl Destination {
                 return Err(refused(path, "it is a device or a socket", "name a file or a pipe"));
             }
             // Keep the symlink and replace its target.
-            Ok(_) if path.is_symlink() => path.canonicalize().map_err(unwritten(path))?,
+            Ok(_) if path.is_symlink() => path.canonicalize().map_err(write_error(path))?,
             Err(_) if path.is_symlink() => {
                 let hint = "mount what it leads to, or remove the link";
                 return Err(refused(path, "it is a link to a missing file", hint));
@@ -210,15 +214,17 @@ impl Destination {
         let mut is_stored = true;
         match &mut self.delivery {
             Delivery::Stream { to, .. } => {
-                is_stored = copy_to_stream(&mut self.part, to).map_err(unwritten(&path))?;
+                is_stored = copy_to_stream(&mut self.part, to).map_err(write_error(&path))?;
             }
             Delivery::Rename { part, keep, .. } => {
-                if let Some((aside, why)) = set_aside(&path, &checked).map_err(unwritten(&path))? {
+                if let Some((aside, why)) =
+                    set_aside(&path, &checked).map_err(write_error(&path))?
+                {
                     let kept = format!("the older backup {why}, and is now {}\n", aside.display());
                     output::stderr(format!("warning: {}", harmless(&kept)).as_bytes());
                     json["kept"] = json!(aside.to_string_lossy());
                 }
-                rename(part, &path).map_err(unwritten(&path))?;
+                rename(part, &path).map_err(write_error(&path))?;
                 warn_if_readable(&path, &self.part);
                 warn_of_suffix(&path);
                 let pruned = keep.map(|keep| folder::prune(&path, &checked.report, keep));
@@ -264,9 +270,9 @@ fn open_pipe(path: &Path) -> Result<File, Failure> {
         }
     };
     let pipe = crate::controller::host::wait::poll_until(READER_WAIT, READER_WAIT / 100, open);
-    let pipe = pipe.map_err(unwritten(path))?;
+    let pipe = pipe.map_err(write_error(path))?;
     let pipe = pipe.ok_or_else(|| refused(path, "the pipe has no reader", "start it first"))?;
-    rustix::fs::fcntl_setfl(&pipe, OFlags::empty()).map_err(|e| unwritten(path)(e.into()))?;
+    rustix::fs::fcntl_setfl(&pipe, OFlags::empty()).map_err(|e| write_error(path)(e.into()))?;
     Ok(pipe)
 }
 
@@ -303,7 +309,7 @@ fn create_locked(part: &Path) -> Result<(File, Option<FileLock>), Failure> {
         let message = format!("another backup is being written to {}", part.display());
         Failure::new(Code::Busy, message, "wait for its end, or give another file")
     };
-    let lock = |file: io::Result<File>| match FileLock::try_new(file.map_err(unwritten(part))?) {
+    let lock = |file: io::Result<File>| match FileLock::try_new(file.map_err(write_error(part))?) {
         Ok(None) => Err(busy()),
         // Not every file system can lock files.
         lock => Ok(lock.ok().flatten()),
@@ -316,12 +322,12 @@ fn create_locked(part: &Path) -> Result<(File, Option<FileLock>), Failure> {
             let file = OpenOptions::new().write(true).open(part);
             _left_over = lock(file.or_else(|_| File::open(part)))?;
         }
-        fs::remove_file(part).map_err(unwritten(part))?;
+        fs::remove_file(part).map_err(write_error(part))?;
     }
     let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(part);
     let file = file.map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => busy(),
-        _ => unwritten(part)(error),
+        _ => write_error(part)(error),
     })?;
     let lock = lock(file.try_clone())?;
     // Check that the path still refers to our file. The file was unlocked for a moment after we

@@ -19,14 +19,14 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 /// A download is abandoned if the node sends nothing for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout for notifying a node of a finished backup. It can be short, because the backup file has
 /// already been saved and the notification is optional.
-const CONFIRM_LIMIT: Duration = QUERY_TIMEOUT;
+const CONFIRM_TIMEOUT: Duration = QUERY_TIMEOUT;
 
 /// Limit on the captured stderr. A node's error message is normally a line or two.
-const COMPLAINT_BYTES_MAX: usize = 64 << 10;
+const STDERR_BYTES_MAX: usize = 64 << 10;
 
 /// Writes a snapshot to the open `file` and returns the source node. The path is used only in error
 /// messages. The snapshot is synced to disk but not validated.
@@ -55,12 +55,12 @@ pub(crate) async fn copy_from_any(
 ) -> Result<usize, Failure> {
     let mut failures = Vec::new();
     for (index, node) in nodes.iter().enumerate() {
-        file.set_len(0).and_then(|()| file.rewind()).map_err(|error| unwritten(path, &error))?;
+        file.set_len(0).and_then(|()| file.rewind()).map_err(|error| write_error(path, &error))?;
         match copy(node, consistency, file, path).await {
             Ok(()) => return Ok(index),
             // This is a local write error, so trying another node would not help.
-            Err(Stopped::Here(failure)) => return Err(failure),
-            Err(Stopped::There(failure)) => {
+            Err(DownloadError::Local(failure)) => return Err(failure),
+            Err(DownloadError::Remote(failure)) => {
                 let message = format!("{}: {}", node.name(), failure.message);
                 failures.push(Failure { message, ..failure });
             }
@@ -76,7 +76,7 @@ pub(crate) async fn copy_from_any(
 /// newest time that any node reports.
 pub(crate) async fn confirm(nodes: &[NodeEndpoint]) {
     let nodes = nodes.iter().filter(|node| !node.forces_command());
-    let requests = nodes.map(|node| run_on_node(node, "paxos snapshot confirm", CONFIRM_LIMIT));
+    let requests = nodes.map(|node| run_on_node(node, "paxos snapshot confirm", CONFIRM_TIMEOUT));
     futures::future::join_all(requests).await;
 }
 
@@ -127,11 +127,11 @@ fn sources<'a>(
 }
 
 /// Why a copy stopped early.
-enum Stopped {
+enum DownloadError {
     /// The file cannot be written.
-    Here(Failure),
+    Local(Failure),
     /// The node did not send a complete snapshot.
-    There(Failure),
+    Remote(Failure),
 }
 
 async fn copy(
@@ -139,48 +139,50 @@ async fn copy(
     consistency: Consistency,
     file: &mut File,
     path: &Path,
-) -> Result<(), Stopped> {
+) -> Result<(), DownloadError> {
     let broken = |why: String| {
         let hint = ctl_hint!("nothing is lost; see {}, and back up again", "status");
-        Stopped::There(Failure::new(Code::NoQuorum, why, hint))
+        DownloadError::Remote(Failure::new(Code::NoQuorum, why, hint))
     };
-    let here = |error: io::Error| Stopped::Here(unwritten(path, &error));
+    let here = |error: io::Error| DownloadError::Local(write_error(path, &error));
     let verb = Verb::Snapshot(SnapshotCommand::Save { consistency });
     let command = ParsedCommand { verb, timeout: QUERY_TIMEOUT, format: None }.to_line();
     let stream = endpoint.ask(&command, endpoint.with_start_time(QUERY_TIMEOUT)).await;
     let stream = stream.map_err(|error| match error {
         AskError::Denied(why) => {
             let hint = ctl_hint!("get a new certificate: {}", "keys issue NAME --role backup");
-            Stopped::There(Failure::new(Code::Denied, why, hint))
+            DownloadError::Remote(Failure::new(Code::Denied, why, hint))
         }
         other => broken(other.to_string()),
     })?;
     let (mut input, mut output) = (stream.input, stream.output);
     // If the connection is already closed, the read below reports it.
     let _gone = input.end().await;
-    let mut complaint = Vec::new();
+    let mut stderr = Vec::new();
     loop {
-        let Ok(event) = tokio::time::timeout(SILENCE_MAX, output.next()).await else {
-            return Err(broken(format!("it sent nothing for {} s", SILENCE_MAX.as_secs())));
+        let Ok(event) = tokio::time::timeout(IDLE_TIMEOUT, output.next()).await else {
+            return Err(broken(format!("it sent nothing for {} s", IDLE_TIMEOUT.as_secs())));
         };
         match event {
             ChannelEvent::Stdout(bytes) => file.write_all(&bytes).map_err(here)?,
             ChannelEvent::Stderr(bytes) => {
-                let space = COMPLAINT_BYTES_MAX.saturating_sub(complaint.len());
-                complaint.extend_from_slice(&bytes[..bytes.len().min(space)]);
+                let space = STDERR_BYTES_MAX.saturating_sub(stderr.len());
+                stderr.extend_from_slice(&bytes[..bytes.len().min(space)]);
             }
             ChannelEvent::Exit(0) => return file.sync_all().map_err(here),
             ChannelEvent::Exit(_) => {
-                let text = String::from_utf8_lossy(&complaint);
+                let text = String::from_utf8_lossy(&stderr);
                 let reported = Failure::from_text(&text).map(Failure::received);
-                return Err(reported.map_or_else(|| broken(text.trim().to_owned()), Stopped::There));
+                return Err(
+                    reported.map_or_else(|| broken(text.trim().to_owned()), DownloadError::Remote)
+                );
             }
             ChannelEvent::Closed(reason) => return Err(broken(reason)),
         }
     }
 }
 
-pub(crate) fn unwritten(path: &Path, error: &io::Error) -> Failure {
+pub(crate) fn write_error(path: &Path, error: &io::Error) -> Failure {
     let message = format!("cannot write {}: {error}", path.display());
     Failure::new(Code::Internal, message, "give a file in a directory with room for the backup")
 }

@@ -51,12 +51,12 @@ fn cluster(folder: &Path, name: &str) -> Cluster {
 }
 
 /// A fake host that reports a fixed pid (`running`) and log tail (`log_text`) for every node.
-struct Stage {
+struct FakeHost {
     running: Option<u32>,
     log_text: &'static str,
 }
 
-impl Host for Stage {
+impl Host for FakeHost {
     fn call(&self, call: Call) -> Result<Answer, HostError> {
         Ok(match call {
             Call::Find { files, .. } => Answer::Found(Box::new(HostState {
@@ -81,8 +81,8 @@ impl Host for Stage {
 }
 
 /// Like [`cluster`], with an operator key and a fake host.
-fn staged(folder: &Path, stage: Stage) -> Cluster {
-    let cluster = Cluster { host: Arc::new(stage), ..cluster(folder, "c") };
+fn with_fake_host(folder: &Path, host: FakeHost) -> Cluster {
+    let cluster = Cluster { host: Arc::new(host), ..cluster(folder, "c") };
     let issuer = Issuer::open_or_init(&cluster.keys_dir, "c", nobody).unwrap();
     issuer.ensure_operator(SystemTime::now()).unwrap();
     cluster
@@ -199,7 +199,7 @@ fn a_node_that_ends_at_once_passes_its_own_failure_on() {
     ];
     for (log_text, code, message, hint) in table {
         let folder = tempfile::tempdir().unwrap();
-        let cluster = staged(folder.path(), Stage { running: None, log_text });
+        let cluster = with_fake_host(folder.path(), FakeHost { running: None, log_text });
         let node = cluster.topology.node("n1").unwrap();
         let failure = NodeManager::of(&cluster).unwrap().wait_responsive(&[node]).unwrap_err();
         assert_eq!((failure.code, &*failure.message), (code, message));
@@ -211,7 +211,7 @@ fn a_node_that_ends_at_once_passes_its_own_failure_on() {
 fn nodes_that_cannot_be_asked_are_not_said_to_lack_a_quorum() {
     for running in [Some(77), None] {
         let folder = tempfile::tempdir().unwrap();
-        let cluster = staged(folder.path(), Stage { running, log_text: "" });
+        let cluster = with_fake_host(folder.path(), FakeHost { running, log_text: "" });
         let overview = status(&cluster).unwrap();
         assert_eq!(overview.exit(), 69, "it was asked, or it is known not to run");
         let key = cluster.keys_dir.join("people/operator");
@@ -230,7 +230,7 @@ fn nodes_that_cannot_be_asked_are_not_said_to_lack_a_quorum() {
 #[test]
 fn a_restart_is_refused_while_no_node_reports_the_members() {
     let folder = tempfile::tempdir().unwrap();
-    let cluster = staged(folder.path(), Stage { running: Some(7), log_text: "" });
+    let cluster = with_fake_host(folder.path(), FakeHost { running: Some(7), log_text: "" });
     let failure = rolling_restart(&cluster, &[], &mut |_| Ok(())).unwrap_err();
     assert_eq!(failure.code, Code::NoQuorum);
     assert!(failure.message.contains("was not restarted"), "{}", failure.message);
@@ -252,7 +252,7 @@ fn a_restart_is_refused_while_no_node_reports_the_members() {
 fn a_signing_key_that_others_can_read_is_refused_by_a_plan() {
     for name in ["root", "host-authority", "peer-authority", "operator-authority"] {
         let folder = tempfile::tempdir().unwrap();
-        let cluster = staged(folder.path(), Stage { running: None, log_text: "" });
+        let cluster = with_fake_host(folder.path(), FakeHost { running: None, log_text: "" });
         facts(&cluster).unwrap();
         let path = cluster.keys_dir.join(name);
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
@@ -312,8 +312,8 @@ fn a_cluster_is_not_formed_while_a_founder_is_unreachable() {
     let facts = Facts { nodes: [("node2".to_owned(), facts)].into(), ..Facts::default() };
     let plan = plan_nodes(&inventory, &facts);
     assert!(plan.steps.is_empty(), "a cluster is not formed without its founders");
-    let stopper = plan.fatal_blocker().expect("a host is missing");
-    assert_eq!(stopper.node(), Some("node2"));
-    assert!(stopper.to_string().ends_with("is unreachable: it is down"), "{stopper}");
-    assert_eq!(stopper.hint(), "start it");
+    let fatal = plan.fatal_blocker().expect("a host is missing");
+    assert_eq!(fatal.node(), Some("node2"));
+    assert!(fatal.to_string().ends_with("is unreachable: it is down"), "{fatal}");
+    assert_eq!(fatal.hint(), "start it");
 }

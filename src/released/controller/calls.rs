@@ -54,11 +54,11 @@ pub mod backup {
         path: &Path,
         consistency: Consistency,
     ) -> Result<&'a NodeSpec, Failure> {
-        use current::tools::backup::{save_to, unwritten};
+        use current::tools::backup::{save_to, write_error};
         // Do not reuse an existing file: it may have a different owner or mode, or be a link.
         let _usually_missing = std::fs::remove_file(path);
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-        let mut file = file.map_err(|error| unwritten(path, &error))?;
+        let mut file = file.map_err(|error| write_error(path, &error))?;
         cluster.known(&save_to(&cluster.current(), consistency, (&mut file, path))?.name)
     }
 }

@@ -22,7 +22,7 @@ const CHUNKS_MAX: usize = 16;
 const LINE_BYTES_MAX: usize = 16 << 10;
 
 /// The number of bytes to keep from the end of a process's standard error.
-const COMPLAINT_BYTES_MAX: usize = 16 << 10;
+const STDERR_BYTES_MAX: usize = 16 << 10;
 
 /// How long to wait for the rest of a process's standard error after it has exited.
 pub(crate) const STDERR_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -163,7 +163,7 @@ impl StderrCollector {
             while let Ok(read @ 1..) = from.read(&mut buffer) {
                 let mut text = text.lock().expect("no holder of this lock panics");
                 text.extend_from_slice(&buffer[..read]);
-                let over = text.len().saturating_sub(COMPLAINT_BYTES_MAX);
+                let over = text.len().saturating_sub(STDERR_BYTES_MAX);
                 text.drain(..over);
             }
         });

@@ -162,22 +162,22 @@ pub async fn closed_loop<C: Client>(clients: Vec<C>, load: Load) -> Measured {
         }
         measured
     };
-    together(clients.into_iter().zip(0..).map(run).collect(), load).await
+    merge_results(clients.into_iter().zip(0..).map(run).collect(), load).await
 }
 
 /// Sends `rate` requests per second, round-robin across the clients, without waiting for responses.
 pub async fn open_loop<C: Client + Clone>(clients: Vec<C>, rate: u32, load: Load) -> Measured {
     let (queues, due): (Vec<_>, Vec<_>) = clients.iter().map(|_| mpsc::channel(DUE_MAX)).unzip();
-    let clock = tokio::task::spawn_blocking(move || keep_time(&queues, rate, load));
+    let clock = tokio::task::spawn_blocking(move || schedule_requests(&queues, rate, load));
     let run = |((client, due), number)| send_when_due(client, due, Requests::new(number, load));
     let mut measured =
-        together(clients.into_iter().zip(due).zip(0..).map(run).collect(), load).await;
+        merge_results(clients.into_iter().zip(due).zip(0..).map(run).collect(), load).await;
     measured.unsent = clock.await.expect("the clock does not panic");
     measured
 }
 
 /// Waits for all client tasks and merges their results.
-async fn together(clients: JoinSet<Measured>, load: Load) -> Measured {
+async fn merge_results(clients: JoinSet<Measured>, load: Load) -> Measured {
     let mut all = Measured::default();
     for of_one in clients.join_all().await {
         all.merge(of_one);
@@ -192,7 +192,7 @@ async fn together(clients: JoinSet<Measured>, load: Load) -> Measured {
     clippy::disallowed_methods,
     reason = "timers of the runtime are up to a millisecond late, longer than a request takes"
 )]
-fn keep_time(clients: &[mpsc::Sender<Instant>], rate: u32, load: Load) -> u64 {
+fn schedule_requests(clients: &[mpsc::Sender<Instant>], rate: u32, load: Load) -> u64 {
     let (begun, mut unsent) = (Instant::now(), 0);
     for (client, number) in clients.iter().cycle().zip(0_u64..) {
         let due = begun + Duration::from_secs_f64(number as f64 / f64::from(rate));

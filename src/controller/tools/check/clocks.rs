@@ -41,7 +41,7 @@ impl Offset {
 ///
 /// With two hosts, the controller's clock (offset 0) is added as a third value. With one host, the
 /// controller's clock is taken to be correct.
-fn consensus(offsets: &[i64]) -> i64 {
+fn reference_offset(offsets: &[i64]) -> i64 {
     let mut all = offsets.to_vec();
     match all.len() {
         0 | 1 => return 0,
@@ -56,7 +56,7 @@ fn consensus(offsets: &[i64]) -> i64 {
 /// Compares each host's clock, and the controller's clock, with the median.
 pub fn grade_clocks(offsets: &[(&str, Offset)]) -> Vec<Row> {
     let all: Vec<i64> = offsets.iter().map(|(_, offset)| offset.micros).collect();
-    let common = consensus(&all);
+    let common = reference_offset(&all);
     let whom = if all.len() == 1 { "this machine's" } else { "the median" };
     let row_for = |node: &str, micros: i64, uncertain: i64, remedy: String| {
         // Subtract the error bound, so that a slow network does not look like clock skew.

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 
 /// The results of one host's connection attempts.
 #[derive(Debug)]
-pub enum Tried {
+pub enum DialResults {
     /// One result per destination.
     Dialled(Vec<Dialled>),
     /// The host could not attempt any connection.
@@ -22,7 +22,7 @@ pub enum Tried {
 }
 
 /// Builds the report rows from each host's connection attempts.
-pub fn grade_links(nodes: &[&NodeSpec], tried: &[(&str, Tried)]) -> Vec<Row> {
+pub fn grade_links(nodes: &[&NodeSpec], tried: &[(&str, DialResults)]) -> Vec<Row> {
     let mut rows = Vec::new();
     for node in nodes {
         let (mut logged_in, mut recognised, mut slowest) = (Vec::new(), Vec::new(), 0);
@@ -54,9 +54,9 @@ pub fn grade_links(nodes: &[&NodeSpec], tried: &[(&str, Tried)]) -> Vec<Row> {
     }
     for (from, tried) in tried {
         match tried {
-            Tried::Dialled(_) => {}
-            Tried::Failed(error) => rows.push(Row::failed(from, "link", error)),
-            Tried::TooLate => {
+            DialResults::Dialled(_) => {}
+            DialResults::Failed(error) => rows.push(Row::failed(from, "link", error)),
+            DialResults::TooLate => {
                 let detail = "it was not tried from here: the others listened no longer";
                 let remedy = "mend what failed, which took the time, and check again";
                 rows.push(Row::new(Grade::Warn, from, "link", detail, remedy));
@@ -69,13 +69,13 @@ pub fn grade_links(nodes: &[&NodeSpec], tried: &[(&str, Tried)]) -> Vec<Row> {
 /// Returns the hosts that dialled a node, with the results.
 fn of<'a>(
     node: &'a NodeSpec,
-    tried: &'a [(&'a str, Tried)],
+    tried: &'a [(&'a str, DialResults)],
 ) -> impl Iterator<Item = (&'a str, &'a Dialled)> {
     tried.iter().filter_map(|(from, tried)| match tried {
-        Tried::Dialled(all) => {
+        DialResults::Dialled(all) => {
             all.iter().find(|dialled| dialled.node == node.name).map(|dialled| (*from, dialled))
         }
-        Tried::Failed(_) | Tried::TooLate => None,
+        DialResults::Failed(_) | DialResults::TooLate => None,
     })
 }
 
@@ -88,7 +88,12 @@ fn is_unreachable(outcome: &Outcome) -> bool {
 /// Returns the report row for a failed attempt by `peer` to connect to `node`. The check still
 /// passes if `node` is configured as outbound-only (`paxos_dials_out`) and can itself connect to
 /// `peer`.
-fn grade_pair(node: &NodeSpec, peer: &NodeSpec, dialled: &Dialled, tried: &[(&str, Tried)]) -> Row {
+fn grade_pair(
+    node: &NodeSpec,
+    peer: &NodeSpec,
+    dialled: &Dialled,
+    tried: &[(&str, DialResults)],
+) -> Row {
     let (name, from) = (&node.name, &peer.name);
     if node.dials_out() && node.roles().is_empty() && peer.roles().is_empty() {
         return Row::pass(name, "link", format!("{from} cannot dial it, and needs no link to it"));
@@ -174,8 +179,8 @@ fn unreachable_remedy(node: &NodeSpec, peer: &NodeSpec, direct: String) -> Strin
 
 fn grade_link(node: &NodeSpec, from: &str, dialled: &Dialled) -> Row {
     let (name, address) = (&node.name, node.address());
-    let whence = dialled.from.map_or_else(|| from.to_owned(), |from| from.to_string());
-    let open = format!("open TCP {} on {name} for {whence}", node.port);
+    let source = dialled.from.map_or_else(|| from.to_owned(), |from| from.to_string());
+    let open = format!("open TCP {} on {name} for {source}", node.port);
     let grade = if dialled.outcome == Outcome::Answered { Grade::Warn } else { Grade::Fail };
     let (detail, remedy) = match &dialled.outcome {
         Outcome::LoggedIn | Outcome::Recognised => {
@@ -247,11 +252,11 @@ mod tests {
     fn successful_logins_share_a_row_and_failed_ones_are_named() {
         let topology = three_nodes();
         let nodes: Vec<&NodeSpec> = topology.nodes.iter().collect();
-        let beside_n3 = |other| Tried::Dialled(vec![other, dialled("n3", Outcome::LoggedIn)]);
+        let with_n3 = |other| DialResults::Dialled(vec![other, dialled("n3", Outcome::LoggedIn)]);
         let tried = [
-            ("n1", beside_n3(dialled("n2", Outcome::Silent))),
-            ("n2", beside_n3(dialled("n1", Outcome::Recognised))),
-            ("n3", Tried::TooLate),
+            ("n1", with_n3(dialled("n2", Outcome::Silent))),
+            ("n2", with_n3(dialled("n1", Outcome::Recognised))),
+            ("n3", DialResults::TooLate),
         ];
         let rows = grade_links(&nodes, &tried);
         let seen: Vec<(&str, Grade)> =
@@ -278,7 +283,7 @@ mod tests {
                 nodes[1].host = host.to_owned();
                 nodes[1].tuning.extend(dials_out.then(|| ("dials_out", "true".to_owned())));
                 let back = if reaches_back { Outcome::LoggedIn } else { outcome.clone() };
-                let tried = [("n2", Tried::Dialled(vec![dialled("n1", back)]))];
+                let tried = [("n2", DialResults::Dialled(vec![dialled("n1", back)]))];
                 let row = grade_pair(&nodes[1], &nodes[0], &dialled("n2", outcome.clone()), &tried);
                 let remedy = row.remedy.unwrap();
                 assert_eq!(remedy.contains("paxos_dials_out"), reaches_back, "{remedy}");
@@ -313,7 +318,7 @@ mod tests {
     fn a_host_that_cannot_dial_is_reported() {
         let paths = NodePaths::in_test("/n1".as_ref());
         let error = HostError::new(&paths, "dial the others", "no threads", "raise the limit");
-        let rows = grade_links(&[], &[("n1", Tried::Failed(error))]);
+        let rows = grade_links(&[], &[("n1", DialResults::Failed(error))]);
         assert_eq!(rows.len(), 1);
         assert_eq!(
             (rows[0].verdict, rows[0].remedy.as_deref()),

@@ -48,7 +48,7 @@ pub struct KnownCluster<'a> {
 pub fn grade_cluster(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>) -> Row {
     let name = node.name.as_str();
     let fail = |detail, remedy| Row::new(Grade::Fail, name, "cluster", detail, remedy);
-    if let Some(whose) = somebody_elses(node, found, known) {
+    if let Some(whose) = foreign_owner(node, found, known) {
         let remedy = format!(
             "see that the inventory and --keys-dir are those of the cluster that lives there; or \
              destroy that one; or give {name} another paxos_data_dir and paxos_port"
@@ -73,7 +73,7 @@ pub fn grade_cluster(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>
     Row::pass(name, "cluster", detail)
 }
 
-fn somebody_elses(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>) -> Option<String> {
+fn foreign_owner(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>) -> Option<String> {
     let text = |at: usize| {
         let bytes = found.files.get(at)?.as_deref()?;
         std::str::from_utf8(bytes).ok()

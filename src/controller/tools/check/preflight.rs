@@ -8,7 +8,7 @@
 //! hosts.
 
 use super::clocks::{Offset, grade_clocks};
-use super::links::{Tried, grade_links};
+use super::links::{DialResults, grade_links};
 use super::machine::{grade_host, grade_unexamined};
 use super::occupied::{KnownCluster, grade_cluster, grade_port, no_address};
 use super::report::{Grade, HostReport, Report, Row};
@@ -38,7 +38,7 @@ struct ExaminedHost<'a> {
 }
 
 /// The results of each node's logins.
-type TriedFrom<'a> = Vec<(&'a str, Tried)>;
+type TriedFrom<'a> = Vec<(&'a str, DialResults)>;
 
 /// Checks every host and returns the report. Host problems appear in the report; this fails if the
 /// controller's own files cannot be read.
@@ -85,12 +85,12 @@ fn try_logins<'a>(
         let others = dials.iter().filter(|dial| dial.node != subject.node.name);
         let others: Vec<Dial> = others.map(|dial| (*dial).clone()).collect();
         if began.elapsed() > DIAL_WITHIN {
-            Tried::TooLate
+            DialResults::TooLate
         } else if others.is_empty() {
-            Tried::Dialled(Vec::new())
+            DialResults::Dialled(Vec::new())
         } else {
             let dialled = cluster.host.dial(&subject.paths, &others);
-            dialled.map_or_else(Tried::Failed, Tried::Dialled)
+            dialled.map_or_else(DialResults::Failed, DialResults::Dialled)
         }
     });
     in_parallel(subjects, |subject| {
@@ -157,7 +157,7 @@ pub(crate) fn failed_links(cluster: &Cluster) -> Result<Vec<Row>, Failure> {
         } else {
             cluster.host.dial(&NodePaths::of(from), &dials)
         };
-        (from.name.as_str(), dialled.map_or_else(Tried::Failed, Tried::Dialled))
+        (from.name.as_str(), dialled.map_or_else(DialResults::Failed, DialResults::Dialled))
     });
     let mut rows = grade_links(&nodes, &tried);
     rows.retain(|row| row.verdict == Grade::Fail);
@@ -168,7 +168,7 @@ fn build_report(
     cluster: &Cluster,
     examined: &[Result<ExaminedHost<'_>, Unexamined>],
     refused: &[HostError],
-    tried: &[(&str, Tried)],
+    tried: &[(&str, DialResults)],
     known: KnownCluster<'_>,
 ) -> Report {
     let subjects: Vec<&ExaminedHost<'_>> = examined.iter().flatten().collect();

@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 /// How long a line is buffered before it is printed, so that older lines from other nodes can still
 /// be sorted in ahead of it. This is longer than the interval at which a node checks its log for
 /// new lines to send.
-const HOLD: Duration = Duration::from_millis(300);
+const REORDER_DELAY: Duration = Duration::from_millis(300);
 
 /// How often the reorder buffer is checked for lines to print.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -121,7 +121,7 @@ pub(crate) fn merged_logs(
         queue: sender.clone(),
         seen: LastShown::default(),
         skip: Skip::Nothing,
-        is_away: false,
+        is_outage_reported: false,
     };
     let sources: Vec<Source> = nodes.iter().map(source).collect();
     drop(sender);
@@ -142,7 +142,7 @@ pub(crate) fn merged_logs(
                 }
                 ended = &mut showing => {
                     let all_failed = is_read && failures.len() == count;
-                    return if all_failed { Err(nobody(&failures)) } else { Ok(ended) };
+                    return if all_failed { Err(all_failed_error(&failures)) } else { Ok(ended) };
                 }
                 _ = &mut interrupted => return Ok(LogsEnd::Interrupted),
             }
@@ -150,7 +150,7 @@ pub(crate) fn merged_logs(
     })
 }
 
-fn nobody(failures: &[String]) -> Failure {
+fn all_failed_error(failures: &[String]) -> Failure {
     let message = format!("no node could be asked: {}", failures.join("; "));
     let hint = ctl_hint!("see {}; start what is stopped: {}", "status", "start");
     Failure::new(Code::NoQuorum, message, hint)
@@ -201,7 +201,7 @@ enum Skip {
 }
 
 impl Skip {
-    fn leaves_out(&mut self, own: Option<Moment>, body: &Body) -> bool {
+    fn skips(&mut self, own: Option<Moment>, body: &Body) -> bool {
         match self {
             Skip::Nothing => return false,
             Skip::Untimed(left) if own.is_none() && *left > 0 => {
@@ -232,7 +232,7 @@ struct Source {
     seen: LastShown,
     skip: Skip,
     /// Whether the current outage has already been reported.
-    is_away: bool,
+    is_outage_reported: bool,
 }
 
 impl Source {
@@ -250,7 +250,7 @@ impl Source {
             } else {
                 format!("{}: {trouble}", self.node)
             };
-            if !std::mem::replace(&mut self.is_away, true) {
+            if !std::mem::replace(&mut self.is_outage_reported, true) {
                 let _receiver_gone = self.queue.send(Shown::ConnectError(trouble.clone())).await;
             }
             if !self.request.follow || self.queue.is_closed() {
@@ -277,7 +277,7 @@ impl Source {
         let (mut input, mut output) = (stream.input, stream.output);
         // If the connection is already closed, the read below reports it.
         let _gone = input.end().await;
-        let (mut buffer, mut complaint) = (Vec::new(), Vec::new());
+        let (mut buffer, mut stderr) = (Vec::new(), Vec::new());
         self.skip = match self.seen.last {
             Some(_) => Skip::Until(self.seen.clone()),
             None => Skip::Nothing,
@@ -288,13 +288,13 @@ impl Source {
                     buffer.extend_from_slice(&bytes);
                     self.pass_on(&mut buffer).await?;
                 }
-                ChannelEvent::Stderr(bytes) if complaint.len() < LINE_BYTES_MAX => {
-                    complaint.extend_from_slice(&bytes);
+                ChannelEvent::Stderr(bytes) if stderr.len() < LINE_BYTES_MAX => {
+                    stderr.extend_from_slice(&bytes);
                 }
                 ChannelEvent::Stderr(_) => {}
                 ChannelEvent::Exit(0) => return Ok(()),
                 ChannelEvent::Exit(_) => {
-                    let text = if buffer.is_empty() { &complaint } else { &buffer };
+                    let text = if buffer.is_empty() { &stderr } else { &buffer };
                     return Err(String::from_utf8_lossy(text).trim().to_owned());
                 }
                 ChannelEvent::Closed(reason) => return Err(reason),
@@ -313,9 +313,9 @@ impl Source {
         };
         let lines: Vec<u8> = buffer.drain(..=end).collect();
         for line in lines.split(|&byte| byte == b'\n').filter(|line| !line.is_empty()) {
-            let (own, body) = understood(line)?;
-            self.is_away = false;
-            if self.skip.leaves_out(own, &body) {
+            let (own, body) = parse_line(line)?;
+            self.is_outage_reported = false;
+            if self.skip.skips(own, &body) {
                 continue;
             }
             // A line without a timestamp inherits the previous timestamp.
@@ -331,7 +331,7 @@ impl Source {
 }
 
 /// Parses a JSON line from a node into an event or a log line, with its timestamp if present.
-fn understood(line: &[u8]) -> Result<(Option<Moment>, Body), String> {
+fn parse_line(line: &[u8]) -> Result<(Option<Moment>, Body), String> {
     if let Ok(event) = serde_json::from_slice::<ProtocolEvent>(line) {
         return Ok((Some(event.at), Body::Event(Box::new(event))));
     }
@@ -369,10 +369,14 @@ impl ReorderBuffer {
     }
 
     /// Removes and returns the lines that are ready to print: each line that has been buffered for
-    /// `HOLD`, and all lines with earlier timestamps.
-    fn ripe(&mut self, now: Instant) -> Vec<NodeLine> {
-        let ripe = self.lines.iter().rev().find(|(_, (_, came))| now.duration_since(*came) >= HOLD);
-        let mut last = ripe.map(|(key, _)| *key);
+    /// `REORDER_DELAY`, and all lines with earlier timestamps.
+    fn take_ready(&mut self, now: Instant) -> Vec<NodeLine> {
+        let ready = self
+            .lines
+            .iter()
+            .rev()
+            .find(|(_, (_, came))| now.duration_since(*came) >= REORDER_DELAY);
+        let mut last = ready.map(|(key, _)| *key);
         if let Some(surplus) = self.lines.len().checked_sub(HELD_MAX + 1) {
             last = last.max(self.lines.keys().nth(surplus).copied());
         }
@@ -397,13 +401,13 @@ async fn merge(
                     return LogsEnd::Unread;
                 },
                 None => {
-                    let go_on = held.lines.into_values().all(|(line, _)| show(Shown::Line(line)));
-                    return if go_on { LogsEnd::Done } else { LogsEnd::Unread };
+                    let wants_more = held.lines.into_values().all(|(line, _)| show(Shown::Line(line)));
+                    return if wants_more { LogsEnd::Done } else { LogsEnd::Unread };
                 }
             },
             _ = ticker.tick(), if follow => {
-                let mut ripe = held.ripe(Instant::now()).into_iter();
-                if !ripe.all(|line| show(Shown::Line(line))) {
+                let mut ready = held.take_ready(Instant::now()).into_iter();
+                if !ready.all(|line| show(Shown::Line(line))) {
                     return LogsEnd::Unread;
                 }
             }
@@ -428,12 +432,12 @@ mod tests {
         let begun = Instant::now();
         let mut held = ReorderBuffer::default();
         held.add(line(30), begun);
-        held.add(line(20), begun + HOLD / 2);
-        held.add(line(40), begun + HOLD / 2);
-        assert!(held.ripe(begun + HOLD / 2).is_empty());
-        assert_eq!(times(held.ripe(begun + HOLD)), [20, 30]);
-        assert_eq!(times(held.ripe(begun + HOLD * 2)), [40]);
-        assert!(held.ripe(begun + HOLD * 2).is_empty());
+        held.add(line(20), begun + REORDER_DELAY / 2);
+        held.add(line(40), begun + REORDER_DELAY / 2);
+        assert!(held.take_ready(begun + REORDER_DELAY / 2).is_empty());
+        assert_eq!(times(held.take_ready(begun + REORDER_DELAY)), [20, 30]);
+        assert_eq!(times(held.take_ready(begun + REORDER_DELAY * 2)), [40]);
+        assert!(held.take_ready(begun + REORDER_DELAY * 2).is_empty());
     }
 
     #[test]
@@ -441,7 +445,7 @@ mod tests {
         let begun = Instant::now();
         let mut held = ReorderBuffer::default();
         (0..HELD_MAX as u64 + 2).for_each(|at| held.add(line(at), begun));
-        assert_eq!(times(held.ripe(begun)), [0, 1]);
+        assert_eq!(times(held.take_ready(begun)), [0, 1]);
         assert_eq!(held.lines.len(), HELD_MAX);
     }
 
@@ -455,11 +459,11 @@ mod tests {
 
     #[test]
     fn a_malformed_log_line_is_an_error() {
-        let text = understood(b"{\"line\":\"panicked\"}").unwrap();
+        let text = parse_line(b"{\"line\":\"panicked\"}").unwrap();
         assert_eq!(text, (None, Body::Line("panicked".to_owned())));
         let denied = b"{\"ok\":false,\"error\":{\"code\":\"denied\",\"message\":\"may not\"}}";
-        assert_eq!(understood(denied), Err("may not".to_owned()));
-        assert!(understood(b"hello").is_err());
+        assert_eq!(parse_line(denied), Err("may not".to_owned()));
+        assert!(parse_line(b"hello").is_err());
     }
 
     /// Simulates a connection that delivers the lines `sent`, and returns the lines that are shown.
@@ -468,7 +472,7 @@ mod tests {
         let mut shown = Vec::new();
         for (own, text) in sent {
             let (own, body) = (own.map(Moment), Body::Line((*text).to_owned()));
-            if !skip.leaves_out(own, &body) {
+            if !skip.skips(own, &body) {
                 seen.record(own, &body);
                 shown.push((*text).to_owned());
             }

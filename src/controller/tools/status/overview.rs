@@ -97,10 +97,10 @@ enum Condition {
     /// The node is running, but its log was deleted.
     WithoutLog,
     Starting,
-    Silent,
+    Unresponsive,
     /// The node reports itself as unhealthy.
-    Ill,
-    Well,
+    Unhealthy,
+    Healthy,
 }
 
 impl Observed {
@@ -134,10 +134,10 @@ impl Observed {
             return Condition::WithoutLog;
         }
         match self.status(node) {
-            Some(status) if status.health == "healthy" => Condition::Well,
-            Some(_) => Condition::Ill,
+            Some(status) if status.health == "healthy" => Condition::Healthy,
+            Some(_) => Condition::Unhealthy,
             None if self.starting.contains_key(node) => Condition::Starting,
-            None => Condition::Silent,
+            None => Condition::Unresponsive,
         }
     }
 }
@@ -157,7 +157,7 @@ pub(crate) fn overview(topology: &Topology, seen: &Observed) -> Overview {
     for (condition, what) in [
         (Condition::WithoutLog, "running although the log was deleted"),
         (Condition::Starting, "starting"),
-        (Condition::Silent, "not answering"),
+        (Condition::Unresponsive, "not answering"),
     ] {
         let names = is(condition);
         if !names.is_empty() {
@@ -166,10 +166,12 @@ pub(crate) fn overview(topology: &Topology, seen: &Observed) -> Overview {
     }
     let (health, why, next) = match (serving, why.is_empty()) {
         _ if !seen.exists => ("no_quorum", never_deployed(topology), how_to_create()),
-        (true, true) if is(Condition::Ill).is_empty() => ("healthy", String::new(), String::new()),
+        (true, true) if is(Condition::Unhealthy).is_empty() => {
+            ("healthy", String::new(), String::new())
+        }
         (true, true) => (
             "degraded",
-            format!("{} not healthy", is_are(&is(Condition::Ill))),
+            format!("{} not healthy", is_are(&is(Condition::Unhealthy))),
             link_advice(seen).unwrap_or_else(|| "see the nodes' errors".to_owned()),
         ),
         (true, false) => ("degraded", why.join("; "), advice(&nodes, seen)),
@@ -221,10 +223,10 @@ fn node_overview(spec: &NodeSpec, seen: &Observed) -> NodeOverview {
             spec.data_dir.display()
         )),
         Condition::Starting => seen.starting.get(name).cloned(),
-        Condition::Well | Condition::Ill => {
+        Condition::Healthy | Condition::Unhealthy => {
             status.map(|status| status.why.clone()).filter(|why| !why.is_empty())
         }
-        Condition::Silent => Some(why_silent(name, pid, seen)),
+        Condition::Unresponsive => Some(why_unresponsive(name, pid, seen)),
     };
     NodeOverview {
         name: name.clone(),
@@ -246,7 +248,7 @@ fn node_overview(spec: &NodeSpec, seen: &Observed) -> NodeOverview {
     }
 }
 
-fn why_silent(name: &str, pid: Option<u32>, seen: &Observed) -> String {
+fn why_unresponsive(name: &str, pid: Option<u32>, seen: &Observed) -> String {
     match (seen.found.get(name), seen.responses.get(name), pid) {
         (Some(Err(error)), _, None) => error.clone(),
         (Some(Ok(found)), _, _) if found.waiting.is_some() => "it waits for credentials".to_owned(),
@@ -285,8 +287,8 @@ fn advice(nodes: &[NodeOverview], seen: &Observed) -> String {
     if let Some(failure) = &seen.failure {
         return failure.hint.clone();
     }
-    if let Some(stopper) = seen.blockers.iter().find(|blocker| blocker.stops_everything()) {
-        return stopper.hint();
+    if let Some(fatal) = seen.blockers.iter().find(|blocker| blocker.stops_everything()) {
+        return fatal.hint();
     }
     let stopped = |node: &&NodeOverview| node.host_reached && !node.running;
     let startable = |node: &&NodeOverview| seen.blocker(&node.name).is_none();

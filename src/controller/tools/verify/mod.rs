@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 use traces::{Campaigns, Probe, acceptor_learner, acceptor_receives, election, proposer_acceptor};
 use transfer::{Timed, Transfer, no_leader};
 use verdict::{
-    Check, Counted, Exchange, Findings, LeaderWatch, NodeCommand, ProposerResponses, Verdict,
+    Check, ElectionCount, Exchange, Findings, LeaderWatch, NodeCommand, ProposerResponses, Verdict,
     client_request, leader_knows, proposer_reachable,
 };
 
@@ -37,7 +37,7 @@ pub const PREFIX: &str = "_verify/";
 const TRANSFERS_MAX: usize = 8;
 
 /// Request timeout, long enough for a request to wait through a few elections.
-const REQUEST_LIMIT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -157,7 +157,7 @@ pub fn verify(
 ) -> Result<Vec<Verdict>, Interrupted> {
     let run = Checks { nodes, roster, run, pace, keys: RefCell::default() };
     let verdicts = run.checks(passive);
-    run.tidy();
+    run.clean_up();
     verdicts
 }
 
@@ -184,9 +184,9 @@ impl Checks<'_> {
         let mut verdicts = BTreeMap::new();
         self.find_earlier();
         verdicts.insert(Check::ProposerReachable, proposer_reachable(self.roster, &self.reach()));
-        self.go_on()?;
+        self.check_interrupt()?;
         verdicts.insert(Check::ClientRequest, client_request(&self.exchange()));
-        self.go_on()?;
+        self.check_interrupt()?;
         let mut elected = false;
         if passive {
             for check in Check::ALL.into_iter().filter(|check| check.disturbs()) {
@@ -198,18 +198,18 @@ impl Checks<'_> {
             verdicts.insert(Check::NoLeader, moved.waited);
             verdicts.insert(Check::Election, moved.elected);
         }
-        self.go_on()?;
+        self.check_interrupt()?;
         let [phases, heard, learned] = self.probe(elected);
         verdicts.insert(Check::ProposerAcceptor, phases);
         verdicts.insert(Check::AcceptorReceives, heard);
         verdicts.insert(Check::AcceptorLearner, learned);
-        self.go_on()?;
+        self.check_interrupt()?;
         verdicts.insert(Check::LeaderKnows, leader_knows(self.roster, &self.watch()));
-        self.go_on()?;
+        self.check_interrupt()?;
         Ok(Check::ALL.into_iter().filter_map(|check| verdicts.remove(&check)).collect())
     }
 
-    fn go_on(&self) -> Result<(), Interrupted> {
+    fn check_interrupt(&self) -> Result<(), Interrupted> {
         if self.nodes.interrupted() {
             Err(Interrupted(format!("{PREFIX}{}/", self.run)))
         } else {
@@ -222,7 +222,7 @@ impl Checks<'_> {
         becomes_true(limit, POLL_INTERVAL, || poll() || self.nodes.interrupted());
     }
 
-    fn everybody(&self) -> Vec<&str> {
+    fn all_nodes(&self) -> Vec<&str> {
         self.roster.members.iter().map(|node| node.name.as_str()).collect()
     }
 
@@ -238,8 +238,9 @@ impl Checks<'_> {
     }
 
     fn request(&self, node: &str, args: &str) -> NodeCommand {
-        let request = Ask::of(node, format!("paxos {args} --timeout {}s", REQUEST_LIMIT.as_secs()));
-        let mut output = self.nodes.ask(&[request], REQUEST_LIMIT + ROUND_TRIP);
+        let request =
+            Ask::of(node, format!("paxos {args} --timeout {}s", REQUEST_TIMEOUT.as_secs()));
+        let mut output = self.nodes.ask(&[request], REQUEST_TIMEOUT + ROUND_TRIP);
         output.pop().unwrap_or_default()
     }
 
@@ -333,14 +334,14 @@ impl Checks<'_> {
 
     fn exchange(&self) -> Vec<Exchange> {
         let names = self.proposers();
-        let timeout = format!("--timeout {}s", REQUEST_LIMIT.as_secs());
+        let timeout = format!("--timeout {}s", REQUEST_TIMEOUT.as_secs());
         let keys: Vec<String> = names.iter().map(|name| self.key("client", name)).collect();
         let value = |name: &str| format!("through-{name}");
         let send = |command: &dyn Fn(&str, &str) -> String| -> Vec<NodeCommand> {
             let requests = names.iter().zip(&keys);
             let requests = requests
                 .map(|(name, key)| Ask::of(name, format!("{} {timeout}", command(name, key))));
-            self.nodes.ask(&requests.collect::<Vec<_>>(), REQUEST_LIMIT + ROUND_TRIP)
+            self.nodes.ask(&requests.collect::<Vec<_>>(), REQUEST_TIMEOUT + ROUND_TRIP)
         };
         let puts = send(&|name, key| format!("paxos put {key} {}", value(name)));
         let gets = send(&|_, key| format!("paxos get {key}"));
@@ -392,11 +393,11 @@ impl Checks<'_> {
                 return CheckedTransfer { waited, elected, is_new: false, is_conclusive: true };
             }
             let command = match only {
-                None => format!("paxos leader resign --timeout {}s", REQUEST_LIMIT.as_secs()),
+                None => format!("paxos leader resign --timeout {}s", REQUEST_TIMEOUT.as_secs()),
                 Some(_) => "paxos leader".to_owned(),
             };
             let request = Ask::of(&before, command);
-            let limit = REQUEST_LIMIT + ROUND_TRIP;
+            let limit = REQUEST_TIMEOUT + ROUND_TRIP;
             let done = self.nodes.ask_meanwhile(&request, &self.streams(&before), limit);
             (transfer.requests, transfer.unreached) = (done.requests, done.unreached);
             if only.is_none() {
@@ -441,7 +442,7 @@ impl Checks<'_> {
 
     /// Returns request streams for the followers, or for the leader if it is the only node.
     fn streams(&self, leader: &str) -> Vec<Stream> {
-        let mut names = self.everybody();
+        let mut names = self.all_nodes();
         if names.len() > 1 {
             names.retain(|name| *name != leader);
         }
@@ -464,7 +465,7 @@ impl Checks<'_> {
                 (Err(_), _) => {}
             }
         }
-        Campaigns { before, recordings, statuses: self.statuses(&self.everybody()) }
+        Campaigns { before, recordings, statuses: self.statuses(&self.all_nodes()) }
     }
 
     fn watch(&self) -> LeaderWatch {
@@ -489,10 +490,10 @@ impl Checks<'_> {
 
     /// Makes a test write and traces it through the leader, acceptors and learners.
     fn probe(&self, elected: bool) -> [Verdict; 3] {
-        let everybody = self.everybody();
+        let all_nodes = self.all_nodes();
         let mut probe = Probe {
             leader: self.leader(),
-            marks: self.marks(&everybody),
+            marks: self.marks(&all_nodes),
             value: format!("seen-{}", self.run),
             elected,
             ..Probe::default()
@@ -525,8 +526,8 @@ impl Checks<'_> {
         let mut verdicts = self.evaluate(&probe);
         self.settle(self.pace.settle, || {
             probe.history = self.histories(&voters);
-            probe.recordings = self.recordings(&everybody, &probe.marks);
-            probe.statuses = self.statuses(&everybody);
+            probe.recordings = self.recordings(&all_nodes, &probe.marks);
+            probe.statuses = self.statuses(&all_nodes);
             probe.reads = self.each(
                 &self.roster.having("learner"),
                 &format!("paxos get {key} --consistency local"),
@@ -566,18 +567,18 @@ impl Checks<'_> {
     }
 
     /// Deletes the test keys. Leftovers are harmless, and the next run deletes them.
-    fn tidy(&self) {
+    fn clean_up(&self) {
         let names = self.proposers();
         let statuses = self.statuses(&names);
         let able = statuses.iter().find(|(_, status)| status.is_ok()).map(|(name, _)| name);
         let Some(node) = leader(&statuses).or_else(|| able.cloned()) else { return };
         let keys = self.keys.borrow();
-        let timeout = REQUEST_LIMIT.as_secs();
+        let timeout = REQUEST_TIMEOUT.as_secs();
         let delete =
             |key: &String| Ask::of(&node, format!("paxos delete {key} --timeout {timeout}s"));
         let requests: Vec<Ask> = keys.iter().map(delete).collect();
         for requests in requests.chunks(DELETES_AT_ONCE) {
-            let _best_effort = self.nodes.ask(requests, REQUEST_LIMIT + ROUND_TRIP);
+            let _best_effort = self.nodes.ask(requests, REQUEST_TIMEOUT + ROUND_TRIP);
         }
     }
 }
@@ -591,7 +592,7 @@ fn recording(output: &NodeCommand) -> Recording {
     if output.done() { read(&output.stdout) } else { Err(output.words()) }
 }
 
-fn elections(output: &NodeCommand) -> Counted {
+fn elections(output: &NodeCommand) -> ElectionCount {
     let line =
         output.stdout.lines().find_map(|line| line.strip_prefix(ELECTIONS)?.trim().parse().ok());
     line.ok_or_else(|| {

@@ -32,7 +32,7 @@ use tokio::time::timeout;
 
 /// Requests that a stream keeps in flight (a write and a read), so that even a very short election
 /// overlaps with a request.
-const OPEN_MAX: usize = 2;
+const IN_FLIGHT_MAX: usize = 2;
 
 /// Maximum requests per stream, enough to last through a leadership transfer.
 const REQUESTS_MAX: usize = 20_000;
@@ -40,21 +40,21 @@ const REQUESTS_MAX: usize = 20_000;
 /// The number of requests in the burst that a stream sends just before the command. These requests
 /// reach the leader through a follower, whereas the command goes to the leader directly. The burst
 /// is long enough that the command reaches the leader before the burst's last requests do.
-const TOPS: usize = 8;
+const BURST_REQUESTS: usize = 8;
 
 /// The limit on concurrent requests that is passed to `paxos batch --window`. It allows for the
 /// regular requests, the burst, and the one request that a stream sends after the command has
 /// finished.
-const WINDOW: usize = OPEN_MAX + TOPS + 1;
+const WINDOW: usize = IN_FLIGHT_MAX + BURST_REQUESTS + 1;
 
 /// Shortened timeout for a node that did not respond to its previous command.
-const SILENT_LIMIT: Duration = Duration::from_secs(1);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long to wait for the streams to start before sending the command anyway.
-const BEGIN_LIMIT: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long to wait for the streams to send their bursts.
-const TOP_LIMIT: Duration = Duration::from_secs(1);
+const BURST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs all eight checks of `paxos-ctl verify` against a live cluster. If `passive` is set, skips
 /// the checks that change the leader. Fails if the operator's credentials are unusable or the user
@@ -98,7 +98,7 @@ impl SshNodes {
 
     /// Returns `limit`, shortened if the node did not respond last time.
     fn timeout_for(&self, node: &str, limit: Duration) -> Duration {
-        if self.silent.borrow().contains(node) { limit.min(SILENT_LIMIT) } else { limit }
+        if self.silent.borrow().contains(node) { limit.min(SHORT_TIMEOUT) } else { limit }
     }
 
     /// Opens a batch connection for a command that will be sent later.
@@ -106,7 +106,7 @@ impl SshNodes {
         let endpoint = self.endpoint(node).ok_or("no such node is known")?;
         let command = format!("paxos batch --window 1 --timeout {}ms", limit.as_millis());
         endpoint
-            .ask(command.as_bytes(), endpoint.with_start_time(BEGIN_LIMIT))
+            .ask(command.as_bytes(), endpoint.with_start_time(START_TIMEOUT))
             .await
             .map_err(|error| error.to_string())
     }
@@ -152,11 +152,11 @@ impl Nodes for SshNodes {
         let begun = Instant::now();
         let (stage, stages) = watch::channel(CommandStage::Flow);
         let (began, mut beginnings) = mpsc::channel(streams.len().max(1));
-        let (topped, mut toppings) = mpsc::channel(streams.len().max(1));
+        let (burst_sent, mut bursts) = mpsc::channel(streams.len().max(1));
         let flow = |stream: &Stream| {
             let endpoint = self.endpoint(&stream.node);
             let (node, key) = (stream.node.clone(), stream.key.clone());
-            let begin = self.timeout_for(&node, BEGIN_LIMIT);
+            let begin = self.timeout_for(&node, START_TIMEOUT);
             let flow = Flow {
                 begun,
                 begin,
@@ -166,30 +166,30 @@ impl Nodes for SshNodes {
                 open: Cell::default(),
                 has_capacity: Notify::new(),
             };
-            let (began, topped) = (began.clone(), topped.clone());
+            let (began, burst_sent) = (began.clone(), burst_sent.clone());
             async move {
                 let requests = match endpoint {
-                    Some(endpoint) => flow.run(&endpoint, &key, began, topped).await,
+                    Some(endpoint) => flow.run(&endpoint, &key, began, burst_sent).await,
                     None => Err("no such node is known".to_owned()),
                 };
                 (node, requests)
             }
         };
         let flows = futures::future::join_all(streams.iter().map(flow));
-        drop((began, topped));
+        drop((began, burst_sent));
         let command = async {
             let stream = self.open(&request.node, limit).await;
             // Wait for all streams to start. Each stream drops its sender for `beginnings` when it
             // receives its first response, so `recv` returns `None` once all have started. Below,
-            // `toppings` signals in the same way that all bursts have been sent.
+            // `bursts` signals in the same way that all bursts have been sent.
             let all = async { while beginnings.recv().await.is_some() {} };
-            let _without_the_others = timeout(BEGIN_LIMIT, all).await;
+            let _without_the_others = timeout(START_TIMEOUT, all).await;
             // Sending fails only if all streams have already ended.
             let _all_broke = stage.send(CommandStage::Burst);
-            let all = async { while toppings.recv().await.is_some() {} };
-            let _without_the_others = timeout(TOP_LIMIT, all).await;
+            let all = async { while bursts.recv().await.is_some() {} };
+            let _without_the_others = timeout(BURST_TIMEOUT, all).await;
             let from = begun.elapsed();
-            let result = over(stream, request, limit).await;
+            let result = run_on_stream(stream, request, limit).await;
             let span = (from, begun.elapsed());
             let _all_broke = stage.send(CommandStage::Over);
             (result, span)
@@ -209,7 +209,7 @@ impl Nodes for SshNodes {
 
 /// Runs a command on an already open batch connection, so that the measured time excludes
 /// connection setup.
-async fn over(
+async fn run_on_stream(
     stream: Result<CommandStream, String>,
     request: &Ask,
     limit: Duration,
@@ -305,14 +305,14 @@ impl Flow {
         endpoint: &NodeEndpoint,
         key: &str,
         began: mpsc::Sender<()>,
-        topped: mpsc::Sender<()>,
+        burst_sent: mpsc::Sender<()>,
     ) -> Result<Vec<Timed>, String> {
         let millis = self.limit.as_millis();
         let command = format!("paxos batch --window {WINDOW} --timeout {millis}ms");
         let stream = endpoint.ask(command.as_bytes(), endpoint.with_start_time(self.begin)).await;
         let CommandStream { mut input, mut output } = stream.map_err(|error| error.to_string())?;
         let ((), why) =
-            futures::join!(self.send(&mut input, key, topped), self.read(&mut output, began));
+            futures::join!(self.send(&mut input, key, burst_sent), self.read(&mut output, began));
         let mut requests = self.sent.into_inner();
         if requests.is_empty() {
             return Err(why);
@@ -324,8 +324,8 @@ impl Flow {
     }
 
     /// Keeps requests in flight until the command has finished, and then sends one final request.
-    async fn send(&self, input: &mut StreamInput, key: &str, topped: mpsc::Sender<()>) {
-        let (mut topped, mut left) = (Some(topped), TOPS);
+    async fn send(&self, input: &mut StreamInput, key: &str, burst_sent: mpsc::Sender<()>) {
+        let (mut burst_sent, mut left) = (Some(burst_sent), BURST_REQUESTS);
         for number in 0..REQUESTS_MAX {
             let stage = self.wait_to_send(left > 0).await;
             let line = match number % 2 {
@@ -344,7 +344,7 @@ impl Flow {
                 CommandStage::Burst => {
                     left = left.saturating_sub(1);
                     if left == 0 {
-                        drop(topped.take());
+                        drop(burst_sent.take());
                     }
                 }
                 CommandStage::Over => break,
@@ -365,7 +365,7 @@ impl Flow {
                 CommandStage::Burst => more,
                 CommandStage::Over => true,
             };
-            if wanted || self.open.get() < OPEN_MAX {
+            if wanted || self.open.get() < IN_FLIGHT_MAX {
                 return stage;
             }
             tokio::select! {

@@ -124,9 +124,9 @@ fn check_candidate(
     node: &str,
     candidate: &Candidate,
 ) {
-    let nobody = BTreeSet::new();
+    let empty = BTreeSet::new();
     for ballot in &candidate.tried {
-        let promises = candidate.promises.get(ballot).unwrap_or(&nobody);
+        let promises = candidate.promises.get(ballot).unwrap_or(&empty);
         let mut voters = roster.having("acceptor");
         voters.retain(|name| promises.contains(*name));
         let list = voters.join(", ");

@@ -349,7 +349,7 @@ pub(super) fn client_request(exchanges: &[Exchange]) -> Verdict {
 }
 
 /// One sample of a proposer's election counter, or the error from reading it.
-pub(super) type Counted = Result<u64, String>;
+pub(super) type ElectionCount = Result<u64, String>;
 
 /// A node's reported state and leader, or the error from querying it.
 pub(super) type StateAndLeader = Result<(String, Option<String>), String>;
@@ -363,7 +363,7 @@ pub(super) struct LeaderWatch {
     /// For each proposer, the samples of its state and reported leader.
     pub states: BTreeMap<String, Vec<StateAndLeader>>,
     /// For each proposer, the samples of how many elections it has started.
-    pub elections: BTreeMap<String, Vec<Counted>>,
+    pub elections: BTreeMap<String, Vec<ElectionCount>>,
     pub writes: Vec<NodeCommand>,
 }
 

@@ -23,7 +23,7 @@ pub(crate) const LOCK_PID: &str = "PAXOS_LOCK_PID";
 
 static INTERRUPTS: Mutex<Option<Interrupts>> = Mutex::new(None);
 
-static WENT_ELSEWHERE: AtomicBool = AtomicBool::new(false);
+static WAS_MISSED: AtomicBool = AtomicBool::new(false);
 
 /// Returns the process id of the `paxos lock` that this process runs under, directly or indirectly.
 pub(crate) fn enclosing_lock() -> Option<Pid> {
@@ -45,8 +45,8 @@ pub(crate) fn listen() {
 
 /// Records that the user pressed Ctrl-C while a child's process group was in the foreground. The
 /// terminal signals only the foreground group, so this process did not receive that SIGINT.
-pub(crate) fn went_elsewhere() {
-    WENT_ELSEWHERE.store(true, Ordering::Relaxed);
+pub(crate) fn record_missed() {
+    WAS_MISSED.store(true, Ordering::Relaxed);
 }
 
 /// Kills this process with SIGINT if Ctrl-C was pressed, and otherwise returns. Call this just
@@ -56,7 +56,7 @@ pub(crate) fn die_if_pressed() {
     else {
         return;
     };
-    let was_missed = WENT_ELSEWHERE.load(Ordering::Relaxed);
+    let was_missed = WAS_MISSED.load(Ordering::Relaxed);
     if was_missed {
         let _we_are_in_it = kill_current_process_group(Signal::INT);
     }

@@ -148,7 +148,7 @@ impl Job {
         if let Some(ear) = self.ear.take().filter(|_| was_lent)
             && ear.saw_ctrl_c().await
         {
-            crate::ctrl_c::went_elsewhere();
+            crate::ctrl_c::record_missed();
         }
     }
 

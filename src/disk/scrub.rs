@@ -10,7 +10,7 @@
 //! segments.
 
 use super::files::Storage;
-use super::log::queue::Shared;
+use super::log::queue::SharedLog;
 use super::log::segment::segment_path;
 use super::log::segment_reader::SegmentReader;
 use super::{LogError, LogOwner};
@@ -50,7 +50,7 @@ impl ScrubPace {
     }
 
     /// Records the end of a pass over this many bytes.
-    pub(super) fn passed(&mut self, bytes: u64, now: Duration) {
+    pub(super) fn finish_pass(&mut self, bytes: u64, now: Duration) {
         let pause = Duration::from_secs(bytes / BYTES_PER_SECOND);
         self.next = Some(now + pause.max(PASS_PAUSE_MIN));
     }
@@ -69,7 +69,7 @@ pub(crate) struct Extent {
 
 /// Periodically verifies all segments of a log.
 pub(crate) struct LogScrub {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
     directory: PathBuf,
     owner: LogOwner,
     storage: Arc<dyn Storage>,
@@ -87,7 +87,7 @@ struct Pass {
 
 impl LogScrub {
     pub(super) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<SharedLog>,
         directory: PathBuf,
         owner: LogOwner,
         storage: Arc<dyn Storage>,
@@ -97,7 +97,7 @@ impl LogScrub {
     }
 
     /// Creates another scrubber for the same log, for use on another thread.
-    pub(super) fn again(&self) -> LogScrub {
+    pub(super) fn clone_handle(&self) -> LogScrub {
         let (shared, storage) = (Arc::clone(&self.shared), Arc::clone(&self.storage));
         LogScrub::new(shared, self.directory.clone(), self.owner.clone(), storage)
     }
@@ -123,7 +123,7 @@ impl LogScrub {
             // could not be repaired until then anyway.
             self.check_names();
             if !self.shared.is_directory_missing() {
-                self.shared.found_damage(segment, None, &error);
+                self.shared.report_damage(segment, None, &error);
             }
             false
         });
@@ -131,7 +131,7 @@ impl LogScrub {
             pass.left.first_segment = self.shared.extent().first_segment.max(segment + 1);
         }
         if pass.left.first_segment > pass.left.last_segment {
-            self.pace.passed(pass.bytes, now);
+            self.pace.finish_pass(pass.bytes, now);
             return false;
         }
         self.pass = Some(pass);
@@ -159,7 +159,11 @@ impl LogScrub {
                 || (number == last_segment && open_file.is_some_and(is_replaced))
             {
                 let why = "the file was deleted or replaced".to_owned();
-                self.shared.found_damage(number, None, &LogError::Corrupt { path, offset: 0, why });
+                self.shared.report_damage(
+                    number,
+                    None,
+                    &LogError::Corrupt { path, offset: 0, why },
+                );
                 return;
             }
         }
@@ -206,9 +210,9 @@ mod tests {
     fn the_more_a_pass_reads_the_later_the_next_begins() {
         let (mut pace, at) = (ScrubPace::default(), Duration::from_secs);
         assert_eq!([100, 129, 130].map(|now| pace.is_due(at(now))), [false, false, true]);
-        pace.passed(1 << 20, at(130));
+        pace.finish_pass(1 << 20, at(130));
         assert_eq!([159, 160].map(|now| pace.is_due(at(now))), [false, true]);
-        pace.passed(600 << 20, at(200));
+        pace.finish_pass(600 << 20, at(200));
         assert_eq!([799, 800].map(|now| pace.is_due(at(now))), [false, true]);
     }
 }

@@ -23,7 +23,7 @@ use old_views::{Age, OldViews, ViewOrigin};
 use queues::Queues;
 use std::ops::Bound;
 use std::sync::Arc;
-use tree::{Made, Tree, Value};
+use tree::{ComputedValue, Tree, Value};
 use tree_keys::TreeKey;
 
 /// All data of a store. A snapshot has the same type.
@@ -246,8 +246,8 @@ impl Engine for MemoryEngine {
         make: impl FnOnce(Option<&[u8]>) -> Row,
     ) -> (Option<Row>, Row) {
         let mut after = None;
-        let made = Made(|row: Option<&[u8]>| Row::clone(after.insert(make(row))));
-        let before = self.spaces[Space::Keys as usize].insert(key, made);
+        let computed = ComputedValue(|row: Option<&[u8]>| Row::clone(after.insert(make(row))));
+        let before = self.spaces[Space::Keys as usize].insert(key, computed);
         let after = after.expect("every insert makes its value");
         let lengths = [before.as_ref().map(|row| row.len()), Some(after.len())];
         self.count_change(Space::Keys, key.len(), lengths);

@@ -26,10 +26,10 @@ pub(crate) const VIEW_REVOKED: &str = "this read was ended: it was the oldest of
 
 /// The registry of a store's revocable views. It is shared by the store and all of its views.
 #[derive(Debug, Default)]
-pub(crate) struct OldViews(Mutex<Register>);
+pub(crate) struct OldViews(Mutex<ViewRegistry>);
 
 #[derive(Debug, Default)]
-struct Register {
+struct ViewRegistry {
     /// The registered views, oldest first.
     held: Vec<(Age, Weak<dyn Revocable>)>,
     /// Whether the node has dropped the store.
@@ -88,13 +88,13 @@ impl<T: Send + 'static> OldView<T> {
         let held = SharedView { is_revoked: AtomicBool::new(false), view: Mutex::new(Some(view)) };
         let held = Arc::new(held);
         if let Some(ViewOrigin { views, age }) = origin {
-            let mut register = lock(&views.0);
-            if register.is_closed {
+            let mut registry = lock(&views.0);
+            if registry.is_closed {
                 held.revoke();
             }
             let position =
-                register.held.partition_point(|(other, _)| other.replaced <= age.replaced);
-            register.held.insert(position, (age, Arc::<SharedView<T>>::downgrade(&held)));
+                registry.held.partition_point(|(other, _)| other.replaced <= age.replaced);
+            registry.held.insert(position, (age, Arc::<SharedView<T>>::downgrade(&held)));
         }
         OldView(held)
     }
@@ -123,7 +123,7 @@ impl Drop for RevokedViews {
     }
 }
 
-impl Register {
+impl ViewRegistry {
     fn revoke_oldest(&mut self, count: usize) -> Option<RevokedViews> {
         let revoked: Vec<_> = self.held.drain(..count).filter_map(|(_, h)| h.upgrade()).collect();
         revoked.iter().for_each(|holder| holder.revoke());
@@ -135,23 +135,23 @@ impl ViewOrigin {
     /// Revokes the oldest views until the rest fit within the limit. `self` must describe the
     /// store's current state.
     pub(crate) fn trim(&self) -> Option<RevokedViews> {
-        let mut register = lock(&self.views.0);
-        register.held.retain(|(_, holder)| holder.strong_count() > 0);
+        let mut registry = lock(&self.views.0);
+        registry.held.retain(|(_, holder)| holder.strong_count() > 0);
         let (mut next, mut kept, mut largest) = (self.age.replaced, 0, self.age.memory);
-        let too_old = register.held.iter().rposition(|(age, _)| {
+        let too_old = registry.held.iter().rposition(|(age, _)| {
             kept += next.saturating_sub(age.replaced).min(age.memory);
             (next, largest) = (age.replaced, largest.max(age.memory));
             kept > largest + SPARE_BYTES
         })?;
-        register.revoke_oldest(too_old + 1)
+        registry.revoke_oldest(too_old + 1)
     }
 
     /// Revokes all views. Call this when the node drops the store.
     pub(crate) fn close(&self) -> Option<RevokedViews> {
-        let mut register = lock(&self.views.0);
-        register.is_closed = true;
-        let count = register.held.len();
-        register.revoke_oldest(count)
+        let mut registry = lock(&self.views.0);
+        registry.is_closed = true;
+        let count = registry.held.len();
+        registry.revoke_oldest(count)
     }
 
     /// Returns whether both origins belong to the same store.
@@ -162,7 +162,7 @@ impl ViewOrigin {
 
 /// Drops `memory` on a background thread. Freeing a store of several gigabytes takes seconds, which
 /// would otherwise delay this node's votes.
-pub(crate) fn free_elsewhere(memory: impl Send + 'static) {
+pub(crate) fn drop_in_background(memory: impl Send + 'static) {
     // If the thread cannot be started, the memory is freed on the current thread.
     let _thread =
         std::thread::Builder::new().name("free-memory".into()).spawn(move || drop(memory));

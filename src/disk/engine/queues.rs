@@ -13,9 +13,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// A key or a value. The keys and values of outcomes are short enough to be stored inline.
-pub(super) type Short = SmallVec<[u8; 23]>;
+pub(super) type InlineBytes = SmallVec<[u8; 23]>;
 
-type Ring = VecDeque<(Short, Short)>;
+type Ring = VecDeque<(InlineBytes, InlineBytes)>;
 
 /// A ring is never shrunk below this capacity.
 const KEPT_CAPACITY: usize = 64;
@@ -70,13 +70,13 @@ impl Queues {
     }
 
     /// Inserts a row, and returns the previous value.
-    pub(super) fn insert(&mut self, key: &[u8], value: &[u8]) -> Option<Short> {
+    pub(super) fn insert(&mut self, key: &[u8], value: &[u8]) -> Option<InlineBytes> {
         let ring = Arc::make_mut(Arc::make_mut(&mut self.0).entry(ring_of(key)).or_default());
-        let value = Short::from_slice(value);
+        let value = InlineBytes::from_slice(value);
         match search(ring, key) {
             Ok(at) => Some(std::mem::replace(&mut ring[at].1, value)),
             Err(at) => {
-                let row = (Short::from_slice(key), value);
+                let row = (InlineBytes::from_slice(key), value);
                 if at == ring.len() {
                     ring.push_back(row);
                 } else {
@@ -87,7 +87,7 @@ impl Queues {
         }
     }
 
-    pub(super) fn remove(&mut self, key: &[u8]) -> Option<Short> {
+    pub(super) fn remove(&mut self, key: &[u8]) -> Option<InlineBytes> {
         let rings = Arc::make_mut(&mut self.0);
         let ring = rings.get_mut(&ring_of(key))?;
         let at = search(ring, key).ok()?;
@@ -132,19 +132,20 @@ mod tests {
     fn it_behaves_as_a_sorted_map_and_clones_never_change() {
         let mut random = StdRng::seed_from_u64(1);
         // Short keys, keys that end in zeros, and keys that share a ring.
-        let mut key = || -> Short {
+        let mut key = || -> InlineBytes {
             let length = [0, 1, 7, 8, 9, 10, 10, 10][random.random_range(0..8)];
             let most = |at| [1, 0, 0, 0, 0, 0, 0, 1, 3, 3][at];
             (0..length).map(|at: usize| random.random_range(0..=most(at))).collect()
         };
-        let (mut queues, mut model) = (Queues::default(), BTreeMap::<Short, Short>::new());
+        let (mut queues, mut model) =
+            (Queues::default(), BTreeMap::<InlineBytes, InlineBytes>::new());
         for step in 0..3000_u32 {
             let (old, old_model) = (queues.clone(), model.clone());
             let (changed, queried) = (key(), key());
             if step % 5 < 2 {
                 assert_eq!(queues.remove(&changed), model.remove(&changed));
             } else {
-                let value = Short::from_slice(&step.to_be_bytes());
+                let value = InlineBytes::from_slice(&step.to_be_bytes());
                 let replaced = queues.insert(&changed, &value);
                 assert_eq!(replaced, model.insert(changed, value));
             }

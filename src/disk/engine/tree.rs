@@ -90,9 +90,9 @@ impl NewValue for &[u8] {
 
 /// A function that computes the new value from the old value, if there is one. The insert returns
 /// the old value.
-pub(crate) struct Made<F>(pub F);
+pub(crate) struct ComputedValue<F>(pub F);
 
-impl<F: FnOnce(Option<&[u8]>) -> Value> NewValue for Made<F> {
+impl<F: FnOnce(Option<&[u8]>) -> Value> NewValue for ComputedValue<F> {
     type Old = Value;
 
     fn replace(self, old: &mut Value) -> Value {

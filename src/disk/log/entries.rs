@@ -3,9 +3,9 @@
 //!
 //! Reads block on the disk, so [`super::reader`] performs the reads for peers on a separate thread.
 
-use super::queue::Shared;
+use super::queue::SharedLog;
 use super::segment::{FRAME_HEADER_BYTES, claimed_frame_bytes, read_frame, segment_path};
-use super::{Found, FrameLocation};
+use super::{EntrySource, FrameLocation};
 use crate::disk::files::{Handle, Storage};
 use crate::disk::{LogError, command_bytes};
 use crate::paxos::ballot::Slot;
@@ -31,7 +31,7 @@ const ENTRY_BYTES: usize = 64;
 
 /// Reads the entries of an open log.
 pub(crate) struct Entries {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
     directory: PathBuf,
     storage: Arc<dyn Storage>,
 }
@@ -62,13 +62,17 @@ impl Chunk {
 }
 
 impl Entries {
-    pub(crate) fn new(shared: Arc<Shared>, directory: &Path, storage: Arc<dyn Storage>) -> Entries {
+    pub(crate) fn new(
+        shared: Arc<SharedLog>,
+        directory: &Path,
+        storage: Arc<dyn Storage>,
+    ) -> Entries {
         let directory = directory.to_owned();
         Entries { shared, directory, storage }
     }
 
     /// Returns another handle to the same log, for use on another thread.
-    pub(crate) fn again(&self) -> Entries {
+    pub(crate) fn clone_handle(&self) -> Entries {
         Entries::new(Arc::clone(&self.shared), &self.directory, Arc::clone(&self.storage))
     }
 
@@ -92,15 +96,15 @@ impl Entries {
         let mut slot = first;
         for item in found {
             let entry = match item {
-                Found::Waiting(entry) => entry,
-                Found::OnDisk(location) => {
+                EntrySource::Waiting(entry) => entry,
+                EntrySource::OnDisk(location) => {
                     match self.read_entry(slot, location, &mut chunk) {
                         Ok(entry) => entry,
                         // The log was truncated after the lookup, which deleted the segment. This
                         // is not damage.
                         Err(_) if self.shared.is_dropped(slot) => break,
                         Err(error) => {
-                            self.shared.found_damage(location.in_file().0, Some(slot), &error);
+                            self.shared.report_damage(location.in_file().0, Some(slot), &error);
                             // If any entries were read before the error, return them instead.
                             if entries.is_empty() {
                                 return Err(error);

@@ -29,11 +29,11 @@ pub(crate) struct SlotIndex<P> {
     /// Locations of the slots from `first` to the end of the chosen prefix.
     chosen: VecDeque<P>,
     /// Locations of the slots above the chosen prefix.
-    open: SlotMap<Open<P>>,
+    open: SlotMap<OpenSlot<P>>,
 }
 
 #[derive(Debug, Clone)]
-struct Open<P> {
+struct OpenSlot<P> {
     location: P,
     learned: bool,
 }
@@ -85,12 +85,12 @@ impl<P: Clone> SlotIndex<P> {
                 let learned = self.open.get(vote.slot).is_some_and(|open| open.learned);
                 if !learned {
                     let location = location(&vote.entry);
-                    self.open.insert(vote.slot, Open { location, learned: false });
+                    self.open.insert(vote.slot, OpenSlot { location, learned: false });
                 }
             }
             Record::Learned { slot, entry } if *slot > self.chosen() => {
                 let location = location(entry);
-                self.open.insert(*slot, Open { location, learned: true });
+                self.open.insert(*slot, OpenSlot { location, learned: true });
             }
             Record::Chosen(up_to) => {
                 while self.chosen() < *up_to {

@@ -25,14 +25,14 @@ struct MemoryState {
     full: bool,
     /// A counter that increases on every open or crash. Each `MemoryLog` remembers the value at
     /// which it was opened, and may append only while the counter still has that value.
-    life: u64,
+    generation: u64,
 }
 
 /// A [`Log`] over a [`MemoryDisk`].
 #[derive(Debug)]
 pub struct MemoryLog {
     disk: MemoryDisk,
-    life: u64,
+    generation: u64,
     index: SlotIndex<Arc<Entry<Bytes>>>,
 }
 
@@ -50,14 +50,14 @@ impl MemoryDisk {
     pub fn open(&self) -> Result<(MemoryLog, Recovered<Bytes>), ReplayError> {
         self.crash(0);
         let mut state = self.state();
-        state.life += 1;
+        state.generation += 1;
         let mut recovered = Recovered::default();
         let mut index = SlotIndex::after(Slot(0));
         for record in &state.records {
             recovered.replay(record.clone())?;
             index.apply(record, Arc::clone);
         }
-        let log = MemoryLog { disk: self.clone(), life: state.life, index };
+        let log = MemoryLog { disk: self.clone(), generation: state.generation, index };
         Ok((log, recovered))
     }
 
@@ -80,7 +80,7 @@ impl MemoryDisk {
         let left = (state.durable + kept).min(state.records.len());
         state.records.truncate(left);
         state.durable = left;
-        state.life += 1;
+        state.generation += 1;
     }
 
     /// Sets the result of [`Log::is_full`].
@@ -100,7 +100,7 @@ impl Log for MemoryLog {
     /// simulated process is then dead.
     fn append(&mut self, records: Vec<Record<Bytes>>) {
         let mut state = self.disk.state();
-        assert_eq!(state.life, self.life, "a dead process appends to its log");
+        assert_eq!(state.generation, self.generation, "a dead process appends to its log");
         for record in records {
             self.index.apply(&record, Arc::clone);
             state.records.push(record);

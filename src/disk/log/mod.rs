@@ -48,8 +48,8 @@ use crate::telemetry::watchdog::Beat;
 use bytes::Bytes;
 use entries::Entries;
 use index::SlotIndex;
-use queue::Shared;
-use reader::{Reader, ReaderThread, Requests};
+use queue::SharedLog;
+use reader::{LogReadQueue, Reader, ReaderThread};
 use recovery::{Replayed, Visit, read, replay};
 use segment::{BLOCK_ALIGNMENT, HEADER_BYTES, NAME_BYTES_MAX, is_segment};
 use spare::first_segment;
@@ -138,13 +138,13 @@ impl FrameLocation {
 
 /// The log of one node. Dropping it writes the queued records and stops the log's threads.
 pub struct DiskLog {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
     /// The position of the next record.
     end: LogPosition,
     /// Performs blocking reads.
     entries: Entries,
     /// Queues asynchronous reads for the reader.
-    requests: Arc<Requests>,
+    requests: Arc<LogReadQueue>,
     /// The scrubber, which checks segments for corruption. Each reader gets its own copy.
     scrub: LogScrub,
     /// The writer's thread, or `None` if the caller drives the writer.
@@ -250,7 +250,7 @@ pub fn open_stepped(
     metrics.segments.set(i64::try_from(segments).unwrap_or(i64::MAX));
     metrics.bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
     let end = recovered.end;
-    let shared = Arc::new(Shared::new(index, metrics, beat));
+    let shared = Arc::new(SharedLog::new(index, metrics, beat));
     let files = Arc::clone(&storage);
     let writer =
         Writer::new(Arc::clone(&shared), directory, segment, retention, end, settings, files);
@@ -396,7 +396,7 @@ impl Log for DiskLog {
 }
 
 /// Where a slot's value was found.
-pub(super) enum Found {
+pub(super) enum EntrySource {
     /// In the queue, not yet written.
     Waiting(Arc<Entry<Bytes>>),
     /// In a segment file.
@@ -411,7 +411,11 @@ impl DiskLog {
 
     /// Creates a reader that serves the requests of peers. The caller must drive it with `step`.
     pub fn reader(&self) -> Reader {
-        Reader::new(self.entries.again(), Arc::clone(&self.requests), self.scrub.again())
+        Reader::new(
+            self.entries.clone_handle(),
+            Arc::clone(&self.requests),
+            self.scrub.clone_handle(),
+        )
     }
 }
 
@@ -430,16 +434,16 @@ impl Drop for DiskLog {
 }
 
 /// The state that the node's thread and the writer share.
-pub(super) struct Books {
+pub(super) struct LocationIndex {
     pub index: SlotIndex<FrameLocation>,
     /// The values of the queued records, in log order.
     pub waiting: std::collections::VecDeque<(LogPosition, Arc<Entry<Bytes>>)>,
 }
 
-impl Books {
+impl LocationIndex {
     /// Indexes an appended record.
     pub(super) fn index_queued(&mut self, position: LogPosition, record: &Record<Bytes>) {
-        let Books { index, waiting } = self;
+        let LocationIndex { index, waiting } = self;
         index.apply(record, |entry| {
             waiting.push_back((position, entry.clone()));
             FrameLocation::waiting(position)
@@ -448,7 +452,12 @@ impl Books {
 
     /// Updates the index after a queued record has been written to disk. The record is at the log
     /// position `position`, and holds a value for `slot`.
-    pub(super) fn settle(&mut self, slot: Slot, position: LogPosition, location: FrameLocation) {
+    pub(super) fn mark_durable(
+        &mut self,
+        slot: Slot,
+        position: LogPosition,
+        location: FrameLocation,
+    ) {
         if self.waiting.pop_front_if(|(first, _)| *first == position).is_none() {
             return;
         }
@@ -462,7 +471,7 @@ impl Books {
 
     /// Locates the chosen values of `first..=last`. Stops after `count_max` values or at the first
     /// slot that is not available.
-    pub(super) fn look_up(&self, first: Slot, last: Slot, count_max: usize) -> Vec<Found> {
+    pub(super) fn look_up(&self, first: Slot, last: Slot, count_max: usize) -> Vec<EntrySource> {
         let mut found = Vec::new();
         let mut slot = first;
         while slot <= last && found.len() < count_max {
@@ -471,9 +480,9 @@ impl Books {
                 Some(position) => {
                     let at = self.waiting.binary_search_by_key(&position, |(it, _)| *it);
                     let at = at.expect("what is not in a file waits in memory");
-                    Found::Waiting(self.waiting[at].1.clone())
+                    EntrySource::Waiting(self.waiting[at].1.clone())
                 }
-                None => Found::OnDisk(*location),
+                None => EntrySource::OnDisk(*location),
             });
             slot = slot.next();
         }

@@ -2,7 +2,7 @@
 //! write, and the status of disk space and of damaged segment files.
 
 use super::index::SlotIndex;
-use super::{Books, Found, FrameLocation};
+use super::{EntrySource, FrameLocation, LocationIndex};
 use crate::disk::scrub::Extent;
 use crate::disk::{LAZY_SYNC, LogDamage, LogError, command_bytes};
 use crate::paxos::ballot::Slot;
@@ -25,7 +25,7 @@ const RECORD_OVERHEAD_BYTES: usize = 128;
 const LAZY_BYTES_MAX: usize = 2 << 20;
 
 /// The state shared by the node's thread and the writer. No lock is held during a system call.
-pub(crate) struct Shared {
+pub(crate) struct SharedLog {
     state: Mutex<QueueState>,
     /// Signalled when a sync is requested or the log is closing.
     wake: Condvar,
@@ -47,12 +47,12 @@ struct QueueState {
     /// Size of the records that are appended and not yet durable.
     waiting_bytes: usize,
     /// Whether a sync has been requested for the queued records.
-    wanted: bool,
+    sync_requested: bool,
     /// Whether the writer is waiting on `wake`. If it is not, `sync` skips the notification, which
     /// would cost a system call.
     is_asleep: bool,
     stopping: bool,
-    books: Books,
+    locations: LocationIndex,
     extent: Extent,
     /// The newest segment that is damaged and still needed.
     damage: Option<(u64, LogDamage)>,
@@ -63,30 +63,38 @@ struct QueueState {
 }
 
 /// The metadata that the writer keeps for an encoded record until the record is durable.
-pub(crate) struct Written {
+pub(crate) struct WrittenRecord {
     pub position: LogPosition,
     pub slot: Option<Slot>,
     pub bytes: usize,
     pub frame_at: usize,
 }
 
-impl Written {
-    pub(crate) fn new(record: &Record<Bytes>, position: LogPosition, frame_at: usize) -> Written {
-        Written { position, slot: slot_of(record), bytes: record_bytes(record), frame_at }
+impl WrittenRecord {
+    pub(crate) fn new(
+        record: &Record<Bytes>,
+        position: LogPosition,
+        frame_at: usize,
+    ) -> WrittenRecord {
+        WrittenRecord { position, slot: slot_of(record), bytes: record_bytes(record), frame_at }
     }
 }
 
-impl Shared {
-    pub(crate) fn new(index: SlotIndex<FrameLocation>, metrics: LogMetrics, beat: Beat) -> Shared {
-        let books = Books { index, waiting: VecDeque::new() };
+impl SharedLog {
+    pub(crate) fn new(
+        index: SlotIndex<FrameLocation>,
+        metrics: LogMetrics,
+        beat: Beat,
+    ) -> SharedLog {
+        let locations = LocationIndex { index, waiting: VecDeque::new() };
         let queue = VecDeque::new();
         let state = QueueState {
             queue,
             waiting_bytes: 0,
-            wanted: false,
+            sync_requested: false,
             is_asleep: false,
             stopping: false,
-            books,
+            locations,
             extent: Extent::default(),
             damage: None,
             is_damage_new: false,
@@ -94,7 +102,7 @@ impl Shared {
         };
         let (state, wake) = (Mutex::new(state), Condvar::new());
         let (lacks_space, lacks_inodes, expects_truncation, allows_sparse) = Default::default();
-        Shared {
+        SharedLog {
             state,
             wake,
             lacks_space,
@@ -115,7 +123,7 @@ impl Shared {
         let mut state = self.state();
         for record in &records {
             state.waiting_bytes += record_bytes(record);
-            state.books.index_queued(end, record);
+            state.locations.index_queued(end, record);
             end = LogPosition(end.0 + 1);
         }
         state.queue.extend(records);
@@ -134,7 +142,7 @@ impl Shared {
     /// Requests that all queued records are written now.
     pub(crate) fn sync(&self) {
         let mut state = self.state();
-        state.wanted = true;
+        state.sync_requested = true;
         if std::mem::take(&mut state.is_asleep) {
             drop(state);
             self.wake.notify_one();
@@ -155,7 +163,7 @@ impl Shared {
     }
 
     /// After a disk-full error in `directory`, records whether the cause is a lack of inodes.
-    pub(super) fn find_cause(&self, directory: &std::path::Path) {
+    pub(super) fn check_inodes(&self, directory: &std::path::Path) {
         self.lacks_inodes.store(crate::disk::files::lacks_inodes(directory), Ordering::Relaxed);
     }
 
@@ -193,7 +201,7 @@ impl Shared {
     }
 
     /// Records that `segment` is unreadable. `slot` is the slot whose read failed, if known.
-    pub(crate) fn found_damage(&self, segment: u64, slot: Option<Slot>, error: &LogError) {
+    pub(crate) fn report_damage(&self, segment: u64, slot: Option<Slot>, error: &LogError) {
         let mut state = self.state();
         if segment < state.extent.first_segment {
             return;
@@ -264,13 +272,13 @@ impl Shared {
         }
     }
 
-    pub(super) fn look_up(&self, first: Slot, last: Slot, count_max: usize) -> Vec<Found> {
-        self.state().books.look_up(first, last, count_max)
+    pub(super) fn look_up(&self, first: Slot, last: Slot, count_max: usize) -> Vec<EntrySource> {
+        self.state().locations.look_up(first, last, count_max)
     }
 
     /// Returns whether `slot` has been truncated from the log because a snapshot covers it.
     pub(super) fn is_dropped(&self, slot: Slot) -> bool {
-        slot < self.state().books.index.first()
+        slot < self.state().locations.index.first()
     }
 
     /// Asks the writer to exit once the queue is empty.
@@ -285,15 +293,15 @@ impl Shared {
     }
 
     /// Returns whether the writer has urgent work: a requested sync or newly found damage.
-    pub(crate) fn is_wanted(&self) -> bool {
+    pub(crate) fn has_urgent_work(&self) -> bool {
         let state = self.state();
-        (state.wanted && !state.queue.is_empty()) || state.is_damage_new
+        (state.sync_requested && !state.queue.is_empty()) || state.is_damage_new
     }
 
     /// Takes all queued records without blocking.
     pub(super) fn take_queue(&self) -> VecDeque<Record<Bytes>> {
         let mut state = self.state();
-        state.wanted = false;
+        state.sync_requested = false;
         std::mem::take(&mut state.queue)
     }
 
@@ -303,7 +311,7 @@ impl Shared {
     pub(super) fn wait_for_work(&self) -> bool {
         loop {
             self.beat.busy(Work::Waiting);
-            let idle = |state: &mut QueueState| !state.wanted && !state.stopping;
+            let idle = |state: &mut QueueState| !state.sync_requested && !state.stopping;
             let mut state = self.state();
             state.is_asleep = true;
             let waited = self.wake.wait_timeout_while(state, LAZY_SYNC, idle);
@@ -312,7 +320,7 @@ impl Shared {
             if !state.queue.is_empty() || state.is_damage_new {
                 return true;
             }
-            state.wanted = false;
+            state.sync_requested = false;
             if state.stopping {
                 return false;
             }
@@ -322,20 +330,20 @@ impl Shared {
     /// Sleeps for `retry` after a disk-full error. Returns `true` if the log is closing.
     pub(super) fn wait_for_space(&self, retry: Duration) -> bool {
         self.beat.busy(Work::NoRoom);
-        let going_on = |state: &mut QueueState| !state.stopping;
-        let waited = self.wake.wait_timeout_while(self.state(), retry, going_on);
+        let is_running = |state: &mut QueueState| !state.stopping;
+        let waited = self.wake.wait_timeout_while(self.state(), retry, is_running);
         waited.expect("see state()").0.stopping
     }
 
     /// Stores the on-disk locations of the `written` records, which have just become durable.
-    pub(super) fn settle(&self, written: &[Written], segment: u64, block_offset: u64) {
+    pub(super) fn mark_durable(&self, written: &[WrittenRecord], segment: u64, block_offset: u64) {
         let mut state = self.state();
         for record in written {
             state.waiting_bytes -= record.bytes;
             if let Some(slot) = record.slot {
                 let location =
                     FrameLocation::on_disk(segment, block_offset + record.frame_at as u64);
-                state.books.settle(slot, record.position, location);
+                state.locations.mark_durable(slot, record.position, location);
             }
         }
         self.count_queue(&state);

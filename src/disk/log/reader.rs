@@ -46,7 +46,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The queue of read requests from peers.
 #[derive(Default)]
-pub(crate) struct Requests {
+pub(crate) struct LogReadQueue {
     state: Mutex<ReaderState>,
     /// Signalled when a request arrives or the log closes.
     wake: Condvar,
@@ -58,7 +58,7 @@ struct ReaderState {
     stopping: bool,
 }
 
-impl Requests {
+impl LogReadQueue {
     fn state(&self) -> MutexGuard<'_, ReaderState> {
         self.state.lock().expect("a thread that panics with the log in hand ends the process")
     }
@@ -100,7 +100,7 @@ impl Requests {
 /// The part of the log that reads for peers.
 pub struct Reader {
     entries: Entries,
-    requests: Arc<Requests>,
+    requests: Arc<LogReadQueue>,
     /// The part of the current request that has not been read yet, and the number of bytes that the
     /// response may still contain (its budget).
     left: Option<(LogRead, usize)>,
@@ -108,7 +108,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub(crate) fn new(entries: Entries, requests: Arc<Requests>, scrub: LogScrub) -> Reader {
+    pub(crate) fn new(entries: Entries, requests: Arc<LogReadQueue>, scrub: LogScrub) -> Reader {
         Reader { entries, requests, left: None, scrub }
     }
 
@@ -155,7 +155,7 @@ impl Reader {
     ///
     /// Nodes without a Paxos role request one chunk at a time, and so does a node that reads its
     /// own log. Their reads are therefore never throttled.
-    fn may_be_slow(&self) -> bool {
+    fn may_throttle(&self) -> bool {
         let state = self.requests.state();
         let mut all = self.left.iter().map(|(read, _)| read).chain(&state.waiting);
         all.next().is_some_and(|read| read.pieces > 1) && all.next().is_none()
@@ -169,8 +169,8 @@ impl Reader {
             while self.is_wanted() && !self.requests.state().stopping {
                 beat.busy(Work::Reading);
                 let begun = clock.elapsed();
-                let is_slow =
-                    pace.is_slow(self.entries.written_bytes(), begun) && self.may_be_slow();
+                let is_slow = pace.should_throttle(self.entries.written_bytes(), begun)
+                    && self.may_throttle();
                 let read = self.read(if is_slow { SMALL_CHUNK_BYTES } else { CHUNK_BYTES });
                 let Some(read) = read else { continue };
                 let chunks = bytes_of(&read.entries) as f64 / SMALL_CHUNK_BYTES as f64;
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn the_queue_is_bounded_and_holds_one_request_per_peer() {
-        let requests = Requests::default();
+        let requests = LogReadQueue::default();
         (1..=2 * PEERS_WAITING_MAX as u64).for_each(|peer| requests.push(read(peer, 1)));
         requests.push(read(1, 7));
         assert_eq!(requests.take(), Some(read(1, 7)));

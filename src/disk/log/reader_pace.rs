@@ -18,14 +18,14 @@ pub(super) const SMALL_CHUNK_INTERVAL: Duration = Duration::from_millis(8);
 /// Below the range, hardly any clients are writing, so reading at full speed does no harm. Above
 /// the range, new entries arrive so fast that a throttled peer would take too long to catch up. The
 /// upper bound of 4 MiB/s is a quarter of the throttled read rate.
-const SPARED_GROWTH: std::ops::Range<f64> = 1024.0..(4 << 20) as f64;
+const THROTTLED_GROWTH: std::ops::Range<f64> = 1024.0..(4 << 20) as f64;
 
 /// The shortest interval over which the log's growth is measured.
-const MEASURED_OVER: Duration = Duration::from_millis(250);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// If the previous sample is older than this, the growth since that sample says little about the
 /// current load. The growth is then ignored, and reads are throttled.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
+const STALE_AFTER: Duration = Duration::from_secs(10);
 
 /// Tracks the growth of the log.
 #[derive(Debug, Default)]
@@ -38,12 +38,12 @@ pub(crate) struct ReaderPace {
 impl ReaderPace {
     /// Returns whether to throttle the next chunk. `written` is the total number of bytes written
     /// to the log.
-    pub(super) fn is_slow(&mut self, written: u64, now: Duration) -> bool {
+    pub(super) fn should_throttle(&mut self, written: u64, now: Duration) -> bool {
         let (since, before) = self.last_sample;
         let elapsed = now.saturating_sub(since);
-        if elapsed >= MEASURED_OVER {
+        if elapsed >= SAMPLE_INTERVAL {
             let growth = written.saturating_sub(before) as f64 / elapsed.as_secs_f64();
-            self.is_fast = elapsed <= FORGOTTEN_AFTER && !SPARED_GROWTH.contains(&growth);
+            self.is_fast = elapsed <= STALE_AFTER && !THROTTLED_GROWTH.contains(&growth);
             self.last_sample = (now, written);
         }
         !self.is_fast
@@ -60,7 +60,7 @@ mod tests {
         let (mut written, mut now) = (0, Duration::ZERO);
         let mut after = |millis, bytes| {
             (written, now) = (written + bytes, now + Duration::from_millis(millis));
-            pace.is_slow(written, now)
+            pace.should_throttle(written, now)
         };
         assert!(after(60_000, 1 << 30), "nothing is known yet");
         assert!(after(500, 100_000));

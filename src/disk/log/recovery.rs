@@ -88,15 +88,15 @@ pub(crate) fn read(
         let reader = SegmentReader::open(directory, number, owner, storage);
         let is_last = numbers.last() == Some(&number);
         let before = before.map(|(replayed, _)| replayed);
-        match reader.and_then(|reader| go_on(directory, before, reader, is_last, visit)) {
-            Ok(gone_on) => read = gone_on,
+        match reader.and_then(|reader| replay_segment(directory, before, reader, is_last, visit)) {
+            Ok(state) => read = state,
             Err(error) if is_damage(&error) => damage = error,
             Err(error) => return Err(error),
         }
     }
     let Some((mut replayed, last)) = read else { return Err(damage) };
-    replayed.retention.settle();
-    let Some(first) = replayed.retention.whole_from() else { return Err(damage) };
+    replayed.retention.mark_durable();
+    let Some(first) = replayed.retention.complete_from() else { return Err(damage) };
     let Replayed { recovered, retention, .. } = &mut replayed;
     recovered.check().map_err(|error| contradiction(directory, error))?;
     recovered.votes.values_mut().for_each(|vote| detach(&mut vote.entry));
@@ -109,7 +109,7 @@ pub(crate) fn read(
 /// Replays one segment. `before` is the result of replaying the preceding segments, if any. Without
 /// `before`, the segment must be segment 1 or have a checkpoint; otherwise this function returns
 /// `None`.
-fn go_on(
+fn replay_segment(
     directory: &Path,
     before: Option<Replayed>,
     mut reader: SegmentReader,
@@ -128,7 +128,7 @@ fn go_on(
         (None, None) => return Ok(None),
     };
     while let Some(block) = reader.next_block(is_last)? {
-        replayed.take_in(directory, &reader, &block, visit)?;
+        replayed.replay_block(directory, &reader, &block, visit)?;
     }
     replayed.retention.add(&reader.header);
     Ok(Some((replayed, reader)))
@@ -177,7 +177,7 @@ impl Replayed {
         }
     }
 
-    fn take_in(
+    fn replay_block(
         &mut self,
         directory: &Path,
         reader: &SegmentReader,

@@ -63,7 +63,7 @@ impl From<&SegmentHeader> for SegmentFile {
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
     /// All files, oldest first.
-    held: VecDeque<SegmentFile>,
+    files: VecDeque<SegmentFile>,
     /// The Paxos state after all records so far, from which the next checkpoint is made.
     summary: Summary,
     /// The highest slot for which the log has ever held a value.
@@ -81,12 +81,12 @@ impl Retention {
 
     /// Adds a segment at the end of the log.
     pub(crate) fn add(&mut self, header: &SegmentHeader) {
-        self.held.push_back(header.into());
+        self.files.push_back(header.into());
     }
 
     /// Adds obsolete files that an earlier process did not delete.
     pub(super) fn add_leftovers(&mut self, leftovers: Vec<SegmentFile>) {
-        leftovers.into_iter().rev().for_each(|held| self.held.push_front(held));
+        leftovers.into_iter().rev().for_each(|held| self.files.push_front(held));
     }
 
     /// Applies the next record.
@@ -96,7 +96,7 @@ impl Retention {
     }
 
     /// Marks all records so far as durable.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn mark_durable(&mut self) {
         let checkpoint = self.summary.checkpoint();
         self.truncation_point = checkpoint.map_or(Slot(0), |known| known.truncation_point);
     }
@@ -117,17 +117,17 @@ impl Retention {
     /// Returns the slot that a snapshot must cover before `segment` can be deleted, or `None` if no
     /// later segment has a checkpoint.
     pub(super) fn last_needed_for(&self, segment: u64) -> Option<Slot> {
-        self.held.iter().filter(|held| held.number > segment).find_map(|held| held.highest_before)
+        self.files.iter().filter(|held| held.number > segment).find_map(|held| held.highest_before)
     }
 
     /// Returns the number of the oldest segment that is still needed.
     pub(super) fn first_needed(&self) -> u64 {
-        let first = self.held.iter().rfind(|held| self.may_begin(held)).or(self.held.front());
+        let first = self.files.iter().rfind(|held| self.can_be_first(held)).or(self.files.front());
         first.map_or(0, |held| held.number)
     }
 
     /// Returns whether `held` has a checkpoint and all earlier segments are obsolete.
-    fn may_begin(&self, held: &SegmentFile) -> bool {
+    fn can_be_first(&self, held: &SegmentFile) -> bool {
         let needed_from = if planted!(SegmentDeletedEarly) {
             Slot(self.truncation_point.0.saturating_mul(2))
         } else {
@@ -139,20 +139,20 @@ impl Retention {
     /// Checks that nothing is missing at the start of the log. Returns the number of the oldest
     /// existing segment if it is segment 1, or if all segments before it are obsolete. Otherwise
     /// returns `None`.
-    pub(super) fn whole_from(&self) -> Option<u64> {
-        let first = self.held.front()?;
-        (first.number == 1 || self.may_begin(first)).then_some(first.number)
+    pub(super) fn complete_from(&self) -> Option<u64> {
+        let first = self.files.front()?;
+        (first.number == 1 || self.can_be_first(first)).then_some(first.number)
     }
 
     /// Removes the obsolete segments from the list and returns them.
     fn take_obsolete(&mut self) -> VecDeque<SegmentFile> {
-        let first_needed = self.held.iter().rposition(|held| self.may_begin(held)).unwrap_or(0);
-        self.held.drain(..first_needed).collect()
+        let first_needed = self.files.iter().rposition(|held| self.can_be_first(held)).unwrap_or(0);
+        self.files.drain(..first_needed).collect()
     }
 
     /// Returns the number of files and their total size.
     pub(crate) fn size(&self) -> (usize, u64) {
-        (self.held.len(), self.held.iter().map(|held| held.bytes).sum())
+        (self.files.len(), self.files.iter().map(|held| held.bytes).sum())
     }
 
     /// Returns a task that deletes the obsolete segments, if there are any.

@@ -35,7 +35,7 @@ const WRITE_BYTES: usize = 64 * 1024;
 const CHECKPOINT_PART: u64 = 4;
 
 /// The initial contents of a new segment.
-pub(crate) struct Beginning<'a> {
+pub(crate) struct SegmentStart<'a> {
     pub number: u64,
     /// The log position of the segment's first record.
     pub first: LogPosition,
@@ -52,9 +52,9 @@ pub(crate) fn first_segment(
     settings: LogSettings,
     storage: &dyn Storage,
 ) -> Result<Segment, LogError> {
-    let beginning = Beginning { number: 1, first: LogPosition(0), owner, checkpoint: None };
+    let beginning = SegmentStart { number: 1, first: LogPosition(0), owner, checkpoint: None };
     Spare::make(directory, settings.segment_bytes, false, storage)
-        .and_then(|spare| spare.take_into_use(directory, &beginning, storage))
+        .and_then(|spare| spare.activate(directory, &beginning, storage))
         .map_err(|source| LogError::Io {
             action: "create the first segment in",
             path: directory.to_owned(),
@@ -119,14 +119,14 @@ impl Spare {
     /// incomplete.
     ///
     /// A checkpoint that is too large is omitted. The earlier segments then cannot be deleted yet.
-    pub(crate) fn take_into_use(
+    pub(crate) fn activate(
         self,
         directory: &Path,
-        beginning: &Beginning<'_>,
+        beginning: &SegmentStart<'_>,
         storage: &dyn Storage,
     ) -> io::Result<Segment> {
         let Spare { file, path: spare_path, seed, bytes, is_sparse } = self;
-        let Beginning { number, first, owner, checkpoint } = *beginning;
+        let SegmentStart { number, first, owner, checkpoint } = *beginning;
         let checkpoint = checkpoint.and_then(|(checkpoint, highest)| {
             let bytes_max = usize::try_from(bytes / CHECKPOINT_PART).unwrap_or(usize::MAX);
             Some((checkpoint_block(checkpoint, seed, first, bytes_max)?, highest))

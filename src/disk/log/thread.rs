@@ -6,7 +6,7 @@
 //! process. Otherwise the node would appear alive, but could never persist or send another promise
 //! or vote.
 
-use super::queue::Shared;
+use super::queue::SharedLog;
 use super::writer::{Failure, Spare, Step, Writer};
 use crate::disk::LogEvent;
 use crate::disk::files::is_out_of_space;
@@ -31,7 +31,7 @@ const SPARE_RETRY: Duration = Duration::from_secs(5);
 const DELETE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Writes until the log is dropped.
-pub(crate) fn run(shared: &Arc<Shared>, mut writer: Writer, mut on_event: impl FnMut(LogEvent)) {
+pub(crate) fn run(shared: &Arc<SharedLog>, mut writer: Writer, mut on_event: impl FnMut(LogEvent)) {
     let _guard = AbortOnPanic;
     let mut spare: Option<Preparation> = None;
     let mut deleting: Option<JoinHandle<()>> = None;
@@ -51,7 +51,7 @@ pub(crate) fn run(shared: &Arc<Shared>, mut writer: Writer, mut on_event: impl F
                 }
             }
             Step::NoRoom => {
-                shared.find_cause(writer.directory());
+                shared.check_inodes(writer.directory());
                 if shared.wait_for_space(DISK_FULL_RETRY) {
                     break;
                 }
@@ -72,13 +72,13 @@ pub(crate) fn run(shared: &Arc<Shared>, mut writer: Writer, mut on_event: impl F
 struct Preparation {
     thread: JoinHandle<Option<Spare>>,
     /// Dropping this sender tells the thread to stop retrying.
-    waits: SyncSender<()>,
+    cancel: SyncSender<()>,
 }
 
 impl Preparation {
     /// Waits for the thread, and returns the segment if it could be created.
     fn join(self) -> Option<Spare> {
-        drop(self.waits);
+        drop(self.cancel);
         self.thread.join().ok().flatten()
     }
 }
@@ -87,13 +87,13 @@ impl Preparation {
 ///
 /// While the disk is full, the thread retries every `SPARE_RETRY`. Retrying only after the next
 /// write would not work: a node with a full disk rejects new data, so that write might never come.
-fn prepare(shared: &Arc<Shared>, writer: &Writer) -> Option<Preparation> {
+fn prepare(shared: &Arc<SharedLog>, writer: &Writer) -> Option<Preparation> {
     let make = writer.preparation()?;
     let (shared, directory) = (Arc::clone(shared), writer.directory().to_owned());
-    let (waits, needed) = sync_channel::<()>(0);
+    let (cancel, needed) = sync_channel::<()>(0);
     let work = move || {
         loop {
-            match make().inspect_err(|_| shared.find_cause(&directory)) {
+            match make().inspect_err(|_| shared.check_inodes(&directory)) {
                 Ok(spare) => return Some(spare),
                 Err(error) if !is_out_of_space(&error) => return None,
                 Err(_) if needed.recv_timeout(SPARE_RETRY) == Err(RecvTimeoutError::Timeout) => {}
@@ -103,12 +103,12 @@ fn prepare(shared: &Arc<Shared>, writer: &Writer) -> Option<Preparation> {
     };
     // If the thread cannot be started, the writer creates the segment when it needs it.
     let thread = std::thread::Builder::new().name("log-spare".into()).spawn(work).ok()?;
-    Some(Preparation { thread, waits })
+    Some(Preparation { thread, cancel })
 }
 
 /// Starts deleting obsolete segments, if there are any.
 #[expect(clippy::disallowed_methods, reason = "a pause in which the disk is left to the writer")]
-fn delete(shared: &Arc<Shared>, writer: &mut Writer) -> Option<JoinHandle<()>> {
+fn delete(shared: &Arc<SharedLog>, writer: &mut Writer) -> Option<JoinHandle<()>> {
     let (mut removal, shared) = (writer.removal()?, Arc::clone(shared));
     let delete = move || {
         while !shared.is_stopping() {

@@ -26,12 +26,12 @@
 //! have lost its votes must not vote again.
 
 use super::LogSettings;
-use super::queue::{Shared, Written};
+use super::queue::{SharedLog, WrittenRecord};
 pub use super::retention::Removal;
 use super::retention::Retention;
 use super::segment::{BLOCK_BYTES_MAX, BlockBuilder, HEADER_BYTES};
 use super::segment_reader::Segment;
-use super::spare::Beginning;
+use super::spare::SegmentStart;
 pub use super::spare::Spare;
 use super::sparse::{self, MARK_BYTES};
 use crate::disk::LogEvent;
@@ -85,7 +85,7 @@ pub struct Failure {
 
 /// The part of the log that writes.
 pub struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
     directory: PathBuf,
     segment: Segment,
     /// Tracks all segments, including the current segment.
@@ -98,7 +98,7 @@ pub struct Writer {
     /// Records that have been taken from the queue but are not yet in a block.
     batch: VecDeque<Record<Bytes>>,
     /// The records in the block, kept until it is durable.
-    written: Vec<Written>,
+    written: Vec<WrittenRecord>,
     /// `None` unless the current block needs a commit mark. After such a block, the writer extends
     /// the segment's fill pattern, which lets recovery detect torn writes. The value is the file
     /// offset at which the extended pattern ends.
@@ -119,7 +119,7 @@ pub struct Writer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WriterState {
     /// Fill a block.
-    Between,
+    Ready,
     /// Write the filled block.
     Filled,
     /// Sync the block, and then write its mark.
@@ -136,7 +136,7 @@ enum WriterState {
 
 impl Writer {
     pub(crate) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<SharedLog>,
         directory: &Path,
         segment: Segment,
         retention: Retention,
@@ -157,7 +157,7 @@ impl Writer {
             written: Vec::new(),
             next_horizon: None,
             first_sync: Duration::ZERO,
-            state: WriterState::Between,
+            state: WriterState::Ready,
             spare: None,
             full: false,
             left_damaged: None,
@@ -181,7 +181,7 @@ impl Writer {
     ///
     /// If a checkpoint does follow, this records in `shared` which slot a snapshot must cover
     /// before the damaged segment can be deleted.
-    fn must_leave_segment(&mut self) -> bool {
+    fn must_rotate_early(&mut self) -> bool {
         let Some(damaged) = self.shared.take_damaged_segment() else { return false };
         if let Some(last) = self.retention.last_needed_for(damaged) {
             self.shared.damage_ends_at(damaged, last);
@@ -193,11 +193,11 @@ impl Writer {
 
     /// Starts a new segment early. If the disk is full, the writer continues in the current
     /// segment.
-    fn leave_segment(&mut self) -> Result<Step, Failure> {
+    fn rotate_early(&mut self) -> Result<Step, Failure> {
         self.shared.beat.busy(Work::NewSegment);
         self.spare = self.take_spare().ok();
         if self.spare.is_none() {
-            self.state = WriterState::Between;
+            self.state = WriterState::Ready;
             return self.step();
         }
         self.state = WriterState::SegmentFull;
@@ -221,13 +221,13 @@ impl Writer {
 
     /// Returns whether all records taken from the queue are durable.
     pub fn is_at_rest(&self) -> bool {
-        self.state == WriterState::Between && self.batch.is_empty()
+        self.state == WriterState::Ready && self.batch.is_empty()
     }
 
     /// Returns whether the writer has work to do: a sync has been requested for queued records, or
     /// a damaged segment has been reported.
     pub fn is_wanted(&self) -> bool {
-        self.shared.is_wanted()
+        self.shared.has_urgent_work()
     }
 
     /// Takes the next step.
@@ -236,8 +236,8 @@ impl Writer {
     /// When the disk failed; the log must not be used afterwards.
     pub fn step(&mut self) -> Result<Step, Failure> {
         match self.state {
-            WriterState::Between => {
-                if self.must_leave_segment() {
+            WriterState::Ready => {
+                if self.must_rotate_early() {
                     self.state = WriterState::SegmentDamaged;
                     return Ok(Step::SegmentFull);
                 }
@@ -263,7 +263,7 @@ impl Writer {
             WriterState::Marking => self.write_mark(),
             WriterState::Unsynced => self.sync_block(),
             WriterState::SegmentFull => self.rotate(),
-            WriterState::SegmentDamaged => self.leave_segment(),
+            WriterState::SegmentDamaged => self.rotate_early(),
         }
     }
 
@@ -345,7 +345,7 @@ impl Writer {
         while let Some(record) = self.batch.front() {
             let Some(frame_at) = self.block.push(record, bytes_max) else { break };
             let position = LogPosition(self.position.0 + self.written.len() as u64);
-            self.written.push(Written::new(record, position, frame_at));
+            self.written.push(WrittenRecord::new(record, position, frame_at));
             self.retention.apply(record);
             self.batch.pop_front();
         }
@@ -414,13 +414,13 @@ impl Writer {
         let metrics = &self.shared.metrics;
         metrics.written_bytes.inc_by(block_bytes);
         metrics.records.inc_by(self.written.len() as u64);
-        self.shared.settle(&self.written, self.segment.header.number, offset);
+        self.shared.mark_durable(&self.written, self.segment.header.number, offset);
         self.segment.offset = offset + block_bytes;
         self.segment.horizon = self.next_horizon.unwrap_or(self.segment.horizon);
         self.position = LogPosition(self.position.0 + self.written.len() as u64);
-        self.retention.settle();
+        self.retention.mark_durable();
         self.publish_extent();
-        self.state = WriterState::Between;
+        self.state = WriterState::Ready;
         if planted!(PositionOffByOne) {
             return Ok(Step::Durable(LogPosition(self.position.0 + 1)));
         }
@@ -433,13 +433,13 @@ impl Writer {
         let spare = self.take_spare();
         let (directory, storage) = (&self.directory, &*self.storage);
         let Segment { header, .. } = &self.segment;
-        let beginning = Beginning {
+        let beginning = SegmentStart {
             number: header.number + 1,
             first: self.position,
             owner: &header.owner,
             checkpoint: self.retention.checkpoint(self.shared.expects_truncation()),
         };
-        let made = spare.and_then(|spare| spare.take_into_use(directory, &beginning, storage));
+        let made = spare.and_then(|spare| spare.activate(directory, &beginning, storage));
         match made {
             Ok(segment) => {
                 let bytes = i64::try_from(segment.header.bytes).unwrap_or(i64::MAX);
@@ -448,9 +448,9 @@ impl Writer {
                 self.shared.metrics.segments.inc();
                 self.shared.metrics.bytes.inc_by(bytes);
                 self.shared.set_has_space(true);
-                self.state = WriterState::Between;
+                self.state = WriterState::Ready;
                 self.publish_extent();
-                if self.must_leave_segment() {
+                if self.must_rotate_early() {
                     self.state = WriterState::SegmentDamaged;
                 }
                 Ok(Step::Rotated)

@@ -87,7 +87,7 @@ impl SnapshotFolder {
     /// directory sync fails. Without the flag, the new file is then deleted. With the flag, it is
     /// kept: the rename may have overwritten the old snapshot, and the log may depend on having a
     /// snapshot for this slot.
-    pub(crate) fn take_into_use(
+    pub(crate) fn commit(
         &self,
         name: &str,
         slot: Slot,
@@ -149,7 +149,7 @@ impl SnapshotFolder {
     }
 
     /// Returns a handle to the same directory that loads only the heads of snapshots.
-    pub(super) fn of_heads(&self) -> SnapshotFolder {
+    pub(super) fn heads_only(&self) -> SnapshotFolder {
         SnapshotFolder { keeps_store: false, ..self.clone() }
     }
 
@@ -160,8 +160,8 @@ impl SnapshotFolder {
         let mut loaded = None;
         for slot in self.slots()?.into_iter().rev().filter(|slot| *slot <= up_to) {
             match self.load(slot) {
-                Ok(sound) => {
-                    loaded = Some(sound);
+                Ok(valid) => {
+                    loaded = Some(valid);
                     break;
                 }
                 Err(error @ SnapshotError::Corrupt { .. }) => {
@@ -197,7 +197,7 @@ impl SnapshotFolder {
             let members = loaded.head.point.configurations.last();
             members.is_some_and(|(_, members)| members.learners().count() > 1)
         };
-        let Some(loaded) = self.of_heads().load(slot).ok().filter(has_peers) else {
+        let Some(loaded) = self.heads_only().load(slot).ok().filter(has_peers) else {
             return Ok(None);
         };
         let path = self.path(slot);

@@ -17,13 +17,13 @@ const SMALL_WRITE_BYTES: usize = 128 << 10;
 /// The minimum write ratio for the `Hurried` pace. Below it, the pace is `Urgent`, to limit memory
 /// usage. At such a low ratio, the old values of overwritten rows could grow to a tenth of the
 /// store's size before the snapshot is complete.
-const HURRIED_TIMES: u64 = 16;
+const HURRIED_RATIO_MIN: u64 = 16;
 
 /// The minimum write ratio for the `Steady` pace.
-const STEADY_TIMES: u64 = 32;
+const STEADY_RATIO_MIN: u64 = 32;
 
 /// The minimum write ratio for the `Slow` pace.
-const SLOW_TIMES: u64 = 2 * STEADY_TIMES;
+const SLOW_RATIO_MIN: u64 = 2 * STEADY_RATIO_MIN;
 
 /// The interval between writes at the `Slow` pace, which results in about 16 MiB/s.
 const SLOW_WRITE_INTERVAL: Duration = Duration::from_millis(8);
@@ -103,12 +103,12 @@ impl Pacer {
         }
         let is_quiet = now.saturating_sub(self.logged.1) >= QUIET_AFTER;
         let due = now.saturating_sub(self.begun).as_secs_f64() * BYTES_PER_SECOND_MIN;
-        let is_ahead = |times| logged <= HEAD_START_BYTES + written / times;
-        if !is_ahead(HURRIED_TIMES) {
+        let is_ahead = |ratio| logged <= HEAD_START_BYTES + written / ratio;
+        if !is_ahead(HURRIED_RATIO_MIN) {
             Pace::Urgent
-        } else if is_quiet || (written as f64) < due || !is_ahead(STEADY_TIMES) {
+        } else if is_quiet || (written as f64) < due || !is_ahead(STEADY_RATIO_MIN) {
             Pace::Hurried
-        } else if is_ahead(SLOW_TIMES) {
+        } else if is_ahead(SLOW_RATIO_MIN) {
             Pace::Slow
         } else {
             Pace::Steady

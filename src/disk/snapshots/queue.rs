@@ -2,7 +2,7 @@
 
 use super::store_notes::StoreNotes;
 use super::{PieceWanted, RebuildStep, Snapshot, SnapshotPiece};
-use crate::disk::engine::old_views::free_elsewhere;
+use crate::disk::engine::old_views::drop_in_background;
 use crate::paxos::ballot::Slot;
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard};
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The maximum number of queued chunk requests from peers. This is enough for several concurrent
 /// transfers with a few requests each. A healthy disk serves a full queue within a second.
-const WANTED_MAX: usize = 64;
+const CHUNK_REQUESTS_MAX: usize = 64;
 
 /// The limit on received chunks that are queued for writing. This is 16 MiB, several times the
 /// amount that a peer sends before it waits for a response.
@@ -48,36 +48,36 @@ struct SnapshotQueueState {
 
 impl SnapshotQueueState {
     fn is_idle(&self) -> bool {
-        let has_work = self.snapshot.is_some() || self.has_peers() || self.has_risen;
-        let has_news = self.notes.is_some() || self.rejected.is_some();
-        !has_work && !has_news && self.rebuild.is_empty() && !self.is_stopping
+        let has_work = self.snapshot.is_some() || self.has_transfers() || self.has_risen;
+        let has_updates = self.notes.is_some() || self.rejected.is_some();
+        !has_work && !has_updates && self.rebuild.is_empty() && !self.is_stopping
     }
 
     /// Returns whether a transfer has work: a peer has requested a chunk, or a received chunk is
     /// waiting to be written.
-    fn has_peers(&self) -> bool {
+    fn has_transfers(&self) -> bool {
         !self.wanted.is_empty() || !self.chunks.is_empty()
     }
 }
 
 /// The queue of the snapshot thread.
 #[derive(Default)]
-pub(crate) struct Requests {
+pub(crate) struct SnapshotQueue {
     state: Mutex<SnapshotQueueState>,
     /// Signalled when there is work or the thread must stop.
     wake: Condvar,
 }
 
-impl Requests {
+impl SnapshotQueue {
     fn state(&self) -> MutexGuard<'_, SnapshotQueueState> {
         self.state.lock().expect("a thread that panics with the queue in hand ends the process")
     }
 
-    pub(crate) fn take(&self, snapshot: Snapshot) {
+    pub(crate) fn push_snapshot(&self, snapshot: Snapshot) {
         let older = self.state().snapshot.replace(snapshot);
         self.wake.notify_one();
         if let Some(older) = older {
-            free_elsewhere(older);
+            drop_in_background(older);
         }
     }
 
@@ -109,7 +109,7 @@ impl Requests {
 
     pub(crate) fn read(&self, wanted: PieceWanted) {
         let mut state = self.state();
-        if state.wanted.len() < WANTED_MAX && !state.wanted.contains(&wanted) {
+        if state.wanted.len() < CHUNK_REQUESTS_MAX && !state.wanted.contains(&wanted) {
             state.wanted.push_back(wanted);
             self.wake.notify_one();
         }
@@ -170,7 +170,7 @@ impl Requests {
         self.state().snapshot.take()
     }
 
-    pub(super) fn next_wanted(&self) -> Option<PieceWanted> {
+    pub(super) fn next_chunk_request(&self) -> Option<PieceWanted> {
         self.state().wanted.pop_front()
     }
 
@@ -200,7 +200,7 @@ impl Requests {
     /// Pauses between two writes of a snapshot, but wakes early if a transfer to or from a peer has
     /// work. Returns `false` if the thread must stop.
     pub(crate) fn sleep(&self, pause: Duration) -> bool {
-        let quiet = |state: &mut SnapshotQueueState| !state.has_peers() && !state.is_stopping;
+        let quiet = |state: &mut SnapshotQueueState| !state.has_transfers() && !state.is_stopping;
         let waited = self.wake.wait_timeout_while(self.state(), pause, quiet);
         !waited.expect("see state()").0.is_stopping
     }

@@ -56,7 +56,7 @@ struct ServedSnapshot {
 }
 
 enum FileState {
-    Sound,
+    Valid,
     /// The file is being verified. The fields are the reader, which is `None` before the first
     /// chunk, and the offset up to which the file has been verified.
     Checking(Option<Box<SnapshotReader>>, u64),
@@ -81,7 +81,7 @@ impl SnapshotSender {
     pub(crate) fn add(&mut self, slot: Slot, bytes: u64) {
         self.held.retain(|held| held.slot != slot);
         let position = self.held.partition_point(|held| held.slot < slot);
-        let (readers, state) = (BTreeSet::new(), FileState::Sound);
+        let (readers, state) = (BTreeSet::new(), FileState::Valid);
         let (file, last_read, is_scrubbed, is_gone) = (None, None, false, false);
         let held =
             ServedSnapshot { slot, bytes, file, last_read, readers, state, is_scrubbed, is_gone };
@@ -94,8 +94,8 @@ impl SnapshotSender {
         if self.pace.is_due(now)
             && let Some(newest) = self.held.iter_mut().rfind(|held| !held.is_gone)
         {
-            self.pace.passed(newest.bytes, now);
-            if !newest.is_in_doubt() {
+            self.pace.finish_pass(newest.bytes, now);
+            if !newest.is_verifying() {
                 (newest.state, newest.is_scrubbed) = (FileState::Checking(None, 0), true);
             }
         }
@@ -103,13 +103,13 @@ impl SnapshotSender {
 
     /// Returns whether the only verification in progress is a periodic scrub.
     pub(crate) fn is_scrubbing(&self) -> bool {
-        let mut checked = self.held.iter().filter(|held| held.is_in_doubt());
+        let mut checked = self.held.iter().filter(|held| held.is_verifying());
         self.is_checking() && checked.all(|held| held.is_scrubbed)
     }
 
     /// Reads the size of each file again. When the node loads a snapshot at startup, it may replace
     /// or rename damaged files, which makes the recorded sizes outdated.
-    pub(super) fn measure(&mut self) {
+    pub(super) fn refresh_sizes(&mut self) {
         for held in &mut self.held {
             match self.folder.open(held.slot) {
                 Ok((_, bytes)) => held.bytes = bytes,
@@ -140,10 +140,10 @@ impl SnapshotSender {
         let chunk = self.held.iter_mut().rfind(is_wanted).and_then(|held| {
             held.last_read = Some(now);
             let read = held.read(&self.folder, offset, bytes_max);
-            let is_anew = slot.is_none() && !held.readers.insert(to);
-            if is_anew || read.is_err() {
+            let is_restart = slot.is_none() && !held.readers.insert(to);
+            if is_restart || read.is_err() {
                 held.is_scrubbed = false;
-                if !held.is_in_doubt() {
+                if !held.is_verifying() {
                     held.state = FileState::Checking(None, 0);
                 }
             }
@@ -159,13 +159,13 @@ impl SnapshotSender {
 
     /// Returns whether [`SnapshotSender::check`] has work to do.
     pub(super) fn is_checking(&self) -> bool {
-        self.held.iter().any(ServedSnapshot::is_in_doubt)
+        self.held.iter().any(ServedSnapshot::is_verifying)
     }
 
     /// Verifies the next chunk of a file that is marked for verification. Returns an event if the
     /// file is damaged.
     pub(crate) fn check(&mut self, now: Duration) -> Option<SnapshotEvent> {
-        let held = self.held.iter_mut().rfind(|held| held.is_in_doubt())?;
+        let held = self.held.iter_mut().rfind(|held| held.is_verifying())?;
         let error = held.check(&self.folder).err()?;
         held.state = FileState::Damaged(now);
         Some(SnapshotEvent::Damaged { slot: held.slot, why: error.to_string() })
@@ -183,12 +183,12 @@ impl SnapshotSender {
     /// kept.
     pub(super) fn remove_before(&mut self, needed: Slot, now: Duration) {
         let Some(needed) = self.slots().rfind(|slot| *slot <= needed) else { return };
-        let is_needless = |held: &mut ServedSnapshot| {
+        let is_obsolete = |held: &mut ServedSnapshot| {
             let is_in_use =
                 held.last_read.is_some_and(|last_read| now < last_read + PEER_PAUSE_MAX);
             held.slot < needed && !is_in_use
         };
-        for held in self.held.extract_if(.., is_needless) {
+        for held in self.held.extract_if(.., is_obsolete) {
             self.folder.remove(&self.folder.path(held.slot));
         }
     }
@@ -199,7 +199,7 @@ impl ServedSnapshot {
         !matches!(self.state, FileState::Damaged(_))
     }
 
-    fn is_in_doubt(&self) -> bool {
+    fn is_verifying(&self) -> bool {
         matches!(self.state, FileState::Checking(..))
     }
 
@@ -220,9 +220,9 @@ impl ServedSnapshot {
         Ok(Bytes::from(chunk))
     }
 
-    /// Verifies the next chunk. After the last chunk, the state returns to `Sound`.
+    /// Verifies the next chunk. After the last chunk, the state returns to `Valid`.
     fn check(&mut self, folder: &SnapshotFolder) -> Result<(), SnapshotError> {
-        let FileState::Checking(reader, end) = std::mem::replace(&mut self.state, FileState::Sound)
+        let FileState::Checking(reader, end) = std::mem::replace(&mut self.state, FileState::Valid)
         else {
             return Ok(());
         };

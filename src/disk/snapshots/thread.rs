@@ -1,7 +1,7 @@
 //! A node's snapshots on disk, and the thread that works on them.
 
 use super::folder::SnapshotFolder;
-use super::queue::Requests;
+use super::queue::SnapshotQueue;
 use super::reader::SnapshotError;
 use super::store_notes::StoreNotes;
 use super::worker::SnapshotWorker;
@@ -38,7 +38,7 @@ pub fn watched() -> Watched {
 
 /// The node's handle to its snapshots. Dropping it stops the thread.
 pub struct DiskSnapshots {
-    requests: Arc<Requests>,
+    requests: Arc<SnapshotQueue>,
     folder: SnapshotFolder,
     /// The saved results of comparing the store with those of peers, as read at startup.
     notes: StoreNotes,
@@ -91,7 +91,7 @@ pub fn open_stepped(
     storage: Arc<dyn Storage>,
 ) -> Result<(DiskSnapshots, SnapshotWorker), SnapshotError> {
     let folder = SnapshotFolder { directory: directory.to_owned(), cluster, keeps_store, storage };
-    let requests = Arc::<Requests>::default();
+    let requests = Arc::<SnapshotQueue>::default();
     let worker = SnapshotWorker::new(Arc::clone(&requests), folder.clone())?;
     let notes = StoreNotes::read(&folder)?;
     Ok((DiskSnapshots { requests, folder, notes, thread: None }, worker))
@@ -129,7 +129,7 @@ impl DiskSnapshots {
 
 impl Snapshots for DiskSnapshots {
     fn take(&mut self, snapshot: Snapshot) {
-        self.requests.take(snapshot);
+        self.requests.push_snapshot(snapshot);
     }
 
     fn read_for_peer(&mut self, wanted: PieceWanted) {
@@ -198,14 +198,14 @@ impl Thread {
 
 /// Runs the worker until the node drops its `DiskSnapshots`.
 fn run(
-    requests: &Requests,
+    requests: &SnapshotQueue,
     mut worker: SnapshotWorker,
     beat: &Beat,
     on_event: impl Fn(SnapshotEvent),
 ) {
     let clock = Instant::now();
-    let mut goes_on = true;
-    while goes_on {
+    let mut is_running = true;
+    while is_running {
         beat.busy(Work::Snapshot);
         let begun = clock.elapsed();
         if let Some(event) = worker.step(begun) {
@@ -213,7 +213,7 @@ fn run(
         }
         let took = clock.elapsed() - begun;
         beat.idle();
-        goes_on = match worker.pause(took) {
+        is_running = match worker.pause(took) {
             Some(pause) => requests.sleep(pause),
             None => requests.wait(),
         };

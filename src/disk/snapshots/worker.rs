@@ -16,7 +16,7 @@
 use super::file::{Encoder, bytes_min};
 use super::folder::{DISCARDED, RECEIVED, SnapshotFolder, WRITTEN, failed};
 use super::pace::{Pace, Pacer};
-use super::queue::Requests;
+use super::queue::SnapshotQueue;
 use super::reader::{SnapshotError, SnapshotReader};
 use super::sender::SnapshotSender;
 use super::store_notes::StoreNotes;
@@ -47,10 +47,11 @@ const RESERVED_FROM_BYTES: u64 = 64 << 20;
 
 /// Performs the background file I/O for a node's snapshots.
 pub struct SnapshotWorker {
-    requests: Arc<Requests>,
+    requests: Arc<SnapshotQueue>,
     folder: SnapshotFolder,
-    held: SnapshotSender,
-    /// The task that the last step served, as an index into the result of [`Requests::waiting`].
+    sender: SnapshotSender,
+    /// The task that the last step served, as an index into the result of
+    /// [`SnapshotQueue::waiting`].
     task: usize,
     writing: Option<Writing>,
     /// The newest snapshot, if it could not be written, and the time of the failure.
@@ -128,7 +129,7 @@ impl Writing {
         }
         if self.left == 0 {
             let Some(part) = self.encoder.next() else {
-                folder.take_into_use(self.name, self.slot, self.replaces)?;
+                folder.commit(self.name, self.slot, self.replaces)?;
                 return Ok(true);
             };
             self.left = part.len();
@@ -224,7 +225,7 @@ fn write(
 
 impl SnapshotWorker {
     pub(crate) fn new(
-        requests: Arc<Requests>,
+        requests: Arc<SnapshotQueue>,
         folder: SnapshotFolder,
     ) -> Result<SnapshotWorker, SnapshotError> {
         folder.remove_unfinished(WRITTEN);
@@ -235,7 +236,7 @@ impl SnapshotWorker {
         Ok(SnapshotWorker {
             requests,
             folder,
-            held,
+            sender: held,
             task,
             writing,
             failed,
@@ -255,7 +256,7 @@ impl SnapshotWorker {
 
     /// Returns whether the worker has work to do.
     pub fn is_wanted(&self) -> bool {
-        self.is_writing() || self.held.is_checking() || !self.requests.is_idle()
+        self.is_writing() || self.sender.is_checking() || !self.requests.is_idle()
     }
 
     /// Returns whether this node is writing its own snapshot.
@@ -266,10 +267,10 @@ impl SnapshotWorker {
     /// Returns how long to pause after a step that lasted `took`, or `None` if no snapshot is being
     /// written or verified.
     pub(crate) fn pause(&self, took: Duration) -> Option<Duration> {
-        if !self.is_writing() && self.held.is_scrubbing() && self.requests.is_idle() {
+        if !self.is_writing() && self.sender.is_scrubbing() && self.requests.is_idle() {
             return Some(STEP_PAUSE);
         }
-        let checking = self.held.is_checking().then_some(Pace::Hurried);
+        let checking = self.sender.is_checking().then_some(Pace::Hurried);
         let pace = self.writing.as_ref().map(|writing| writing.pace).or(checking);
         pace.map(|pace| pace.pause(took))
     }
@@ -278,27 +279,27 @@ impl SnapshotWorker {
     /// monotonic clock.
     pub fn step(&mut self, now: Duration) -> Option<SnapshotEvent> {
         if self.requests.take_files_changed() {
-            self.held.measure();
+            self.sender.refresh_sizes();
         }
         if let Some(step) = self.requests.next_rebuild_step() {
             return self.rebuild(step);
         }
         if let Some(slot) = self.requests.next_rejected() {
             self.received = None;
-            self.held.remove_between(slot.previous(), slot);
+            self.sender.remove_between(slot.previous(), slot);
         }
         if let Err(error) = self.write_notes() {
             tracing::debug!(%error, "the next step tries again");
         }
         self.remove_old(now);
-        self.held.scrub(now);
+        self.sender.scrub(now);
         self.give_up_transfer(now);
         let mut has_work = self.requests.waiting();
         let is_due = |(_, when): &(Snapshot, Duration)| now >= *when + RETRY_AFTER;
         has_work[0] |= self.is_writing() || self.failed.as_ref().is_some_and(is_due);
         // Postpone verification while a new snapshot is being written, because the new snapshot may
         // replace the file that is to be verified.
-        has_work[1] |= self.held.is_checking() && !self.is_writing();
+        has_work[1] |= self.sender.is_checking() && !self.is_writing();
         let tasks = (1..=has_work.len()).map(|ahead| (self.task + ahead) % has_work.len());
         self.task = tasks.into_iter().find(|task| has_work[*task])?;
         match self.task {
@@ -335,7 +336,7 @@ impl SnapshotWorker {
                 return Some(SnapshotEvent::Cleared);
             }
             RebuildStep::Done { base, applied } => {
-                self.held.remove_between(base, applied);
+                self.sender.remove_between(base, applied);
                 if let Err(error) = self.folder.storage.sync_directory(&self.folder.directory) {
                     tracing::warn!(%error, "after a power cut the store may be built again");
                 }
@@ -346,13 +347,13 @@ impl SnapshotWorker {
                 if self.receiving.take().is_some() {
                     self.folder.remove_unfinished(RECEIVED);
                 }
-                let held = self.held.slots().rev().take_while(|slot| *slot >= from);
+                let held = self.sender.slots().rev().take_while(|slot| *slot >= from);
                 let unread = |error: &SnapshotError| {
                     tracing::error!(%error, "the store must come from a peer, or with a restart");
                 };
-                let mut sound =
+                let mut valid =
                     held.filter_map(|slot| self.folder.load(slot).inspect_err(unread).ok());
-                let loaded = sound.find(|loaded| loaded.store.is_some())?;
+                let loaded = valid.find(|loaded| loaded.store.is_some())?;
                 return Some(SnapshotEvent::Loaded(Box::new(loaded)));
             }
             RebuildStep::Cancel => {}
@@ -362,13 +363,13 @@ impl SnapshotWorker {
 
     /// Reduces each snapshot to its head.
     fn drop_rows(&mut self) -> Result<(), SnapshotError> {
-        let heads = self.folder.of_heads();
-        if let Some(newest) = self.held.slots().next_back() {
+        let heads = self.folder.heads_only();
+        if let Some(newest) = self.sender.slots().next_back() {
             self.folder.keep_for_inspection(newest);
         }
         for slot in heads.slots()?.into_iter().rev() {
             let bytes = write_head(&heads, heads.load(slot)?.head, self.part_bytes)?;
-            self.held.add(slot, bytes);
+            self.sender.add(slot, bytes);
         }
         Ok(())
     }
@@ -380,7 +381,7 @@ impl SnapshotWorker {
             None => {
                 let failed = self.failed.take().map(|(snapshot, _)| snapshot);
                 let snapshot = self.requests.next_snapshot().or(failed)?;
-                let replaces = self.held.slots().any(|slot| slot == snapshot.head.point.slot);
+                let replaces = self.sender.slots().any(|slot| slot == snapshot.head.point.slot);
                 Writing { replaces, ..Writing::new(snapshot, self.part_bytes, WRITTEN, now) }
             }
         };
@@ -394,7 +395,7 @@ impl SnapshotWorker {
             Ok(true) => {
                 let Writing { encoder, bytes, begun, .. } = &writing;
                 let (digest, bytes, took) = (encoder.digest(), *bytes, now.saturating_sub(*begun));
-                self.held.add(slot, bytes);
+                self.sender.add(slot, bytes);
                 Some(SnapshotEvent::Taken { slot, digest, bytes, took })
             }
             Err(error) => {
@@ -410,9 +411,9 @@ impl SnapshotWorker {
 
     /// Reads a chunk for a peer. If there is no request, continues verifying a file instead.
     fn read(&mut self, now: Duration) -> Option<SnapshotEvent> {
-        match self.requests.next_wanted() {
-            Some(wanted) => Some(self.held.read(wanted, self.part_bytes, now)),
-            None => self.held.check(now),
+        match self.requests.next_chunk_request() {
+            Some(wanted) => Some(self.sender.read(wanted, self.part_bytes, now)),
+            None => self.sender.check(now),
         }
     }
 
@@ -420,7 +421,7 @@ impl SnapshotWorker {
     fn receive(&mut self, now: Duration) -> Option<SnapshotEvent> {
         let chunk = self.requests.next_chunk()?;
         let slot = chunk.slot;
-        let taken = self.take_in(chunk, now);
+        let taken = self.store_chunk(chunk, now);
         Some(taken.unwrap_or_else(|error| {
             self.receiving = None;
             self.folder.remove_unfinished(RECEIVED);
@@ -428,7 +429,7 @@ impl SnapshotWorker {
         }))
     }
 
-    fn take_in(
+    fn store_chunk(
         &mut self,
         chunk: SnapshotPiece,
         now: Duration,
@@ -473,13 +474,13 @@ impl SnapshotWorker {
             // The notes record that this store was copied from a peer. Write them before installing
             // the snapshot, so that a crash cannot leave the snapshot without that record.
             self.write_notes()?;
-            self.folder.take_into_use(RECEIVED, slot, self.is_rebuilding)?;
-            self.held.add(slot, file_bytes);
+            self.folder.commit(RECEIVED, slot, self.is_rebuilding)?;
+            self.sender.add(slot, file_bytes);
         } else {
             let snapshot = Snapshot { head: loaded.head.clone(), store: None };
             let mut writing = Writing::new(snapshot, self.part_bytes, RECEIVED, now);
             while !writing.step(&self.folder)? {}
-            self.held.add(slot, writing.bytes);
+            self.sender.add(slot, writing.bytes);
         }
         Ok(loaded)
     }
@@ -498,7 +499,7 @@ impl SnapshotWorker {
         // Do not retry a failed snapshot if a newer snapshot from a peer has been installed since.
         self.failed.take_if(|(failed, _)| failed.head.point.slot < needed);
         if !self.is_rebuilding {
-            self.held.remove_before(needed, now);
+            self.sender.remove_before(needed, now);
         }
     }
 }

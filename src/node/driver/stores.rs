@@ -5,7 +5,7 @@ use super::Driver;
 use crate::disk::Log;
 use crate::disk::snapshots::Loaded;
 use crate::node::snapshots::Newest;
-use crate::node::state::applied::free_elsewhere;
+use crate::node::state::applied::drop_in_background;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
@@ -20,7 +20,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// must complete before any later slot is applied.
     pub(super) fn install(&mut self, loaded: Loaded) {
         if self.snapshots.rejects(&loaded, &self.node) {
-            return free_elsewhere(loaded);
+            return drop_in_background(loaded);
         }
         let source = self.snapshots.progress().map(|progress| progress.from);
         // A node without a store keeps only the snapshot's header.
@@ -37,7 +37,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     fn go_on_from(&mut self, newest: Newest, loaded: Loaded, source: Option<NodeId>) {
         let Some((replica, effects)) = self.node.protocol() else { return };
         if !replica.install(loaded.head.point.clone(), effects) {
-            return free_elsewhere(loaded);
+            return drop_in_background(loaded);
         }
         if let Some(source) = source {
             replica.fetch_after_snapshot(source, effects);

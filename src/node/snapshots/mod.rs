@@ -30,7 +30,7 @@ use crate::disk::snapshots::{
 };
 use crate::disk::{Log, LogDamage};
 use crate::node::state::acceptor_log::AcceptorLog;
-use crate::node::state::applied::free_elsewhere;
+use crate::node::state::applied::drop_in_background;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
@@ -227,7 +227,7 @@ impl NodeSnapshots {
         let given_up = self.viewed.take().filter(|before| !is_same(before));
         let ended =
             [given_up.and_then(|store| store.close()), origin.iter().find_map(|o| o.trim())];
-        ended.into_iter().flatten().for_each(free_elsewhere);
+        ended.into_iter().flatten().for_each(drop_in_background);
         self.viewed = origin;
     }
 

@@ -4,7 +4,7 @@
 use super::own::Newest;
 use super::store_rebuild::{Replay, StoreRebuild};
 use crate::disk::snapshots::{Loaded, RebuildStep, Snapshots};
-use crate::node::state::applied::free_elsewhere;
+use crate::node::state::applied::drop_in_background;
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::paxos::ballot::Slot;
@@ -167,7 +167,7 @@ impl StoreChanges {
 
     fn set_rebuild(&mut self, next: Option<StoreRebuild>) {
         if let Some(StoreRebuild::Replaying(replay)) = std::mem::replace(&mut self.rebuild, next) {
-            free_elsewhere(replay);
+            drop_in_background(replay);
         }
     }
 
@@ -205,7 +205,7 @@ impl StoreChanges {
     ) -> bool {
         let is_early = matches!(self.rebuild, Some(StoreRebuild::Clearing));
         if is_early || loaded.store.is_none() || newest.slot < node.dropped() {
-            free_elsewhere(loaded);
+            drop_in_background(loaded);
             return false;
         }
         self.early_drop = EarlyDrop::Used;

@@ -17,7 +17,7 @@
 use super::own::Newest;
 use crate::disk::ReadBack;
 use crate::disk::snapshots::Loaded;
-use crate::node::state::applied::{Applied, free_elsewhere};
+use crate::node::state::applied::{Applied, drop_in_background};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::paxos::ballot::Slot;
@@ -104,7 +104,7 @@ impl StoreRebuild {
             return None;
         }
         if replay.attempts == READS_MAX {
-            free_elsewhere(std::mem::replace(self, StoreRebuild::Fetching(first)));
+            drop_in_background(std::mem::replace(self, StoreRebuild::Fetching(first)));
             return None;
         }
         replay.requested = Some(now);

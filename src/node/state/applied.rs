@@ -17,7 +17,7 @@ use super::revision_slots::RevisionSlots;
 use super::world::{SlotTask, World};
 use crate::disk::Log;
 use crate::disk::engine::MemoryEngine;
-pub(crate) use crate::disk::engine::old_views::free_elsewhere;
+pub(crate) use crate::disk::engine::old_views::drop_in_background;
 use crate::disk::read_ahead::read_ahead;
 use crate::disk::snapshots::{Loaded, Snapshot};
 use crate::node::snapshots::schedule::{Due, DueSnapshots};
@@ -188,7 +188,7 @@ impl Applied {
             if self.views.load().is_some() {
                 // The published view also references the old rows. Replace the view, and free it on
                 // another thread together with the old store.
-                free_elsewhere((before, self.views.swap(self.view().map(Arc::new))));
+                drop_in_background((before, self.views.swap(self.view().map(Arc::new))));
             }
         }
         // Validate in order: a bundle may be signed by a key that only its predecessor lists.
@@ -371,7 +371,7 @@ impl Applied {
         let old_revision = self.store.as_ref().map_or(0, Store::revision);
         let outcome = self.store.as_mut().and_then(|store| match applied {
             Some(applied) => {
-                free_elsewhere(std::mem::replace(store, applied.0));
+                drop_in_background(std::mem::replace(store, applied.0));
                 applied.1
             }
             None => {
@@ -513,7 +513,7 @@ impl Applied {
         if let Some(snapshots) = &mut self.snapshots {
             snapshots.go_on_without(&store);
         }
-        free_elsewhere((store, self.views.swap(None)));
+        drop_in_background((store, self.views.swap(None)));
     }
 
     /// Returns a view of the current store.

@@ -68,7 +68,7 @@ pub(crate) struct ResponseStream {
 
 fn connector(files: &TlsFiles, protocol: &[u8]) -> Result<TlsConnector, String> {
     let path = files.authorities.as_ref().ok_or("TLS needs the CA of etcd, in --cacert")?;
-    let verifier = Arc::new(tls::of_servers(&Pem::read(path)?)?);
+    let verifier = Arc::new(tls::server_verifier(&Pem::read(path)?)?);
     let builder = ClientConfig::builder_with_provider(tls::provider());
     let builder =
         builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
@@ -84,7 +84,7 @@ fn connector(files: &TlsFiles, protocol: &[u8]) -> Result<TlsConnector, String> 
     Ok(TlsConnector::from(Arc::new(config)))
 }
 
-fn unreached(why: impl ToString) -> Status {
+fn unavailable(why: impl ToString) -> Status {
     Status::new(UNAVAILABLE, why.to_string())
 }
 
@@ -107,7 +107,7 @@ struct Dialled {
 
 async fn dial(endpoint: &str, files: &TlsFiles, protocol: &[u8]) -> Result<Dialled, Status> {
     if let Some(path) = endpoint.strip_prefix("unix://") {
-        let stream = UnixStream::connect(path).await.map_err(unreached)?;
+        let stream = UnixStream::connect(path).await.map_err(unavailable)?;
         return Ok(Dialled {
             stream: Box::new(stream),
             base: "http://localhost".to_owned(),
@@ -117,38 +117,38 @@ async fn dial(endpoint: &str, files: &TlsFiles, protocol: &[u8]) -> Result<Diall
     const FORMS: &str = "write it as HOST:PORT, http://HOST:PORT, https://HOST:PORT or \
                          unix://PATH, and name only one";
     let unusable = |why| Status::new(INVALID_ARGUMENT, why);
-    let uri: hyper::Uri = endpoint.parse().map_err(|_| unreached(FORMS))?;
+    let uri: hyper::Uri = endpoint.parse().map_err(|_| unavailable(FORMS))?;
     let connector = match uri.scheme_str() {
         None | Some("http") if *files == TlsFiles::default() => None,
         None | Some("https") => Some(connector(files, protocol).map_err(unusable)?),
-        Some("http") => return Err(unreached("certificates are given, but it is not https")),
-        Some(_) => return Err(unreached(FORMS)),
+        Some("http") => return Err(unavailable("certificates are given, but it is not https")),
+        Some(_) => return Err(unavailable(FORMS)),
     };
     let authority = uri.authority().filter(|it| !it.as_str().contains([',', '@']));
-    let authority = authority.ok_or_else(|| unreached(FORMS))?;
+    let authority = authority.ok_or_else(|| unavailable(FORMS))?;
     let host = authority.host().trim_matches(['[', ']']);
     let addresses = crate::names::look_up(host, uri.port_u16().unwrap_or(DEFAULT_PORT)).await;
-    let stream = TcpStream::connect(&addresses.map_err(unreached)?[..]).await;
+    let stream = TcpStream::connect(&addresses.map_err(unavailable)?[..]).await;
     let stream = stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
     let stream = stream.map_err(|error| match error.kind() {
         std::io::ErrorKind::ConnectionRefused => PORT_CLOSED,
-        _ => unreached(error),
+        _ => unavailable(error),
     })?;
     let peer = stream.peer_addr().ok();
     let Some(connector) = connector else {
         return Ok(Dialled { stream: Box::new(stream), base: format!("http://{authority}"), peer });
     };
-    let name = ServerName::try_from(host.to_owned()).map_err(unreached)?;
+    let name = ServerName::try_from(host.to_owned()).map_err(unavailable)?;
     let stream = connector.connect(name, stream).await.map_err(|error| {
         let fault = tls::fault_in(&error).map(|fault| format!("its certificate {fault}"));
-        fault.map_or_else(|| unreached(format!("TLS: {error}")), unusable)
+        fault.map_or_else(|| unavailable(format!("TLS: {error}")), unusable)
     })?;
     Ok(Dialled { stream: Box::new(stream), base: format!("https://{authority}"), peer })
 }
 
 /// Sends a GET request for a path such as `/version`, and returns the status code and body. Uses
 /// HTTP/1, because etcd does not serve these paths over HTTP/2 on a port without TLS.
-pub(crate) async fn page(endpoint: &str, files: &TlsFiles, path: &str) -> Option<(u16, Bytes)> {
+pub(crate) async fn http_get(endpoint: &str, files: &TlsFiles, path: &str) -> Option<(u16, Bytes)> {
     let Dialled { stream, base, .. } = dial(endpoint, files, b"http/1.1").await.ok()?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.ok()?;
     tokio::spawn(connection);
@@ -170,8 +170,8 @@ impl Client {
         let Dialled { stream, base, peer } = dial(endpoint, files, b"h2").await?;
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder.initial_connection_window_size(CONNECTION_WINDOW);
-        let shaken = builder.handshake(TokioIo::new(stream)).await;
-        let (sender, connection) = shaken.map_err(|error| broken(&error))?;
+        let handshake = builder.handshake(TokioIo::new(stream)).await;
+        let (sender, connection) = handshake.map_err(|error| broken(&error))?;
         tokio::spawn(connection);
         Ok(Client { sender, base, token: None, peer })
     }

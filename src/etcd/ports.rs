@@ -56,7 +56,7 @@ impl Listen {
     }
 
     /// Returns whether the address is reachable from other hosts, that is, not a loopback address.
-    pub(crate) fn is_wide(self) -> bool {
+    pub(crate) fn is_external(self) -> bool {
         !self.address.ip().to_canonical().is_loopback()
     }
 

@@ -3,7 +3,7 @@
 //! example, a valid certificate is not replaced by a certificate that only becomes valid tomorrow.
 
 use super::tls::Pem;
-use super::x509::Facts;
+use super::x509::CertFields;
 use sha2::{Digest, Sha256};
 use tokio_rustls::rustls::pki_types::UnixTime;
 
@@ -31,19 +31,20 @@ impl CertificateFile {
 
     fn check(self, file: &Pem, now: u64) -> Result<(), String> {
         let certificates = file.certificates()?;
-        let all: Vec<Facts<'_>> = certificates.iter().filter_map(|one| Facts::of(one)).collect();
+        let all: Vec<CertFields<'_>> =
+            certificates.iter().filter_map(|one| CertFields::of(one)).collect();
         let fault = match self {
             CertificateFile::Server => server_fault(&all, now),
             CertificateFile::ClientCas if all.iter().any(|ca| ca.validity.contains(&now)) => None,
             CertificateFile::ClientCas => Some("has no certificate that is valid now"),
         };
-        fault.map_or(Ok(()), |fault| Err(file.wrong(fault)))
+        fault.map_or(Ok(()), |fault| Err(file.error(fault)))
     }
 }
 
 /// Looks for a defect in a server's certificate chain that would make every client reject it,
 /// regardless of which root CAs the client trusts. Returns a description of the defect.
-fn server_fault(chain: &[Facts<'_>], now: u64) -> Option<&'static str> {
+fn server_fault(chain: &[CertFields<'_>], now: u64) -> Option<&'static str> {
     let (own, others) = chain.split_first()?;
     // Check only the CA that issued the server's certificate. An expired CA higher in the chain may
     // be harmless, because a client may know another path to a root that it trusts.

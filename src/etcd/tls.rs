@@ -10,7 +10,7 @@
 //! * Key usages, path lengths and critical extensions are checked for every certificate in a
 //!   client's chain, including the trusted certificate from the CA file.
 
-use super::x509::{CLIENT_PURPOSES, Facts, Restriction, revoked_serials};
+use super::x509::{CLIENT_PURPOSES, CertFields, Restriction, revoked_serials};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -69,23 +69,23 @@ impl Pem {
     /// Returns the expiry time of each certificate, in seconds since the Unix epoch.
     pub(crate) fn expiry_times(&self) -> Vec<u64> {
         let all = self.certificates().unwrap_or_default();
-        all.iter().filter_map(|one| Some(*Facts::of(one)?.validity.end())).collect()
+        all.iter().filter_map(|one| Some(*CertFields::of(one)?.validity.end())).collect()
     }
 
     fn text(&self) -> &[u8] {
         self.bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.bytes)
     }
 
-    pub(super) fn wrong(&self, what: &str) -> String {
+    pub(super) fn error(&self, what: &str) -> String {
         format!("{} {what}", self.path.display())
     }
 
     /// Returns the file's certificates. Fails if there are none, or if any is malformed.
     pub(crate) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
         match CertificateDer::pem_slice_iter(self.text()).collect::<Result<Vec<_>, _>>() {
-            Ok(all) if all.is_empty() => Err(self.wrong("has no certificate in PEM")),
-            Ok(all) if all.iter().all(|one| Facts::of(one).is_some()) => Ok(all),
-            _ => Err(self.wrong("has a damaged certificate")),
+            Ok(all) if all.is_empty() => Err(self.error("has no certificate in PEM")),
+            Ok(all) if all.iter().all(|one| CertFields::of(one).is_some()) => Ok(all),
+            _ => Err(self.error("has a damaged certificate")),
         }
     }
 
@@ -94,7 +94,7 @@ impl Pem {
     pub(crate) fn signers(&self) -> Vec<CertificateDer<'static>> {
         let (mut all, now) = (self.certificates().unwrap_or_default(), UnixTime::now().as_secs());
         all.retain(|one| {
-            Facts::of(one).is_some_and(|it| it.may_sign && it.validity.contains(&now))
+            CertFields::of(one).is_some_and(|it| it.may_sign && it.validity.contains(&now))
         });
         all
     }
@@ -107,7 +107,7 @@ impl Pem {
             lists.push(revoked_serials(&self.bytes));
         }
         let lists: Option<Vec<_>> = lists.into_iter().collect();
-        let lists = lists.ok_or_else(|| self.wrong("is no revocation list in PEM or DER"))?;
+        let lists = lists.ok_or_else(|| self.error("is no revocation list in PEM or DER"))?;
         Ok(lists.into_iter().flatten().collect())
     }
 }
@@ -119,14 +119,14 @@ pub(crate) fn identity(certificate: &Pem, key: &Pem) -> Result<Arc<SingleCertAnd
     let chain = certificate.certificates()?;
     // Discard the parser's error, which may quote part of the private key.
     let private = PrivateKeyDer::from_pem_slice(key.text());
-    let private = private.map_err(|_| key.wrong("has no private key in PEM without a password"))?;
+    let private = private.map_err(|_| key.error("has no private key in PEM without a password"))?;
     let private = provider().key_provider.load_private_key(private).map_err(|_| {
-        key.wrong("has a key that is neither ECDSA, Ed25519, nor RSA of 2,048 to 8,192 bits")
+        key.error("has a key that is neither ECDSA, Ed25519, nor RSA of 2,048 to 8,192 bits")
     })?;
-    let pair = private.public_key().zip(Facts::of(&chain[0]));
+    let pair = private.public_key().zip(CertFields::of(&chain[0]));
     if pair.is_some_and(|(public, facts)| !facts.has_key(&public)) {
         let other = certificate.path.display();
-        return Err(key.wrong(&format!("is not the key of the first certificate in {other}")));
+        return Err(key.error(&format!("is not the key of the first certificate in {other}")));
     }
     Ok(Arc::new(CertifiedKey::new(chain, private).into()))
 }
@@ -155,11 +155,12 @@ impl<V: ?Sized> Verifier<V> {
         // could otherwise avoid the check by not sending the intermediate.
         //
         // Root CAs are kept. To stop trusting a root, the operator must remove it from the file.
-        let stands = |one: &CertificateDer<'_>| {
-            Facts::of(one).is_some_and(|it| it.is_self_issued() || !revoked.contains(it.serial))
+        let is_trusted = |one: &CertificateDer<'_>| {
+            CertFields::of(one)
+                .is_some_and(|it| it.is_self_issued() || !revoked.contains(it.serial))
         };
-        authorities.retain(stands);
-        roots.add_parsable_certificates(file.signers().into_iter().filter(stands));
+        authorities.retain(is_trusted);
+        roots.add_parsable_certificates(file.signers().into_iter().filter(is_trusted));
         let algorithms = provider().signature_verification_algorithms;
         Ok(Verifier { inner: inner(roots), algorithms, authorities, revoked })
     }
@@ -172,7 +173,7 @@ impl<V: ?Sized> Verifier<V> {
     /// valid at `now`.
     fn is_listed(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
         let listed = self.authorities.iter().find(|it| it[..] == certificate[..]);
-        match listed.and_then(|it| Facts::of(it)).map(|facts| facts.validity) {
+        match listed.and_then(|it| CertFields::of(it)).map(|facts| facts.validity) {
             None => Ok(false),
             Some(dates) if now.as_secs() < *dates.start() => {
                 Err(CertificateError::NotValidYet.into())
@@ -183,13 +184,13 @@ impl<V: ?Sized> Verifier<V> {
     }
 }
 
-pub(crate) fn of_servers(authorities: &Pem) -> Result<Verifier<WebPkiServerVerifier>, String> {
+pub(crate) fn server_verifier(authorities: &Pem) -> Result<Verifier<WebPkiServerVerifier>, String> {
     Verifier::new(authorities, BTreeSet::new(), |roots| {
         WebPkiServerVerifier::builder_with_provider(roots.into(), provider()).build().ok()
     })
 }
 
-pub(crate) fn of_clients(
+pub(crate) fn client_verifier(
     authorities: &Pem,
     revocations: Option<&Pem>,
 ) -> Result<Verifier<dyn ClientCertVerifier>, String> {
@@ -253,15 +254,15 @@ impl ExtendedKeyUsageValidator for ForClients {
 /// The reason why a client's certificate is refused although its signatures are valid. Each message
 /// completes a sentence that starts with "the certificate".
 #[derive(Debug, thiserror::Error)]
-enum Refusal {
+enum ChainRejection {
     #[error("{0}")]
     Own(Restriction),
     #[error("depends on the CA {0}, which {1}")]
     OfCa(String, Restriction),
 }
 
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Error {
+impl From<ChainRejection> for Error {
+    fn from(refusal: ChainRejection) -> Error {
         CertificateError::Other(OtherError(Arc::new(refusal))).into()
     }
 }
@@ -272,29 +273,29 @@ impl Verifier<dyn ClientCertVerifier> {
     /// still in the CA file. A certificate that has expired since then is still trusted.
     pub(crate) fn still_trusts(&self, all: &[CertificateDer<'_>], since: UnixTime) -> bool {
         let Some((certificate, chain)) = all.split_first() else { return false };
-        let is_revoked = |it: Facts<'_>| self.revoked.contains(it.serial);
-        !all.iter().filter_map(|one| Facts::of(one)).any(is_revoked)
+        let is_revoked = |it: CertFields<'_>| self.revoked.contains(it.serial);
+        !all.iter().filter_map(|one| CertFields::of(one)).any(is_revoked)
             && (self.is_listed(certificate, since).unwrap_or(true)
                 || self.check_chain(|_| true, certificate, chain, since).is_ok())
     }
 
     /// Checks that a client's chain is valid at `time` and leads to a CA in the CA file. Only CAs
-    /// for which `counts` returns true are considered. If several certification paths exist, one
+    /// for which `accepts` returns true are considered. If several certification paths exist, one
     /// valid path is enough.
     ///
     /// Returns `Err(Some(_))` if a path exists but violates a restriction of one of its CAs.
     /// Returns `Err(None)` if there is no path at all.
     fn check_chain(
         &self,
-        counts: impl Fn(&Facts<'_>) -> bool,
+        accepts: impl Fn(&CertFields<'_>) -> bool,
         certificate: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         time: UnixTime,
-    ) -> Result<(), Option<Refusal>> {
+    ) -> Result<(), Option<ChainRejection>> {
         let (signers, roots): (Vec<_>, Vec<_>) = self
             .authorities
             .iter()
-            .filter(|ca| Facts::of(ca).is_some_and(|it| it.may_sign && counts(&it)))
+            .filter(|ca| CertFields::of(ca).is_some_and(|it| it.may_sign && accepts(&it)))
             .filter_map(|ca| Some((ca, webpki::anchor_from_trusted_cert(ca).ok()?)))
             .unzip();
         let refusal = Cell::new(None);
@@ -307,9 +308,9 @@ impl Verifier<dyn ClientCertVerifier> {
             let root = signers[root.ok_or(webpki::Error::UnknownIssuer)?];
             let intermediates = Vec::from_iter(path.intermediate_certificates().map(|it| it.der()));
             for (below, ca) in intermediates.iter().chain([root]).enumerate() {
-                let ca = Facts::of(ca).ok_or(webpki::Error::BadDer)?;
+                let ca = CertFields::of(ca).ok_or(webpki::Error::BadDer)?;
                 if let Err(restriction) = ca.check_as_client_ca(below) {
-                    refusal.set(Some(Refusal::OfCa(ca.label(), restriction)));
+                    refusal.set(Some(ChainRejection::OfCa(ca.label(), restriction)));
                     return Err(webpki::Error::UnknownIssuer);
                 }
             }
@@ -338,12 +339,15 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         for one in chain.iter().chain([certificate]) {
-            if self.revoked.contains(Facts::of(one).ok_or(CertificateError::BadEncoding)?.serial) {
+            if self
+                .revoked
+                .contains(CertFields::of(one).ok_or(CertificateError::BadEncoding)?.serial)
+            {
                 return Err(CertificateError::Revoked.into());
             }
         }
         if !self.is_listed(certificate, now)? {
-            let is_valid = |ca: &Facts<'_>| ca.validity.contains(&now.as_secs());
+            let is_valid = |ca: &CertFields<'_>| ca.validity.contains(&now.as_secs());
             return match self.check_chain(is_valid, certificate, chain, now) {
                 Ok(()) => Ok(ClientCertVerified::assertion()),
                 Err(Some(refusal)) => Err(refusal.into()),
@@ -356,8 +360,8 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
             };
         }
         ParsedCertificate::try_from(certificate)?;
-        let facts = Facts::of(certificate).ok_or(CertificateError::BadEncoding)?;
-        facts.check_for_clients().map_err(Refusal::Own)?;
+        let facts = CertFields::of(certificate).ok_or(CertificateError::BadEncoding)?;
+        facts.check_for_clients().map_err(ChainRejection::Own)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -398,7 +402,7 @@ pub(crate) fn fault(error: &Error) -> Option<String> {
         UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
             "has a kind of key, or a CA with one, that is not supported"
         }
-        Other(other) if other.0.is::<Refusal>() => return Some(other.0.to_string()),
+        Other(other) if other.0.is::<ChainRejection>() => return Some(other.0.to_string()),
         Other(other) => other.0.downcast_ref().map_or(MALFORMED, fault_of_chain),
         _ => MALFORMED,
     };
@@ -439,7 +443,7 @@ fn fault_of_chain(error: &webpki::Error) -> &'static str {
 pub(crate) fn restrictions(pem: &[u8]) -> Vec<(String, Restriction)> {
     let text = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
     let restriction = |certificate: CertificateDer<'_>| {
-        let facts = Facts::of(&certificate)?;
+        let facts = CertFields::of(&certificate)?;
         let checked = match facts.may_sign {
             true => facts.check_as_client_ca(usize::MAX),
             false => facts.check_for_clients(),

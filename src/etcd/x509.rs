@@ -25,7 +25,7 @@ const RSA_BYTES_MIN: usize = 2048 / 8;
 
 /// The unverified fields of a certificate.
 #[derive(Debug)]
-pub(crate) struct Facts<'a> {
+pub(crate) struct CertFields<'a> {
     pub(crate) serial: &'a [u8],
     /// The validity period, in seconds since the Unix epoch.
     pub(crate) validity: RangeInclusive<u64>,
@@ -122,8 +122,8 @@ impl Extension<'_> {
     }
 }
 
-impl<'a> Facts<'a> {
-    pub(crate) fn of(certificate: &'a [u8]) -> Option<Facts<'a>> {
+impl<'a> CertFields<'a> {
+    pub(crate) fn of(certificate: &'a [u8]) -> Option<CertFields<'a>> {
         let fields = signed_fields(certificate)?;
         let is_version_1 = fields.first()?.tag() == Tag::Integer;
         let [serial, _, issuer, validity, subject, key, ..] = fields[usize::from(!is_version_1)..]
@@ -137,7 +137,16 @@ impl<'a> Facts<'a> {
         let is_ca = sequence(&extensions, BASIC_CONSTRAINTS)
             .and_then(|fields| fields.first()?.decode_as::<bool>().ok());
         let may_sign = is_version_1 || is_ca == Some(true);
-        Some(Facts { serial, validity, common_name, may_sign, issuer, subject, key, extensions })
+        Some(CertFields {
+            serial,
+            validity,
+            common_name,
+            may_sign,
+            issuer,
+            subject,
+            key,
+            extensions,
+        })
     }
 
     /// Checks the restrictions that apply to every certificate in a client's chain, whether it is
@@ -180,7 +189,7 @@ impl<'a> Facts<'a> {
     /// Returns whether this certificate's subject is the issuer of `other`. The signature is not
     /// checked. Returns false if both have the same subject, so that a self-signed certificate does
     /// not count as its own issuer.
-    pub(crate) fn is_issuer_of(&self, other: &Facts<'_>) -> bool {
+    pub(crate) fn is_issuer_of(&self, other: &CertFields<'_>) -> bool {
         other.issuer == self.subject && other.subject != self.subject
     }
 

@@ -70,7 +70,7 @@ impl Port {
     /// include a loopback range.
     pub(super) fn networks_of(&self, listen: Listen) -> Option<Networks> {
         let is_further =
-            !listen.is_wide() && self.listens.iter().any(|it| it.is_wide() && !it.is_tls);
+            !listen.is_external() && self.listens.iter().any(|it| it.is_external() && !it.is_tls);
         self.networks.clone().filter(|it| !listen.is_tls && (!is_further || it.has_loopback()))
     }
 
@@ -78,7 +78,7 @@ impl Port {
     /// might be unable to use the URLs, for example because the scheme differs.
     pub(super) fn members_at(&self, listen: Listen) -> Vec<String> {
         let fits = self.advertised.as_ref().is_some_and(|it| it.starts_with(listen.scheme()));
-        let is_further = !listen.is_wide() && self.listens.iter().any(|it| it.is_wide());
+        let is_further = !listen.is_external() && self.listens.iter().any(|it| it.is_external());
         if fits && (listen.is_tls || !is_further) { self.members.clone() } else { Vec::new() }
     }
 
@@ -115,7 +115,7 @@ impl Values {
             Networks::parse(&it.text).map_err(|hint| it.wrong(hint))
         })?;
         let listens = self.listens(tls.is_some())?;
-        let is_wide = listens.iter().any(|it| it.is_wide() && !it.is_tls);
+        let is_wide = listens.iter().any(|it| it.is_external() && !it.is_tls);
         if tls.is_some() && !is_wide && networks.as_ref().is_some_and(|it| !it.has_loopback()) {
             return Err(self.given(TRUST_NETWORK).wrong(
                 "leave it out: it guards no port with TLS, and would shut the one on loopback",
@@ -151,7 +151,8 @@ impl Values {
             ("etcd-listen", "give https:// together with --etcd-cert and --etcd-key")
         } else if self.is_on(TRUST_NETWORK) && all.iter().all(|it| it.is_tls) {
             (TRUST_NETWORK, "it guards only ports without TLS: leave it out, or listen on one")
-        } else if !self.is_on(TRUST_NETWORK) && all.iter().any(|it| it.is_wide() && !it.is_tls) {
+        } else if !self.is_on(TRUST_NETWORK) && all.iter().any(|it| it.is_external() && !it.is_tls)
+        {
             let hint = "use a loopback address, as 127.0.0.1:2379, or TLS with --etcd-cert and \
                         --etcd-key, or name the clients' network with --etcd-trust-network CIDR";
             ("etcd-listen", hint)
@@ -178,7 +179,7 @@ impl Values {
     }
 
     fn login(&self, listens: &[Listen]) -> Result<Login, Failure> {
-        let is_wide = listens.iter().any(|it| it.is_tls && it.is_wide());
+        let is_wide = listens.iter().any(|it| it.is_tls && it.is_external());
         let (auth, has_ca) = (self.given("etcd-auth"), self.is_on("etcd-client-ca"));
         match (auth.text.as_str(), self.file("etcd-users"), self.file("token-file")) {
             ("token", Some(users), _) => Ok(Login::Users(users)),

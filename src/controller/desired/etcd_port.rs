@@ -135,7 +135,7 @@ impl Checker {
             self.parsed(host, ADVERTISE, wanted, |it| member_url(it).filter(is_served));
         port.awaited_import = self.text(host, AWAIT_IMPORT).map(|(text, _)| text);
         port.users = host.variables.get(USERS).map(|setting| self.sidecar_users(setting));
-        let is_for_all = |it: &Listen| it.is_wide() && it.is_tls && !has(CLIENT_CA);
+        let is_for_all = |it: &Listen| it.is_external() && it.is_tls && !has(CLIENT_CA);
         if is_open && (has(USERS) || port.ports.iter().any(is_for_all)) {
             let wanted = "left out: users, and clients on other hosts, need a proof";
             self.parsed(host, ETCD_AUTH, wanted, |_text| None::<()>);
@@ -184,7 +184,7 @@ impl Checker {
 
     fn trusted_networks(&mut self, host: &Host, ports: &[Listen]) -> Option<String> {
         let Some((text, at)) = self.list_variable(host, TRUST_NETWORK) else {
-            if ports.iter().any(|it| it.is_wide() && !it.is_tls) {
+            if ports.iter().any(|it| it.is_external() && !it.is_tls) {
                 self.missing(host, TRUST_NETWORK, "name the networks that may use it unencrypted");
             }
             return None;

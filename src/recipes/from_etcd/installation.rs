@@ -43,7 +43,9 @@ pub(super) struct Installation {
 
 async fn page(source: &Source<'_>, files: &TlsFiles, path: &str) -> Option<(u16, Value)> {
     let (status, body) =
-        timeout(PROBE_TIMEOUT, client::page(&source.plan.endpoint, files, path)).await.ok()??;
+        timeout(PROBE_TIMEOUT, client::http_get(&source.plan.endpoint, files, path))
+            .await
+            .ok()??;
     Some((status, serde_json::from_slice(&body).unwrap_or_default()))
 }
 

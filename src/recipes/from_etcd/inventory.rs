@@ -58,7 +58,7 @@ impl Url {
 /// Returns the member's client URLs, with loopback URLs last.
 fn urls(member: &Member) -> Vec<Url> {
     let mut urls: Vec<_> = member.client_urls.iter().filter_map(|url| Url::parse(url)).collect();
-    urls.sort_by_key(|url| !url.port.is_wide());
+    urls.sort_by_key(|url| !url.port.is_external());
     urls
 }
 
@@ -75,10 +75,10 @@ fn ports(etcd: &Installation, member: &Member) -> Vec<Listen> {
     }
     let mut all: Vec<_> = urls(member).iter().map(|url| url.port).collect();
     let is_alike = |it: &Listen| {
-        it.is_wide() && known.iter().any(|other| other.address.port() == it.address.port())
+        it.is_external() && known.iter().any(|other| other.address.port() == it.address.port())
     };
     if all.iter().any(is_alike) {
-        all.extend(known.iter().filter(|it| !it.is_wide() || it.address.ip().is_unspecified()));
+        all.extend(known.iter().filter(|it| !it.is_external() || it.address.ip().is_unspecified()));
     }
     all.sort_by_key(|it| !it.address.ip().is_unspecified());
     let mut ports: Vec<Listen> = Vec::new();
@@ -155,7 +155,7 @@ fn shared(etcd: &Installation) -> Vec<String> {
     if all_ports(etcd).any(|port| port.is_tls) {
         lines.extend(tls(etcd));
     }
-    if all_ports(etcd).any(|port| port.is_wide() && !port.is_tls) {
+    if all_ports(etcd).any(|port| port.is_external() && !port.is_tls) {
         let own = etcd.list.members.iter().flat_map(urls).map(|url| url.port.address.ip());
         let own = own.filter(|ip| !ip.is_unspecified()).chain([Ipv4Addr::LOCALHOST.into()]);
         let own = BTreeSet::from_iter(own.map(|ip| ip.to_string()));
@@ -180,7 +180,7 @@ pub(super) fn lines(etcd: &Installation) -> Vec<String> {
         let is_usable = is_plain_name(&name) && names.insert(&member.name);
         let name = if is_usable { name } else { format!("etcd-{:x}", member.id) };
         let is_named = !url.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
-        let login = match url.port.is_wide() && is_named {
+        let login = match url.port.is_external() && is_named {
             true => format!("ansible_host: {}", json!(url.host)),
             false => "ansible_connection: local # if etcd runs on this machine".to_owned(),
         };

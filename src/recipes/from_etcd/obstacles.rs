@@ -45,7 +45,7 @@ const UNSEEN: &str = "not seen: settings in etcd's environment or file, and thos
 impl Installation {
     fn obstacles(&self, version: Option<u16>) -> Vec<String> {
         let different = BTreeSet::from_iter(self.list.members.iter().map(|it| &it.client_urls));
-        let wide: Vec<_> = inventory::all_ports(self).filter(|port| port.is_wide()).collect();
+        let wide: Vec<_> = inventory::all_ports(self).filter(|port| port.is_external()).collect();
         let has_proof = self.checks_users || self.needs_certificates;
         let is_odd =
             |urls: &[String]| urls.is_empty() || urls.iter().any(|url| Url::parse(url).is_none());

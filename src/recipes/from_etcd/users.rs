@@ -9,7 +9,7 @@ use crate::etcd::members::{USER_BYTES_MAX, USERS_MAX};
 use crate::etcd::messages::{Empty, NameList, Named, Permission, Role};
 use crate::etcd::status::{Status, UNAVAILABLE};
 use crate::etcd::tls::{self, Pem};
-use crate::etcd::x509::Facts;
+use crate::etcd::x509::CertFields;
 use crate::wire::client_request::KeyRange;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::{one_line, printable};
@@ -148,13 +148,13 @@ pub(super) fn check_certificates(plan: &EtcdSource) -> Result<String, Failure> {
     };
     let hint = "correct that before the move; --cacert must have the CAs of the clients too";
     let refused = |why| Failure::new(Code::BadSettings, why, hint);
-    let verifier = Pem::read(authorities).and_then(|file| tls::of_clients(&file, None));
+    let verifier = Pem::read(authorities).and_then(|file| tls::client_verifier(&file, None));
     let verifier = verifier.map_err(refused)?;
     let all = Pem::read(file).and_then(|file| file.certificates()).map_err(refused)?;
     let (mut lines, mut faults) = (String::new(), Vec::new());
     for certificate in &all {
-        let Some(facts) = Facts::of(certificate) else { continue };
-        if all.iter().filter_map(|other| Facts::of(other)).any(|it| facts.is_issuer_of(&it)) {
+        let Some(facts) = CertFields::of(certificate) else { continue };
+        if all.iter().filter_map(|other| CertFields::of(other)).any(|it| facts.is_issuer_of(&it)) {
             continue;
         }
         let name = facts.common_name.unwrap_or_default();

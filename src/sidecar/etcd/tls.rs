@@ -6,7 +6,7 @@ use super::tcp_port::TcpPort;
 use super::tls_files::Trust;
 use crate::api::http::Listener;
 use crate::etcd::tls;
-use crate::etcd::x509::Facts;
+use crate::etcd::x509::CertFields;
 use crate::telemetry::throttle::throttled;
 use crate::transport::server::source_of;
 use futures::future::BoxFuture;
@@ -124,7 +124,7 @@ impl Entrance for TlsListener {
     fn visitor(stream: &Self::Stream) -> Visitor {
         let (socket, session) = stream.get_ref();
         let certificate = session.peer_certificates().and_then(<[_]>::first);
-        let name = certificate.and_then(|it| Facts::of(it)?.common_name).map(str::to_owned);
+        let name = certificate.and_then(|it| CertFields::of(it)?.common_name).map(str::to_owned);
         let mut plain = TcpPort::visitor(socket);
         // Record the host that the client connected to, because etcd's `MemberList` call may return
         // it as this server's address. Prefer the SNI name to the IP address, because the server's

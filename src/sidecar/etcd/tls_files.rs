@@ -113,7 +113,7 @@ impl Contents {
         let builder = ServerConfig::builder_with_provider(tls::provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(|it| it.to_string())?;
         let clients =
-            self.authorities.as_ref().map(|it| tls::of_clients(it, self.revocations.as_ref()));
+            self.authorities.as_ref().map(|it| tls::client_verifier(it, self.revocations.as_ref()));
         let clients = clients.transpose()?.map(Arc::new);
         let builder = match clients.clone() {
             Some(verifier) => builder.with_client_cert_verifier(verifier),

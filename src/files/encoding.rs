@@ -14,17 +14,17 @@ use thiserror::Error;
 
 /// The byte that the decoder outputs for an invalid UTF-16 sequence. This byte never occurs in
 /// valid UTF-8, so `check` later rejects the line that contains it.
-const BROKEN: u8 = 0xFF;
+const INVALID_BYTE: u8 = 0xFF;
 
 /// Each byte-order mark, and the encoding that it announces.
-const MARKS: [(&[u8], Form); 3] = [
-    (b"\xEF\xBB\xBF", Form::Utf8),
-    (b"\xFF\xFE", Form::Utf16 { big_endian: false }),
-    (b"\xFE\xFF", Form::Utf16 { big_endian: true }),
+const BOMS: [(&[u8], TextEncoding); 3] = [
+    (b"\xEF\xBB\xBF", TextEncoding::Utf8),
+    (b"\xFF\xFE", TextEncoding::Utf16 { big_endian: false }),
+    (b"\xFE\xFF", TextEncoding::Utf16 { big_endian: true }),
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum TextEncoding {
     /// Too few bytes have been read to detect the encoding.
     Unknown,
     Utf8,
@@ -51,21 +51,21 @@ pub struct NotUtf8 {
 pub struct Decoder {
     /// Whether the stream began with a BOM or was detected as UTF-16.
     is_text: bool,
-    form: Form,
+    form: TextEncoding,
     /// Bytes of an incomplete character.
-    held: Vec<u8>,
+    buffered: Vec<u8>,
 }
 
 impl Default for Decoder {
     fn default() -> Decoder {
-        Decoder { is_text: false, form: Form::Unknown, held: Vec::new() }
+        Decoder { is_text: false, form: TextEncoding::Unknown, buffered: Vec::new() }
     }
 }
 
 impl Decoder {
     /// Creates a decoder that passes all bytes through unchanged.
     pub fn of_bytes() -> Decoder {
-        Decoder { is_text: false, form: Form::Utf8, held: Vec::new() }
+        Decoder { is_text: false, form: TextEncoding::Utf8, buffered: Vec::new() }
     }
 
     /// Returns whether the stream is known to be text, because it has a BOM or is UTF-16.
@@ -75,49 +75,49 @@ impl Decoder {
 
     /// Decodes the next chunk, and appends all complete characters to `out`.
     pub fn push(&mut self, chunk: &[u8], out: &mut Vec<u8>) {
-        if self.form == Form::Utf8 {
+        if self.form == TextEncoding::Utf8 {
             return out.extend_from_slice(chunk);
         }
-        self.held.extend_from_slice(chunk);
-        self.pass_on(false, out);
+        self.buffered.extend_from_slice(chunk);
+        self.flush(false, out);
     }
 
     /// Flushes any buffered bytes to `out` at the end of the stream.
     pub fn end(&mut self, out: &mut Vec<u8>) {
-        self.pass_on(true, out);
+        self.flush(true, out);
     }
 
-    fn pass_on(&mut self, ended: bool, out: &mut Vec<u8>) {
-        if self.form == Form::Unknown {
-            let Some((form, mark)) = recognise(&self.held, ended) else { return };
-            self.is_text = mark > 0 || form != Form::Utf8;
+    fn flush(&mut self, ended: bool, out: &mut Vec<u8>) {
+        if self.form == TextEncoding::Unknown {
+            let Some((form, mark)) = recognise(&self.buffered, ended) else { return };
+            self.is_text = mark > 0 || form != TextEncoding::Utf8;
             self.form = form;
-            self.held.drain(..mark);
+            self.buffered.drain(..mark);
         }
         match self.form {
-            Form::Utf16 { big_endian } => {
-                let taken = from_utf16(&self.held, big_endian, ended, out);
-                self.held.drain(..taken);
+            TextEncoding::Utf16 { big_endian } => {
+                let taken = from_utf16(&self.buffered, big_endian, ended, out);
+                self.buffered.drain(..taken);
             }
-            Form::Unknown | Form::Utf8 => out.append(&mut self.held),
+            TextEncoding::Unknown | TextEncoding::Utf8 => out.append(&mut self.buffered),
         }
     }
 }
 
 /// Detects the encoding from the first bytes of a text. Returns the encoding and the length of the
 /// BOM, or `None` if more bytes are needed.
-fn recognise(head: &[u8], ended: bool) -> Option<(Form, usize)> {
-    if let Some((mark, form)) = MARKS.iter().find(|(mark, _)| head.starts_with(mark)) {
+fn recognise(head: &[u8], ended: bool) -> Option<(TextEncoding, usize)> {
+    if let Some((mark, form)) = BOMS.iter().find(|(mark, _)| head.starts_with(mark)) {
         return Some((*form, mark.len()));
     }
-    let may_be_mark = MARKS.iter().any(|(mark, _)| mark.starts_with(head));
+    let may_be_mark = BOMS.iter().any(|(mark, _)| mark.starts_with(head));
     if !ended && (head.len() < 2 || may_be_mark) {
         return None;
     }
     let form = match head {
-        [0, 1..=255, ..] => Form::Utf16 { big_endian: true },
-        [1..=255, 0, ..] => Form::Utf16 { big_endian: false },
-        _ => Form::Utf8,
+        [0, 1..=255, ..] => TextEncoding::Utf16 { big_endian: true },
+        [1..=255, 0, ..] => TextEncoding::Utf16 { big_endian: false },
+        _ => TextEncoding::Utf8,
     };
     Some((form, 0))
 }
@@ -141,11 +141,11 @@ fn from_utf16(bytes: &[u8], big_endian: bool, ended: bool, out: &mut Vec<u8>) ->
             Ok(character) => {
                 out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
             }
-            Err(_half) => out.push(BROKEN),
+            Err(_half) => out.push(INVALID_BYTE),
         }
     }
     if ended && bytes.len() % 2 == 1 {
-        out.push(BROKEN);
+        out.push(INVALID_BYTE);
         return bytes.len();
     }
     units.len() * 2
@@ -178,9 +178,9 @@ pub fn decode_lossy(bytes: &[u8]) -> String {
 /// is accepted here, and its bytes are not converted. An error message never contains the secret.
 pub(crate) fn decode_secret(bytes: &[u8]) -> io::Result<Vec<u8>> {
     let text = to_utf8(bytes);
-    let is_utf16 = matches!(recognise(bytes, true), Some((Form::Utf16 { .. }, _)));
+    let is_utf16 = matches!(recognise(bytes, true), Some((TextEncoding::Utf16 { .. }, _)));
     // A zero byte indicates UTF-32, or UTF-16 that could not be recognised.
-    if text.contains(&0) || (is_utf16 && text.contains(&BROKEN)) {
+    if text.contains(&0) || (is_utf16 && text.contains(&INVALID_BYTE)) {
         return Err(io::Error::other("it is neither UTF-8 nor UTF-16 text; save it as UTF-8"));
     }
     match text.trim_ascii() {

@@ -137,13 +137,13 @@ pub fn parse(text: &str) -> Result<Node, ParseError> {
             ParseError { line, fault: YamlFault::Syntax(reason) }
         })?;
         let line = span.start.line() as u64;
-        composer.take(event, line).map_err(|fault| ParseError { line, fault })?;
+        composer.handle_event(event, line).map_err(|fault| ParseError { line, fault })?;
     }
     Ok(composer.root.unwrap_or(Node { line: 1, value: Value::Null }))
 }
 
 /// A list or a mapping that is not yet closed.
-struct Open {
+struct OpenContainer {
     line: u64,
     anchor: usize,
     content: Content,
@@ -200,7 +200,7 @@ impl Extent {
 /// Builds the tree from the parser's events, without recursion.
 #[derive(Default)]
 struct Composer {
-    open: Vec<Open>,
+    open: Vec<OpenContainer>,
     root: Option<Node>,
     anchors: BTreeMap<usize, (Node, Extent)>,
     /// The number of keys and values so far, including the copies in `anchors`.
@@ -210,7 +210,7 @@ struct Composer {
 }
 
 impl Composer {
-    fn take(&mut self, event: Event<'_>, line: u64) -> Result<(), YamlFault> {
+    fn handle_event(&mut self, event: Event<'_>, line: u64) -> Result<(), YamlFault> {
         match event {
             Event::DocumentStart(..) if self.root.is_some() => {
                 let reason = "a second document begins here (---); keep one in a file";
@@ -259,12 +259,12 @@ impl Composer {
 
     fn begin(&mut self, line: u64, anchor: usize, content: Content) -> Result<(), YamlFault> {
         self.count(1, 0)?;
-        self.open.push(Open { line, anchor, content });
+        self.open.push(OpenContainer { line, anchor, content });
         check_depth(self.open.len())
     }
 
     fn end(&mut self) -> Result<(), YamlFault> {
-        let Some(Open { line, anchor, content }) = self.open.pop() else {
+        let Some(OpenContainer { line, anchor, content }) = self.open.pop() else {
             return Ok(());
         };
         let value = match content {

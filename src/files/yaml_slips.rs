@@ -7,11 +7,11 @@ pub fn find(text: &str, line: u64) -> Option<(u64, String)> {
     let first = line.saturating_sub(1).max(1);
     let lines = || text.split('\n').map(without_comment).zip(1..);
     let near = lines().skip_while(|(_, number)| *number < first).take(3);
-    let found = near.filter_map(|(line, number)| Some((number, slip(line)?))).next();
+    let found = near.filter_map(|(line, number)| Some((number, diagnose_line(line)?))).next();
     let indent = |line: &str| line[..line.len() - line.trim_start().len()].to_owned();
     found.or_else(|| {
         let before = lines().take_while(|(_, number)| *number < first);
-        let of_indent = |(line, number)| Some((number, special_blank(&indent(line))?));
+        let of_indent = |(line, number)| Some((number, special_space(&indent(line))?));
         before.filter_map(of_indent).last()
     })
 }
@@ -25,7 +25,7 @@ fn without_comment(line: &str) -> &str {
     }
 }
 
-fn slip(line: &str) -> Option<String> {
+fn diagnose_line(line: &str) -> Option<String> {
     let content = line.trim_start();
     if content.starts_with("```") {
         return Some("this is the fence of a code block; remove it".to_owned());
@@ -33,7 +33,7 @@ fn slip(line: &str) -> Option<String> {
     if line[..line.len() - content.len()].contains('\t') {
         return Some("the line is indented with a tab; use spaces".to_owned());
     }
-    special_blank(line).or_else(|| content.split(['{', ',']).find_map(unquoted_key))
+    special_space(line).or_else(|| content.split(['{', ',']).find_map(unquoted_key))
 }
 
 /// Detects an unquoted `%GROUP` or `*` key. Users write these keys to grant permissions to a Unix
@@ -46,9 +46,9 @@ fn unquoted_key(entry: &str) -> Option<String> {
         .then(|| format!("the key {key} needs quotes; write \"{key}\""))
 }
 
-fn special_blank(text: &str) -> Option<String> {
-    let blank = text.chars().find(|c| c.is_whitespace() && !c.is_ascii())?;
-    let code = u32::from(blank);
+fn special_space(text: &str) -> Option<String> {
+    let space = text.chars().find(|c| c.is_whitespace() && !c.is_ascii())?;
+    let code = u32::from(space);
     Some(format!("the line has a special blank (U+{code:04X}); type a space"))
 }
 
@@ -59,8 +59,8 @@ mod tests {
     #[test]
     fn a_slip_is_found_near_the_line_and_not_in_comments() {
         let has = |text: &str, line: u64, at: u64, part: &str| {
-            let (line, slip) = find(text, line).unwrap();
-            assert!(line == at && slip.contains(part), "{line}: {slip}");
+            let (line, message) = find(text, line).unwrap();
+            assert!(line == at && message.contains(part), "{line}: {message}");
         };
         has("a: 1\nb:\u{a0}2\n", 1, 2, "U+00A0");
         has("a:\n\tb: 2\n", 2, 2, "a tab");

@@ -11,7 +11,7 @@ use super::message::{
 };
 use super::partners::Partners;
 use super::record::{Health, Patience, Record, Report, Stamp, State};
-use super::table::{BUCKETS, Known, Table};
+use super::table::{BUCKETS, Table, TableEntry};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::timing::Jitter;
 use std::collections::BTreeMap;
@@ -19,11 +19,11 @@ use std::sync::Arc;
 
 /// The initial value of this node's clock. The clock is unsigned, so it starts high enough that
 /// subtracting a record's age cannot underflow.
-const START: u64 = 1 << 40;
+const CLOCK_START: u64 = 1 << 40;
 
 /// A changed status is published only after it has lasted this many seconds. The delay hides the
 /// brief loss of quorum that every node sees during an election.
-const SETTLES: u64 = 10;
+const DEBOUNCE_SECONDS: u64 = 10;
 
 /// The minimum interval, in seconds, between a node's *progress reports*. A progress report is a
 /// record in which only the applied slot has changed.
@@ -57,7 +57,7 @@ pub struct Gossip {
     /// When the newest record was published.
     published: u64,
     /// A changed status that has not been published yet, and the time of the change. It is
-    /// published once it has lasted for `SETTLES` seconds.
+    /// published once it has lasted for `DEBOUNCE_SECONDS` seconds.
     next: Option<(Report, u64)>,
     /// All members, and whether they vote.
     members: BTreeMap<NodeId, bool>,
@@ -73,8 +73,8 @@ impl Gossip {
         Gossip {
             id,
             stamp: Stamp { incarnation: started, version: 0 },
-            now: START,
-            published: START,
+            now: CLOCK_START,
+            published: CLOCK_START,
             next: None,
             members: BTreeMap::new(),
             table: Table::default(),
@@ -94,12 +94,13 @@ impl Gossip {
         self.members = members;
     }
 
-    /// Records that this node is connected to the peer `id`. `is_able` is true if the peer supports
-    /// gossip. Returns false if the peer is not a member yet; the caller must then try again later.
-    pub fn linked(&mut self, id: NodeId, is_able: bool) -> bool {
+    /// Records that this node is connected to the peer `id`. `supports_gossip` is true if the peer
+    /// supports gossip. Returns false if the peer is not a member yet; the caller must then try
+    /// again later.
+    pub fn linked(&mut self, id: NodeId, supports_gossip: bool) -> bool {
         let is_member = self.members.contains_key(&id);
         if is_member {
-            self.partners.linked(id, is_able);
+            self.partners.linked(id, supports_gossip);
         }
         is_member
     }
@@ -107,11 +108,11 @@ impl Gossip {
     /// Sets this node's current state, which is published if it changed.
     pub fn report(&mut self, report: Report) {
         // Voters publish no record, because their peer connections already show their status.
-        if !self.keeps(self.id) {
+        if !self.tracks(self.id) {
             return;
         }
         let last = self.table.get(self.id).map(|known| &known.record.report);
-        if let Some(last) = last.filter(|last| !report.is_news(last)) {
+        if let Some(last) = last.filter(|last| !report.status_differs(last)) {
             let has_moved = last.applied != report.applied;
             self.next = None;
             if has_moved && self.now - self.published >= self.progress_interval() {
@@ -120,13 +121,13 @@ impl Gossip {
             return;
         }
         // A node that has just started has no record yet. If it is healthy, it publishes its first
-        // record without the `SETTLES` delay.
+        // record without the `DEBOUNCE_SECONDS` delay.
         let is_first = last.is_none() && report.health == Health::Healthy;
         let since = match &self.next {
-            Some((next, since)) if !report.is_news(next) => *since,
+            Some((next, since)) if !report.status_differs(next) => *since,
             _ => self.now,
         };
-        if is_first || self.now - since >= SETTLES {
+        if is_first || self.now - since >= DEBOUNCE_SECONDS {
             self.next = None;
             self.publish(report);
         } else {
@@ -141,7 +142,7 @@ impl Gossip {
         if self.members.values().all(|votes| *votes) {
             return None;
         }
-        self.table.alive(self.id, self.now);
+        self.table.mark_alive(self.id, self.now);
         let partner = self.partners.next(self.now)?;
         Some((partner, GossipMessage::Digest(self.table.digest())))
     }
@@ -152,12 +153,12 @@ impl Gossip {
             return None;
         }
         self.partners.add(from);
-        self.table.alive(from, self.now);
+        self.table.mark_alive(from, self.now);
         match message {
             GossipMessage::Digest(theirs) => Some(self.compare(&theirs)),
             GossipMessage::Versions { buckets, versions, ages } => {
                 let waited = self.now - self.partners.on_response(from)?;
-                self.take_ages(&ages, waited);
+                self.merge_ages(&ages, waited);
                 self.reconcile(buckets, &versions, waited)
             }
             GossipMessage::Records { records, wanted } => {
@@ -174,13 +175,13 @@ impl Gossip {
     pub fn seen(&self) -> impl Iterator<Item = Seen> {
         let timeouts = self.timeouts();
         self.table.all().map(move |known| {
-            let age = self.now - known.alive;
+            let age = self.now - known.last_alive;
             Seen { record: Arc::clone(&known.record), state: timeouts.judge(age), age }
         })
     }
 
     /// Returns whether the table stores records of node `id`, which must be a non-voting member.
-    fn keeps(&self, id: NodeId) -> bool {
+    fn tracks(&self, id: NodeId) -> bool {
         self.members.get(&id) == Some(&false)
     }
 
@@ -189,7 +190,7 @@ impl Gossip {
     }
 
     fn progress_interval(&self) -> u64 {
-        let has_store = |known: &&Known| known.record.report.applied.is_some();
+        let has_store = |known: &&TableEntry| known.record.report.applied.is_some();
         let stores = self.table.all().filter(has_store).count() as u64;
         PROGRESS_INTERVAL.max(stores * PROGRESS_INTERVAL_PER_STORE)
     }
@@ -201,11 +202,11 @@ impl Gossip {
         self.table.learn(Arc::new(record), self.now);
     }
 
-    fn age(&self, known: &Known) -> u32 {
-        u32::try_from(self.now - known.alive).unwrap_or(u32::MAX)
+    fn age(&self, known: &TableEntry) -> u32 {
+        u32::try_from(self.now - known.last_alive).unwrap_or(u32::MAX)
     }
 
-    fn aged(&self, known: &Known) -> AgedRecord {
+    fn aged(&self, known: &TableEntry) -> AgedRecord {
         AgedRecord { record: Arc::clone(&known.record), age: self.age(known) }
     }
 
@@ -217,7 +218,7 @@ impl Gossip {
     /// subtracts one more round because clocks advance only once per round. Without these
     /// corrections, each exchange would move the time forward a little, and a dead node could keep
     /// looking alive.
-    fn alive(&self, age: u32, waited: u64) -> u64 {
+    fn last_alive_at(&self, age: u32, waited: u64) -> u64 {
         self.now - u64::from(age) - waited - ROUND_SECONDS
     }
 
@@ -228,27 +229,27 @@ impl Gossip {
         // so that it does not always omit the same ones.
         let first = self.jitter.up_to(BUCKETS as u32 - 1) as usize;
         let differs = |bucket: usize| ours.0[bucket] != theirs.0[bucket];
-        let buckets = self.table.some(first, VERSIONS_MAX, differs);
-        let version = |known: &Known| {
+        let buckets = self.table.select_buckets(first, VERSIONS_MAX, differs);
+        let version = |known: &TableEntry| {
             let Record { id, stamp, .. } = *known.record;
             Version { id, stamp, age: self.age(known) }
         };
         let versions = self.table.within(buckets).map(version).collect();
-        let alike = self.table.some(first, AGES_MAX, |bucket| !differs(bucket));
+        let alike = self.table.select_buckets(first, AGES_MAX, |bucket| !differs(bucket));
         GossipMessage::Versions { buckets, versions, ages: self.ages(alike) }
     }
 
     fn ages(&self, buckets: Buckets) -> Ages {
         let unit = self.timeouts().unit();
-        let units = |known: &Known| {
-            let units = (self.now - known.alive).div_ceil(unit);
+        let units = |known: &TableEntry| {
+            let units = (self.now - known.last_alive).div_ceil(unit);
             u8::try_from(units).unwrap_or(u8::MAX)
         };
         let ages = self.table.within(buckets).map(units).collect();
         Ages { buckets, unit: u32::try_from(unit).unwrap_or(u32::MAX), ages }
     }
 
-    fn take_ages(&mut self, ages: &Ages, waited: u64) {
+    fn merge_ages(&mut self, ages: &Ages, waited: u64) {
         let Ages { buckets, unit, ages } = ages;
         let ids: Vec<NodeId> = self.table.within(*buckets).map(|known| known.record.id).collect();
         // The ages carry no node IDs, and are matched to the records by position. That is
@@ -257,8 +258,8 @@ impl Gossip {
             return;
         }
         for (id, age) in ids.into_iter().zip(ages).filter(|(_, age)| **age < u8::MAX) {
-            let then = self.alive(unit.saturating_mul(u32::from(*age)), waited);
-            self.table.alive(id, then);
+            let then = self.last_alive_at(unit.saturating_mul(u32::from(*age)), waited);
+            self.table.mark_alive(id, then);
         }
     }
 
@@ -275,12 +276,12 @@ impl Gossip {
         for Version { id, stamp, age } in versions {
             theirs.insert(*id, *stamp);
             if *id == self.id {
-                self.surpass(*stamp);
-            } else if self.keeps(*id) {
+                self.supersede_own_record(*stamp);
+            } else if self.tracks(*id) {
                 match self.table.get(*id).map(|known| known.record.stamp) {
                     Some(ours) if ours == *stamp => {
-                        let then = self.alive(*age, waited);
-                        self.table.alive(*id, then);
+                        let then = self.last_alive_at(*age, waited);
+                        self.table.mark_alive(*id, then);
                     }
                     Some(ours) if ours > *stamp => {}
                     _ => wanted.push(*id),
@@ -288,7 +289,7 @@ impl Gossip {
             }
         }
         wanted.truncate(RECORDS_MAX);
-        let is_newer = |known: &&Known| {
+        let is_newer = |known: &&TableEntry| {
             theirs.get(&known.record.id).is_none_or(|theirs| known.record.stamp > *theirs)
         };
         let newer = self.table.within(buckets).filter(is_newer);
@@ -300,13 +301,13 @@ impl Gossip {
     fn learn(&mut self, aged: AgedRecord) {
         let AgedRecord { record, age } = aged;
         if record.id == self.id {
-            self.surpass(record.stamp);
-        } else if self.keeps(record.id) {
+            self.supersede_own_record(record.stamp);
+        } else if self.tracks(record.id) {
             self.partners.add(record.id);
             // Ignoring the transit time makes the result slightly too recent. This error cannot
             // accumulate, because each record is received only once, whereas ages are exchanged
             // repeatedly.
-            let then = self.alive(age, 0);
+            let then = self.last_alive_at(age, 0);
             self.table.learn(record, then);
         }
     }
@@ -317,7 +318,7 @@ impl Gossip {
     /// Stamps are based on the wall-clock time at which the process started. If the clock was ahead
     /// before a restart, a stale record can therefore have a higher stamp than the current one.
     /// This node then publishes its status again, with a stamp above `theirs`.
-    fn surpass(&mut self, theirs: Stamp) {
+    fn supersede_own_record(&mut self, theirs: Stamp) {
         if theirs <= self.stamp {
             return;
         }
@@ -396,7 +397,7 @@ mod tests {
     fn changes_must_last_and_progress_is_published_rarely() {
         let mut node = node(4, 10);
         let mut at = |seconds: u64, health, applied| {
-            node.now = START + seconds;
+            node.now = CLOCK_START + seconds;
             node.report(report(health, Some(applied)));
             node.stamp.version
         };

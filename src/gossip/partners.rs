@@ -16,7 +16,7 @@ pub(super) const PARTNERS_MAX: usize = 3;
 /// How long a partner is kept, in seconds: a base time, and the maximum of a random addition.
 /// Partners change rarely, because the SSH login to a new partner costs as much as a hundred gossip
 /// exchanges.
-const STAYS: (u64, u32) = (300, 100);
+const PARTNER_LIFETIME: (u64, u32) = (300, 100);
 
 /// The response timeout in seconds. It allows for opening a new connection over a slow link.
 pub(super) const RESPONSE_TIMEOUT: u64 = 6;
@@ -39,37 +39,37 @@ struct Partner {
 pub(super) struct Partners {
     jitter: Jitter,
     /// The nodes known to support gossip, and whether this node has a consensus connection to each.
-    able: BTreeMap<NodeId, bool>,
+    candidates: BTreeMap<NodeId, bool>,
     /// The current partners, in the order in which they will be contacted.
-    chosen: VecDeque<Partner>,
+    current: VecDeque<Partner>,
     failures: u32,
 }
 
 impl Partners {
     pub(super) fn new(seed: u64) -> Partners {
-        let (able, chosen) = (BTreeMap::new(), VecDeque::new());
-        Partners { jitter: Jitter::new(seed), able, chosen, failures: 0 }
+        let (candidates, chosen) = (BTreeMap::new(), VecDeque::new());
+        Partners { jitter: Jitter::new(seed), candidates, current: chosen, failures: 0 }
     }
 
     /// Records that a node supports gossip.
     pub(super) fn add(&mut self, id: NodeId) {
-        self.able.entry(id).or_insert(false);
+        self.candidates.entry(id).or_insert(false);
     }
 
-    /// Records that this node has a consensus connection to node `id`. `is_able` is whether that
-    /// node supports gossip.
-    pub(super) fn linked(&mut self, id: NodeId, is_able: bool) {
-        if is_able {
-            self.able.insert(id, true);
+    /// Records that this node has a consensus connection to node `id`. `supports_gossip` is whether
+    /// that node supports gossip.
+    pub(super) fn linked(&mut self, id: NodeId, supports_gossip: bool) {
+        if supports_gossip {
+            self.candidates.insert(id, true);
         } else {
-            self.able.remove(&id);
-            self.chosen.retain(|partner| partner.id != id);
+            self.candidates.remove(&id);
+            self.current.retain(|partner| partner.id != id);
         }
     }
 
     pub(super) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
-        self.able.retain(|id, _| keeps(*id));
-        self.chosen.retain(|partner| keeps(partner.id));
+        self.candidates.retain(|id, _| keeps(*id));
+        self.current.retain(|partner| keeps(partner.id));
     }
 
     /// Replaces expired and unresponsive partners, and returns the partner to contact now.
@@ -77,38 +77,39 @@ impl Partners {
         let is_late = |partner: &Partner| {
             partner.requested_at.is_some_and(|then| now - then > RESPONSE_TIMEOUT)
         };
-        let late = self.chosen.iter().filter(|partner| is_late(partner)).count();
+        let late = self.current.iter().filter(|partner| is_late(partner)).count();
         self.failures = self.failures.saturating_add(u32::try_from(late).unwrap_or(u32::MAX));
-        self.chosen.retain(|partner| !is_late(partner) && partner.until > now);
-        if self.chosen.len() < PARTNERS_MAX
-            && let Some(id) = self.draw()
+        self.current.retain(|partner| !is_late(partner) && partner.until > now);
+        if self.current.len() < PARTNERS_MAX
+            && let Some(id) = self.pick_random()
         {
-            let until = now + STAYS.0 + u64::from(self.jitter.up_to(STAYS.1));
-            self.chosen.push_front(Partner { id, until, requested_at: None });
+            let until = now + PARTNER_LIFETIME.0 + u64::from(self.jitter.up_to(PARTNER_LIFETIME.1));
+            self.current.push_front(Partner { id, until, requested_at: None });
         }
-        let at = self.chosen.iter().position(|partner| partner.requested_at.is_none())?;
-        let mut partner = self.chosen.remove(at)?;
+        let at = self.current.iter().position(|partner| partner.requested_at.is_none())?;
+        let mut partner = self.current.remove(at)?;
         let id = partner.id;
         partner.requested_at = Some(now);
-        self.chosen.push_back(partner);
+        self.current.push_back(partner);
         Some(id)
     }
 
     /// Records a partner's response. Returns when the request was sent, or `None` if no request was
     /// outstanding.
     pub(super) fn on_response(&mut self, id: NodeId) -> Option<u64> {
-        let partner = self.chosen.iter_mut().find(|partner| partner.id == id)?;
+        let partner = self.current.iter_mut().find(|partner| partner.id == id)?;
         let requested_at = partner.requested_at.take()?;
         self.failures = 0;
         Some(requested_at)
     }
 
     /// Picks a random node that is not a partner yet.
-    fn draw(&mut self) -> Option<NodeId> {
-        let is_free = |id: &NodeId| self.chosen.iter().all(|partner| partner.id != *id);
+    fn pick_random(&mut self) -> Option<NodeId> {
+        let is_free = |id: &NodeId| self.current.iter().all(|partner| partner.id != *id);
         let others = |linked_only: bool| {
-            let able = self.able.iter().filter(move |(_, linked)| **linked || !linked_only);
-            able.map(|(id, _)| *id).filter(is_free)
+            let candidates =
+                self.candidates.iter().filter(move |(_, linked)| **linked || !linked_only);
+            candidates.map(|(id, _)| *id).filter(is_free)
         };
         let linked_only = self.failures >= FAILURES_MAX && others(true).next().is_some();
         let last = others(linked_only).count().checked_sub(1)?;
@@ -159,7 +160,7 @@ mod tests {
         assert!(found.is_some() && attempts < 30, "asked {attempts} others");
         assert!(partners.on_response(NodeId(2000)).is_some());
         partners.linked(NodeId(2000), false);
-        let is_left = partners.chosen.iter().all(|partner| partner.id != NodeId(2000));
+        let is_left = partners.current.iter().all(|partner| partner.id != NodeId(2000));
         assert!(is_left, "its program is an older one now");
     }
 

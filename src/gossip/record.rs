@@ -37,7 +37,7 @@ pub struct Report {
 
 impl Report {
     /// Returns whether the reports differ in anything other than the applied slot.
-    pub(super) fn is_news(&self, before: &Report) -> bool {
+    pub(super) fn status_differs(&self, before: &Report) -> bool {
         let Report { health, address, program, applied: _ } = self;
         (health, address, program) != (&before.health, &before.address, &before.program)
     }
@@ -87,7 +87,7 @@ pub struct Patience {
 
 /// The `Suspect` timeout of a small cluster, in gossip rounds. If no message is lost, the news that
 /// a node is alive reaches all other nodes in a third of this time.
-const ROUNDS: u64 = 30;
+const SUSPECT_ROUNDS: u64 = 30;
 
 /// The `Suspect` timeout grows by one round for every `RECORDS_PER_ROUND` records. A message has a
 /// size limit, so in a large cluster it covers only some of the nodes, and liveness information
@@ -97,7 +97,7 @@ const RECORDS_PER_ROUND: u64 = 4;
 impl Patience {
     /// Returns the timeouts for a cluster with the given number of records.
     pub fn with(records: usize) -> Patience {
-        let rounds = ROUNDS + records as u64 / RECORDS_PER_ROUND;
+        let rounds = SUSPECT_ROUNDS + records as u64 / RECORDS_PER_ROUND;
         let suspect = rounds * ROUND_SECONDS;
         Patience { suspect, unknown: 2 * suspect }
     }

@@ -17,16 +17,16 @@ pub const BUCKETS: usize = 32;
 
 /// A record, and when its node was last alive.
 #[derive(Debug, Clone)]
-pub(super) struct Known {
+pub(super) struct TableEntry {
     pub(super) record: Arc<Record>,
     /// When the node that `record` describes was last known to be alive, on the local clock.
-    pub(super) alive: u64,
+    pub(super) last_alive: u64,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Bucket {
     digest: u32,
-    records: BTreeMap<NodeId, Known>,
+    records: BTreeMap<NodeId, TableEntry>,
 }
 
 /// The newest record of each node.
@@ -57,7 +57,7 @@ fn fingerprint(record: &Record) -> u32 {
 }
 
 impl Table {
-    pub(super) fn get(&self, id: NodeId) -> Option<&Known> {
+    pub(super) fn get(&self, id: NodeId) -> Option<&TableEntry> {
         self.buckets[bucket_of(id)].records.get(&id)
     }
 
@@ -69,23 +69,23 @@ impl Table {
         match records.get_mut(&record.id) {
             Some(known) if known.record.stamp > record.stamp => {}
             Some(known) if known.record.stamp == record.stamp => {
-                known.alive = known.alive.max(alive);
+                known.last_alive = known.last_alive.max(alive);
             }
             Some(known) => {
                 *digest ^= fingerprint(&known.record) ^ added;
-                *known = Known { record, alive: known.alive.max(alive) };
+                *known = TableEntry { record, last_alive: known.last_alive.max(alive) };
             }
             None => {
                 *digest ^= added;
-                records.insert(record.id, Known { record, alive });
+                records.insert(record.id, TableEntry { record, last_alive: alive });
             }
         }
     }
 
     /// Records that node `id` was alive at time `then`.
-    pub(super) fn alive(&mut self, id: NodeId, then: u64) {
+    pub(super) fn mark_alive(&mut self, id: NodeId, then: u64) {
         if let Some(known) = self.buckets[bucket_of(id)].records.get_mut(&id) {
-            known.alive = known.alive.max(then);
+            known.last_alive = known.last_alive.max(then);
         }
     }
 
@@ -109,7 +109,7 @@ impl Table {
     /// Selects buckets that satisfy `wanted`, starting at `first` and wrapping around, up to a
     /// total of `records_max` records. The first non-empty bucket is selected even if it exceeds
     /// the limit.
-    pub(super) fn some(
+    pub(super) fn select_buckets(
         &self,
         first: usize,
         records_max: usize,
@@ -128,11 +128,11 @@ impl Table {
     }
 
     /// Returns the records in `buckets`, ordered by bucket and then by node ID.
-    pub(super) fn within(&self, buckets: Buckets) -> impl Iterator<Item = &Known> {
+    pub(super) fn within(&self, buckets: Buckets) -> impl Iterator<Item = &TableEntry> {
         buckets.iter().flat_map(|bucket| self.buckets[bucket].records.values())
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &Known> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &TableEntry> {
         self.within(Buckets(u32::MAX))
     }
 }
@@ -179,12 +179,12 @@ mod tests {
         let mut table = Table::default();
         (0..1000).for_each(|id| table.learn(record(id, 1), 0));
         for first in 0..BUCKETS {
-            let some = table.some(first, 128, |_| true);
+            let some = table.select_buckets(first, 128, |_| true);
             let records = table.within(some).count();
             assert!((64..=128).contains(&records), "{records} from {first} on");
-            let one = table.some(first, 1, |bucket| bucket != first);
+            let one = table.select_buckets(first, 1, |bucket| bucket != first);
             assert_eq!(one.iter().count(), 1);
         }
-        assert_eq!(table.some(0, 9, |_| false), Buckets::default());
+        assert_eq!(table.select_buckets(0, 9, |_| false), Buckets::default());
     }
 }

@@ -27,7 +27,7 @@ type Resolve = dyn Fn(&str) -> io::Result<Addresses> + Send + Sync;
 type Outcome = Result<Addresses, Arc<io::Error>>;
 
 #[derive(Default)]
-struct Name {
+struct CachedName {
     running: Option<watch::Receiver<Option<Outcome>>>,
     last: Addresses,
 }
@@ -36,7 +36,7 @@ struct Name {
 #[derive(Clone)]
 pub(super) struct LookupCache {
     resolve: Arc<Resolve>,
-    names: Arc<Mutex<BTreeMap<String, Name>>>,
+    names: Arc<Mutex<BTreeMap<String, CachedName>>>,
 }
 
 impl LookupCache {
@@ -46,7 +46,7 @@ impl LookupCache {
         LookupCache { resolve: Arc::new(resolve), names: Arc::default() }
     }
 
-    fn names(&self) -> MutexGuard<'_, BTreeMap<String, Name>> {
+    fn names(&self) -> MutexGuard<'_, BTreeMap<String, CachedName>> {
         self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -16,7 +16,7 @@ use std::sync::LazyLock;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-const SWITCH: &str = "/etc/nsswitch.conf";
+const NSSWITCH_PATH: &str = "/etc/nsswitch.conf";
 
 /// The name services that are built into glibc since version 2.34.
 const BUILT_IN: [&str; 2] = ["files", "dns"];
@@ -30,7 +30,7 @@ const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 
 /// The timeout for `getent`. It exceeds the 30 s that the C library takes by default to give up on
 /// three name servers.
-const GETENT_LIMIT: Duration = Duration::from_secs(60);
+const GETENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 static CACHE: LazyLock<LookupCache> = LazyLock::new(|| LookupCache::new(|host| resolve(host, 0)));
 
@@ -39,15 +39,15 @@ pub(crate) fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
     }
-    let switch =
-        || String::from_utf8_lossy(&std::fs::read(SWITCH).unwrap_or_default()).into_owned();
+    let nsswitch =
+        || String::from_utf8_lossy(&std::fs::read(NSSWITCH_PATH).unwrap_or_default()).into_owned();
     // `getent` is installed together with glibc. If it is missing, the host has no NSS modules that
     // could crash this process, so it is safe to fall through to the in-process lookup.
     if has_static_glibc()
-        && needs_modules(&switch())
+        && needs_modules(&nsswitch())
         && let Some(getent) = start_getent(host)?
     {
-        return read_getent(getent, port, GETENT_LIMIT);
+        return read_getent(getent, port, GETENT_TIMEOUT);
     }
     #[expect(clippy::disallowed_methods, reason = "this is the one place")]
     Ok((host, port).to_socket_addrs()?.collect())
@@ -72,7 +72,7 @@ pub(crate) async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
 
 /// Like `look_up`, but falls back to the cached addresses if the lookup is slow or fails. They may
 /// be stale, so the caller must verify which host it has reached.
-pub(crate) async fn look_up_or_last(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+pub(crate) async fn look_up_or_cached(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if host.parse::<IpAddr>().is_ok() {
         return resolve(host, port);
     }
@@ -104,7 +104,7 @@ pub(crate) async fn look_up_own(address: &str) -> io::Result<Vec<SocketAddr>> {
     let is_own = |address: &SocketAddr| UdpSocket::bind(*address).is_ok();
     let last = with_port(cached_addresses(host), 0);
     if last.iter().all(is_own) {
-        look_up_or_last(host, port).await
+        look_up_or_cached(host, port).await
     } else {
         look_up(host, port).await
     }
@@ -129,8 +129,8 @@ fn has_static_glibc() -> bool {
 
 /// Returns whether the text of nsswitch.conf(5) lists a service for `hosts` that is not built into
 /// glibc, as in `hosts: files mdns4_minimal [NOTFOUND=return] dns`.
-fn needs_modules(switch: &str) -> bool {
-    let lines = switch.lines().filter_map(|line| line.split('#').next());
+fn needs_modules(nsswitch: &str) -> bool {
+    let lines = nsswitch.lines().filter_map(|line| line.split('#').next());
     let of_hosts = lines.filter_map(|line| line.trim_start().strip_prefix("hosts"));
     let outside_brackets = of_hosts.flat_map(|line| line.split(['[', ']']).step_by(2));
     let mut services = outside_brackets.flat_map(|part| part.split([' ', '\t', '\r', ':']));
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn only_a_service_for_hosts_that_is_not_built_in_needs_a_module() {
-        for (switch, needs) in [
+        for (nsswitch, needs) in [
             ("", false),
             ("passwd: files systemd\nhosts:\tfiles dns # myhostname\r\n", false),
             ("#hosts: resolve\nhosts: files [ NOTFOUND = return ] dns", false),
@@ -199,7 +199,7 @@ mod tests {
             ("  hosts : files[SUCCESS=return]myhostname", true),
             ("hosts: files\nhosts: resolve [!UNAVAIL=return] dns", true),
         ] {
-            assert_eq!(needs_modules(switch), needs, "{switch}");
+            assert_eq!(needs_modules(nsswitch), needs, "{nsswitch}");
         }
     }
 
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn getent_and_the_c_library_agree_on_this_host() {
         let Some(getent) = start_getent("localhost").unwrap() else { return };
-        let resolved = read_getent(getent, 7, GETENT_LIMIT).unwrap();
+        let resolved = read_getent(getent, 7, GETENT_TIMEOUT).unwrap();
         let own = resolve_address("localhost:7").unwrap();
         assert!(resolved.iter().all(|address| own.contains(address)), "{resolved:?} {own:?}");
     }

@@ -77,7 +77,7 @@ async fn connect(
             connect_to_pod((&service, port), own, target).await
         }
         None => {
-            let addresses = look_up(host, limit, names::look_up_or_last(host, port)).await?;
+            let addresses = look_up(host, limit, names::look_up_or_cached(host, port)).await?;
             connect_any(addresses.into(), target).await
         }
     }

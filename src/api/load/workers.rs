@@ -1,6 +1,6 @@
 //! Worker threads that parse large requests and encode large responses.
 
-use crate::node::runtime::gentle::spawn_gently;
+use crate::node::runtime::low_priority::spawn_low_priority;
 use crate::tenants::pool::Pool;
 use crate::tenants::{Resource, Tenant};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -39,7 +39,7 @@ impl Workers {
                 () = done.closed() => return,
                 permit = pool.wait(&tenant) => permit,
             };
-            spawn_gently("large-request", move || {
+            spawn_low_priority("large-request", move || {
                 // If the caller has dropped its future, `send` fails and returns the result, which
                 // is then freed on this worker thread.
                 drop(done.send(catch_unwind(AssertUnwindSafe(work))));

@@ -32,16 +32,16 @@ use std::time::Duration;
 
 /// A write that is still queued is refused when only `1 / LEFT_PART` of its timeout remains. If it
 /// left the queue any later, it might not complete before its deadline.
-const LEFT_PART: u32 = 4;
+const TIME_LEFT_DIVISOR: u32 = 4;
 
-/// The burst size of `Gate::spare`, expressed as a duration at the tenant's rate limit. For
+/// The burst size of `Gate::retry_rates`, expressed as a duration at the tenant's rate limit. For
 /// example, a tenant that is limited to 100 writes per second may send about 1,000 retries at once.
 /// That is enough to retry all writes made during a typical timeout.
-const SPARE_AHEAD: Duration = Duration::from_secs(10);
+const RETRY_BURST: Duration = Duration::from_secs(10);
 
 type OwnStore<'a> = Option<&'a Store<MemoryEngine>>;
 
-struct Held {
+struct GatedWrite {
     write: Write,
     until: Duration,
     awaits_check: bool,
@@ -56,8 +56,8 @@ pub(crate) struct Gate {
     /// * Retries of writes that have already been applied.
     /// * Releases on a node without a store. Such a node cannot verify that a write really is a
     ///   release. On a node with a store, releases are exempt from both limiters.
-    spare: Rates,
-    held: BTreeMap<Ticket, Held>,
+    retry_rates: Rates,
+    held: BTreeMap<Ticket, GatedWrite>,
     order: FairQueue<Ticket>,
     counts: Shares,
     issued: u64,
@@ -66,7 +66,7 @@ pub(crate) struct Gate {
 impl Gate {
     pub(crate) fn set_rates(&mut self, rates: &BTreeMap<String, Rate>) {
         self.rates.set(rates);
-        self.spare.set(rates);
+        self.retry_rates.set(rates);
     }
 
     pub(crate) fn pending(&self) -> usize {
@@ -80,23 +80,22 @@ impl Gate {
 
     /// Returns whether the write may skip the queue. If it may, counts the write against its
     /// tenant's rate limit, unless the write is exempt.
-    pub(crate) fn lets_pass(&mut self, write: &Write, store: OwnStore<'_>, now: Duration) -> bool {
+    pub(crate) fn try_bypass(&mut self, write: &Write, store: OwnStore<'_>, now: Duration) -> bool {
         let Some(request) = write.operation.request() else { return true };
         let tenant = write.caller.tenant();
-        if !self.rates.limit(tenant) {
+        if !self.rates.is_limited(tenant) {
             return self.order.first_of(write.caller.lane()).is_none();
         }
         let is_release = self.is_release(request, &write.caller, store);
         if is_release && store.is_some() {
             return true;
         }
-        let is_repetition =
-            store.zip(write.scoped_id()).is_some_and(|(store, id)| store.was_used(&id));
-        if (is_release || is_repetition) && self.spare.allow(tenant, now + SPARE_AHEAD) {
-            self.spare.charge(tenant, request, 0, now);
+        let is_retry = store.zip(write.scoped_id()).is_some_and(|(store, id)| store.was_used(&id));
+        if (is_release || is_retry) && self.retry_rates.allow(tenant, now + RETRY_BURST) {
+            self.retry_rates.charge(tenant, request, 0, now);
             return true;
         }
-        let ahead = if self.rates.limit_certificate(tenant) {
+        let ahead = if self.rates.is_certificate_limited(tenant) {
             self.counts.of_certificate(tenant)
         } else {
             self.counts.of(tenant)
@@ -141,7 +140,7 @@ impl Gate {
     }
 
     /// Queues the write. If the queue is full, replies with an error and returns `None`.
-    pub(crate) fn hold(
+    pub(crate) fn enqueue(
         &mut self,
         mut write: Write,
         awaits_check: bool,
@@ -159,15 +158,15 @@ impl Gate {
         let ticket = (write.caller.connection(), self.issued);
         self.order.push(write.caller.lane(), self.issued, ticket);
         self.counts.add(write.caller.tenant(), 1);
-        let until = write.deadline - write.deadline.saturating_sub(now) / LEFT_PART;
+        let until = write.deadline - write.deadline.saturating_sub(now) / TIME_LEFT_DIVISOR;
         Some((
             ticket,
-            &self.held.entry(ticket).or_insert(Held { write, until, awaits_check }).write,
+            &self.held.entry(ticket).or_insert(GatedWrite { write, until, awaits_check }).write,
         ))
     }
 
     fn take(&mut self, ticket: Ticket) -> Option<Write> {
-        let Held { write, .. } = self.held.remove(&ticket)?;
+        let GatedWrite { write, .. } = self.held.remove(&ticket)?;
         self.order.remove(write.caller.lane(), ticket.1);
         self.counts.remove(write.caller.tenant(), 1);
         Some(write)
@@ -185,10 +184,11 @@ impl Gate {
     }
 
     /// Dequeues the next write that may proceed, and charges it to its tenant.
-    pub(crate) fn release(&mut self, store: OwnStore<'_>, now: Duration) -> Option<Write> {
-        let may_go =
-            |held: &Held| !held.awaits_check && self.rates.allow(held.write.caller.tenant(), now);
-        let ticket = self.order.pop_if(|ticket| self.held.get(ticket).is_some_and(may_go))?;
+    pub(crate) fn pop_ready(&mut self, store: OwnStore<'_>, now: Duration) -> Option<Write> {
+        let is_ready = |held: &GatedWrite| {
+            !held.awaits_check && self.rates.allow(held.write.caller.tenant(), now)
+        };
+        let ticket = self.order.pop_if(|ticket| self.held.get(ticket).is_some_and(is_ready))?;
         self.take(ticket).inspect(|write| self.charge(write, store, now))
     }
 
@@ -198,7 +198,7 @@ impl Gate {
         let late = self.held.iter().filter(|(_, held)| held.until <= now && !held.awaits_check);
         for ticket in late.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
             let Some(Write { caller, reply, .. }) = self.take(ticket) else { continue };
-            if !self.rates.limit(caller.tenant()) {
+            if !self.rates.is_limited(caller.tenant()) {
                 reply(Err(overloaded(&caller)));
                 continue;
             }

@@ -41,36 +41,36 @@ use crate::tenants::{Resource, Tenant};
 use crate::wire::show::report::mebibytes;
 
 /// The ids' own allowance is the store limit divided by this number.
-const OWN_PART: u64 = 8;
+const OWN_DIVISOR: u64 = 8;
 
 /// Ids may borrow up to the store limit divided by this number.
-const BORROWED_PART: u64 = 2;
+const BORROW_DIVISOR: u64 = 2;
 
 /// Several nodes can admit writes at the same time, and together exceed the budget. The tolerated
 /// excess is `store limit / EXCESS_PART`.
-const EXCESS_PART: u64 = 16;
+const EXCESS_DIVISOR: u64 = 16;
 
 /// Writes that add data are refused before data and ids have used up their combined memory. This
 /// keeps `store limit / KEPT_FREE_PART` bytes free for new ids.
-const KEPT_FREE_PART: u64 = 128;
+const RESERVE_DIVISOR: u64 = 128;
 
 /// The limit for writes that release a lock. Such a write is admitted while
 /// `held < RELEASE_TIMES * free`, where `held` is the number of ids that the tenant holds and
 /// `free` is the number of ids that still fit in the budget.
-const RELEASE_TIMES: u64 = 128;
+const RELEASE_FACTOR: u64 = 128;
 
 /// A tenant with fewer ids than this is a light user. A client that takes one lock every two
 /// seconds holds about this many ids.
-const FEW_IDS: u64 = 180;
+const LIGHT_USER_IDS: u64 = 180;
 
-/// Like [`RELEASE_TIMES`], but for all writes of a light user. Light users cannot be exempt from
+/// Like [`RELEASE_FACTOR`], but for all writes of a light user. Light users cannot be exempt from
 /// the limit, because user names are not verified. The holder of one certificate could pose as any
 /// number of light users.
-const FEW_TIMES: u64 = 512;
+const LIGHT_USER_FACTOR: u64 = 512;
 
 /// A tenant with at most this many stored outcomes is a light user. This is enough for four
 /// concurrent batches with 256 writes in flight each.
-const FEW_OUTCOMES: u64 = 1024;
+const LIGHT_USER_OUTCOMES: u64 = 1024;
 
 /// The estimated memory of one id: two rows, each with a UUID and a client name.
 const ID_BYTES: u64 = 400;
@@ -105,14 +105,15 @@ impl<'a> IdBudget<'a> {
 
     /// Returns the memory that counts towards the limit: the data plus the bytes borrowed by ids.
     pub(crate) fn counted(&self) -> u64 {
-        let borrowed = self.ids.saturating_sub(self.limit / OWN_PART - self.limit / KEPT_FREE_PART);
+        let borrowed =
+            self.ids.saturating_sub(self.limit / OWN_DIVISOR - self.limit / RESERVE_DIVISOR);
         self.data + if self.can_drop_all() { borrowed } else { 0 }
     }
 
     /// Returns whether ids use over half of their own allowance. If so, ids are dropped as soon as
     /// their retention period ends.
     pub(super) fn is_half_used(&self) -> bool {
-        self.ids > self.limit / OWN_PART / 2
+        self.ids > self.limit / OWN_DIVISOR / 2
     }
 
     /// Returns how many more ids fit, after reserving one for each of the `pending` pending
@@ -128,10 +129,12 @@ impl<'a> IdBudget<'a> {
     }
 
     fn capacity(&self) -> u64 {
-        self.limit / OWN_PART + self.limit.saturating_sub(self.data).min(self.limit / BORROWED_PART)
+        self.limit / OWN_DIVISOR
+            + self.limit.saturating_sub(self.data).min(self.limit / BORROW_DIVISOR)
     }
 
-    /// Returns whether the budget is so tight that [`IdBudget::lacks`] might refuse some tenant.
+    /// Returns whether the budget is so tight that [`IdBudget::exhausted`] might refuse some
+    /// tenant.
     pub(super) fn is_short(&self, pending: usize) -> bool {
         let all = Stake::alone(self.store.request_ids().0);
         !all.is_below(Stake::USUAL_TIMES, self.free(pending)) || self.has_too_many_outcomes()
@@ -139,7 +142,7 @@ impl<'a> IdBudget<'a> {
 
     /// Returns the exhausted resource that prevents this write, if any. `pending` is the number
     /// of writes pending on this node, or `None` if another node forwarded the write.
-    pub(super) fn lacks(
+    pub(super) fn exhausted(
         &self,
         (tenant, request, id): (&Tenant, &Request, &str),
         pending: Option<usize>,
@@ -150,23 +153,23 @@ impl<'a> IdBudget<'a> {
         // client's own session. A client must be able to retry in order to learn the outcome of a
         // write that timed out.
         if self.store.has_request_id(id) {
-            let has_many = ledger.outcomes(tenant) > FEW_OUTCOMES && !request.is_release();
+            let has_many = ledger.outcomes(tenant) > LIGHT_USER_OUTCOMES && !request.is_release();
             let is_full =
                 self.has_far_too_many_outcomes() || (self.has_too_many_outcomes() && has_many);
             return (is_full && self.runs_ahead(id)).then_some(Resource::Outcomes);
         }
         let has_space = match pending {
             _ if self.can_drop_all() => {
-                let stake = ledger.ids(tenant, self.store);
-                let times = match stake.own {
-                    ..FEW_IDS => FEW_TIMES,
-                    _ if request.is_release() => RELEASE_TIMES,
+                let usage = ledger.ids(tenant, self.store);
+                let factor = match usage.own {
+                    ..LIGHT_USER_IDS => LIGHT_USER_FACTOR,
+                    _ if request.is_release() => RELEASE_FACTOR,
                     _ => Stake::USUAL_TIMES,
                 };
-                stake.is_below(times, self.free(pending.unwrap_or(0)))
+                usage.is_below(factor, self.free(pending.unwrap_or(0)))
             }
             Some(writes) => self.admits(self.ids + (writes as u64 + 1) * ID_BYTES, now),
-            None => self.admits(self.ids.saturating_sub(self.limit / EXCESS_PART), now),
+            None => self.admits(self.ids.saturating_sub(self.limit / EXCESS_DIVISOR), now),
         };
         (!has_space).then_some(Resource::RequestIds)
     }
@@ -189,7 +192,7 @@ impl<'a> IdBudget<'a> {
     }
 
     fn outcomes_bytes_max(&self) -> u64 {
-        (self.limit / OWN_PART).max(OUTCOMES_BYTES_MIN)
+        (self.limit / OWN_DIVISOR).max(OUTCOMES_BYTES_MIN)
     }
 
     fn has_too_many_outcomes(&self) -> bool {

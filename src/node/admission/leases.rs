@@ -13,7 +13,7 @@
 //! new lease is granted only if it fits in the *lock reserve*: a small amount of memory that is set
 //! aside so that locks work in a full store.
 
-use super::{Admission, Tightest, is_nearly_full};
+use super::{Admission, FullestStore, is_nearly_full};
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::events::RequestError;
 use crate::store::Store;
@@ -26,28 +26,28 @@ use crate::wire::show::escape::visible;
 use crate::wire::show::usage::size;
 
 /// The limit on the memory of one tenant's leases, as a multiple of the store's free memory.
-const TENANT_TIMES: u64 = 2;
+const TENANT_FACTOR: u64 = 2;
 
 /// The combined limit for all users of one certificate, as a multiple of the store's free memory.
-/// It is higher than `TENANT_TIMES`, so that one user who reaches its own limit does not block the
+/// It is higher than `TENANT_FACTOR`, so that one user who reaches its own limit does not block the
 /// other users.
-const CERTIFICATE_TIMES: u64 = 8;
+const CERTIFICATE_FACTOR: u64 = 8;
 
 /// A tenant is exempt from the limit while its leases use less than `store limit / FEW_PART` bytes.
 /// This amount equals one tenant's share of the lock reserve.
-const FEW_PART: u64 = 200;
+const EXEMPT_DIVISOR: u64 = 200;
 
 /// A tenant is also exempt while its leases use less than this many bytes, which is about 30
 /// leases. This only matters in very small stores.
-const FEW_BYTES: u64 = 16 << 10;
+const EXEMPT_BYTES_MIN: u64 = 16 << 10;
 
 /// Returns whether leases that use `held` bytes would be over their limit after growing by `added`
 /// bytes.
-fn exceeds(held: u64, added: u64, times: u64, (bytes, limit): (u64, u64)) -> bool {
+fn exceeds(held: u64, added: u64, factor: u64, (bytes, limit): (u64, u64)) -> bool {
     let (held, bytes) = (held + added, bytes + added);
     is_nearly_full(bytes, limit)
-        && held > FEW_BYTES.max(limit / FEW_PART)
-        && held / times >= limit.saturating_sub(bytes)
+        && held > EXEMPT_BYTES_MIN.max(limit / EXEMPT_DIVISOR)
+        && held / factor >= limit.saturating_sub(bytes)
 }
 
 /// Returns whether the users of the client's certificate are at their combined limit. `memory` is
@@ -58,7 +58,7 @@ pub(super) fn is_certificate_at_limit(
     memory: (u64, u64),
 ) -> bool {
     let held = store.lease_shares.stake(&client.tenant()).of_certificate;
-    exceeds(held, 0, CERTIFICATE_TIMES, memory)
+    exceeds(held, 0, CERTIFICATE_FACTOR, memory)
 }
 
 /// Returns how many new leases a request can create, for the purpose of the limits. Two kinds are
@@ -83,12 +83,12 @@ pub(super) fn new_leases(request: &Request, store: Option<&Store<MemoryEngine>>)
     count
 }
 
-fn refusal(tenant: &Tenant, tightest: Tightest) -> RequestError {
+fn refusal(tenant: &Tenant, fullest: FullestStore) -> RequestError {
     let name = tenant.to_string();
     let what = format!(
         "{} has too many leases for the {} that are free in the store (store_bytes_max)",
         visible(name.as_bytes()),
-        size(tightest.free())
+        size(fullest.free())
     );
     let needs_quotes =
         name.contains(|it: char| !it.is_ascii_alphanumeric() && !"-_.:/@".contains(it));
@@ -108,26 +108,26 @@ impl Admission {
         &self,
         (request, client): (&Request, &Requester),
         (growth, in_flight): (u64, u64),
-        tightest: Tightest,
+        fullest: FullestStore,
         store: Option<&Store<MemoryEngine>>,
     ) -> Result<(), RequestError> {
         let Some(earlier) = new_leases(request, store).checked_sub(1) else { return Ok(()) };
         // A request may create several leases. It is enough to check the last one, with the memory
         // of the others counted as already used.
         let earlier = earlier * (LEASE_MEMORY + holders::memory_of(client));
-        let (tenant, memory) = (client.tenant(), (tightest.bytes, tightest.bytes_max));
-        let stake = store.map_or(Stake::alone(0), |store| store.lease_shares.stake(&tenant));
+        let (tenant, memory) = (client.tenant(), (fullest.bytes, fullest.bytes_max));
+        let usage = store.map_or(Stake::alone(0), |store| store.lease_shares.stake(&tenant));
         let over_limit = |pending: u64| {
-            if exceeds(stake.own, earlier + pending, TENANT_TIMES, memory) {
+            if exceeds(usage.own, earlier + pending, TENANT_FACTOR, memory) {
                 return Some(tenant.clone());
             }
             let is_over =
-                exceeds(stake.of_certificate, earlier + pending, CERTIFICATE_TIMES, memory)
-                    && !self.lock_fits(request, client, growth + 2 * pending, tightest, store);
+                exceeds(usage.of_certificate, earlier + pending, CERTIFICATE_FACTOR, memory)
+                    && !self.lock_fits(request, client, growth + 2 * pending, fullest, store);
             is_over.then(|| Tenant::named(&tenant.certificate))
         };
         if let Some(holder) = over_limit(0) {
-            return Err(refusal(&holder, tightest));
+            return Err(refusal(&holder, fullest));
         }
         if over_limit(in_flight).is_some() {
             let why = "pending writes may use up the memory that is left for this user's leases; \

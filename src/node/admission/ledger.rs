@@ -26,10 +26,10 @@ use std::ops::Bound::{Excluded, Unbounded};
 /// adds during an interval share one ledger entry, and expire from the ledger together.
 const ID_PERIOD: u64 = REQUEST_ID_KEPT_MIN / 12;
 
-/// The maximum number of entries in one `Book`. An entry takes about 200 bytes.
+/// The maximum number of entries in one `UsageTable`. An entry takes about 200 bytes.
 const ENTRIES_MAX: usize = 32 * 1024;
 
-/// How many entries of each `Book` are checked for expiry per tick.
+/// How many entries of each `UsageTable` are checked for expiry per tick.
 const SWEPT_MAX: usize = 64;
 
 /// A lease or a lock key that was created while the store was full, and so uses the lock reserve.
@@ -47,20 +47,20 @@ struct Entry {
     updated: u64,
 }
 
-struct Book<K> {
+struct UsageTable<K> {
     entries: BTreeMap<K, Entry>,
     shares: Shares,
     /// The key of the last entry that `sweep` checked.
     swept: Option<K>,
 }
 
-impl<K> Default for Book<K> {
-    fn default() -> Book<K> {
-        Book { entries: BTreeMap::new(), shares: Shares::default(), swept: None }
+impl<K> Default for UsageTable<K> {
+    fn default() -> UsageTable<K> {
+        UsageTable { entries: BTreeMap::new(), shares: Shares::default(), swept: None }
     }
 }
 
-impl<K: Ord + Clone> Book<K> {
+impl<K: Ord + Clone> UsageTable<K> {
     fn remove(&mut self, key: &K) -> usize {
         let Some(Entry { tenant, amount, .. }) = self.entries.remove(key) else { return 0 };
         self.shares.remove(&tenant, amount);
@@ -75,19 +75,19 @@ impl<K: Ord + Clone> Book<K> {
         }
     }
 
-    fn sweep(&mut self, is_over: impl Fn(&K, &Entry) -> bool) {
+    fn sweep(&mut self, is_expired: impl Fn(&K, &Entry) -> bool) {
         for _ in 0..SWEPT_MAX {
             let after = self.swept.take().map_or(Unbounded, Excluded);
             let Some((key, entry)) = self.entries.range((after, Unbounded)).next() else { return };
             let key = key.clone();
-            if is_over(&key, entry) {
+            if is_expired(&key, entry) {
                 self.remove(&key);
             }
             self.swept = Some(key);
         }
     }
 
-    fn stake(&self, tenant: &Tenant) -> Stake {
+    fn usage(&self, tenant: &Tenant) -> Stake {
         let of_certificate = self.shares.of_certificate(tenant) as u64;
         Stake { own: self.shares.of(tenant) as u64, of_certificate }
     }
@@ -97,11 +97,11 @@ impl<K: Ord + Clone> Book<K> {
 pub(crate) struct Ledger {
     /// The number of request ids per time interval and tenant. Only the users of sidecars are
     /// tracked here, because the store itself counts the ids of each certificate.
-    ids: Book<(u64, Tenant)>,
+    ids: UsageTable<(u64, Tenant)>,
     /// The number of stored outcomes of each session, keyed by the session's nonce.
-    outcomes: Book<u128>,
+    outcomes: UsageTable<u128>,
     /// The bytes that each row takes from the lock reserve.
-    locks: Book<LockRow>,
+    locks: UsageTable<LockRow>,
 }
 
 impl Ledger {
@@ -144,7 +144,7 @@ impl Ledger {
     /// certificate as a whole. For a tenant that is a certificate, its own ids are those that the
     /// ledger does not attribute to any of the certificate's users.
     pub(crate) fn ids(&self, tenant: &Tenant, store: &Store<MemoryEngine>) -> Stake {
-        let (recorded, all) = (self.ids.stake(tenant), store.request_ids_of(&tenant.certificate));
+        let (recorded, all) = (self.ids.usage(tenant), store.request_ids_of(&tenant.certificate));
         let own = match tenant.user {
             Some(_) => recorded.own.min(all),
             None => all.saturating_sub(recorded.of_certificate),
@@ -153,7 +153,7 @@ impl Ledger {
     }
 
     pub(crate) fn outcomes(&self, tenant: &Tenant) -> u64 {
-        self.outcomes.stake(tenant).own
+        self.outcomes.usage(tenant).own
     }
 
     /// Returns the tenant's usage of a lock reserve of `reserve` bytes, and the bytes still free.
@@ -162,6 +162,6 @@ impl Ledger {
         /// of this size, so that it never holds more rows than the ledger can track.
         const ROW_BYTES_MIN: u64 = 300;
         let reserve = reserve.min(ENTRIES_MAX as u64 * ROW_BYTES_MIN);
-        (self.locks.stake(tenant), reserve.saturating_sub(self.locks.shares.total() as u64))
+        (self.locks.usage(tenant), reserve.saturating_sub(self.locks.shares.total() as u64))
     }
 }

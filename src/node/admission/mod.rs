@@ -89,7 +89,7 @@ const LOW_PERCENT: u64 = 80;
 
 /// `LOW_PERCENT` in terms of free space: the store is nearly full when at most `limit / AMPLE_PART`
 /// is free.
-const AMPLE_PART: u64 = 100 / (100 - LOW_PERCENT);
+const AMPLE_DIVISOR: u64 = 100 / (100 - LOW_PERCENT);
 
 /// How often a node that is low on space repeats its report. Peers may have missed the last report,
 /// or restarted since.
@@ -97,15 +97,15 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A node also repeats its report when the size of its store has changed by `limit / STEPS`. Nodes
 /// without a store learn the size only from these reports.
-const STEPS: u64 = 64;
+const REPORT_STEPS: u64 = 64;
 
 /// The store may exceed its limit by `limit / EXCESS_PART`, because several nodes can admit writes
 /// at the same time.
-const EXCESS_PART: u64 = 8;
+const EXCESS_DIVISOR: u64 = 8;
 
 /// If leases use more than `1 / LEASES_PART` of the store's memory, the error for a full store
 /// suggests revoking the leases that have no keys.
-const LEASES_PART: u64 = 16;
+const LEASES_DIVISOR: u64 = 16;
 
 /// This node's space limits, and the last report about them that it sent to its peers.
 pub(crate) struct Admission {
@@ -122,19 +122,19 @@ pub(crate) struct Admission {
     /// The smallest store limit in the cluster, or `None` unless memory is short. Memory is short
     /// if the store is nearly full, or if it holds many results of writes that clients have not
     /// acknowledged yet. Updated on each tick.
-    pressed_limit: Option<u64>,
+    pressure_limit: Option<u64>,
     pub(crate) quotas: Quotas,
 }
 
 /// The store with the least free memory in the cluster.
 #[derive(Debug, Clone, Copy)]
-struct Tightest {
+struct FullestStore {
     id: NodeId,
     bytes: u64,
     bytes_max: u64,
 }
 
-impl Tightest {
+impl FullestStore {
     fn free(&self) -> u64 {
         self.bytes_max.saturating_sub(self.bytes)
     }
@@ -143,15 +143,15 @@ impl Tightest {
 /// Why no data can be added.
 enum Shortage {
     /// This store has reached its memory limit.
-    Memory(Tightest),
+    Memory(FullestStore),
     /// The disks of these acceptors are nearly full.
     Disks(Vec<NodeId>),
 }
 
 impl Shortage {
-    fn what(&self, node: &Node<impl World>) -> String {
+    fn describe(&self, node: &Node<impl World>) -> String {
         match self {
-            Shortage::Memory(Tightest { id, bytes, bytes_max }) => format!(
+            Shortage::Memory(FullestStore { id, bytes, bytes_max }) => format!(
                 "the store of {} takes {} of the {} that it may (store_bytes_max)",
                 node.name(*id),
                 mebibytes(*bytes),
@@ -165,8 +165,8 @@ impl Shortage {
     }
 
     /// Returns a hint to prune leases that have no keys, if leases use much of the memory.
-    fn about_leases(&self, store: &Store<MemoryEngine>) -> Option<String> {
-        let is_much = store.leases().count * LEASE_MEMORY > store.memory() / LEASES_PART;
+    fn lease_hint(&self, store: &Store<MemoryEngine>) -> Option<String> {
+        let is_much = store.leases().count * LEASE_MEMORY > store.memory() / LEASES_DIVISOR;
         let seconds = store
             .ttl_of_empty_leases()
             .filter(|_| is_much && matches!(self, Shortage::Memory(_)))?;
@@ -176,7 +176,7 @@ impl Shortage {
         ))
     }
 
-    fn next(&self) -> &'static str {
+    fn hint(&self) -> &'static str {
         match self {
             Shortage::Memory(_) => {
                 "`paxos usage` shows what takes the room: delete keys, or raise store_bytes_max \
@@ -225,7 +225,7 @@ fn is_nearly_full(bytes: u64, bytes_max: u64) -> bool {
 /// Returns whether the state has changed enough since the last report to send a new one at once.
 fn differs(reported: &MemberSpace, now: &MemberSpace) -> bool {
     let moved = reported.store_bytes.abs_diff(now.store_bytes);
-    let has_moved = moved > now.store_bytes_max / STEPS;
+    let has_moved = moved > now.store_bytes_max / REPORT_STEPS;
     has_moved
         || (reported.has_disk, reported.store_bytes_max) != (now.has_disk, now.store_bytes_max)
 }
@@ -233,14 +233,14 @@ fn differs(reported: &MemberSpace, now: &MemberSpace) -> bool {
 impl Admission {
     /// Creates the state with no limit set.
     pub(crate) fn new() -> Admission {
-        let (ledger, pressed_limit, quotas) = Default::default();
+        let (ledger, pressure_limit, quotas) = Default::default();
         Admission {
             limit: None,
             loaded_bytes: 0,
             has_disk: true,
             reported: None,
             ledger,
-            pressed_limit,
+            pressure_limit,
             quotas,
         }
     }
@@ -262,7 +262,7 @@ impl Admission {
         let StoreLimit { bytes, is_default } = self.limit?;
         let loaded = self.loaded_bytes;
         let had_more = is_default && loaded > bytes;
-        Some(if had_more { loaded + loaded / EXCESS_PART } else { bytes })
+        Some(if had_more { loaded + loaded / EXCESS_DIVISOR } else { bytes })
     }
 
     /// Returns the memory usage and the limit of this node's store in bytes, or `None` if there is
@@ -289,7 +289,7 @@ impl Admission {
         network: &mut Network<impl Peers>,
     ) {
         self.has_disk = has_disk;
-        self.tick_tenants(node, &network.outlook);
+        self.tick_tenants(node, &network.peers);
         let (store_bytes, store_bytes_max) = self.store(node).unwrap_or_default();
         let (space, now) = (MemberSpace { store_bytes, store_bytes_max, has_disk }, node.now());
         let is_due = self.reported.is_none_or(|(reported, when)| {
@@ -320,31 +320,30 @@ impl Admission {
         write: &Write,
         waiting: &Requests,
         node: &Node<impl World>,
-        outlook: &PeerTable,
+        peers: &PeerTable,
     ) -> Result<u64, RequestError> {
         let Some(request) = write.operation.request() else { return Ok(0) };
         let (caller, store) = (&write.caller, node.applied.store());
-        let is_repetition =
+        let is_retry =
             || store.zip(write.scoped_id()).is_some_and(|(store, id)| store.was_used(&id));
         let growth =
-            match self.check_data(request, caller.requester(), waiting.growth(), node, outlook) {
-                Err(_) if is_repetition() => {
-                    self.quotas.promise(request, write.deadline);
+            match self.check_data(request, caller.requester(), waiting.growth(), node, peers) {
+                Err(_) if is_retry() => {
+                    self.quotas.reserve(request, write.deadline);
                     return Ok(0);
                 }
                 checked => checked.map_err(|refusal| record(caller, refusal))?,
             };
         let Some(store) = store else { return Ok(growth) };
         if write.request_id.is_some()
-            && let Some(tightest) = self.tightest(node, outlook)
+            && let Some(fullest) = self.fullest(node, peers)
         {
-            let (budget, pending) =
-                (IdBudget::new(store, tightest.bytes_max), waiting.writes.len());
+            let (budget, pending) = (IdBudget::new(store, fullest.bytes_max), waiting.writes.len());
             if (budget.is_short(pending) || store.is_short_of_sessions())
                 && let Some(id) = write.scoped_id()
             {
                 let candidate = (caller.tenant(), request, &*id);
-                let lacking = budget.lacks(candidate, Some(pending), &self.ledger, node.time());
+                let lacking = budget.exhausted(candidate, Some(pending), &self.ledger, node.time());
                 match lacking.inspect(|it| caller.activity().refused(*it)) {
                     Some(Resource::Outcomes) => return Err(IdBudget::too_far_ahead()),
                     Some(_) => return Err(budget.refusal()),
@@ -356,7 +355,7 @@ impl Admission {
             }
         }
         match self.quotas.cover(request) {
-            true if is_repetition() => self.quotas.promise(request, write.deadline),
+            true if is_retry() => self.quotas.reserve(request, write.deadline),
             true => self.quotas.admit(request, caller, write.deadline, store)?,
             false => {}
         }
@@ -369,46 +368,46 @@ impl Admission {
         client: &Requester,
         pending: u64,
         node: &Node<impl World>,
-        outlook: &PeerTable,
+        peers: &PeerTable,
     ) -> Result<u64, (Resource, RequestError)> {
         let whole = growth(request, client, None);
         if whole == 0 {
             return Ok(0);
         }
         let refused = |shortage: Shortage| {
-            let (what, next) = (shortage.what(node), shortage.next());
-            let leases = node.applied.store().and_then(|store| shortage.about_leases(store));
+            let (what, next) = (shortage.describe(node), shortage.hint());
+            let leases = node.applied.store().and_then(|store| shortage.lease_hint(store));
             let next = format!("{next}{}", leases.unwrap_or_default());
             Err(RequestError::no_space(&what, &next))
         };
-        if let Some(disks) = self.nearly_full_disks(node, outlook) {
+        if let Some(disks) = self.nearly_full_disks(node, peers) {
             return refused(Shortage::Disks(disks)).map_err(|error| (Resource::Store, error));
         }
-        let Some(tightest) = self.tightest(node, outlook) else { return Ok(whole) };
-        let free = tightest.free();
-        if whole + pending + tightest.bytes_max / AMPLE_PART <= free {
+        let Some(fullest) = self.fullest(node, peers) else { return Ok(whole) };
+        let free = fullest.free();
+        if whole + pending + fullest.bytes_max / AMPLE_DIVISOR <= free {
             // The common case, which needs no lookup in the store.
             return Ok(whole);
         }
         let store = node.applied.store();
-        self.check_leases((request, client), (whole, pending), tightest, store)
+        self.check_leases((request, client), (whole, pending), fullest, store)
             .map_err(|error| (Resource::Leases, error))?;
         if whole + pending <= free {
             return Ok(whole);
         }
         let checked = match growth(request, client, store) {
             0 => Ok(0),
-            growth if self.lock_fits(request, client, growth + 2 * pending, tightest, store) => {
+            growth if self.lock_fits(request, client, growth + 2 * pending, fullest, store) => {
                 Ok(growth)
             }
-            growth if growth > free && self.lock_fits(request, client, growth, tightest, store) => {
+            growth if growth > free && self.lock_fits(request, client, growth, fullest, store) => {
                 let why = "the store is full, and other locks are under way; nothing was \
                            written: try again shortly";
                 Err(RequestError::Busy(why.to_owned()))
             }
-            growth if growth > free => match store.map(|s| IdBudget::new(s, tightest.bytes_max)) {
+            growth if growth > free => match store.map(|s| IdBudget::new(s, fullest.bytes_max)) {
                 Some(ids) if ids.blocks_growth(growth) => Err(ids.refusal()),
-                _ => refused(Shortage::Memory(tightest)),
+                _ => refused(Shortage::Memory(fullest)),
             },
             growth if growth + pending > free => Err(RequestError::Busy(format!(
                 "{} are free in the store, and this node has {} of writes under way; nothing was \
@@ -426,19 +425,18 @@ impl Admission {
     /// If the store is far over its limit, commands that add data are dropped. If there is no
     /// memory for a command's request id, the command is replaced with `RefuseId`. Below cluster
     /// version 4, it is dropped instead.
-    pub(crate) fn hold_back(
+    pub(crate) fn filter_forwarded(
         &self,
         commands: &mut Vec<Bytes>,
         node: &Node<impl World>,
-        outlook: &PeerTable,
+        peers: &PeerTable,
     ) {
-        let (Some(store), Some(tightest)) = (node.applied.store(), self.tightest(node, outlook))
-        else {
+        let (Some(store), Some(fullest)) = (node.applied.store(), self.fullest(node, peers)) else {
             return;
         };
-        let excess = tightest.bytes.saturating_sub(tightest.bytes_max);
-        let has_too_much = excess > tightest.bytes_max / EXCESS_PART;
-        let budget = IdBudget::new(store, tightest.bytes_max);
+        let excess = fullest.bytes.saturating_sub(fullest.bytes_max);
+        let has_too_much = excess > fullest.bytes_max / EXCESS_DIVISOR;
+        let budget = IdBudget::new(store, fullest.bytes_max);
         if !has_too_much && !budget.is_short(0) {
             return;
         }
@@ -446,7 +444,8 @@ impl Admission {
             let Ok(proposal) = decode_command(command) else { return true };
             let Some(request) = proposal.operation.request() else { return true };
             let tenant = proposal.tenant();
-            let lacks = |id| budget.lacks((&tenant, request, id), None, &self.ledger, node.time());
+            let lacks =
+                |id| budget.exhausted((&tenant, request, id), None, &self.ledger, node.time());
             if let Some(resource) = proposal.request_id.as_deref().and_then(lacks) {
                 Activity::of(&tenant).refused(resource);
                 let (requester, request_id, operation) = (None, None, Operation::RefuseId);
@@ -464,8 +463,8 @@ impl Admission {
     }
 
     /// Returns the reason why no data can be added, or `None` if there is space.
-    pub(crate) fn problem(&self, node: &Node<impl World>, outlook: &PeerTable) -> Option<String> {
-        self.shortage(node, outlook).map(|shortage| shortage.what(node))
+    pub(crate) fn problem(&self, node: &Node<impl World>, peers: &PeerTable) -> Option<String> {
+        self.shortage(node, peers).map(|shortage| shortage.describe(node))
     }
 
     /// Returns the current and imminent shortages, each as a description and a hint for the
@@ -473,18 +472,18 @@ impl Admission {
     pub(crate) fn problems(
         &self,
         node: &Node<impl World>,
-        outlook: &PeerTable,
+        peers: &PeerTable,
     ) -> Vec<(String, String)> {
         let mut problems = Vec::new();
-        let shortage = self.shortage(node, outlook);
+        let shortage = self.shortage(node, peers);
         if let Some(shortage) = &shortage {
-            let why = format!("no data can be added: {}", shortage.what(node));
-            problems.push((why, shortage.next().to_owned()));
-        } else if let Some(tightest) = self.tightest(node, outlook)
-            && is_nearly_full(tightest.bytes, tightest.bytes_max)
+            let why = format!("no data can be added: {}", shortage.describe(node));
+            problems.push((why, shortage.hint().to_owned()));
+        } else if let Some(fullest) = self.fullest(node, peers)
+            && is_nearly_full(fullest.bytes, fullest.bytes_max)
         {
-            let low = Shortage::Memory(tightest);
-            problems.push((low.what(node), format!("{}, before it is full", low.next())));
+            let low = Shortage::Memory(fullest);
+            problems.push((low.describe(node), format!("{}, before it is full", low.hint())));
         }
         // Do not warn about the disk twice. The status reports a completely full disk separately,
         // and `Shortage::Disks` was added above.
@@ -498,40 +497,36 @@ impl Admission {
         problems
     }
 
-    fn shortage(&self, node: &Node<impl World>, outlook: &PeerTable) -> Option<Shortage> {
-        if let Some(disks) = self.nearly_full_disks(node, outlook) {
+    fn shortage(&self, node: &Node<impl World>, peers: &PeerTable) -> Option<Shortage> {
+        if let Some(disks) = self.nearly_full_disks(node, peers) {
             return Some(Shortage::Disks(disks));
         }
         let smallest = Store::<MemoryEngine>::memory_of(&[0], &[]);
-        let tightest = self.tightest(node, outlook);
-        tightest.filter(|tightest| tightest.free() < smallest).map(Shortage::Memory)
+        let fullest = self.fullest(node, peers);
+        fullest.filter(|fullest| fullest.free() < smallest).map(Shortage::Memory)
     }
 
     /// Returns the store with the least free memory, among those that this node knows about.
-    fn tightest(&self, node: &Node<impl World>, outlook: &PeerTable) -> Option<Tightest> {
+    fn fullest(&self, node: &Node<impl World>, peers: &PeerTable) -> Option<FullestStore> {
         let own = self.store(node);
-        let own = own.map(|(bytes, bytes_max)| Tightest { id: node.id(), bytes, bytes_max });
-        let others = outlook.spaces(node.now()).filter(|(_, space)| space.store_bytes_max > 0);
+        let own = own.map(|(bytes, bytes_max)| FullestStore { id: node.id(), bytes, bytes_max });
+        let others = peers.spaces(node.now()).filter(|(_, space)| space.store_bytes_max > 0);
         let others = others.map(|(id, MemberSpace { store_bytes, store_bytes_max, .. })| {
             // Use the peer's limit, but the local store's size if there is one. All stores hold the
             // same data, and the local size is more recent than the peer's report.
             let own = node.applied.store();
             let bytes =
                 own.map_or(store_bytes, |own| IdBudget::new(own, store_bytes_max).counted());
-            Tightest { id, bytes, bytes_max: store_bytes_max }
+            FullestStore { id, bytes, bytes_max: store_bytes_max }
         });
-        own.into_iter().chain(others).min_by_key(Tightest::free)
+        own.into_iter().chain(others).min_by_key(FullestStore::free)
     }
 
     /// Returns the acceptors that lack disk space for their next log file, but only if the
     /// remaining acceptors do not form a quorum.
-    fn nearly_full_disks(
-        &self,
-        node: &Node<impl World>,
-        outlook: &PeerTable,
-    ) -> Option<Vec<NodeId>> {
+    fn nearly_full_disks(&self, node: &Node<impl World>, peers: &PeerTable) -> Option<Vec<NodeId>> {
         let own = Some(node.id()).filter(|_| !self.has_disk);
-        let others = outlook.spaces(node.now()).filter(|(_, space)| !space.has_disk);
+        let others = peers.spaces(node.now()).filter(|(_, space)| !space.has_disk);
         let full: Vec<NodeId> = own.into_iter().chain(others.map(|(id, _)| id)).collect();
         let newest = node.newest().filter(|_| !full.is_empty())?;
         let (full, others): (Vec<NodeId>, Vec<NodeId>) =

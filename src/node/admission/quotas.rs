@@ -27,11 +27,11 @@ const COMPARED_MAX: usize = 256;
 
 /// The maximum number of keys with a reservation under one quota. It is far above the number of
 /// writes that may be pending on a node.
-const PROMISES_MAX: usize = 128 * 1024;
+const RESERVATIONS_MAX: usize = 128 * 1024;
 
 /// The space reserved for the pending writes to one key.
 #[derive(Default)]
-struct Promise {
+struct KeyReservation {
     /// The size of the key and its value in the largest pending write. The key's current size is
     /// not subtracted, because the key may be deleted before that write is applied.
     bytes: u64,
@@ -41,19 +41,19 @@ struct Promise {
 
 struct Quota {
     bytes_max: u64,
-    promised: u64,
+    reserved: u64,
     /// How many keys have a reservation.
     keys: usize,
 }
 
 impl Quota {
-    fn add(&mut self, promise: &Promise) {
-        self.promised += promise.bytes;
+    fn add(&mut self, reservation: &KeyReservation) {
+        self.reserved += reservation.bytes;
         self.keys += 1;
     }
 
-    fn remove(&mut self, promise: &Promise) {
-        self.promised -= promise.bytes;
+    fn remove(&mut self, reservation: &KeyReservation) {
+        self.reserved -= reservation.bytes;
         self.keys -= 1;
     }
 }
@@ -67,7 +67,7 @@ pub(crate) struct Quotas {
     prefixes: Arc<Prefixes>,
     /// The quota of each prefix, in the order of `prefixes`.
     quotas: Vec<Quota>,
-    promises: BTreeMap<Vec<u8>, Promise>,
+    reservations: BTreeMap<Vec<u8>, KeyReservation>,
     /// Whether metrics may reveal the prefixes.
     pub(crate) metrics_by_prefix: bool,
 }
@@ -76,9 +76,9 @@ impl Quotas {
     pub(crate) fn set(&mut self, quotas: &BTreeMap<String, u64>) {
         self.prefixes = Arc::new(Prefixes::new(quotas.keys().map(String::as_bytes)));
         self.quotas =
-            quotas.values().map(|&bytes_max| Quota { bytes_max, promised: 0, keys: 0 }).collect();
-        for (key, promise) in &self.promises {
-            self.prefixes.covering(key).for_each(|at| self.quotas[at].add(promise));
+            quotas.values().map(|&bytes_max| Quota { bytes_max, reserved: 0, keys: 0 }).collect();
+        for (key, reservation) in &self.reservations {
+            self.prefixes.covering(key).for_each(|at| self.quotas[at].add(reservation));
         }
     }
 
@@ -130,7 +130,8 @@ impl Quotas {
         let mut added: BTreeMap<usize, (u64, u64)> = BTreeMap::new();
         for (key, size) in self.sizes(request) {
             let has = stored(store, key);
-            let counted = self.promises.get(key).map_or(has, |promise| promise.bytes.max(has));
+            let counted =
+                self.reservations.get(key).map_or(has, |reservation| reservation.bytes.max(has));
             for at in self.prefixes.covering(key).filter(|_| size > has) {
                 let (all, new) = added.entry(at).or_default();
                 (*all, *new) = (*all + size - has, *new + size.saturating_sub(counted));
@@ -138,22 +139,22 @@ impl Quotas {
         }
         let checked = added.iter().try_for_each(|(at, bytes)| self.check(*at, *bytes, store));
         checked.inspect_err(|_| caller.activity().refused(Resource::Quota))?;
-        self.promise(request, deadline);
+        self.reserve(request, deadline);
         Ok(())
     }
 
     /// Reserves space without checking the quotas.
     ///
-    /// Even a write that skips the check needs a reservation. [`Quotas::settle`] releases one
-    /// reservation per key for every write. If a write had made none, `settle` would release the
+    /// Even a write that skips the check needs a reservation. [`Quotas::release`] releases one
+    /// reservation per key for every write. If a write had made none, `release` would release the
     /// reservation of another pending write to the same key.
-    pub(crate) fn promise(&mut self, request: &Request, deadline: Duration) {
+    pub(crate) fn reserve(&mut self, request: &Request, deadline: Duration) {
         for (key, size) in self.sizes(request) {
-            let it = self.promises.entry(key.to_vec()).or_default();
+            let it = self.reservations.entry(key.to_vec()).or_default();
             if it.writes > 0 {
                 self.prefixes.covering(key).for_each(|at| self.quotas[at].remove(it));
             }
-            *it = Promise {
+            *it = KeyReservation {
                 bytes: it.bytes.max(size),
                 writes: it.writes + 1,
                 until: it.until.max(deadline),
@@ -165,7 +166,7 @@ impl Quotas {
     /// Returns the bytes under a prefix that count both in a reservation and in the store's total.
     fn counted_twice(&self, prefix: &[u8], store: &Store<MemoryEngine>) -> u64 {
         let under =
-            self.promises.range(prefix.to_vec()..).take_while(|it| it.0.starts_with(prefix));
+            self.reservations.range(prefix.to_vec()..).take_while(|it| it.0.starts_with(prefix));
         under.take(COMPARED_MAX).map(|(key, it)| it.bytes.min(stored(store, key))).sum()
     }
 
@@ -177,7 +178,7 @@ impl Quotas {
         (all, new): (u64, u64),
         store: &Store<MemoryEngine>,
     ) -> Result<(), RequestError> {
-        let (Quota { bytes_max, promised, keys }, prefix) =
+        let (Quota { bytes_max, reserved, keys }, prefix) =
             (&self.quotas[at], self.prefixes.get(at));
         let fits = |bytes: u64| {
             bytes <= *bytes_max || bytes - self.counted_twice(prefix, store) <= *bytes_max
@@ -192,7 +193,7 @@ impl Quotas {
                             prefix, or have its quota raised (paxos_quotas)";
                 return Err(RequestError::no_space(&what, hint));
             }
-            Some(used) if *keys < PROMISES_MAX && fits(used + promised + new) => {
+            Some(used) if *keys < RESERVATIONS_MAX && fits(used + reserved + new) => {
                 return Ok(());
             }
             Some(_) => "writes under way may use up",
@@ -204,28 +205,30 @@ impl Quotas {
         )))
     }
 
-    pub(crate) fn has_promises(&self) -> bool {
-        !self.promises.is_empty()
+    pub(crate) fn has_reservations(&self) -> bool {
+        !self.reservations.is_empty()
     }
 
     /// Releases the reservations of a request that has been applied or refused.
-    pub(crate) fn settle(&mut self, request: &Request) {
-        if !self.has_promises() {
+    pub(crate) fn release(&mut self, request: &Request) {
+        if !self.has_reservations() {
             return;
         }
         for key in self.sizes(request).into_keys() {
-            let Some(promise) = self.promises.get_mut(key) else { continue };
-            promise.writes -= 1;
-            if promise.writes == 0 {
-                self.prefixes.covering(key).for_each(|at| self.quotas[at].remove(promise));
-                self.promises.remove(key);
+            let Some(reservation) = self.reservations.get_mut(key) else { continue };
+            reservation.writes -= 1;
+            if reservation.writes == 0 {
+                self.prefixes.covering(key).for_each(|at| self.quotas[at].remove(reservation));
+                self.reservations.remove(key);
             }
         }
     }
 
     pub(crate) fn expire(&mut self, now: Duration) {
-        for (key, promise) in self.promises.extract_if(.., |_, promise| promise.until <= now) {
-            self.prefixes.covering(&key).for_each(|at| self.quotas[at].remove(&promise));
+        for (key, reservation) in
+            self.reservations.extract_if(.., |_, reservation| reservation.until <= now)
+        {
+            self.prefixes.covering(&key).for_each(|at| self.quotas[at].remove(&reservation));
         }
     }
 }

@@ -55,12 +55,12 @@ impl Rates {
         self.0.get(tenant).into_iter().chain(certificate_of(tenant).and_then(|it| self.0.get(&it)))
     }
 
-    pub(super) fn limit(&self, tenant: &Tenant) -> bool {
+    pub(super) fn is_limited(&self, tenant: &Tenant) -> bool {
         self.accounts(tenant).next().is_some()
     }
 
     /// Returns whether the tenant's certificate has a rate limit, which all of its users share.
-    pub(super) fn limit_certificate(&self, tenant: &Tenant) -> bool {
+    pub(super) fn is_certificate_limited(&self, tenant: &Tenant) -> bool {
         self.0.contains_key(certificate_of(tenant).as_ref().unwrap_or(tenant))
     }
 

@@ -9,7 +9,7 @@
 use super::id_budget::IdBudget;
 use super::leases::{is_certificate_at_limit, new_leases};
 use super::ledger::LockRow;
-use super::{Admission, EXCESS_PART, Tightest, growth, is_nearly_full, record};
+use super::{Admission, EXCESS_DIVISOR, FullestStore, growth, is_nearly_full, record};
 use crate::disk::engine::MemoryEngine;
 use crate::node::requests::job::Job;
 use crate::node::state::events::RequestError;
@@ -27,7 +27,7 @@ use crate::store::sessions::ClientSequence;
 
 /// The size of the lock reserve is `1 / LOCKS_PART` of the store's memory limit. The reserve is not
 /// part of that limit, so locks can make the store exceed it.
-const LOCKS_PART: u64 = 100;
+const LOCKS_DIVISOR: u64 = 100;
 
 /// The maximum size of a request that may use the lock reserve. It is enough for a long lock name
 /// and a small value, such as the address that a client publishes with `paxos elect`.
@@ -61,25 +61,25 @@ fn depends_on_tenant(request: &Request) -> bool {
 }
 
 impl Admission {
-    pub(super) fn tick_tenants(&mut self, node: &Node<impl World>, outlook: &PeerTable) {
+    pub(super) fn tick_tenants(&mut self, node: &Node<impl World>, peers: &PeerTable) {
         self.quotas.expire(node.now());
         let Some(store) = node.applied.store() else {
             self.ledger = Default::default();
             return;
         };
         self.ledger.sweep(store);
-        let pressed = self.tightest(node, outlook).filter(|it| {
+        let pressed = self.fullest(node, peers).filter(|it| {
             is_nearly_full(it.bytes, it.bytes_max)
                 || IdBudget::new(store, it.bytes_max).has_many_outcomes()
         });
-        self.pressed_limit = pressed.map(|it| it.bytes_max);
+        self.pressure_limit = pressed.map(|it| it.bytes_max);
     }
 
     /// Returns whether [`Admission::applied`] must be called for this command. This check is cheap,
     /// and false for most commands.
-    pub(crate) fn follows(&self, command: &Command) -> bool {
-        self.pressed_limit.is_some()
-            || self.quotas.has_promises()
+    pub(crate) fn needs_applied(&self, command: &Command) -> bool {
+        self.pressure_limit.is_some()
+            || self.quotas.has_reservations()
             || command.requester.as_ref().is_some_and(|it| it.login.is_some())
     }
 
@@ -92,9 +92,9 @@ impl Admission {
         store: &Store<MemoryEngine>,
     ) {
         let Some(request) = command.operation.request() else { return };
-        self.quotas.settle(request);
+        self.quotas.release(request);
         let now = store.time().0;
-        let budget = self.pressed_limit.map(|limit| (IdBudget::new(store, limit), limit));
+        let budget = self.pressure_limit.map(|limit| (IdBudget::new(store, limit), limit));
         if let Some(id) = &command.request_id {
             match ClientSequence::of(id, store.cluster_version()).filter(|it| it.sequence > 0) {
                 Some(numbers)
@@ -154,14 +154,14 @@ impl Admission {
         request: &Request,
         client: &Requester,
         bytes: u64,
-        tightest: Tightest,
+        fullest: FullestStore,
         store: Option<&Store<MemoryEngine>>,
     ) -> bool {
-        let (stake, free) = self.ledger.locks(&client.tenant(), tightest.bytes_max / LOCKS_PART);
+        let (usage, free) = self.ledger.locks(&client.tenant(), fullest.bytes_max / LOCKS_DIVISOR);
         is_for_lock(request)
             && contender(request).and_then(|key| store?.size_and_origin(key)).is_none()
-            && stake.is_below(1, free.saturating_sub(bytes))
-            && tightest.bytes + bytes <= tightest.bytes_max + tightest.bytes_max / EXCESS_PART
+            && usage.is_below(1, free.saturating_sub(bytes))
+            && fullest.bytes + bytes <= fullest.bytes_max + fullest.bytes_max / EXCESS_DIVISOR
     }
 
     /// On a node that has no store, returns whether the request must first be sent to a node with a
@@ -170,11 +170,11 @@ impl Admission {
         &self,
         request: &Request,
         node: &Node<impl World>,
-        outlook: &PeerTable,
+        peers: &PeerTable,
     ) -> bool {
-        let is_low = |it: Tightest| is_nearly_full(it.bytes, it.bytes_max);
+        let is_low = |it: FullestStore| is_nearly_full(it.bytes, it.bytes_max);
         self.quotas.cover(request)
-            || (self.tightest(node, outlook).is_some_and(is_low) && depends_on_tenant(request))
+            || (self.fullest(node, peers).is_some_and(is_low) && depends_on_tenant(request))
     }
 
     /// Checks a write on behalf of a node without a store. Returns `Ok` for any other kind of job.
@@ -182,7 +182,7 @@ impl Admission {
         &mut self,
         job: &Job,
         node: &Node<impl World>,
-        outlook: &PeerTable,
+        peers: &PeerTable,
     ) -> Result<(), RequestError> {
         let (Purpose::Check { request_id }, Some(store)) =
             (&job.query.purpose, node.applied.store())
@@ -190,12 +190,12 @@ impl Admission {
             return Ok(());
         };
         if request_id.as_ref().is_some_and(|id| store.was_used(id)) {
-            self.quotas.promise(&job.query.request, job.deadline);
+            self.quotas.reserve(&job.query.request, job.deadline);
             return Ok(());
         }
         let (request, caller) = (&job.query.request, &job.caller);
         if depends_on_tenant(request) {
-            let checked = self.check_data(request, caller.requester(), 0, node, outlook);
+            let checked = self.check_data(request, caller.requester(), 0, node, peers);
             checked.map_err(|refusal| record(caller, refusal))?;
         }
         self.quotas.admit(request, caller, job.deadline, store)

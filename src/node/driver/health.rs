@@ -79,14 +79,14 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if let Some((replica, effects)) = self.node.protocol() {
             replica.unlinked(peer);
             if refused {
-                self.measures.refused_by(peer);
+                self.observer.refused_by(peer);
                 replica.suspect(peer, effects);
             }
         }
     }
 
     pub(super) fn on_condition(&mut self, from: NodeId, condition: Condition, now: Duration) {
-        self.network.outlook.alive(from, now);
+        self.network.peers.alive(from, now);
         let replica = self.node.replica();
         let Some(replica) = replica.filter(|it| it.configurations().participants().contains(&from))
         else {
@@ -96,14 +96,14 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         // be at the peer or at the leader. To decide whether to step down, the leader needs to know
         // if this node's link is affected too. Test that link now by sending a large message,
         // because the next regular test of an idle link could be seconds away.
-        let before = self.network.outlook.condition(from, now);
+        let before = self.network.peers.condition(from, now);
         if let Some(leader) = replica.status().leader.filter(|id| *id != self.node.id())
             && condition.stalled_lanes.contains(&leader)
             && !before.is_some_and(|it| it.stalled_lanes.contains(&leader))
         {
             self.network.send(&[leader], PeerMessage::Padding(BULK_BYTES));
         }
-        self.network.outlook.on_condition(from, condition, now);
+        self.network.peers.on_condition(from, condition, now);
     }
 
     pub(super) fn tick_health(&mut self) {
@@ -118,7 +118,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.condition.tick(link_rate, &self.lag, &self.service, &self.node, &mut self.network);
         let leader = self.replica().and_then(|it| it.status().leader.or(it.relayed_leader()));
         let mut reported =
-            reported(self.node.id(), leader, self.network.outlook.conditions(self.now()));
+            reported(self.node.id(), leader, self.network.peers.conditions(self.now()));
         reported.own_rate = self.evidence().own_rate(self.condition.receiving_rate());
         reported.costs = self.placement.costs.clone();
         if let Some((replica, _)) = self.node.protocol() {

@@ -29,7 +29,7 @@ use crate::node::health::service::Service;
 use crate::node::members::Members;
 use crate::node::members::autopilot::Autopilot;
 use crate::node::members::contacts::Contacts;
-use crate::node::observe::measures::Measures;
+use crate::node::observe::measures::DriverObserver;
 use crate::node::observe::recorder::Recorder;
 use crate::node::observe::trace::Traces;
 use crate::node::requests::compaction::{HISTORY_BYTES_DEFAULT, HISTORY_KEEP_DEFAULT};
@@ -47,7 +47,7 @@ use crate::node::sites::survey::Survey;
 use crate::node::snapshots::NodeSnapshots;
 pub use crate::node::start::parts::Parts;
 use crate::node::state::acceptor_log::AcceptorLog;
-use crate::node::state::applied::Foundation;
+use crate::node::state::applied::StartState;
 pub use crate::node::state::applied::{Judge, StoreView};
 use crate::node::state::events::{Event, RequestError};
 use crate::node::state::network::Network;
@@ -93,7 +93,7 @@ pub struct Driver<L, P, W> {
     downstreams: Downstreams,
     recorder: Recorder,
     traces: Traces,
-    measures: Measures,
+    observer: DriverObserver,
     members: Members,
     removal: Removal,
     admission: Admission,
@@ -128,12 +128,13 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         // Ignore a snapshot that is ahead of the log. The previous process may have saved the
         // snapshot, and exited before recording it in the log.
         let loaded = loaded.filter(|loaded| loaded.head.point.slot <= chosen);
-        let numbers = metrics.snapshots.clone();
-        let mut snapshots = NodeSnapshots::new(id, snapshots, loaded.as_ref(), end, numbers);
-        let foundation = Foundation { validator: judge, loaded, snapshot_after };
+        let snapshot_metrics = metrics.snapshots.clone();
+        let mut snapshots =
+            NodeSnapshots::new(id, snapshots, loaded.as_ref(), end, snapshot_metrics);
+        let start = StartState { validator: judge, loaded, snapshot_after };
         let removed = RemovedIds::new(recovered.genesis.as_ref());
         let network = Network::new(peers, bounds.into());
-        let mut node = Node::start(id, world, recovered, network.timing(), foundation, &mut log)?;
+        let mut node = Node::start(id, world, recovered, network.timing(), start, &mut log)?;
         if let Some(due) = node.applied.take_due_snapshot() {
             snapshots.take(due, &node);
         }
@@ -152,7 +153,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             downstreams: Downstreams::new(cluster),
             recorder: Recorder::beginning_at(chosen),
             traces: Traces::default(),
-            measures: Measures::new(id, metrics),
+            observer: DriverObserver::new(id, metrics),
             members,
             removal,
             admission: Admission::new(),
@@ -233,13 +234,13 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let mut depths = self.replica().map_or_else(Vec::new, Replica::depths);
         depths.extend(self.proposals.requests.depths());
         depths.extend(self.downstreams.depths());
-        depths.extend(self.network.outlook.depths());
+        depths.extend(self.network.peers.depths());
         depths.extend(self.snapshots.depths());
         depths.extend([
             self.proposals.depth(),
             self.recorder.depth(),
             self.traces.depth(),
-            self.measures.depth(),
+            self.observer.depth(),
             self.log.depth(),
             self.upstream.depth(),
             self.transfers.depth(),
@@ -275,7 +276,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Takes the protocol events since the last call, so that the caller can log them. The events
     /// have already been counted in the metrics.
     pub fn take_notes(&mut self) -> Vec<Note> {
-        self.measures.take_notes()
+        self.observer.take_notes()
     }
 
     /// Handles one event. The resulting output may be deferred until [`Driver::finish`].
@@ -305,7 +306,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Event::RollbackCheck(from, seen) => self.on_rollback_check(from, seen, now),
             Event::LinkUp(peer) => {
                 network.link_up(peer, now);
-                proposals.send_anew(peer, node);
+                proposals.on_reconnect(peer, node);
             }
             Event::LinkDown { peer, refused, error } => self.on_link_down(peer, refused, error),
             Event::Write(write) => self.on_write(write, now),
@@ -313,10 +314,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Event::View(reply) => reply(Ok(self.views().load_full())),
             Event::Read(read) => proposals.requests.push_read(read),
             Event::Lookup(lookup) => self.upstream.look_up(lookup),
-            Event::Leave(token) => self.upstream.leave(token, network),
+            Event::Leave(token) => self.upstream.release(token, network),
             Event::StoreCall(from, call) => self.on_store_call(from, call, now),
             Event::StoreResponse(from, response) => {
-                network.outlook.alive(from, now);
+                network.peers.alive(from, now);
                 self.upstream.on_response(from, response, node, proposals, network);
             }
             Event::Transfer(transfer) => self.transfers.request(transfer, Reason::Operator, node),
@@ -333,7 +334,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 self.traces.on_message(from, message, node, recorder, network);
             }
             Event::SnapshotMessage(from, message) => {
-                network.outlook.alive(from, now);
+                network.peers.alive(from, now);
                 self.snapshots.on_message(from, message, node, network);
             }
             Event::Snapshot(SnapshotEvent::Loaded(loaded)) => self.install(*loaded),
@@ -357,7 +358,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     fn on_store_call(&mut self, from: NodeId, call: StoreCall, now: Duration) {
         let Driver { node, network, proposals, downstreams, .. } = self;
-        network.outlook.alive(from, now);
+        network.peers.alive(from, now);
         if let StoreCall::Ask { token, patience: timeout, question: query } = call {
             if let Some(job) = downstreams.start_query(from, token, timeout, query, node) {
                 self.on_peer_query(job);
@@ -385,13 +386,13 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Ends a turn: sends the batched messages, and responds to the completed requests.
     pub fn finish(&mut self) {
         self.build_store();
-        self.proposals.follow_leadership(&mut self.node, &mut self.network.outlook);
+        self.proposals.follow_leadership(&mut self.node, &mut self.network.peers);
         self.serve_reads();
-        self.follow_replies();
+        self.run_follow_ups();
         self.submit_and_serve();
         // Completing one step of a request can queue its next step. The loop terminates because
         // each request has only a few steps.
-        while self.follow_replies() {
+        while self.run_follow_ups() {
             self.submit_and_serve();
         }
         self.queries.watches.serve(self.node.applied.store(), self.node.now());
@@ -403,7 +404,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     fn submit_and_serve(&mut self) {
-        self.follow_history();
+        self.throttle_for_history();
         self.update_cooldown();
         self.proposals.submit_held(&mut self.node);
         self.proposals.submit_new_reads(&mut self.node);
@@ -413,7 +414,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.execute();
         self.node.applied.publish();
         let served = self.proposals.requests.serve_reads(self.applied(), self.now());
-        self.measures.reads_served(served);
+        self.observer.reads_served(served);
     }
 
     fn on_persisted(&mut self, position: LogPosition, took: Duration) {
@@ -421,7 +422,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.condition.synced(took, self.node.now());
         self.log.persisted(position);
         self.snapshots.persisted(position);
-        self.release();
+        self.send_due_pledges();
         if let Some((replica, effects)) = self.node.protocol() {
             replica.persisted(position, effects);
         }
@@ -437,10 +438,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             if self.snapshots.stops_writes() {
                 return;
             }
-            self.admission.hold_back(commands, &self.node, &self.network.outlook);
+            self.admission.filter_forwarded(commands, &self.node, &self.network.peers);
         }
         self.recorder.received(self.node.wall(), from, &message);
-        self.measures.received(from, &message, now);
+        self.observer.received(from, &message, now);
         if let Message::Pledge(pledge) = &message {
             self.network.remember_pledge(from, pledge, &self.node);
         }
@@ -453,18 +454,18 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// local log lacks that pledge, the log has lost data, and the acceptor is fenced (stops
     /// voting).
     fn on_rollback_check(&mut self, from: NodeId, seen: HighestPledge, now: Duration) {
-        self.network.outlook.alive(from, now);
+        self.network.peers.alive(from, now);
         let Some((replica, effects)) = self.node.protocol() else { return };
-        if !self.log.bears_out(seen) && !planted!(RollbackIgnored) {
+        if !self.log.is_consistent_with(seen) && !planted!(RollbackIgnored) {
             replica.fence(from, seen, effects);
             if replica.status().fenced {
-                self.log.withhold();
+                self.log.discard_pledges();
             }
         }
     }
 
     /// Sends the pledges whose records are durable.
-    fn release(&mut self) {
+    fn send_due_pledges(&mut self) {
         while let Some(held) = self.log.next_due() {
             self.send(&held.to, Message::Pledge(held.pledge));
         }
@@ -478,7 +479,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Sends a Paxos message. Every outgoing Paxos message must go through this function.
     fn send(&mut self, to: &[NodeId], message: Message<Bytes>) {
         self.recorder.sent(self.node.wall(), to, &message);
-        self.measures.sent(&message);
+        self.observer.sent(&message);
         self.network.send(to, PeerMessage::Paxos(message));
     }
 
@@ -491,7 +492,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.network.repeat_late_heartbeats(&mut self.node);
         self.tick_upkeep();
         self.tick_sites();
-        self.transfers.repeat(self.network.election_timeout(), &mut self.node);
+        self.transfers.retry(self.network.election_timeout(), &mut self.node);
         self.node.tick(backlogged.clone());
         self.execute();
         let is_idle = self.pending() + self.transfers.depth().length == 0;
@@ -502,12 +503,12 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Some(cause) => cause.to_string(),
             None => self.node.timeout_reason(),
         };
-        self.removal.follow(&self.node);
+        self.removal.update(&self.node);
         // Once this node has been removed from the cluster, it waits one election timeout before it
         // fails its pending requests. They usually complete in that time.
         if self.removal.was_known_at(now.saturating_sub(self.network.election_timeout())) {
-            self.proposals.give_up();
-            self.upstream.give_up();
+            self.proposals.fail_all();
+            self.upstream.fail_all();
             self.queries.watches.refuse(removal::refusal, now);
         }
         self.tick_queries(now);
@@ -517,7 +518,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             self.service.requested(now);
         }
         self.transfers.expire(now, &why);
-        self.downstreams.forget_the_gone(now);
+        self.downstreams.expire(now);
         self.traces.expire(now, &self.node);
         self.members.tick(&mut self.node, &mut self.network);
         self.members.expire(now);
@@ -538,11 +539,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             // that result from it.
             self.record_notes();
             for outgoing in self.node.effects.take_statements() {
-                self.network.outlook.on_sent(&outgoing, self.now());
+                self.network.peers.on_sent(&outgoing, self.now());
                 self.send(&outgoing.to, Message::Statement(outgoing.statement));
             }
             self.log.hold(self.node.effects.take_pledges());
-            self.release();
+            self.send_due_pledges();
             for read in self.node.effects.take_log_reads() {
                 self.log.read_for_peer(read);
             }
@@ -556,7 +557,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 self.snapshots.take(due, &self.node);
                 self.log.sync();
             }
-            self.measures.applied(self.now());
+            self.observer.applied(self.now());
             self.proposals.respond(&self.node.applied);
             for (Token(token), why) in rejected {
                 self.proposals.rejected(token, why, self.node.now());
@@ -571,11 +572,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             return;
         }
         for note in &notes {
-            self.recorder.note(self.node.wall(), self.node.id(), note);
+            self.recorder.record_note(self.node.wall(), self.node.id(), note);
             self.log.record_own_vote(note);
         }
         let phase2 = self.node.newest().map_or(0, |newest| newest.quorums().phase2());
-        self.measures.take_in(notes, phase2, self.now());
+        self.observer.record_notes(notes, phase2, self.now());
     }
 
     fn on_read_back(&mut self, read: ReadBack) {

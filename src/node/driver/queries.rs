@@ -4,7 +4,7 @@ use super::Driver;
 use crate::disk::Log;
 use crate::node::requests::compaction::HistoryBudget;
 use crate::node::requests::job::Job;
-use crate::node::requests::queries::{Next, needs_check};
+use crate::node::requests::queries::{FollowUp, needs_check};
 use crate::node::requests::upkeep::Needs;
 use crate::node::state::events::Asked;
 use crate::node::state::peers::Peers;
@@ -26,11 +26,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             return self.on_write(self.queries.write_of(call), now);
         }
         let has_store = self.store().is_some();
-        let is_doubtful = !has_store
+        let must_check = !has_store
             && self.node.applied.writable_version() < BUDGET_VERSION
             && matches!(call.request, Request::RenewLease(_))
             && needs_check(&call.request, &call.caller);
-        if is_doubtful {
+        if must_check {
             self.queries.check_renewal(Job::of(call));
         } else {
             self.query_store(Job::of(call));
@@ -55,25 +55,25 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     /// Continues the requests that take several steps. When a step completes, its callback queues
     /// the next step, and this function runs the queued steps. Returns whether there were any.
-    pub(super) fn follow_replies(&mut self) -> bool {
-        let mail = self.queries.take_mail();
-        let has_mail = !mail.is_empty();
-        for next in mail {
+    pub(super) fn run_follow_ups(&mut self) -> bool {
+        let steps = self.queries.take_follow_ups();
+        let has_steps = !steps.is_empty();
+        for next in steps {
             match next {
-                Next::Route(job) => self.query_store(job),
-                Next::Serve(job) => self.queries.serve(job, &self.node, &mut self.upstream),
-                Next::Version(version) => self.node.applied.learn_version(version),
-                Next::Write(write) => self.enter_gate(write, self.now()),
-                Next::SpaceChecked(ticket, result) => {
+                FollowUp::Route(job) => self.query_store(job),
+                FollowUp::Serve(job) => self.queries.serve(job, &self.node, &mut self.upstream),
+                FollowUp::Version(version) => self.node.applied.learn_version(version),
+                FollowUp::Write(write) => self.enter_gate(write, self.now()),
+                FollowUp::SpaceChecked(ticket, result) => {
                     self.gate.on_check_result(ticket, result);
                     self.leave_gate(self.now());
                 }
-                Next::Cleared { has_response } => {
+                FollowUp::Cleared { has_response } => {
                     self.proposals.requests.end_clearing(has_response)
                 }
             }
         }
-        has_mail
+        has_steps
     }
 
     fn history_budget(&self) -> Option<HistoryBudget<'_>> {
@@ -86,7 +86,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     ///
     /// No delay is needed once a log entry has set a history limit in the store. The store then
     /// compacts the history by itself as it applies writes.
-    pub(super) fn follow_history(&mut self) {
+    pub(super) fn throttle_for_history(&mut self) {
         let is_unbounded = self.store().is_some_and(|store| store.history_limit().is_none());
         let is_over = is_unbounded && self.history_budget().is_some_and(|it| it.is_far_exceeded());
         self.proposals.requests.wait_for_history(is_over);
@@ -94,10 +94,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     pub(super) fn tick_upkeep(&mut self) {
         let budget = self.history_budget();
-        let is_pressing = budget.as_ref().is_some_and(HistoryBudget::is_pressing);
+        let is_urgent = budget.as_ref().is_some_and(HistoryBudget::is_urgent);
         let history = budget.and_then(|budget| budget.upkeep(self.history_keep, &self.node));
         let needs_memory_of_ids = self.admission.needs_memory_of_ids(&self.node);
-        self.upkeep.tick(Needs { history, is_pressing, needs_memory_of_ids }, &mut self.node);
+        self.upkeep.tick(Needs { history, is_urgent, needs_memory_of_ids }, &mut self.node);
     }
 
     pub(super) fn tick_queries(&mut self, now: Duration) {

@@ -36,9 +36,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         survey.is_wanted = !self.placement.settings.zone.is_empty();
         survey.has_slow_links = self.link_test.has_slow_links;
         survey.tick(&mut proposals.requests.arrived, node, network);
-        let are_long = survey.is_high_latency(node.now());
+        let is_high_latency = survey.is_high_latency(node.now());
         if let Some((replica, _)) = node.protocol() {
-            replica.expect_long_lines(are_long);
+            replica.expect_long_lines(is_high_latency);
         }
         if let Some(placed) = self.transfers.placed.take() {
             self.reasons.learn(node.id(), placed, node);
@@ -49,7 +49,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     fn move_leader(&mut self) {
         let Driver { node, network, lag, condition, transfers, .. } = self;
-        transfers.keep_moves(|to| self.placement.wants(to) && !self.reasons.is_pinned());
+        transfers.retain_wanted(|to| self.placement.wants(to) && !self.reasons.is_pinned());
         let evidence =
             Evidence { node, network, lag, own: condition.get(), service: &self.service };
         let Some((to, reason)) = self.placement.tick(&self.survey, &mut self.reasons, &evidence)

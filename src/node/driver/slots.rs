@@ -13,7 +13,7 @@ use crate::store::Store;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Sets the callback with which other threads wake the driver when they finish work for it.
-    pub(crate) fn wake_by(&mut self, wake: Wake) {
+    pub(crate) fn set_waker(&mut self, wake: Wake) {
         self.node.wake = wake;
     }
 
@@ -55,7 +55,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         let (Some((first, _)), Some((last, _))) = (chosen.first(), chosen.last()) else { return };
         self.recorder.learned(self.node.wall(), *first, *last);
-        self.measures.chosen(*last, self.now());
+        self.observer.chosen(*last, self.now());
         self.lag.learned(chosen.iter().map(|(_, entry)| entry.weight()).sum());
         chosen.into_iter().for_each(|(slot, entry)| self.node.applied.backlog.push(slot, entry));
     }
@@ -72,7 +72,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let before = applied.slot();
         applied.withdraw();
         while let Some(executed) = self.node.apply_next() {
-            self.follow_slot(executed);
+            self.on_slot_applied(executed);
             // If the store's history of changes exceeds its size limit, applying the next slot will
             // compact it. That could discard the changes of the slot just applied. End the turn
             // here, so that those changes are read from the history first.
@@ -84,7 +84,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.applied() > before
     }
 
-    fn follow_slot(&mut self, Executed { slot, entry, contents, outcome }: Executed) {
+    fn on_slot_applied(&mut self, Executed { slot, entry, contents, outcome }: Executed) {
         if let Some(rebuild) = self.snapshots.rebuild() {
             rebuild.applied(slot, &entry);
         }
@@ -96,8 +96,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             self.service.renewed(batch, self.node.now());
         }
         let Some(command) = contents.as_ref().and_then(|it| it.command.as_ref()) else { return };
-        let Some(outcome) = outcome else { return self.proposals.void(command) };
-        if self.admission.follows(command)
+        let Some(outcome) = outcome else { return self.proposals.on_ignored(command) };
+        if self.admission.needs_applied(command)
             && let Some(store) = self.node.applied.store()
         {
             self.admission.applied(command, outcome, store);

@@ -27,14 +27,14 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let bytes = self.snapshots.loaded().filter(|_| loaded.store.is_some());
         let newest = Newest::of(&loaded.head, bytes);
         if self.snapshots.rebuild().is_none() {
-            return self.go_on_from(newest, loaded, source);
+            return self.resume_from(newest, loaded, source);
         }
         let head = Loaded { head: loaded.head.clone(), store: None, digest: 0 };
-        self.go_on_from(newest, head, source);
+        self.resume_from(newest, head, source);
         self.snapshots.rebuild_from(newest, loaded, &mut self.node);
     }
 
-    fn go_on_from(&mut self, newest: Newest, loaded: Loaded, source: Option<NodeId>) {
+    fn resume_from(&mut self, newest: Newest, loaded: Loaded, source: Option<NodeId>) {
         let Some((replica, effects)) = self.node.protocol() else { return };
         if !replica.install(loaded.head.point.clone(), effects) {
             return drop_in_background(loaded);
@@ -45,7 +45,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.snapshots.installed(newest, effects.end());
         self.recorder.skipped(newest.slot);
         let digest = loaded.digest;
-        self.node.applied.go_on_from(loaded, self.node.steady());
+        self.node.applied.resume_from(loaded, self.node.steady());
         if self.store().is_some() {
             self.snapshots.compare(newest.slot, digest, &mut self.node);
         }

@@ -20,9 +20,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Handles a write from a client of this node.
     pub(super) fn on_write(&mut self, write: Write, now: Duration) {
         let version = self.node.applied.writable_version();
-        let is_doubtful = version < BUDGET_VERSION
+        let must_check = version < BUDGET_VERSION
             && write.operation.request().is_some_and(|it| needs_check(it, &write.caller));
-        if is_doubtful || write.needs_version() > version {
+        if must_check || write.needs_version() > version {
             self.queries.check(write);
         } else {
             self.enter_gate(write, now);
@@ -31,7 +31,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     pub(super) fn update_cooldown(&mut self) {
         let (is_paused, now) = (self.node.applied.is_paused(), self.now());
-        let in_cooldown = self.cooldown.follow(is_paused, now, || self.node.random());
+        let in_cooldown = self.cooldown.update(is_paused, now, || self.node.random());
         self.proposals.requests.set_cooldown(in_cooldown);
     }
 
@@ -62,10 +62,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             && write
                 .operation
                 .request()
-                .is_some_and(|it| admission.needs_peer_check(it, node, &network.outlook));
-        if !needs_peer_check && (gate.is_open() || gate.lets_pass(&write, store, now)) {
+                .is_some_and(|it| admission.needs_peer_check(it, node, &network.peers));
+        if !needs_peer_check && (gate.is_open() || gate.try_bypass(&write, store, now)) {
             self.admit(write, now);
-        } else if let Some((ticket, write)) = gate.hold(write, needs_peer_check, now)
+        } else if let Some((ticket, write)) = gate.enqueue(write, needs_peer_check, now)
             && needs_peer_check
         {
             self.queries.check_space(ticket, write);
@@ -73,7 +73,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     pub(super) fn leave_gate(&mut self, now: Duration) {
-        while let Some(write) = self.gate.release(self.node.applied.store(), now) {
+        while let Some(write) = self.gate.pop_ready(self.node.applied.store(), now) {
             self.admit(write, now);
         }
     }
@@ -82,7 +82,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// space for a write, that check is made here.
     pub(super) fn on_peer_query(&mut self, job: Job) {
         let is_understood = self.node.applied.cluster_version() >= TENANTS_VERSION;
-        match self.admission.check_for_peer(&job, &self.node, &self.network.outlook) {
+        match self.admission.check_for_peer(&job, &self.node, &self.network.peers) {
             Ok(()) => self.query_store(job),
             Err(error @ RequestError::NoSpace { .. }) if is_understood => {
                 (job.reply)(Ok(Answer::NoSpace(error.to_string())))
@@ -107,18 +107,18 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                     .to_owned(),
             )));
         } else {
-            let (waiting, outlook) = (&self.proposals.requests, &self.network.outlook);
-            match self.admission.check(&write, waiting, &self.node, outlook) {
+            let (waiting, peers) = (&self.proposals.requests, &self.network.peers);
+            match self.admission.check(&write, waiting, &self.node, peers) {
                 Ok(growth) => {
                     let demand = Demand::of(&write.operation, growth, &self.node);
                     let (quotas, before) = (&mut self.admission.quotas, waiting.writes.len());
-                    let promised =
-                        write.operation.request().filter(|_| quotas.has_promises()).cloned();
+                    let reserved =
+                        write.operation.request().filter(|_| quotas.has_reservations()).cloned();
                     self.proposals.write(write, demand, now, &mut self.node);
-                    if let Some(refused) = promised
+                    if let Some(refused) = reserved
                         && self.proposals.requests.writes.len() == before
                     {
-                        quotas.settle(&refused);
+                        quotas.release(&refused);
                     }
                 }
                 Err(error) => (write.reply)(Err(error)),

@@ -38,12 +38,12 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let needed = governing.quorums().phase2();
         let is_served = |id: &NodeId| {
             let is_slow = |it: &Condition| it.is_service_slow() || it.link_rate.is_some();
-            !network.outlook.condition(*id, now).is_some_and(is_slow)
+            !network.peers.condition(*id, now).is_some_and(is_slow)
         };
         if !service.is_slow(now) && governing.acceptors().filter(is_served).count() >= needed {
             return None;
         }
-        let delay = |id| match network.outlook.peer(id) {
+        let delay = |id| match network.peers.peer(id) {
             _ if id == node.id() => Duration::ZERO,
             Some(peer) if network.responds(id, now) => peer.extra_delay().min(FAILS_AFTER),
             _ => FAILS_AFTER,

@@ -19,7 +19,7 @@ use std::time::Duration;
 const IN_TRANSIT_MAX: Duration = Duration::from_secs(1);
 
 /// A member is assumed to be running for this long after a message from it has arrived.
-const HEARD_COUNTS: Duration = Duration::from_secs(5);
+const HEARD_TTL: Duration = Duration::from_secs(5);
 
 /// What this node knows about a member that does not respond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,13 +35,13 @@ pub(crate) enum Absence {
 impl Absence {
     pub(crate) fn of(id: NodeId, network: &Network<impl Peers>, now: Duration) -> Absence {
         let found = network.findings(id);
-        let peer = network.outlook.peer(id);
-        let heard = peer.and_then(|it| it.last_heard).filter(|heard| now < *heard + HEARD_COUNTS);
+        let peer = network.peers.peer(id);
+        let heard = peer.and_then(|it| it.last_heard).filter(|heard| now < *heard + HEARD_TTL);
         let broken = peer.and_then(|it| it.broken.as_ref());
         let is_heard = broken.is_some_and(|(since, _)| heard >= Some(*since + IN_TRANSIT_MAX));
         if found.runs_unlinked || found.incoming.is_some() || is_heard {
             Absence::Disconnected
-        } else if network.outlook.link(id) == Some(true) {
+        } else if network.peers.link(id) == Some(true) {
             Absence::Unresponsive
         } else {
             Absence::NoSignOfLife
@@ -109,9 +109,9 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         };
         let lacks_link = |from: NodeId, to: NodeId| {
             if from == node.id() {
-                return network.findings(to).is_unlinked || network.outlook.link(to) == Some(false);
+                return network.findings(to).is_unlinked || network.peers.link(to) == Some(false);
             }
-            let reported = network.outlook.condition(from, node.now());
+            let reported = network.peers.condition(from, node.now());
             (to == node.id() && network.findings(from).incoming.is_some())
                 || reported.is_some_and(|it| it.unreachable_peers.contains(&to))
         };

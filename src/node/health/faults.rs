@@ -25,12 +25,12 @@ use std::time::Duration;
 /// after eight seconds by default.
 ///
 /// Heartbeats normally provide this proof sooner, but followers send no heartbeats to each other.
-const KEEPALIVES_NOTICE: Duration = Duration::from_secs(10);
+const DEAD_LINK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A disk is slow if its sync time is at least this many times the median sync time of the other
 /// acceptors. An acceptor reports its sync time only if it is at least [`SYNC_REPORTED_MIN`]. For
 /// an acceptor that reports nothing, the median uses that threshold as the sync time.
-const SLOW_DISK_TIMES: u64 = 5;
+const SLOW_DISK_FACTOR: u64 = 5;
 
 /// A connection is reported as faulty once it has broken this many times in a row. A key rotation
 /// or an address change also breaks connections, but not this many times.
@@ -77,7 +77,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
             add(self.lagging(id, name).or_else(|| self.stepped_down(id, name)));
             add(self.relayed(id, name));
             add(self.slow_disk(id, name));
-            add(self.short_of_processor(id, name));
+            add(self.cpu_starved(id, name));
         }
         faults
     }
@@ -86,7 +86,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         if id == self.node.id() {
             return Some(self.own);
         }
-        self.network.outlook.condition(id, self.node.now())
+        self.network.peers.condition(id, self.node.now())
     }
 
     pub(super) fn leads(&self) -> bool {
@@ -100,7 +100,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     /// older versions send acknowledgements but no reports.
     pub(super) fn disk_of(&self, id: NodeId) -> Option<DiskHealth> {
         if self.leads() {
-            Some(self.network.outlook.peer(id)?.disk)
+            Some(self.network.peers.peer(id)?.disk)
         } else {
             Some(self.condition(id)?.disk)
         }
@@ -121,7 +121,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let Evidence { node, network, .. } = self;
         let would_report = |peer: &NodeId| {
             *peer == node.id()
-                || (network.outlook.link(*peer) != Some(false) && network.takes_reports(*peer))
+                || (network.peers.link(*peer) != Some(false) && network.takes_reports(*peer))
         };
         let others = newest.acceptors().filter(|peer| *peer != id).filter(would_report);
         let mut times: Vec<u64> =
@@ -129,7 +129,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         times.sort_unstable();
         let usual = *times.get(times.len().saturating_sub(1) / 2)?;
         let knows = roles.acceptor.is_some() || roles.proposer.is_some();
-        (knows && millis / SLOW_DISK_TIMES >= usual).then_some(millis)
+        (knows && millis / SLOW_DISK_FACTOR >= usual).then_some(millis)
     }
 
     fn slow_disk(&self, id: NodeId, name: &str) -> Option<(String, String)> {
@@ -139,7 +139,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         Some((why, format!("check the disk of {name}, and what else uses it")))
     }
 
-    fn short_of_processor(&self, id: NodeId, name: &str) -> Option<(String, String)> {
+    fn cpu_starved(&self, id: NodeId, name: &str) -> Option<(String, String)> {
         let percent = self.condition(id)?.held_up_percent?;
         let why =
             format!("{name} is short of processor time: it is held up for {percent} % of the time");
@@ -274,8 +274,8 @@ fn stalled_for(
     // Require a working outgoing link. Receiving the peer's messages does not prove that the peer
     // receives this node's small messages.
     let is_linked = !network.findings(id).is_unlinked;
-    let peer = network.outlook.peer(id).filter(|peer| is_linked && peer.broken.is_none())?;
+    let peer = network.peers.peer(id).filter(|peer| is_linked && peer.broken.is_none())?;
     let silence_max = network.election_timeout() * SILENT_ELECTIONS;
     let is_heard = peer.last_heard.is_some_and(|heard| node.now() <= heard + silence_max);
-    (is_heard || stalled >= KEEPALIVES_NOTICE).then_some((lane, stalled))
+    (is_heard || stalled >= DEAD_LINK_TIMEOUT).then_some((lane, stalled))
 }

@@ -47,7 +47,7 @@ pub(crate) struct Lag {
     /// The total size of all entries that this process has learned.
     bytes: u64,
     /// The last time at which this node was less than [`TRAILS_BY`] behind.
-    level_at: Duration,
+    caught_up_at: Duration,
 }
 
 impl Lag {
@@ -62,7 +62,7 @@ impl Lag {
         self.record(now, newest_chosen(&status, network));
         // Add one sampling interval, because `age` can be too low by up to that much.
         if self.age(position(node, status.chosen), now) + SAMPLE_INTERVAL < TRAILS_BY {
-            self.level_at = now;
+            self.caught_up_at = now;
         }
     }
 
@@ -114,7 +114,7 @@ impl Lag {
     pub(crate) fn own(&self, node: &Node<impl World>) -> Option<Duration> {
         let replica = node.replica().filter(|replica| !replica.is_client())?;
         let age = self.age(position(node, replica.status().chosen), node.now());
-        let trails = !age.is_zero() && self.level_at + LAGS_AFTER <= node.now();
+        let trails = !age.is_zero() && self.caught_up_at + LAGS_AFTER <= node.now();
         let lags = (age >= LAGS_AFTER || trails) && !planted!(LagUnreported);
         lags.then_some(age.max(TRAILS_BY))
     }
@@ -145,7 +145,7 @@ impl Lag {
 
 /// Returns the highest slot that this node or its leader knows to be chosen.
 pub(crate) fn newest_chosen(status: &Status, network: &Network<impl Peers>) -> Slot {
-    let leaders = status.leader.and_then(|leader| network.outlook.peer(leader)?.chosen);
+    let leaders = status.leader.and_then(|leader| network.peers.peer(leader)?.chosen);
     status.chosen.max(leaders.unwrap_or_default())
 }
 

@@ -29,7 +29,7 @@ const LONG_ROUND: Duration = Duration::from_millis(400);
 const ROUND_MAX: Duration = Duration::from_secs(5);
 
 /// How long a test result stays valid. During this time, the node reports it to its peers.
-const RESULT_COUNTS: Duration = Duration::from_secs(10);
+const RESULT_TTL: Duration = Duration::from_secs(10);
 
 /// The interval between tests while the leader stays the same. Tests are infrequent because each
 /// saturates a 100 KB/s link for a second or two.
@@ -94,14 +94,14 @@ impl LinkTest {
             (self.round, self.result) = (None, None);
         }
         let is_leader_slow =
-            network.outlook.condition(leader, now).is_some_and(|it| it.link_rate.is_some());
+            network.peers.condition(leader, now).is_some_and(|it| it.link_rate.is_some());
         // Of these three triggers, an overdue client write is noticed first. `is_slow` relies on a
         // latency probe, which starts only after a write is overdue. The leader's report is delayed
         // by the slow link that it must cross.
         let is_needed = is_leader_slow || service.is_slow(now) || service.has_late_write;
         // While the leader is slow, repeat the test whenever its result expires. Test less often if
         // even the smallest round was slow, because the test then overloads this node's links.
-        let every = if is_leader_slow && !self.was_long { RESULT_COUNTS } else { TEST_INTERVAL };
+        let every = if is_leader_slow && !self.was_long { RESULT_TTL } else { TEST_INTERVAL };
         let may_lead = replica.governing().member(node.id())?.roles.proposer.is_some();
         let retests = may_return && self.has_slow_links && !replica.recently_stepped_down();
         let is_due = |every| self.last.is_none_or(|(_, when)| now >= when + every);
@@ -111,8 +111,8 @@ impl LinkTest {
                 self.last = Some((leader, now));
             }
         }
-        self.follow_round(node, network);
-        self.result.filter(|(_, when)| now < *when + RESULT_COUNTS).map(|(rate, _)| rate)
+        self.advance_round(node, network);
+        self.result.filter(|(_, when)| now < *when + RESULT_TTL).map(|(rate, _)| rate)
     }
 
     /// Responds to a peer's request for padding, or records the arrival of requested padding.
@@ -135,7 +135,7 @@ impl LinkTest {
         }
     }
 
-    fn follow_round(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
+    fn advance_round(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
         let Some(Round { bytes, began, peers, awaited, needed, left_out }) = &self.round else {
             return;
         };
@@ -177,7 +177,7 @@ fn begin(
     let needed = governing.quorums().phase2() - own_vote;
     let others = governing.acceptors().filter(|id| *id != node.id() && Some(*id) != left_out);
     let linked =
-        others.filter(|id| network.outlook.link(*id) != Some(false) && network.takes_reports(*id));
+        others.filter(|id| network.peers.link(*id) != Some(false) && network.takes_reports(*id));
     let peers: Vec<_> =
         linked.filter_map(|id| Some((id, network.bulk_lane(id)?.receipts))).collect();
     if needed == 0 || peers.len() < needed {

@@ -88,7 +88,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let (disk, lacks_store) = if id == self.node.id() {
             (Some(status.disk), self.node.lacks_store())
         } else {
-            let keeps_store = self.network.outlook.peer(id).and_then(|peer| peer.keeps_store);
+            let keeps_store = self.network.peers.peer(id).and_then(|peer| peer.keeps_store);
             (self.disk_of(id), newest.keeps_store(id) && keeps_store == Some(false))
         };
         causes.extend(disk.and_then(disk_fault));
@@ -124,7 +124,7 @@ pub(super) fn unreachable_peers(
     network: &Network<impl Peers>,
 ) -> impl Iterator<Item = NodeId> {
     let is_down = |id: &NodeId| {
-        let broken = network.outlook.peer(*id).and_then(|peer| peer.broken.as_ref());
+        let broken = network.peers.peer(*id).and_then(|peer| peer.broken.as_ref());
         broken.is_some_and(|(since, _)| node.now() >= *since + LINK_DOWN_REPORTED_AFTER)
     };
     let is_needed = |id: &NodeId| {

@@ -102,7 +102,7 @@ impl OwnCondition {
         };
         let is_repeated =
             condition != Condition::default() && now >= self.reported_at + REPORT_INTERVAL;
-        if (is_news(&condition, &self.condition) || is_repeated) && !replica.is_client() {
+        if (faults_changed(&condition, &self.condition) || is_repeated) && !replica.is_client() {
             let is_recipient = |id: &NodeId| {
                 let roles = replica.configurations().member(*id).map(|member| member.roles);
                 let decides =
@@ -126,7 +126,7 @@ impl OwnCondition {
 
 /// Returns whether a fault has appeared or cleared. Changes in measured values, such as the sync
 /// time, do not count, and are sent with the next periodic report.
-fn is_news(now: &Condition, before: &Condition) -> bool {
+fn faults_changed(now: &Condition, before: &Condition) -> bool {
     let faults = |it: &Condition| Condition {
         sync_millis: it.sync_millis.map(|_| 0),
         held_up_percent: it.held_up_percent.map(|_| 0),

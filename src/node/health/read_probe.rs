@@ -1,7 +1,7 @@
 //! The read *probe*: a small linearizable read that a node sends periodically to measure its own
 //! read latency. The probe takes the same path as the reads of the node's clients.
 
-use super::series::{CLIENT_RESULT_COUNTS, FAILS_AFTER, LONG_TIMEOUT, Series};
+use super::series::{CLIENT_RESULT_TTL, FAILS_AFTER, LONG_TIMEOUT, Series};
 use crate::node::requests::latencies::Latencies;
 use crate::node::requests::upstream::Upstream;
 use crate::node::requests::waiting::{PROBE_KEY, Requests};
@@ -18,10 +18,10 @@ use std::time::Duration;
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The interval after a slow or refused probe, so that a recovery is noticed quickly.
-const REPEAT_AFTER: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The timeout of one attempt. A probe makes attempts until one succeeds.
-const ATTEMPT_MAX: Duration = Duration::from_secs(30);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A node without a store forwards its probes to a peer. This is the start of the range of tokens
 /// (request IDs) for those probes. It is high enough to avoid the tokens of all other requests.
@@ -55,7 +55,7 @@ impl ReadProbe {
         if clients.read_timeout.min(now.saturating_sub(self.served_client)) >= LONG_TIMEOUT {
             self.client_timeout = Some(now);
         }
-        self.client_timeout.take_if(|when| now >= *when + CLIENT_RESULT_COUNTS);
+        self.client_timeout.take_if(|when| now >= *when + CLIENT_RESULT_TTL);
     }
 
     /// Returns the duration of the last probe, if it reached the default timeout of a client
@@ -87,13 +87,13 @@ impl ReadProbe {
     ) {
         let now = node.now();
         let repeats = self.series.has_slow_result() || self.series.in_flight(now).is_some();
-        let interval = if is_urgent || repeats { REPEAT_AFTER } else { PROBE_INTERVAL };
+        let interval = if is_urgent || repeats { RETRY_INTERVAL } else { PROBE_INTERVAL };
         if self.attempt.is_some() || now < self.attempted + interval {
             return;
         }
         self.series.start(now);
         (self.attempts, self.attempted) = (self.attempts + 1, now);
-        let deadline = now + ATTEMPT_MAX;
+        let deadline = now + ATTEMPT_TIMEOUT;
         if node.applied.store().is_some() {
             return requests.push_probe(Read { deadline, reply: self.reply() });
         }

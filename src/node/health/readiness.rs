@@ -105,7 +105,7 @@ impl Readiness {
             Some(_) => position(node, status.chosen),
         };
         self.behind = lag.age(reached, now);
-        self.follow(
+        self.update(
             now,
             reached,
             newest,
@@ -120,7 +120,7 @@ impl Readiness {
         self.unready = obstacle(node, network).or_else(|| self.evaluate(now)).or(reads_fail);
     }
 
-    fn follow(&mut self, now: Duration, reached: Slot, newest: Slot, has_leader: bool) {
+    fn update(&mut self, now: Duration, reached: Slot, newest: Slot, has_leader: bool) {
         if has_leader {
             self.has_caught_up |= reached >= *self.first_target.get_or_insert(newest);
         }
@@ -162,13 +162,13 @@ fn waits_for_load(node: &Node<impl World>, network: &Network<impl Peers>) -> boo
     };
     node.applied.is_paused()
         || replica.has_moving_batches()
-        || network.outlook.conditions(node.now()).any(explains)
+        || network.peers.conditions(node.now()).any(explains)
 }
 
 /// Returns a problem that prevents reads even if this node has caught up.
 fn obstacle(node: &Node<impl World>, network: &Network<impl Peers>) -> Option<Unready> {
     let replica = node.replica()?;
-    let condition = |id| network.outlook.condition(id, node.now());
+    let condition = |id| network.peers.condition(id, node.now());
     if replica.is_stuck() {
         return Some(Unready::Stuck);
     }
@@ -180,7 +180,7 @@ fn obstacle(node: &Node<impl World>, network: &Network<impl Peers>) -> Option<Un
     let is_useless = |it: &Condition| it.is_log_behind || it.stalled_lanes.contains(&node.id());
     let mut stores = node.newest()?.learners().filter(|id| *id != node.id()).peekable();
     let needs_one = node.applied.store().is_none() && stores.peek().is_some();
-    let is_down = |id| network.outlook.link(id) == Some(false);
+    let is_down = |id| network.peers.link(id) == Some(false);
     (needs_one && stores.all(|id| is_down(id) || condition(id).is_some_and(is_useless)))
         .then_some(Unready::NoStore)
 }
@@ -196,7 +196,7 @@ mod tests {
             let now = Duration::from_secs(second);
             lag.record(now, Slot(100 + second));
             readiness.behind = lag.age(Slot(reached_at(second)), now);
-            readiness.follow(now, Slot(reached_at(second)), Slot(100 + second), true);
+            readiness.update(now, Slot(reached_at(second)), Slot(100 + second), true);
             readiness.evaluate(now)
         };
         (0..20).map(after).collect()

@@ -16,7 +16,7 @@ pub(super) const LONG_TIMEOUT: Duration = Duration::from_millis(4_500);
 /// How long a client's slow or failed request continues to affect this node's health status. It is
 /// longer than the default timeout, so if the client keeps retrying, the next result arrives before
 /// the previous result expires.
-pub(super) const CLIENT_RESULT_COUNTS: Duration = Duration::from_secs(7);
+pub(super) const CLIENT_RESULT_TTL: Duration = Duration::from_secs(7);
 
 /// The number of recent probes whose results are kept. The node stops being degraded when all of
 /// these probes were fast.

@@ -20,7 +20,7 @@ const SLOW_AFTER_DEFAULT: Duration = Duration::from_millis(1_500);
 /// A node that is neither an acceptor nor a proposer sends read probes only for this long after a
 /// request for its health. There may be hundreds of such nodes, so continuous probes could overload
 /// the leader.
-const INTEREST_LASTS: Duration = Duration::from_secs(60);
+const INTEREST_TTL: Duration = Duration::from_secs(60);
 
 pub(crate) struct Service {
     /// A probe is slow once it has been in flight for this long.
@@ -57,7 +57,7 @@ impl Service {
 
     /// Records that this node's status or readiness was requested.
     pub(crate) fn requested(&mut self, now: Duration) {
-        self.interest_until = now + INTEREST_LASTS;
+        self.interest_until = now + INTEREST_TTL;
     }
 
     /// Collects results, and starts the probes that are due. `renewal_waited` is the age of the

@@ -49,7 +49,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     }
 
     fn conditions(&self) -> impl Iterator<Item = (NodeId, &Condition)> {
-        let peers = self.network.outlook.conditions(self.node.now());
+        let peers = self.network.peers.conditions(self.node.now());
         [(self.node.id(), self.own)].into_iter().chain(peers)
     }
 
@@ -76,8 +76,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let mut syncs: Vec<u64> = governing.acceptors().map(sync).collect();
         syncs.sort_unstable();
         let sync = *syncs.get(governing.quorums().phase2() - 1)?;
-        let distance = network.outlook.distance(leader, node.now());
-        let distance = distance.max(network.outlook.election_distance(governing, node.now()));
+        let distance = network.peers.distance(leader, node.now());
+        let distance = distance.max(network.peers.election_distance(governing, node.now()));
         // Long round trips normally mean that the nodes are far apart. But they also occur when the
         // leader's links are saturated, and then distance must not be reported as the cause.
         let is_saturated = self.condition(leader).is_some_and(|it| it.has_moving_batches);

@@ -11,11 +11,11 @@ const SYNCS: usize = 5;
 /// Syncs that are older than this are left out of the median. The period is long enough to contain
 /// `SYNCS` syncs even without client writes, because the leader keeps appending entries as long as
 /// any session is open.
-const SYNC_COUNTS: Duration = Duration::from_secs(20);
+const SYNC_SAMPLE_TTL: Duration = Duration::from_secs(20);
 
 /// If two ticks are at least this far apart, the event loop's thread counts as *delayed* for that
 /// time. No iteration of the loop takes this long, so the thread must have been kept from running.
-const HELD_UP_FROM: Duration = Duration::from_millis(50);
+const STALL_MIN: Duration = Duration::from_millis(50);
 
 const WINDOW: Duration = Duration::from_secs(1);
 
@@ -26,7 +26,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 /// A window ends only at a tick. A single pause therefore affects only one window, however long it
 /// lasts.
 const WINDOWS: usize = 9;
-const SHORT_FROM_PERCENT: u8 = 50;
+const STARVED_PERCENT: u8 = 50;
 
 #[derive(Default)]
 pub(super) struct Vitals {
@@ -34,7 +34,7 @@ pub(super) struct Vitals {
     syncs: VecDeque<(Duration, Duration)>,
     last_tick: Duration,
     window_began: Duration,
-    held_up: Duration,
+    stalled: Duration,
     /// The percentage of each window during which the thread was delayed.
     windows: [u8; WINDOWS],
     /// The total bytes received from peers at the start of the current window.
@@ -53,26 +53,26 @@ impl Vitals {
     /// Updates the measurements. `received` returns the total bytes received from all peers.
     pub(super) fn tick(&mut self, now: Duration, received: impl FnOnce() -> u64) {
         let gap = now.saturating_sub(std::mem::replace(&mut self.last_tick, now));
-        if gap >= HELD_UP_FROM {
-            self.held_up += gap;
+        if gap >= STALL_MIN {
+            self.stalled += gap;
         }
         let length = now.saturating_sub(self.window_began);
         if length < WINDOW {
             return;
         }
-        let percent = self.held_up.as_micros() * 100 / length.as_micros();
+        let percent = self.stalled.as_micros() * 100 / length.as_micros();
         self.windows.rotate_right(1);
         self.windows[0] = u8::try_from(percent).unwrap_or(u8::MAX);
         let before = std::mem::replace(&mut self.received, received());
         let bytes = self.received.saturating_sub(before);
         self.receiving_rate = (bytes as f64 / length.as_secs_f64()) as u64;
-        (self.window_began, self.held_up) = (now, Duration::ZERO);
+        (self.window_began, self.stalled) = (now, Duration::ZERO);
     }
 
     /// Returns the median sync time, or zero if there were too few recent syncs.
     pub(super) fn sync(&self, now: Duration) -> Duration {
         let mut times = [Duration::ZERO; SYNCS];
-        let recent = self.syncs.iter().filter(|(when, _)| now < *when + SYNC_COUNTS);
+        let recent = self.syncs.iter().filter(|(when, _)| now < *when + SYNC_SAMPLE_TTL);
         times.iter_mut().zip(recent).for_each(|(time, (_, took))| *time = *took);
         median(times)
     }
@@ -80,7 +80,7 @@ impl Vitals {
     /// If the node is short of CPU, returns the percentage of time for which its thread is delayed.
     /// Otherwise returns `None`.
     pub(super) fn shortage(&self) -> Option<u8> {
-        Some(median(self.windows)).filter(|percent| *percent >= SHORT_FROM_PERCENT)
+        Some(median(self.windows)).filter(|percent| *percent >= STARVED_PERCENT)
     }
 
     /// Returns the bytes per second received from peers during the last window.
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn only_lasting_delays_are_a_shortage_of_processor_time() {
+    fn only_lasting_delays_count_as_cpu_starvation() {
         assert_eq!(shortage([90, 10].repeat(50)), Some(90));
         assert_eq!(shortage([900, 10, 90].repeat(5)), Some(99));
         assert_eq!(shortage([30; 500]), None, "a busy node");
@@ -123,6 +123,6 @@ mod tests {
             vitals.sync(Duration::ZERO)
         });
         assert_eq!(usual, [Duration::ZERO, Duration::ZERO, slow]);
-        assert_eq!(vitals.sync(SYNC_COUNTS), Duration::ZERO);
+        assert_eq!(vitals.sync(SYNC_SAMPLE_TTL), Duration::ZERO);
     }
 }

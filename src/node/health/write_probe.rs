@@ -11,7 +11,7 @@
 //! * The cluster version is below 4, so the log does not support renewals.
 //! * This node has no Paxos role, so it would not see its no-op being applied.
 
-use super::series::{CLIENT_RESULT_COUNTS, FAILS_AFTER, LONG_TIMEOUT, RESULTS, Series};
+use super::series::{CLIENT_RESULT_TTL, FAILS_AFTER, LONG_TIMEOUT, RESULTS, Series};
 use crate::node::requests::latencies::Latencies;
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
@@ -28,7 +28,7 @@ const NOOP_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// The leader proposes no-ops ahead of queued client writes. In a cluster that commits only a few
 /// slots per second, frequent no-ops would therefore starve the clients.
-const PAUSE_TIMES: u32 = 8;
+const PAUSE_FACTOR: u32 = 8;
 
 /// The maximum interval between no-ops. It bounds how long a node without client traffic takes to
 /// notice that writes are fast again.
@@ -58,7 +58,7 @@ pub(super) struct WriteProbe {
     /// Keeps the node degraded after a client's write has timed out, if no-ops cannot be used.
     ///
     /// The value is the last time at which a client's write was pending. It is cleared when a write
-    /// succeeds, or when none has been pending for `CLIENT_RESULT_COUNTS`. A change of leader does
+    /// succeeds, or when none has been pending for `CLIENT_RESULT_TTL`. A change of leader does
     /// not clear it, just as it does not cancel a no-op in flight.
     unserved: Option<Duration>,
 }
@@ -78,10 +78,10 @@ impl WriteProbe {
         if let Some(took) = clients.write_timeout.filter(|took| *took >= LONG_TIMEOUT) {
             self.timeout = Some((now, took));
         }
-        self.timeout.take_if(|(when, _)| now >= *when + CLIENT_RESULT_COUNTS);
+        self.timeout.take_if(|(when, _)| now >= *when + CLIENT_RESULT_TTL);
         // `clients.write` is also set by a write that timed out, so it alone does not show success.
         let has_succeeded = clients.write.is_some() && clients.write_timeout.is_none();
-        self.unserved.take_if(|when| has_succeeded || now >= *when + CLIENT_RESULT_COUNTS);
+        self.unserved.take_if(|when| has_succeeded || now >= *when + CLIENT_RESULT_TTL);
         if replica.is_client() || !node.applied.has_marks() {
             return self.time_clients(clients, bound, now);
         }
@@ -109,7 +109,7 @@ impl WriteProbe {
     }
 
     fn time_clients(&mut self, clients: &Latencies, bound: Duration, now: Duration) {
-        let is_stale = self.timed_client.is_some_and(|when| now >= when + CLIENT_RESULT_COUNTS);
+        let is_stale = self.timed_client.is_some_and(|when| now >= when + CLIENT_RESULT_TTL);
         if is_stale || self.batch.is_some() {
             let WriteProbe { timeout, unserved, .. } = *self;
             *self = WriteProbe { timeout, unserved, ..WriteProbe::default() };
@@ -130,7 +130,7 @@ impl WriteProbe {
             let is_fast = self.series.finish(now, bound);
             self.fast_needed = if is_fast { self.fast_needed.saturating_sub(1) } else { RESULTS };
             if self.series.is_steady() {
-                self.pause = (self.series.time(now) * PAUSE_TIMES).min(PAUSE_MAX);
+                self.pause = (self.series.time(now) * PAUSE_FACTOR).min(PAUSE_MAX);
             }
         }
     }

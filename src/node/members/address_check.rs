@@ -24,7 +24,7 @@ use crate::wire::peer::member_call::ChangeProgress;
 
 /// A node that has a role in the proposed configuration and responds to the leader.
 #[derive(Clone)]
-struct Seen<'a> {
+struct LiveMember<'a> {
     id: NodeId,
     member: &'a Member,
     /// Whether the leader could dial the node. Connections opened by the node do not count.
@@ -34,17 +34,17 @@ struct Seen<'a> {
     dialled: Option<Vec<(NodeId, String)>>,
 }
 
-impl Seen<'_> {
+impl LiveMember<'_> {
     fn is_present(&self) -> bool {
         self.reach == Reach::Reached || self.dialled.is_some()
     }
 
-    fn can_dial(&self, other: &Seen<'_>) -> bool {
+    fn can_dial(&self, other: &LiveMember<'_>) -> bool {
         let is_other = |(id, at): &(NodeId, String)| *id == other.id && *at == other.member.address;
         other.dialled.is_none() || self.dialled.iter().flatten().any(is_other)
     }
 
-    fn can_link(&self, other: &Seen<'_>) -> bool {
+    fn can_link(&self, other: &LiveMember<'_>) -> bool {
         let has_route = self.id == other.id || self.can_dial(other) || other.can_dial(self);
         self.is_present() && other.is_present() && has_route
     }
@@ -52,7 +52,7 @@ impl Seen<'_> {
 
 /// A requirement for a working cluster: its name, the number of nodes needed, and a predicate that
 /// selects the nodes that count.
-type Need<'a> = (&'a str, usize, &'a dyn Fn(&Seen<'_>) -> bool);
+type Need<'a> = (&'a str, usize, &'a dyn Fn(&LiveMember<'_>) -> bool);
 
 /// Returns why the change must wait or is refused, or `None` if the addresses are acceptable.
 pub(super) fn unreached(
@@ -81,18 +81,18 @@ pub(super) fn unreached(
             let untried = if moves(id) { Reach::Unreached } else { Reach::Reached };
             network.reach(&peer).unwrap_or(untried)
         };
-        Some(Seen { id, member, reach, dialled })
+        Some(LiveMember { id, member, reach, dialled })
     };
     let responsive =
         next.participants().filter(|id| *id == node.id() || network.responds(*id, node.now()));
-    let seen: Vec<Seen<'_>> = responsive.filter_map(see).collect();
+    let seen: Vec<LiveMember<'_>> = responsive.filter_map(see).collect();
     // If the change gives a node a new address and that address works, allow the change even if
     // other addresses are still wrong.
     if seen.iter().any(|it| moves(it.id) && it.reach == Reach::Reached) {
         return None;
     }
-    let votes = |it: &Seen<'_>| {
-        let reported = network.outlook.peer(it.id).and_then(|peer| peer.votes_as);
+    let votes = |it: &LiveMember<'_>| {
+        let reported = network.peers.peer(it.id).and_then(|peer| peer.votes_as);
         let (reported, acceptor) =
             (reported.filter(|_| it.id != node.id()), it.member.roles.acceptor);
         acceptor.is_some() && reported.is_none_or(|reported| reported == acceptor)
@@ -119,11 +119,11 @@ pub(super) fn unreached(
     Some(ChangeProgress::Refused(failure))
 }
 
-fn is_met<'a>((_, needed, has): &Need<'_>, by: impl Iterator<Item = &'a Seen<'a>>) -> bool {
+fn is_met<'a>((_, needed, has): &Need<'_>, by: impl Iterator<Item = &'a LiveMember<'a>>) -> bool {
     by.filter(|it| has(it)).count() >= *needed
 }
 
-fn absent(seen: &[Seen<'_>], needs: &[Need<'_>]) -> Option<Failure> {
+fn absent(seen: &[LiveMember<'_>], needs: &[Need<'_>]) -> Option<Failure> {
     let present = || seen.iter().filter(|it| it.is_present());
     let (what, _, has) = needs.iter().find(|need| !is_met(need, present()))?;
     Some(refusal(what, seen.iter().filter(|it| has(it) && !it.is_present()).map(|it| it.member)))
@@ -131,14 +131,14 @@ fn absent(seen: &[Seen<'_>], needs: &[Need<'_>]) -> Option<Failure> {
 
 /// Returns a failure unless at least one proposer can connect to all the nodes that it needs in
 /// order to lead.
-fn unlinked(seen: &[Seen<'_>], needs: &[Need<'_>], when: &str) -> Option<Failure> {
-    let lacks = |leader: &Seen<'_>| {
+fn unlinked(seen: &[LiveMember<'_>], needs: &[Need<'_>], when: &str) -> Option<Failure> {
+    let lacks = |leader: &LiveMember<'_>| {
         needs.iter().find(|need| !is_met(need, seen.iter().filter(|it| leader.can_link(it))))
     };
     let proposers = seen.iter().filter(|it| it.is_present() && it.member.roles.proposer.is_some());
     let lacking: Vec<_> = proposers.map(|it| Some((it, lacks(it)?))).collect::<Option<_>>()?;
     let (proposer, (what, _, has)) = *lacking.first()?;
-    let location = |it: &Seen<'_>| format!("{} at {}", it.member.name, it.member.address);
+    let location = |it: &LiveMember<'_>| format!("{} at {}", it.member.name, it.member.address);
     let apart = seen.iter().filter(|it| has(it) && !proposer.can_link(it));
     let (own, apart) = (location(proposer), Vec::from_iter(apart.map(location)).join(", or "));
     let message = format!("there would be no {what}{when}: {own} has no link with {apart}");
@@ -149,7 +149,11 @@ fn unlinked(seen: &[Seen<'_>], needs: &[Need<'_>], when: &str) -> Option<Failure
 
 /// Runs the `unlinked` check as if the leader had failed. Returns `None` if the remaining nodes
 /// would be too few to run the cluster anyway.
-fn unlinked_without(leader: NodeId, seen: &[Seen<'_>], needs: &[Need<'_>]) -> Option<Failure> {
+fn unlinked_without(
+    leader: NodeId,
+    seen: &[LiveMember<'_>],
+    needs: &[Need<'_>],
+) -> Option<Failure> {
     let others =
         Vec::from_iter(seen.iter().filter(|it| it.id != leader && it.is_present()).cloned());
     let are_enough = needs.iter().all(|need| is_met(need, others.iter()));

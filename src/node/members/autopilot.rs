@@ -8,7 +8,7 @@
 //! therefore pass the same checks, and never override an earlier change.
 
 use super::Members;
-use super::autopilot_rules::{Idle, Replacement, Seen, View, decide, span};
+use super::autopilot_rules::{IdleReason, MemberView, Replacement, View, decide, format_seconds};
 use crate::config::autopilot::{AutopilotMode, AutopilotSettings};
 use crate::node::observe::recorder::Recorder;
 use crate::node::observe::status::AutopilotStatus;
@@ -45,7 +45,7 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 /// Watches the acceptors, and decides when to replace one.
 pub(crate) struct Autopilot {
     settings: AutopilotSettings,
-    numbers: AutopilotMetrics,
+    metrics: AutopilotMetrics,
     evaluated_at: Duration,
     /// When this node was last the leader.
     led: Duration,
@@ -63,10 +63,10 @@ pub(crate) struct Autopilot {
 
 impl Autopilot {
     /// Creates an autopilot that is switched off.
-    pub(crate) fn new(numbers: AutopilotMetrics) -> Autopilot {
+    pub(crate) fn new(metrics: AutopilotMetrics) -> Autopilot {
         Autopilot {
             settings: AutopilotSettings::default(),
-            numbers,
+            metrics,
             evaluated_at: Duration::ZERO,
             led: Duration::ZERO,
             silent_since: BTreeMap::new(),
@@ -141,8 +141,8 @@ impl Autopilot {
                     self.decision = why.to_string();
                     // `Changing` and `JustElected` are normal between the two changes of a
                     // replacement. Any other reason means that the replacement is over.
-                    let goes_on = matches!(why, Idle::Changing | Idle::JustElected);
-                    self.reported.take_if(|_| !goes_on);
+                    let continues = matches!(why, IdleReason::Changing | IdleReason::JustElected);
+                    self.reported.take_if(|_| !continues);
                 }
             }
         } else {
@@ -172,19 +172,19 @@ impl Autopilot {
         replica: &Replica<Bytes>,
         node: &Node<impl World>,
         network: &Network<impl Peers>,
-    ) -> Result<Replacement, Idle> {
+    ) -> Result<Replacement, IdleReason> {
         let (now, configuration) = (node.now(), replica.configurations().newest());
         let chosen = replica.status().chosen;
         let seen = |id: NodeId| {
-            let peer = network.outlook.peer(id);
+            let peer = network.peers.peer(id);
             let due = configuration.member(id).and_then(|member| member.roles.acceptor);
             let known = peer.and_then(|peer| peer.chosen).unwrap_or_default();
             let is_here = id == node.id();
-            Seen {
+            MemberView {
                 silent: self.silent_since.get(&id).map(|since| now.saturating_sub(*since)),
                 votes: is_here
                     || peer.and_then(|peer| peer.votes_as).is_none_or(|reported| reported == due),
-                lacks: if is_here { 0 } else { chosen.0.saturating_sub(known.0) },
+                lag: if is_here { 0 } else { chosen.0.saturating_sub(known.0) },
                 keeps_store: if is_here {
                     node.applied.store().is_some()
                 } else {
@@ -216,7 +216,7 @@ impl Autopilot {
         let begun = self.reported.filter(|(reported, _)| *reported == dead);
         let learner = learner.or(begun.and_then(|(_, learner)| learner));
         let is_dry = self.settings.mode == AutopilotMode::DryRun;
-        let (name, silent) = (node.name(dead), span(silent));
+        let (name, silent) = (node.name(dead), format_seconds(silent));
         let what = match (learner.map(|learner| node.name(learner)), is_dry) {
             (Some(learner), false) => format!("{learner} takes the place of {name}"),
             (Some(learner), true) => format!("{learner} would take the place of {name}"),
@@ -242,7 +242,7 @@ impl Autopilot {
         }
         if begun.is_none() {
             recorder.autopilot(node.wall(), learner, dead, is_dry);
-            let counter = if is_dry { &self.numbers.dry_runs } else { &self.numbers.replacements };
+            let counter = if is_dry { &self.metrics.dry_runs } else { &self.metrics.replacements };
             counter.inc();
             info!(dry_run = is_dry, "autopilot: {what}");
         }

@@ -31,13 +31,13 @@ pub(super) const REPLACE_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The leader's view of one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct MemberView {
     /// How long the member has been unresponsive, or `None` if it responds.
     pub(crate) silent: Option<Duration>,
     /// Whether the member's votes count. This is false for an acceptor that has lost its log.
     pub(crate) votes: bool,
     /// How many chosen slots the member is behind.
-    pub(crate) lacks: u64,
+    pub(crate) lag: u64,
     /// Whether the member has a store.
     pub(crate) keeps_store: bool,
 }
@@ -48,7 +48,7 @@ pub(crate) struct View<'a> {
     /// The newest configuration.
     pub(crate) configuration: &'a Configuration,
     /// The members that have a role in `configuration`.
-    pub(crate) members: BTreeMap<NodeId, Seen>,
+    pub(crate) members: BTreeMap<NodeId, MemberView>,
     /// Whether the leader is established in this configuration, which means that the no-op that it
     /// proposed after its election has been chosen.
     pub(super) is_settled: bool,
@@ -75,7 +75,7 @@ pub(crate) struct Replacement {
 
 /// Why nothing is changed. The strings are node names.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Idle {
+pub(crate) enum IdleReason {
     /// Every acceptor responds.
     AllRespond,
     /// These acceptors are unresponsive or cannot vote.
@@ -100,48 +100,48 @@ pub(crate) enum Idle {
 }
 
 /// Formats a duration for display, in whole seconds.
-pub(super) fn span(time: Duration) -> String {
+pub(super) fn format_seconds(time: Duration) -> String {
     humantime::format_duration(Duration::from_secs(time.as_secs())).to_string()
 }
 
-impl fmt::Display for Idle {
+impl fmt::Display for IdleReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Idle::AllRespond => f.write_str("every acceptor answers"),
-            Idle::SeveralMissing(names) => write!(
+            IdleReason::AllRespond => f.write_str("every acceptor answers"),
+            IdleReason::SeveralMissing(names) => write!(
                 f,
                 "several acceptors do not answer or have no vote ({}): check the network; to \
                  replace nodes that are lost: `paxos members`",
                 names.join(", ")
             ),
-            Idle::MostSilent(silent, all) => write!(
+            IdleReason::MostSilent(silent, all) => write!(
                 f,
                 "{silent} of {all} nodes do not answer: check the network, and remove members \
                  that are gone: `paxos members remove NODE`"
             ),
-            Idle::Silent(name, silent) => {
-                write!(f, "{name} has not answered for {}", span(*silent))
+            IdleReason::Silent(name, silent) => {
+                write!(f, "{name} has not answered for {}", format_seconds(*silent))
             }
-            Idle::JustElected => f.write_str("the leader was elected just now"),
-            Idle::Changing => f.write_str("a change of the members is under way"),
-            Idle::QuorumSizes(name) => write!(
+            IdleReason::JustElected => f.write_str("the leader was elected just now"),
+            IdleReason::Changing => f.write_str("a change of the members is under way"),
+            IdleReason::QuorumSizes(name) => write!(
                 f,
                 "{name} is dead, and quorum sizes are set that are no majorities: replace it by \
                  hand: `paxos members`"
             ),
-            Idle::Pause(name, ago) => write!(
+            IdleReason::Pause(name, ago) => write!(
                 f,
                 "{name} is dead, and is replaced in {}: there was a replacement {} ago",
-                span(REPLACE_INTERVAL.saturating_sub(*ago)),
-                span(*ago)
+                format_seconds(REPLACE_INTERVAL.saturating_sub(*ago)),
+                format_seconds(*ago)
             ),
-            Idle::NoLearner(name) => write!(
+            IdleReason::NoLearner(name) => write!(
                 f,
                 "{name} is dead, and no learner with a store answers that could replace it: add one"
             ),
-            Idle::Behind(name, learner, lacks) => write!(
+            IdleReason::Behind(name, learner, lag) => write!(
                 f,
-                "{name} is dead, and is replaced when {learner} has caught up: it lacks {lacks} \
+                "{name} is dead, and is replaced when {learner} has caught up: it lacks {lag} \
                  entries"
             ),
         }
@@ -149,35 +149,38 @@ impl fmt::Display for Idle {
 }
 
 /// Returns the next membership change to make, or the reason for making none.
-pub(crate) fn decide(view: &View<'_>, settings: &AutopilotSettings) -> Result<Replacement, Idle> {
+pub(crate) fn decide(
+    view: &View<'_>,
+    settings: &AutopilotSettings,
+) -> Result<Replacement, IdleReason> {
     let configuration = view.configuration;
     let silent = |id: &NodeId| view.members.get(id).and_then(|seen| seen.silent);
     let is_missing =
         |id: &NodeId| view.members.get(id).is_none_or(|seen| seen.silent.is_some() || !seen.votes);
     let acceptors: Vec<NodeId> = configuration.acceptors().collect();
     let dead = acceptors.iter().find_map(|id| Some((*id, silent(id)?)));
-    let Some((dead, silence)) = dead else { return Err(Idle::AllRespond) };
+    let Some((dead, silence)) = dead else { return Err(IdleReason::AllRespond) };
     let missing: Vec<NodeId> = acceptors.iter().copied().filter(is_missing).collect();
     if missing.len() > 1 {
         let names = missing.into_iter().map(|id| name(configuration, id));
-        return Err(Idle::SeveralMissing(names.collect()));
+        return Err(IdleReason::SeveralMissing(names.collect()));
     }
     if silence < settings.dead_after {
-        return Err(Idle::Silent(name(configuration, dead), silence));
+        return Err(IdleReason::Silent(name(configuration, dead), silence));
     }
     let all_silent = view.members.values().filter(|seen| seen.silent.is_some()).count();
     if all_silent * 2 > view.members.len() {
-        return Err(Idle::MostSilent(all_silent, view.members.len()));
+        return Err(IdleReason::MostSilent(all_silent, view.members.len()));
     }
     if !view.is_settled {
-        return Err(Idle::JustElected);
+        return Err(IdleReason::JustElected);
     }
     if view.is_changing {
-        return Err(Idle::Changing);
+        return Err(IdleReason::Changing);
     }
     let count = u16::try_from(acceptors.len()).unwrap_or(u16::MAX);
     if QuorumSystem::majority(count) != Ok(configuration.quorums()) {
-        return Err(Idle::QuorumSizes(name(configuration, dead)));
+        return Err(IdleReason::QuorumSizes(name(configuration, dead)));
     }
     let roles = configuration.member(dead).map(|member| RoleSet::of(member.roles));
     let roles = roles.unwrap_or_default();
@@ -187,7 +190,7 @@ pub(crate) fn decide(view: &View<'_>, settings: &AutopilotSettings) -> Result<Re
         return Ok(Replacement { dead, silent: silence, learner: None, change });
     }
     if let Some(ago) = view.replaced.filter(|ago| *ago < REPLACE_INTERVAL) {
-        return Err(Idle::Pause(name(configuration, dead), ago));
+        return Err(IdleReason::Pause(name(configuration, dead), ago));
     }
     let learner = successor(view, dead, settings)?;
     // If the dead acceptor is also a proposer, give the learner that role too. Otherwise each
@@ -203,7 +206,11 @@ fn name(configuration: &Configuration, id: NodeId) -> String {
 
 /// Chooses the learner to promote. Among the learners that have caught up, prefers the one whose
 /// zone has the fewest live acceptors.
-fn successor(view: &View<'_>, dead: NodeId, settings: &AutopilotSettings) -> Result<NodeId, Idle> {
+fn successor(
+    view: &View<'_>,
+    dead: NodeId,
+    settings: &AutopilotSettings,
+) -> Result<NodeId, IdleReason> {
     let members = view.configuration.members();
     let zone = |member: &Member| settings.zones.get(&member.name);
     let neighbours = |member: &Member| {
@@ -216,17 +223,17 @@ fn successor(view: &View<'_>, dead: NodeId, settings: &AutopilotSettings) -> Res
         let seen = view.members.get(id)?;
         let is_spare = member.roles.learner && member.roles.acceptor.is_none();
         let serves = seen.silent.is_none() && seen.keeps_store;
-        (is_spare && serves).then_some((seen.lacks, neighbours(member), *id))
+        (is_spare && serves).then_some((seen.lag, neighbours(member), *id))
     };
     let spare: Vec<(u64, usize, NodeId)> = members.iter().filter_map(spare).collect();
-    let ready = spare.iter().filter(|(lacks, ..)| *lacks <= view.window);
+    let ready = spare.iter().filter(|(lag, ..)| *lag <= view.window);
     if let Some((.., learner)) = ready.min_by_key(|(_, neighbours, id)| (*neighbours, *id)) {
         return Ok(*learner);
     }
     let name = |id| name(view.configuration, id);
     Err(match spare.iter().min() {
-        Some((lacks, _, learner)) => Idle::Behind(name(dead), name(*learner), *lacks),
-        None => Idle::NoLearner(name(dead)),
+        Some((lag, _, learner)) => IdleReason::Behind(name(dead), name(*learner), *lag),
+        None => IdleReason::NoLearner(name(dead)),
     })
 }
 
@@ -260,7 +267,7 @@ mod tests {
 
     /// Builds a view in which all members respond and have caught up.
     fn view(configuration: &Configuration) -> View<'_> {
-        let seen = Seen { silent: None, votes: true, lacks: 0, keeps_store: true };
+        let seen = MemberView { silent: None, votes: true, lag: 0, keeps_store: true };
         View {
             configuration,
             members: configuration.participants().map(|id| (id, seen)).collect(),
@@ -284,7 +291,7 @@ mod tests {
         AutopilotSettings { mode: AutopilotMode::On, dead_after: 10 * MINUTE, zones }
     }
 
-    fn decided(view: &View<'_>) -> Result<MemberChange, Idle> {
+    fn decided(view: &View<'_>) -> Result<MemberChange, IdleReason> {
         decide(view, &settings(&[])).map(|replacement| replacement.change)
     }
 
@@ -303,7 +310,7 @@ mod tests {
     #[test]
     fn a_learner_takes_the_place_of_a_dead_acceptor_in_two_changes() {
         let three = configuration("aaal");
-        assert_eq!(decided(&view(&three)), Err(Idle::AllRespond));
+        assert_eq!(decided(&view(&three)), Err(IdleReason::AllRespond));
         let dead = silent(view(&three), &[3], LONG);
         assert_eq!(decided(&dead), Ok(promote(4, VOTER)));
         // The second change does not depend on who leads, or on the time since the first change.
@@ -311,7 +318,7 @@ mod tests {
         let dead = View { replaced: Some(MINUTE), ..silent(view(&four), &[3], LONG) };
         assert_eq!(decided(&dead), Ok(demote(3, true)));
         let after = configuration("aala");
-        assert_eq!(decided(&silent(view(&after), &[3], LONG)), Err(Idle::AllRespond));
+        assert_eq!(decided(&silent(view(&after), &[3], LONG)), Err(IdleReason::AllRespond));
         // Here the dead node has only the acceptor role. Demoting it does not make it a learner,
         // and its successor does not become a proposer.
         let acceptor = RoleSet { acceptor: true, ..RoleSet::default() };
@@ -330,11 +337,11 @@ mod tests {
         let members = three.members().clone();
         let odd_sizes = Configuration::new(three.number, members, sizes).unwrap();
         let table = [
-            (silent(view(&three), &[3], in_time), Idle::Silent(n3(), in_time)),
-            (View { is_settled: false, ..dead() }, Idle::JustElected),
-            (View { is_changing: true, ..dead() }, Idle::Changing),
-            (View { replaced: Some(MINUTE), ..dead() }, Idle::Pause(n3(), MINUTE)),
-            (silent(view(&odd_sizes), &[3], LONG), Idle::QuorumSizes(n3())),
+            (silent(view(&three), &[3], in_time), IdleReason::Silent(n3(), in_time)),
+            (View { is_settled: false, ..dead() }, IdleReason::JustElected),
+            (View { is_changing: true, ..dead() }, IdleReason::Changing),
+            (View { replaced: Some(MINUTE), ..dead() }, IdleReason::Pause(n3(), MINUTE)),
+            (silent(view(&odd_sizes), &[3], LONG), IdleReason::QuorumSizes(n3())),
         ];
         for (view, why) in table {
             assert_eq!(decided(&view), Err(why));
@@ -348,21 +355,21 @@ mod tests {
         let five = configuration("aaaaall");
         let names = |ids: &[u64]| ids.iter().map(|id| format!("n{id}")).collect();
         let two = silent(view(&five), &[2, 4], LONG);
-        assert_eq!(decided(&two), Err(Idle::SeveralMissing(names(&[2, 4]))));
+        assert_eq!(decided(&two), Err(IdleReason::SeveralMissing(names(&[2, 4]))));
         // An acceptor that responds but has lost its log also counts as missing.
         let mut voteless = silent(view(&five), &[2], LONG);
         voteless.members.get_mut(&NodeId(5)).unwrap().votes = false;
-        assert_eq!(decided(&voteless), Err(Idle::SeveralMissing(names(&[2, 5]))));
+        assert_eq!(decided(&voteless), Err(IdleReason::SeveralMissing(names(&[2, 5]))));
         let seven = configuration("aaallll");
         let most = silent(view(&seven), &[3, 4, 5, 6], LONG);
-        assert_eq!(decided(&most), Err(Idle::MostSilent(4, 7)));
+        assert_eq!(decided(&most), Err(IdleReason::MostSilent(4, 7)));
     }
 
     #[test]
     fn only_a_learner_that_serves_and_has_caught_up_takes_over() {
         let five = configuration("aaall");
         let n3 = || "n3".to_owned();
-        let with = |change: &dyn Fn(&mut Seen, &mut Seen)| {
+        let with = |change: &dyn Fn(&mut MemberView, &mut MemberView)| {
             let mut view = silent(view(&five), &[3], LONG);
             let mut last = view.members[&NodeId(5)];
             change(view.members.get_mut(&NodeId(4)).unwrap(), &mut last);
@@ -372,16 +379,16 @@ mod tests {
         assert_eq!(with(&|_, _| ()), Ok(promote(4, VOTER)));
         assert_eq!(with(&|first, _| first.silent = Some(LONG)), Ok(promote(5, VOTER)));
         assert_eq!(with(&|first, _| first.keeps_store = false), Ok(promote(5, VOTER)));
-        assert_eq!(with(&|first, _| first.lacks = WINDOW), Ok(promote(4, VOTER)));
-        assert_eq!(with(&|first, _| first.lacks = WINDOW + 1), Ok(promote(5, VOTER)));
-        let behind = with(&|first, last| (first.lacks, last.lacks) = (90, 80));
-        assert_eq!(behind, Err(Idle::Behind(n3(), "n5".to_owned(), 80)));
+        assert_eq!(with(&|first, _| first.lag = WINDOW), Ok(promote(4, VOTER)));
+        assert_eq!(with(&|first, _| first.lag = WINDOW + 1), Ok(promote(5, VOTER)));
+        let behind = with(&|first, last| (first.lag, last.lag) = (90, 80));
+        assert_eq!(behind, Err(IdleReason::Behind(n3(), "n5".to_owned(), 80)));
         let none = with(&|first, last| {
             (first.keeps_store, last.keeps_store) = (false, false);
         });
-        assert_eq!(none, Err(Idle::NoLearner(n3())));
+        assert_eq!(none, Err(IdleReason::NoLearner(n3())));
         let alone = configuration("aaa");
-        assert_eq!(decided(&silent(view(&alone), &[3], LONG)), Err(Idle::NoLearner(n3())));
+        assert_eq!(decided(&silent(view(&alone), &[3], LONG)), Err(IdleReason::NoLearner(n3())));
     }
 
     #[test]
@@ -406,10 +413,13 @@ mod tests {
     fn each_idle_reason_has_a_message() {
         let n3 = || "n3".to_owned();
         for (why, part) in [
-            (Idle::Silent(n3(), Duration::from_millis(61_500)), "n3 has not answered for 1m 1s"),
-            (Idle::SeveralMissing(vec![n3(), "n4".to_owned()]), "(n3, n4)"),
-            (Idle::Pause(n3(), MINUTE), "replaced in 4m: there was a replacement 1m ago"),
-            (Idle::Behind(n3(), "n4".to_owned(), 9), "n4 has caught up: it lacks 9 entries"),
+            (
+                IdleReason::Silent(n3(), Duration::from_millis(61_500)),
+                "n3 has not answered for 1m 1s",
+            ),
+            (IdleReason::SeveralMissing(vec![n3(), "n4".to_owned()]), "(n3, n4)"),
+            (IdleReason::Pause(n3(), MINUTE), "replaced in 4m: there was a replacement 1m ago"),
+            (IdleReason::Behind(n3(), "n4".to_owned(), 9), "n4 has caught up: it lacks 9 entries"),
         ] {
             assert!(why.to_string().contains(part), "{why}");
         }

@@ -23,14 +23,15 @@ pub(super) fn objection(
 ) -> Option<Failure> {
     let now = node.newest()?;
     let responds = |id: NodeId| id == node.id() || network.responds(id, node.now());
-    let takes_part_anew = |(id, member): &(&NodeId, &Member)| {
+    let gains_role = |(id, member): &(&NodeId, &Member)| {
         let before = now.member(**id).map_or(Roles::default(), |member| member.roles);
         let Roles { acceptor, proposer, .. } = member.roles;
         (acceptor.is_some() && acceptor != before.acceptor)
             || (proposer.is_some() && before.proposer.is_none())
     };
-    let mut anew = next.members().iter().filter(takes_part_anew);
-    anew.find_map(|(id, member)| unready(*id, member, responds(*id), now, node, network))
+    let mut promoted = next.members().iter().filter(gains_role);
+    promoted
+        .find_map(|(id, member)| unready(*id, member, responds(*id), now, node, network))
         .or_else(|| no_quorum(next, &responds, node, network))
         .or_else(|| last_store(now, next, node, network))
         .or_else(|| no_successor(next, &responds))
@@ -64,7 +65,7 @@ fn hint_for_silent(name: &str, absence: Absence) -> String {
 fn lag(id: NodeId, node: &Node<impl World>, network: &Network<impl Peers>) -> Option<(u64, u64)> {
     let replica = node.replica()?;
     let (chosen, window) = (replica.status().chosen, replica.configurations().window());
-    let known = network.outlook.peer(id).and_then(|peer| peer.chosen).unwrap_or(Slot(0));
+    let known = network.peers.peer(id).and_then(|peer| peer.chosen).unwrap_or(Slot(0));
     let lacks = chosen.0.saturating_sub(known.0);
     (id != node.id() && lacks > window).then_some((lacks, window))
 }
@@ -100,17 +101,17 @@ fn unready(
 
 /// Returns the name of a new acceptor whose disk is full or stalled, if any. Such a node cannot
 /// vote, and the new configuration might have no quorum without it.
-pub(super) fn idle_voter(
+pub(super) fn new_voter_with_bad_disk(
     next: &Configuration,
     node: &Node<impl World>,
     network: &Network<impl Peers>,
 ) -> Option<String> {
     let now = node.newest()?;
-    let is_idle =
-        |id: NodeId| network.outlook.peer(id).is_some_and(|peer| peer.disk != DiskHealth::Healthy);
-    let mut anew = next.voters().filter(|(id, generation)| !now.is_voter(*id, *generation));
-    let (idle, _) = anew.find(|(id, _)| is_idle(*id))?;
-    next.member(idle).map(|member| member.name.clone())
+    let has_bad_disk =
+        |id: NodeId| network.peers.peer(id).is_some_and(|peer| peer.disk != DiskHealth::Healthy);
+    let mut promoted = next.voters().filter(|(id, generation)| !now.is_voter(*id, *generation));
+    let (faulty, _) = promoted.find(|(id, _)| has_bad_disk(*id))?;
+    next.member(faulty).map(|member| member.name.clone())
 }
 
 /// Returns an error unless enough acceptors of `next` are available to elect a leader.
@@ -129,7 +130,7 @@ fn no_quorum(
     network: &Network<impl Peers>,
 ) -> Option<Failure> {
     let votes = |id: NodeId, generation| {
-        let reported = network.outlook.peer(id).and_then(|peer| peer.votes_as);
+        let reported = network.peers.peer(id).and_then(|peer| peer.votes_as);
         id == node.id() || reported.is_none_or(|reported| reported == Some(generation))
     };
     let voters = next.voters().filter(|(id, generation)| responds(*id) && votes(*id, *generation));
@@ -167,8 +168,8 @@ fn last_store(
         }
         // A learner may not have reported yet whether it has a store. If the membership has never
         // changed, assume that it does, because all initial learners start with a store.
-        let is_silent = network.outlook.peer(*id).is_none_or(|peer| peer.keeps_store.is_none());
-        let has_one = network.outlook.has_reported_store(*id) || (is_silent && now.number.0 == 1);
+        let is_silent = network.peers.peer(*id).is_none_or(|peer| peer.keeps_store.is_none());
+        let has_one = network.peers.has_reported_store(*id) || (is_silent && now.number.0 == 1);
         has_one && network.responds(*id, node.now())
     };
     let staying = || next.learners().filter(|id| now.keeps_store(*id));
@@ -224,7 +225,7 @@ fn holds(id: NodeId, slot: Slot, node: &Node<impl World>, network: &Network<impl
     if id == node.id() {
         return is_durable;
     }
-    network.outlook.peer(id).is_some_and(|peer| {
+    network.peers.peer(id).is_some_and(|peer| {
         let keeps_up = !network.copies.are_reported && peer.disk == DiskHealth::Healthy;
         peer.chosen >= Some(slot) && (is_durable || keeps_up)
     })

@@ -121,7 +121,7 @@ impl ContactList {
             replica.on_peer_progress(from, known.chosen, known.configuration);
         }
         // If the peer's configuration is older, this node will repeat its own announcement.
-        network.outlook.on_members_report(from, &known, newest);
+        network.peers.on_members_report(from, &known, newest);
         let before = self.newer.as_ref().map_or(newest, |newer| newer.configuration);
         if known.configuration > before {
             self.newer = Some(known);
@@ -135,12 +135,12 @@ impl ContactList {
         let before =
             std::mem::replace(&mut self.seen, newest).filter(|before| Some(*before) != newest);
         if let (Some(before), Some(newest)) = (before, node.newest()) {
-            network.outlook.reconfigured(before, newest);
+            network.peers.reconfigured(before, newest);
         }
         if newest != self.newest {
             self.publish(node);
             let contacts = self.published.borrow().links.iter().map(|link| link.id).collect();
-            network.outlook.keep(&contacts);
+            network.peers.keep(&contacts);
         }
         let governing = node.replica().map(|replica| replica.governing().number);
         // Drop the store if this node has lost the learner role. Skip this if a newer configuration
@@ -151,11 +151,11 @@ impl ContactList {
         }
         let keeps_store = node.applied.store().is_some();
         if std::mem::replace(&mut self.keeps_store, keeps_store) != keeps_store {
-            network.outlook.announce_to_all();
+            network.peers.announce_to_all();
         }
         self.report_store(node, network);
         if self.may_change(node) == Some(true) {
-            let recipients = network.outlook.take_unnotified();
+            let recipients = network.peers.take_unnotified();
             if !recipients.is_empty()
                 && let Some(known) = known_members(node)
             {
@@ -175,7 +175,7 @@ impl ContactList {
         let is_due = number != Some(newest.number) || node.now() >= when + REPORT_INTERVAL;
         if is_due && newest.keeps_store(node.id()) {
             self.reported = (node.now(), Some(newest.number));
-            network.outlook.announce_to(newest.participants());
+            network.peers.announce_to(newest.participants());
         }
     }
 
@@ -186,7 +186,7 @@ impl ContactList {
         else {
             return;
         };
-        let has_link = |id: &NodeId| network.outlook.link(*id) == Some(true);
+        let has_link = |id: &NodeId| network.peers.link(*id) == Some(true);
         let linked: BTreeSet<NodeId> = newer.members.iter().map(|member| member.id).collect();
         let mut linked = linked.into_iter().filter(has_link).peekable();
         let first = linked.peek().copied();

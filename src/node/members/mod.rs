@@ -18,7 +18,7 @@ mod checks;
 pub mod contacts;
 
 use crate::node::requests::removal::RemovedIds;
-use crate::node::requests::table::{Table, Waits};
+use crate::node::requests::table::{Expiring, Table};
 use crate::node::state::events::{ChangeMembers, RequestError};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -35,7 +35,7 @@ use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::member_call::{ChangeProgress, MemberMessage, MembersChanged};
 use crate::wire::words::member_words::refusal;
 use address_check::unreached;
-use checks::{idle_voter, objection, silent};
+use checks::{new_voter_with_bad_disk, objection, silent};
 use contacts::{ContactList, Contacts};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -49,7 +49,7 @@ const CHANGES_WAITING_MAX: usize = 16;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A pending membership change requested by a client of this node.
-struct Waiting {
+struct PendingChange {
     request: ChangeMembers,
     /// The configuration that the change is based on, as reported by the leader. The leader
     /// proposes the change only after this number is sent back to it. So while this is `None`,
@@ -60,11 +60,11 @@ struct Waiting {
     why: String,
 }
 
-impl Waits for Waiting {
+impl Expiring for PendingChange {
     const NAME: &'static str = "changes of the members";
     const WAITING_MAX: usize = CHANGES_WAITING_MAX;
 
-    fn is_over(&self, now: Duration) -> bool {
+    fn is_expired(&self, now: Duration) -> bool {
         self.request.deadline <= now
     }
 }
@@ -73,7 +73,7 @@ impl Waits for Waiting {
 pub(crate) struct Members {
     contacts: ContactList,
     removed: RemovedIds,
-    waiting: Table<Waiting>,
+    waiting: Table<PendingChange>,
     /// The last change that this node proposed as leader, with the resulting configuration number.
     proposed: Option<(ConfigurationNumber, MemberChange)>,
 }
@@ -129,7 +129,7 @@ impl Members {
             // The token matches responses to this request. It is random, so that a late response to
             // a request from before this node's restart cannot match a new request.
             let token = node.random();
-            let waiting = Waiting { request, follows: None, tried: None, why: String::new() };
+            let waiting = PendingChange { request, follows: None, tried: None, why: String::new() };
             self.waiting.insert(token, waiting);
             self.poll_leader(token, node, network);
         }
@@ -150,7 +150,7 @@ impl Members {
             MemberMessage::BecomeVoter | MemberMessage::Change { .. } | MemberMessage::Space(_)
                 if !node.is_member(from) => {}
             MemberMessage::Space(space) => {
-                network.outlook.on_space_report(from, space, node.now());
+                network.peers.on_space_report(from, space, node.now());
             }
             MemberMessage::BecomeVoter => node.become_voter(),
             MemberMessage::Change { token, follows, change } => {
@@ -170,7 +170,7 @@ impl Members {
     pub(crate) fn tick(&mut self, node: &mut Node<impl World>, network: &mut Network<impl Peers>) {
         self.contacts.tick(node, network);
         let now = node.now();
-        let is_due = |waiting: &Waiting| {
+        let is_due = |waiting: &PendingChange| {
             waiting.tried.is_none_or(|tried| now.saturating_sub(tried) >= POLL_INTERVAL)
         };
         let due = self.waiting.tokens(is_due);
@@ -239,7 +239,7 @@ impl Members {
     /// Fails the requests whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Duration) {
         for waiting in self.waiting.take_overdue(now) {
-            let Waiting { request, follows, why, .. } = waiting;
+            let PendingChange { request, follows, why, .. } = waiting;
             let why = if why.is_empty() { "the leader did not answer" } else { &why };
             (request.reply)(Err(match follows {
                 None => RequestError::NoQuorum(format!(
@@ -303,7 +303,7 @@ impl Members {
         if let Some(progress) = unreached(&next, node, network) {
             return Some(progress);
         }
-        if let Some(name) = idle_voter(&next, node, network) {
+        if let Some(name) = new_voter_with_bad_disk(&next, node, network) {
             return Some(waits(&format!("the disk of {name} is full, or does not finish a write")));
         }
         Some(match follows {

@@ -19,14 +19,14 @@ struct Batch {
 /// Tracks the proposal time and the votes of each batch in flight.
 #[derive(Debug)]
 pub(crate) struct BatchTimes {
-    numbers: ConsensusMetrics,
+    metrics: ConsensusMetrics,
     /// The batches in slot order. The queue is short, because the core keeps few batches in flight.
     batches: VecDeque<Batch>,
 }
 
 impl BatchTimes {
-    pub(crate) fn new(numbers: ConsensusMetrics) -> BatchTimes {
-        BatchTimes { numbers, batches: VecDeque::new() }
+    pub(crate) fn new(metrics: ConsensusMetrics) -> BatchTimes {
+        BatchTimes { metrics, batches: VecDeque::new() }
     }
 
     /// Records that the batch ending with this slot was proposed.
@@ -51,7 +51,7 @@ impl BatchTimes {
             batch.voters.push(acceptor);
             if batch.voters.len() == quorum {
                 let took = now.saturating_sub(batch.proposed);
-                self.numbers.phases.phase2_seconds.observe(took);
+                self.metrics.phases.phase2_seconds.observe(took);
             }
         }
     }
@@ -59,7 +59,7 @@ impl BatchTimes {
     /// Records the commit latency of all batches that end at or before slot `chosen`.
     pub(crate) fn chosen(&mut self, chosen: Slot, now: Duration) {
         while let Some(batch) = self.batches.pop_front_if(|batch| batch.last <= chosen) {
-            self.numbers.commit_seconds.observe(now.saturating_sub(batch.proposed));
+            self.metrics.commit_seconds.observe(now.saturating_sub(batch.proposed));
         }
     }
 
@@ -76,12 +76,12 @@ mod tests {
 
     #[test]
     fn a_batch_has_its_quorum_with_the_last_vote_that_it_needs() {
-        let numbers = ConsensusMetrics::default();
-        let mut times = BatchTimes::new(numbers.clone());
+        let metrics = ConsensusMetrics::default();
+        let mut times = BatchTimes::new(metrics.clone());
         let at = Duration::from_millis;
         times.proposed(Slot(3), at(10));
         times.proposed(Slot(5), at(11));
-        let phase2 = &numbers.phases.phase2_seconds;
+        let phase2 = &metrics.phases.phase2_seconds;
         let mut vote = |acceptor, first, last, now| {
             times.voted(NodeId(acceptor), (Slot(first), Slot(last)), 2, at(now));
             (phase2.count(), phase2.sum())
@@ -93,8 +93,8 @@ mod tests {
         assert_eq!(vote(1, 1, 2, 16), (1, at(3)), "a part of the batch");
         assert_eq!(vote(1, 1, 3, 20), (1, at(3)));
         assert_eq!(vote(3, 1, 3, 20), (2, at(13)));
-        assert_eq!(numbers.commit_seconds.count(), 0);
+        assert_eq!(metrics.commit_seconds.count(), 0);
         times.chosen(Slot(5), at(21));
-        assert_eq!(numbers.commit_seconds.count(), 2);
+        assert_eq!(metrics.commit_seconds.count(), 2);
     }
 }

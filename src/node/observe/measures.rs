@@ -20,8 +20,8 @@ use prometheus_client::metrics::counter::Counter;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The maximum number of notes buffered for [`Measures::take_notes`]. One iteration of the event
-/// loop produces only a few.
+/// The maximum number of notes buffered for [`DriverObserver::take_notes`]. One iteration of the
+/// event loop produces only a few.
 const NOTES_MAX: usize = 1024;
 
 /// When this node refuses a peer's message, it logs the refusal at most once in this interval, for
@@ -31,9 +31,9 @@ const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Counts what the driver does.
 #[derive(Debug)]
-pub(crate) struct Measures {
+pub(crate) struct DriverObserver {
     id: NodeId,
-    numbers: ConsensusMetrics,
+    metrics: ConsensusMetrics,
     notes: Vec<Note>,
     batches: BatchTimes,
     /// The size of a phase 2 quorum.
@@ -60,14 +60,14 @@ pub(crate) struct Measures {
     refused: BTreeMap<(NodeId, Offence), Duration>,
 }
 
-impl Measures {
-    pub(crate) fn new(id: NodeId, numbers: ConsensusMetrics) -> Measures {
-        Measures {
+impl DriverObserver {
+    pub(crate) fn new(id: NodeId, metrics: ConsensusMetrics) -> DriverObserver {
+        DriverObserver {
             id,
-            refusals: numbers.phases.refusals(),
-            batches: BatchTimes::new(numbers.clone()),
+            refusals: metrics.phases.refusals(),
+            batches: BatchTimes::new(metrics.clone()),
             phase2: 0,
-            numbers,
+            metrics,
             notes: Vec::new(),
             campaigns: Campaigns::new(),
             applying: None,
@@ -126,12 +126,12 @@ impl Measures {
     fn promised(&mut self, ballot: Ballot) {
         if ballot > self.promised {
             self.promised = ballot;
-            self.numbers.phases.promises.inc();
+            self.metrics.phases.promises.inc();
         }
     }
 
     fn votes(&self, first: Slot, last: Slot) {
-        self.numbers.phases.votes.inc_by(last.0.saturating_sub(first.0).saturating_add(1));
+        self.metrics.phases.votes.inc_by(last.0.saturating_sub(first.0).saturating_add(1));
     }
 
     fn voted(&mut self, acceptor: NodeId, ballot: Ballot, slots: (Slot, Slot), now: Duration) {
@@ -142,9 +142,9 @@ impl Measures {
 
     /// Counts the core's notes, and buffers those that should be logged. `phase2` is the quorum
     /// size.
-    pub(crate) fn take_in(&mut self, mut notes: Vec<Note>, phase2: usize, now: Duration) {
+    pub(crate) fn record_notes(&mut self, mut notes: Vec<Note>, phase2: usize, now: Duration) {
         self.phase2 = phase2;
-        notes.retain(|note| self.note(note, now));
+        notes.retain(|note| self.count_note(note, now));
         let space = NOTES_MAX.saturating_sub(self.notes.len());
         self.notes.extend(notes.into_iter().take(space));
     }
@@ -160,15 +160,15 @@ impl Measures {
     }
 
     /// Counts a note. Returns whether it is worth logging too.
-    fn note(&mut self, note: &Note, now: Duration) -> bool {
+    fn count_note(&mut self, note: &Note, now: Duration) -> bool {
         match *note {
             Note::Proposed { last, commands } => {
-                self.numbers.proposals.inc_by(commands);
+                self.metrics.proposals.inc_by(commands);
                 self.batches.proposed(last, now);
                 return false;
             }
             Note::ReadRound => {
-                self.numbers.read_rounds.inc();
+                self.metrics.read_rounds.inc();
                 return false;
             }
             Note::PromisedItself { ballot, .. } => {
@@ -184,7 +184,7 @@ impl Measures {
             Note::Leading(ballot) => self.leads_under(ballot, now),
             Note::SteppedDown(_, why) => {
                 if why == StepDown::Superseded {
-                    self.numbers.preemptions.inc();
+                    self.metrics.preemptions.inc();
                 }
                 self.stops_leading();
             }
@@ -194,8 +194,8 @@ impl Measures {
                 self.led_by(leader);
             }
             Note::Refused(from, offence) => {
-                self.numbers.messages_refused.inc();
-                return self.is_news((from, offence), now);
+                self.metrics.messages_refused.inc();
+                return self.should_log((from, offence), now);
             }
             Note::LeaderLost(leader) => self.campaigns.lost(leader),
             Note::PreVoting
@@ -207,24 +207,24 @@ impl Measures {
     }
 
     /// Returns whether this refusal should be logged, given the rate limit `REFUSAL_LOG_INTERVAL`.
-    fn is_news(&mut self, refused: (NodeId, Offence), now: Duration) -> bool {
+    fn should_log(&mut self, refused: (NodeId, Offence), now: Duration) -> bool {
         let logged = self.refused.get(&refused);
-        let is_news =
+        let should_log =
             logged.is_none_or(|logged| now.saturating_sub(*logged) >= REFUSAL_LOG_INTERVAL);
-        if is_news {
+        if should_log {
             self.refused.insert(refused, now);
         }
-        is_news
+        should_log
     }
 
     fn campaigns_under(&mut self, ballot: Ballot, now: Duration) {
         let leads = self.leads.is_some();
-        self.numbers.elections_started.inc();
-        self.numbers.phases.campaigns(self.campaigns.begin(leads)).inc();
+        self.metrics.elections_started.inc();
+        self.metrics.phases.campaigns(self.campaigns.begin(leads)).inc();
         // A leader starts a new campaign when a higher ballot has preempted its own ballot. So
         // count a campaign by the current leader as a preemption.
         if leads {
-            self.numbers.preemptions.inc();
+            self.metrics.preemptions.inc();
         }
         self.stops_leading();
         self.campaigning.get_or_insert(now);
@@ -232,13 +232,13 @@ impl Measures {
     }
 
     fn leads_under(&mut self, ballot: Ballot, now: Duration) {
-        self.numbers.elections_won.inc();
+        self.metrics.elections_won.inc();
         self.leads = Some(ballot);
         if let Some(begun) = self.campaigning.take() {
-            self.numbers.election_seconds.observe(now.saturating_sub(begun));
+            self.metrics.election_seconds.observe(now.saturating_sub(begun));
         }
         if let Some((_, begun)) = self.prepared {
-            self.numbers.phases.phase1_seconds.observe(now.saturating_sub(begun));
+            self.metrics.phases.phase1_seconds.observe(now.saturating_sub(begun));
         }
         self.led_by(self.id);
     }
@@ -250,7 +250,7 @@ impl Measures {
 
     fn led_by(&mut self, leader: NodeId) {
         if self.leader.replace(leader) != Some(leader) {
-            self.numbers.leader_changes.inc();
+            self.metrics.leader_changes.inc();
         }
     }
 
@@ -264,14 +264,14 @@ impl Measures {
     /// Records how long the current batch of slots took to apply, if there was a batch.
     pub(crate) fn applied(&mut self, now: Duration) {
         if let Some(begun) = self.applying.take() {
-            self.numbers.apply_seconds.observe(now.saturating_sub(begun));
+            self.metrics.apply_seconds.observe(now.saturating_sub(begun));
         }
     }
 
     /// Counts completed linearizable reads.
     pub(crate) fn reads_served(&self, reads: usize) {
         if reads > 0 {
-            self.numbers.reads_confirmed.inc_by(reads as u64);
+            self.metrics.reads_confirmed.inc_by(reads as u64);
         }
     }
 }
@@ -290,86 +290,86 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    fn measures() -> (Measures, ConsensusMetrics) {
-        let numbers = ConsensusMetrics::default();
-        (Measures::new(NodeId(1), numbers.clone()), numbers)
+    fn observer() -> (DriverObserver, ConsensusMetrics) {
+        let metrics = ConsensusMetrics::default();
+        (DriverObserver::new(NodeId(1), metrics.clone()), metrics)
     }
 
     #[test]
     fn a_batch_is_timed_from_its_proposal_until_its_last_slot_is_chosen() {
-        let (mut measures, numbers) = measures();
-        assert!(!measures.note(&Note::Proposed { last: Slot(3), commands: 2 }, at(10)));
-        assert!(!measures.note(&Note::Proposed { last: Slot(5), commands: 2 }, at(11)));
-        measures.applied(at(12));
-        measures.chosen(Slot(2), at(12));
-        assert_eq!((numbers.commit_seconds.count(), numbers.apply_seconds.count()), (0, 0));
-        measures.applied(at(13));
-        measures.chosen(Slot(4), at(20));
-        measures.applied(at(21));
-        assert_eq!((numbers.commit_seconds.count(), numbers.apply_seconds.count()), (1, 2));
-        measures.chosen(Slot(5), at(22));
-        assert_eq!((numbers.commit_seconds.count(), numbers.proposals.get()), (2, 4));
+        let (mut observer, metrics) = observer();
+        assert!(!observer.count_note(&Note::Proposed { last: Slot(3), commands: 2 }, at(10)));
+        assert!(!observer.count_note(&Note::Proposed { last: Slot(5), commands: 2 }, at(11)));
+        observer.applied(at(12));
+        observer.chosen(Slot(2), at(12));
+        assert_eq!((metrics.commit_seconds.count(), metrics.apply_seconds.count()), (0, 0));
+        observer.applied(at(13));
+        observer.chosen(Slot(4), at(20));
+        observer.applied(at(21));
+        assert_eq!((metrics.commit_seconds.count(), metrics.apply_seconds.count()), (1, 2));
+        observer.chosen(Slot(5), at(22));
+        assert_eq!((metrics.commit_seconds.count(), metrics.proposals.get()), (2, 4));
     }
 
     #[test]
     fn all_refusals_are_counted_but_logging_is_rate_limited() {
-        let (mut measures, numbers) = measures();
+        let (mut observer, metrics) = observer();
         let mut is_logged =
-            |peer, offence, now| measures.note(&Note::Refused(NodeId(peer), offence), now);
+            |peer, offence, now| observer.count_note(&Note::Refused(NodeId(peer), offence), now);
         assert!(is_logged(2, Offence::Stranger, at(0)));
         assert!(!is_logged(2, Offence::Stranger, at(50)));
         assert!(is_logged(2, Offence::StaleGeneration, at(50)));
         assert!(is_logged(3, Offence::Stranger, at(50)));
         assert!(is_logged(2, Offence::Stranger, REFUSAL_LOG_INTERVAL));
-        assert_eq!(numbers.messages_refused.get(), 5);
+        assert_eq!(metrics.messages_refused.get(), 5);
     }
 
     #[test]
     fn batches_in_flight_are_not_timed_after_leadership_ends() {
-        let (mut measures, numbers) = measures();
-        measures.note(&Note::Leading(BALLOT), at(0));
-        measures.note(&Note::Proposed { last: Slot(3), commands: 3 }, at(1));
-        measures.note(&Note::SteppedDown(BALLOT, StepDown::QuorumLost), at(2));
-        measures.chosen(Slot(9), at(60_000));
-        assert_eq!((numbers.commit_seconds.count(), numbers.preemptions.get()), (0, 0));
+        let (mut observer, metrics) = observer();
+        observer.count_note(&Note::Leading(BALLOT), at(0));
+        observer.count_note(&Note::Proposed { last: Slot(3), commands: 3 }, at(1));
+        observer.count_note(&Note::SteppedDown(BALLOT, StepDown::QuorumLost), at(2));
+        observer.chosen(Slot(9), at(60_000));
+        assert_eq!((metrics.commit_seconds.count(), metrics.preemptions.get()), (0, 0));
     }
 
     #[test]
     fn an_election_lasts_from_the_first_campaign_to_leading() {
-        let (mut measures, numbers) = measures();
-        measures.note(&Note::Campaigning(BALLOT), at(100));
-        measures.note(&Note::Following(NodeId(2), BALLOT), at(200));
-        measures.note(&Note::Campaigning(BALLOT), at(1_000));
-        measures.note(&Note::CampaignLost(BALLOT), at(1_100));
-        measures.note(&Note::Campaigning(BALLOT), at(1_200));
-        measures.note(&Note::Leading(BALLOT), at(1_300));
-        assert_eq!((numbers.elections_started.get(), numbers.elections_won.get()), (3, 1));
-        assert_eq!(numbers.election_seconds.count(), 1);
-        assert_eq!(numbers.election_seconds.sum(), at(300));
-        assert_eq!(numbers.leader_changes.get(), 2);
+        let (mut observer, metrics) = observer();
+        observer.count_note(&Note::Campaigning(BALLOT), at(100));
+        observer.count_note(&Note::Following(NodeId(2), BALLOT), at(200));
+        observer.count_note(&Note::Campaigning(BALLOT), at(1_000));
+        observer.count_note(&Note::CampaignLost(BALLOT), at(1_100));
+        observer.count_note(&Note::Campaigning(BALLOT), at(1_200));
+        observer.count_note(&Note::Leading(BALLOT), at(1_300));
+        assert_eq!((metrics.elections_started.get(), metrics.elections_won.get()), (3, 1));
+        assert_eq!(metrics.election_seconds.count(), 1);
+        assert_eq!(metrics.election_seconds.sum(), at(300));
+        assert_eq!(metrics.leader_changes.get(), 2);
     }
 
     #[test]
     fn outbidding_a_ballot_counts_as_preemption_and_not_as_a_leader_change() {
-        let (mut measures, numbers) = measures();
-        measures.note(&Note::Leading(BALLOT), at(0));
-        measures.note(&Note::Campaigning(BALLOT), at(1));
-        measures.note(&Note::Leading(BALLOT), at(2));
-        assert_eq!((numbers.preemptions.get(), numbers.leader_changes.get()), (1, 1));
-        measures.note(&Note::SteppedDown(BALLOT, StepDown::Superseded), at(3));
-        assert_eq!(numbers.preemptions.get(), 2);
+        let (mut observer, metrics) = observer();
+        observer.count_note(&Note::Leading(BALLOT), at(0));
+        observer.count_note(&Note::Campaigning(BALLOT), at(1));
+        observer.count_note(&Note::Leading(BALLOT), at(2));
+        assert_eq!((metrics.preemptions.get(), metrics.leader_changes.get()), (1, 1));
+        observer.count_note(&Note::SteppedDown(BALLOT, StepDown::Superseded), at(3));
+        assert_eq!(metrics.preemptions.get(), 2);
     }
 
     #[test]
     fn each_try_of_phase_1_is_timed_by_itself() {
-        let (mut measures, numbers) = measures();
-        measures.note(&Note::Campaigning(BALLOT), at(1_000));
-        measures.note(&Note::CampaignLost(BALLOT), at(1_100));
-        measures.note(&Note::Campaigning(BALLOT), at(1_200));
-        measures.note(&Note::Leading(BALLOT), at(1_300));
-        assert_eq!(numbers.phases.phase1_seconds.sum(), at(100));
-        assert_eq!(numbers.phases.campaigns(CampaignCause::Start).get(), 1);
-        assert_eq!(numbers.phases.campaigns(CampaignCause::Retry).get(), 1);
+        let (mut observer, metrics) = observer();
+        observer.count_note(&Note::Campaigning(BALLOT), at(1_000));
+        observer.count_note(&Note::CampaignLost(BALLOT), at(1_100));
+        observer.count_note(&Note::Campaigning(BALLOT), at(1_200));
+        observer.count_note(&Note::Leading(BALLOT), at(1_300));
+        assert_eq!(metrics.phases.phase1_seconds.sum(), at(100));
+        assert_eq!(metrics.phases.campaigns(CampaignCause::Start).get(), 1);
+        assert_eq!(metrics.phases.campaigns(CampaignCause::Retry).get(), 1);
     }
 
     fn ballot(number: u64, incarnation: u64) -> Ballot {
@@ -379,8 +379,8 @@ mod tests {
 
     #[test]
     fn a_pledge_counts_once_however_many_nodes_get_it() {
-        let (mut measures, numbers) = measures();
-        let counted = || (numbers.phases.promises.get(), numbers.phases.votes.get());
+        let (mut observer, metrics) = observer();
+        let counted = || (metrics.phases.promises.get(), metrics.phases.votes.get());
         let (own, other) = (ballot(101, 1), ballot(202, 2));
         let generation = VoterGeneration(1);
         let promise = |ballot, part| {
@@ -393,25 +393,25 @@ mod tests {
             let (first, last) = (Slot(4), Slot(6));
             Message::<u64>::from(Pledge::Accepted { ballot, generation, first, last })
         };
-        measures.note(&Note::Campaigning(own), at(0));
+        observer.count_note(&Note::Campaigning(own), at(0));
         let first_unchosen = Slot(1);
-        measures.note(&Note::PromisedItself { ballot: own, first_unchosen, votes: 0 }, at(0));
+        observer.count_note(&Note::PromisedItself { ballot: own, first_unchosen, votes: 0 }, at(0));
         assert_eq!(counted(), (1, 0));
         // The leader's own vote is also sent to learners, and must not be counted twice.
         let (first, last) = (Slot(1), Slot(3));
         let generation = VoterGeneration(1);
-        measures.note(&Note::AcceptedItself { ballot: own, generation, first, last }, at(0));
-        measures.sent(&accepted(own));
+        observer.count_note(&Note::AcceptedItself { ballot: own, generation, first, last }, at(0));
+        observer.sent(&accepted(own));
         assert_eq!(counted(), (1, 3));
-        measures.sent(&promise(other, 0));
-        measures.sent(&promise(other, 1));
-        measures.sent(&accepted(other));
+        observer.sent(&promise(other, 0));
+        observer.sent(&promise(other, 1));
+        observer.sent(&accepted(other));
         assert_eq!(counted(), (2, 6));
     }
 
     #[test]
     fn a_refusal_is_counted_in_the_phase_of_its_request() {
-        let (mut measures, numbers) = measures();
+        let (mut observer, metrics) = observer();
         let ballot = BALLOT;
         let configuration = ConfigurationNumber(1);
         let prepare = Statement::<u64>::Prepare { ballot, configuration, first: Slot(1) };
@@ -419,9 +419,9 @@ mod tests {
         let accept = Statement::Accept { ballot, configuration, first, entries, chosen };
         let refused = Statement::<u64>::Refused { ballot, promised: ballot, hears: None };
         for request in [accept.clone(), prepare, accept] {
-            measures.received(NodeId(2), &request.into(), at(0));
-            measures.sent(&Message::from(refused.clone()));
+            observer.received(NodeId(2), &request.into(), at(0));
+            observer.sent(&Message::from(refused.clone()));
         }
-        assert_eq!(numbers.phases.refusals().map(|refusals| refusals.get()), [1, 2]);
+        assert_eq!(metrics.phases.refusals().map(|refusals| refusals.get()), [1, 2]);
     }
 }

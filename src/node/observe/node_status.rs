@@ -247,8 +247,8 @@ impl NodeStatus {
 
     /// Adds problems with the settings.
     pub(crate) fn with_settings_problems(mut self, settings: &live::Standing) -> NodeStatus {
-        if let Some(mistake) = &settings.refused {
-            let why = format!("the settings were refused, those before are in force: {mistake}");
+        if let Some(error) = &settings.refused {
+            let why = format!("the settings were refused, those before are in force: {error}");
             self.add_problem(&why, "mend the file; \"paxos config diff\" names every mistake");
         }
         let QuorumSizes { phase1, phase2 } = settings.loaded.settings.quorum;
@@ -352,21 +352,24 @@ mod tests {
     #[test]
     fn a_stalled_loop_is_reported_beside_other_problems() {
         let now = Duration::from_millis(100_010);
-        let well = status(Health::Healthy, "", "").seen(now, Vec::new());
-        assert_eq!((well.health, well.age), (Health::Healthy, Duration::from_millis(10)));
-        assert!(well.why.is_empty() && well.next.is_empty());
+        let healthy = status(Health::Healthy, "", "").seen(now, Vec::new());
+        assert_eq!((healthy.health, healthy.age), (Health::Healthy, Duration::from_millis(10)));
+        assert!(healthy.why.is_empty() && healthy.next.is_empty());
 
         let disk = || vec![stall("log-writer", Work::Syncing)];
-        let ill = status(Health::Healthy, "", "").seen(now, disk());
-        assert_eq!((ill.health, ill.stalled), (Health::Degraded, disk()));
+        let degraded = status(Health::Healthy, "", "").seen(now, disk());
+        assert_eq!((degraded.health, degraded.stalled), (Health::Degraded, disk()));
         assert_eq!(
-            ill.why,
+            degraded.why,
             "the loop log-writer has been blocked for 7.2 s, making the log durable"
         );
-        assert_eq!(ill.next, "look at it");
+        assert_eq!(degraded.next, "look at it");
 
         let missing = status(Health::Degraded, "node2 is missing", "start node2");
-        assert_eq!((well.own_health(), missing.own_health()), (Health::Healthy, Health::Healthy));
+        assert_eq!(
+            (healthy.own_health(), missing.own_health()),
+            (Health::Healthy, Health::Healthy)
+        );
         assert_eq!(missing.seen(now, disk()).own_health(), Health::Degraded);
 
         let lost = status(Health::NoQuorum, "no leader", "start node2").seen(now, disk());
@@ -385,8 +388,8 @@ mod tests {
         };
         let with = |keys| status(Health::Healthy, "", "").with_keys(keys);
         let day = 24 * 3600;
-        let well = with(standing(80 * day, None));
-        assert_eq!((well.health, well.why.as_str()), (Health::Healthy, ""));
+        let healthy = with(standing(80 * day, None));
+        assert_eq!((healthy.health, healthy.why.as_str()), (Health::Healthy, ""));
         let late = with(standing(2 * day, None));
         assert_eq!(late.health, Health::Degraded);
         assert_eq!(late.why, "a certificate of this node runs out in 48 hours");

@@ -134,7 +134,7 @@ pub(crate) struct Recorder {
 }
 
 /// The recorded part of a message: its kind, ballot and slots.
-struct Gist {
+struct EventInfo {
     what: What,
     ballot: Option<Ballot>,
     first: Option<Slot>,
@@ -145,65 +145,69 @@ struct Gist {
 impl Recorder {
     /// Records a sent message.
     pub(crate) fn sent<V>(&mut self, at: Duration, to: &[NodeId], message: &Message<V>) {
-        if let Some(gist) = gist(message) {
-            self.keep(at, Direction::Sent, Peers::of(to), gist);
+        if let Some(info) = info(message) {
+            self.keep(at, Direction::Sent, Peers::of(to), info);
         }
     }
 
     /// Records a received message.
     pub(crate) fn received<V>(&mut self, at: Duration, from: NodeId, message: &Message<V>) {
-        if let Some(gist) = gist(message) {
-            self.keep(at, Direction::Received, Peers::One(from), gist);
+        if let Some(info) = info(message) {
+            self.keep(at, Direction::Received, Peers::One(from), info);
         }
     }
 
     /// Records that this node has learned that the slots from `first` to `last` are chosen.
     pub(crate) fn learned(&mut self, at: Duration, first: Slot, last: Slot) {
         let slots = (Some(first), Some(last));
-        let gist = Gist::new(What::Learned, None, slots, Detail::None);
-        self.keep(at, Direction::Local, Peers::None, gist);
+        let info = EventInfo::new(What::Learned, None, slots, Detail::None);
+        self.keep(at, Direction::Local, Peers::None, info);
     }
 
     /// Records an event reported by the Paxos core. `me` is this node's id.
-    pub(crate) fn note(&mut self, at: Duration, me: NodeId, note: &Note) {
-        let local = |what, ballot| Gist::new(what, ballot, (None, None), Detail::None);
-        let (peers, gist) = match *note {
+    pub(crate) fn record_note(&mut self, at: Duration, me: NodeId, note: &Note) {
+        let local = |what, ballot| EventInfo::new(what, ballot, (None, None), Detail::None);
+        let (peers, info) = match *note {
             Note::PreVoting => (Peers::None, local(What::PreVoting, None)),
             Note::Campaigning(ballot) => (Peers::None, local(What::Campaigns, Some(ballot))),
             Note::CampaignLost(ballot) => (Peers::None, local(What::CampaignLost, Some(ballot))),
             Note::Leading(ballot) => (Peers::None, local(What::Leads, Some(ballot))),
             Note::SteppedDown(ballot, why) => {
-                let gist = local(What::StepsDown, Some(ballot));
-                (Peers::None, Gist { detail: Detail::StepDown(why), ..gist })
+                let info = local(What::StepsDown, Some(ballot));
+                (Peers::None, EventInfo { detail: Detail::StepDown(why), ..info })
             }
             Note::Following(leader, ballot) => {
                 (Peers::One(leader), local(What::Follows, Some(ballot)))
             }
             Note::LeaderLost(leader) => (Peers::One(leader), local(What::LeaderLost, None)),
             Note::Refused(from, offence) => {
-                let gist = local(What::RefusedMessage, None);
-                (Peers::One(from), Gist { detail: Detail::Offence(offence), ..gist })
+                let info = local(What::RefusedMessage, None);
+                (Peers::One(from), EventInfo { detail: Detail::Offence(offence), ..info })
             }
             Note::ProposerClash(ballot) => (Peers::None, local(What::ProposerClash, Some(ballot))),
             Note::Fenced { by, ballot, last } => {
                 let slots = (None, Some(last).filter(|last| last.0 > 0));
-                (Peers::One(by), Gist::new(What::Fenced, Some(ballot), slots, Detail::None))
+                (Peers::One(by), EventInfo::new(What::Fenced, Some(ballot), slots, Detail::None))
             }
             Note::PromisedItself { ballot, first_unchosen, votes } => {
                 let detail = Detail::Votes(votes, 0, 1);
-                let gist =
-                    Gist::new(What::Promise, Some(ballot), (Some(first_unchosen), None), detail);
-                return self.keep(at, Direction::Sent, Peers::One(me), gist);
+                let info = EventInfo::new(
+                    What::Promise,
+                    Some(ballot),
+                    (Some(first_unchosen), None),
+                    detail,
+                );
+                return self.keep(at, Direction::Sent, Peers::One(me), info);
             }
             Note::AcceptedItself { ballot, first, last, .. } => {
                 let slots = (Some(first), Some(last));
-                let gist = Gist::new(What::Accepted, Some(ballot), slots, Detail::None);
-                return self.keep(at, Direction::Sent, Peers::One(me), gist);
+                let info = EventInfo::new(What::Accepted, Some(ballot), slots, Detail::None);
+                return self.keep(at, Direction::Sent, Peers::One(me), info);
             }
             // These events only announce outgoing messages, which `Recorder::sent` handles.
             Note::Proposed { .. } | Note::ReadRound => return,
         };
-        self.keep(at, Direction::Local, peers, gist);
+        self.keep(at, Direction::Local, peers, info);
     }
 
     /// Records the autopilot's decision to replace the failed acceptor `dead` with `learner`. If
@@ -217,8 +221,8 @@ impl Recorder {
         dry_run: bool,
     ) {
         let about: Vec<NodeId> = learner.into_iter().chain([dead]).collect();
-        let gist = Gist::new(What::Autopilot, None, (None, None), Detail::DryRun(dry_run));
-        self.keep(at, Direction::Local, Peers::of(&about), gist);
+        let info = EventInfo::new(What::Autopilot, None, (None, None), Detail::DryRun(dry_run));
+        self.keep(at, Direction::Local, Peers::of(&about), info);
     }
 
     /// Returns the number of buffered events, and the capacity.
@@ -226,14 +230,14 @@ impl Recorder {
         Depth::new("events recorded", self.ring.len(), EVENTS_MAX)
     }
 
-    fn keep(&mut self, at: Duration, direction: Direction, peers: Peers, gist: Gist) {
+    fn keep(&mut self, at: Duration, direction: Direction, peers: Peers, info: EventInfo) {
         if self.ring.len() >= EVENTS_MAX
             && let Some(oldest) = self.ring.pop_front()
             && matches!(oldest.what, What::Accept | What::Accepted | What::Learned)
         {
             self.forgotten = self.forgotten.max(oldest.last.unwrap_or_default());
         }
-        let Gist { what, ballot, first, last, detail } = gist;
+        let EventInfo { what, ballot, first, last, detail } = info;
         let ballot = ballot.map(|ballot| ballot.number);
         self.ring.push_back(Recorded { at, direction, what, peers, ballot, first, last, detail });
         self.end += 1;
@@ -280,19 +284,19 @@ impl Recorder {
     }
 }
 
-impl Gist {
+impl EventInfo {
     fn new(
         what: What,
         ballot: Option<Ballot>,
         (first, last): (Option<Slot>, Option<Slot>),
         detail: Detail,
-    ) -> Gist {
-        Gist { what, ballot, first, last, detail }
+    ) -> EventInfo {
+        EventInfo { what, ballot, first, last, detail }
     }
 }
 
 /// Summarizes a message, or returns `None` if messages of its kind are not recorded.
-fn gist<V>(message: &Message<V>) -> Option<Gist> {
+fn info<V>(message: &Message<V>) -> Option<EventInfo> {
     let count = |length: usize| u32::try_from(length).unwrap_or(u32::MAX);
     let run_end = |first: Slot, length: usize| {
         let more = (length as u64).checked_sub(1)?;
@@ -304,42 +308,42 @@ fn gist<V>(message: &Message<V>) -> Option<Gist> {
         Message::Statement(statement) => {
             return Some(match statement {
                 Statement::Prepare { ballot, first, .. } => {
-                    Gist::new(What::Prepare, Some(*ballot), (Some(*first), None), Detail::None)
+                    EventInfo::new(What::Prepare, Some(*ballot), (Some(*first), None), Detail::None)
                 }
                 Statement::Accept { ballot, first, entries, .. } => {
                     let slots = (Some(*first), run_end(*first, entries.len()));
-                    Gist::new(What::Accept, Some(*ballot), slots, Detail::None)
+                    EventInfo::new(What::Accept, Some(*ballot), slots, Detail::None)
                 }
                 Statement::Refused { ballot, promised, hears } => {
                     let detail = Detail::Promised(promised.number, hears.map(|b| b.number));
-                    Gist::new(What::Refused, Some(*ballot), none, detail)
+                    EventInfo::new(What::Refused, Some(*ballot), none, detail)
                 }
                 Statement::Chosen { ballot, chosen } => {
-                    Gist::new(What::Chosen, Some(*ballot), (None, Some(*chosen)), Detail::None)
+                    EventInfo::new(What::Chosen, Some(*ballot), (None, Some(*chosen)), Detail::None)
                 }
                 Statement::PreVoteRequest { .. } => {
-                    Gist::new(What::PreVoteRequest, None, none, Detail::None)
+                    EventInfo::new(What::PreVoteRequest, None, none, Detail::None)
                 }
                 Statement::PreVoteAnswer { promised, hears, .. } => {
                     let detail = Detail::Promised(promised.number, hears.map(|b| b.number));
-                    Gist::new(What::PreVoteAnswer, None, none, detail)
+                    EventInfo::new(What::PreVoteAnswer, None, none, detail)
                 }
                 Statement::TransferLeadership { ballot } => {
-                    Gist::new(What::TransferLeadership, Some(*ballot), none, Detail::None)
+                    EventInfo::new(What::TransferLeadership, Some(*ballot), none, Detail::None)
                 }
                 Statement::RequestTransfer { .. } => {
-                    Gist::new(What::RequestTransfer, None, none, Detail::None)
+                    EventInfo::new(What::RequestTransfer, None, none, Detail::None)
                 }
                 Statement::Forward { commands, .. } => {
                     let detail = Detail::Commands(count(commands.len()));
-                    Gist::new(What::Forward, None, none, detail)
+                    EventInfo::new(What::Forward, None, none, detail)
                 }
                 Statement::Fetch { first } => {
-                    Gist::new(What::Fetch, None, (Some(*first), None), Detail::None)
+                    EventInfo::new(What::Fetch, None, (Some(*first), None), Detail::None)
                 }
                 Statement::Fetched { first, entries, .. } => {
                     let slots = (Some(*first), run_end(*first, entries.len()));
-                    Gist::new(What::Fetched, None, slots, Detail::None)
+                    EventInfo::new(What::Fetched, None, slots, Detail::None)
                 }
                 Statement::Heartbeat { .. }
                 | Statement::HeartbeatAck { .. }
@@ -351,10 +355,10 @@ fn gist<V>(message: &Message<V>) -> Option<Gist> {
     Some(match pledge {
         Pledge::Promise { ballot, first_unchosen, votes, part, parts, .. } => {
             let detail = Detail::Votes(count(votes.len()), *part, *parts);
-            Gist::new(What::Promise, Some(*ballot), (Some(*first_unchosen), None), detail)
+            EventInfo::new(What::Promise, Some(*ballot), (Some(*first_unchosen), None), detail)
         }
         Pledge::Accepted { ballot, first, last, .. } => {
-            Gist::new(What::Accepted, Some(*ballot), (Some(*first), Some(*last)), Detail::None)
+            EventInfo::new(What::Accepted, Some(*ballot), (Some(*first), Some(*last)), Detail::None)
         }
     })
 }
@@ -380,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ring_keeps_the_newest_and_numbers_go_on() {
+    fn the_ring_keeps_the_newest_events_and_their_numbers() {
         let mut recorder = Recorder::default();
         let total = EVENTS_MAX as u64 + 10;
         (0..total).for_each(|first| fetch(&mut recorder, first));
@@ -456,7 +460,7 @@ mod tests {
         let (first, last) = (Slot(8), Slot(10));
         let generation = crate::paxos::ballot::VoterGeneration(1);
         let note = Note::AcceptedItself { ballot: Ballot::ZERO, generation, first, last };
-        recorder.note(Duration::ZERO, NodeId(1), &note);
+        recorder.record_note(Duration::ZERO, NodeId(1), &note);
         let event = &recorder.recall(0).events[0];
         assert_eq!((event.direction, event.what), (Direction::Sent, What::Accepted));
         assert_eq!(event.peers, Peers::One(NodeId(1)));

@@ -65,7 +65,7 @@ pub(crate) fn status(
     let newest = replica.configurations().newest();
     let members = members(newest, &status, node, network);
     let roles = newest.member(node.id()).map_or_else(Vec::new, |m| role_names(m.roles));
-    let voteless = voteless(newest, &status, node, &network.outlook);
+    let voteless = voteless(newest, &status, node, &network.peers);
     let faults = evidence.faults(&members);
     let electors = electors(newest, &members, &voteless);
     let assessment = evidence.assess(newest, &status, &members, &voteless);
@@ -80,7 +80,7 @@ pub(crate) fn status(
     problems.extend(snapshots.problems(node));
     let snapshots = snapshot_status(node, snapshots);
     problems.extend(snapshot_problems(&snapshots, problem));
-    let space = admission.problems(node, &network.outlook);
+    let space = admission.problems(node, &network.peers);
     // Count the problems of other nodes, which `is_ailing` must ignore. `space` covers the whole
     // cluster, so it counts among them unless this node itself is low on space.
     let of_peers = faults.iter().filter(|fault| fault.member != node.id()).count();
@@ -113,7 +113,7 @@ pub(crate) fn status(
         disk: status.disk,
         snapshots,
         store: admission.store(node).map(|(bytes, bytes_max)| StoreStatus { bytes, bytes_max }),
-        no_space: admission.problem(node, &network.outlook),
+        no_space: admission.problem(node, &network.peers),
         health,
         is_ailing: problems.len() > of_others + assessment.problems.len(),
         why,
@@ -156,14 +156,14 @@ fn voteless(
     newest: &Configuration,
     status: &replica::Status,
     node: &Node<impl World>,
-    outlook: &PeerTable,
+    peers: &PeerTable,
 ) -> BTreeSet<NodeId> {
     let follows = status.leader.is_some() && status.leading.is_none();
     let has_no_vote = |id: &NodeId| {
         let reported = if *id == node.id() {
             node.replica().map(|replica| replica.own_generation().filter(|_| !status.fenced))
         } else {
-            outlook.peer(*id).and_then(|peer| peer.votes_as).filter(|_| !follows)
+            peers.peer(*id).and_then(|peer| peer.votes_as).filter(|_| !follows)
         };
         let due = newest.member(*id).and_then(|member| member.roles.acceptor);
         reported.is_some_and(|reported| reported != due)
@@ -186,7 +186,7 @@ fn members(
         .members()
         .iter()
         .map(|(id, member)| {
-            let peer = network.outlook.peer(*id).unwrap_or(&unknown);
+            let peer = network.peers.peer(*id).unwrap_or(&unknown);
             // Decide whether a lack of messages from this member suggests a failure. That depends
             // on the state of this node:
             //

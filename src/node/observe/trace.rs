@@ -6,7 +6,7 @@
 
 use super::recorder::Recorder;
 use super::story;
-use crate::node::requests::table::{Table, Waits};
+use crate::node::requests::table::{Expiring, Table};
 use crate::node::state::events::{RequestError, Trace};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -39,17 +39,17 @@ pub struct Traced {
     pub forgotten: Vec<String>,
 }
 
-struct Pending {
+struct PendingTrace {
     trace: Trace,
     awaited: BTreeSet<NodeId>,
     traced: Traced,
 }
 
-impl Waits for Pending {
+impl Expiring for PendingTrace {
     const NAME: &'static str = "traces under way";
     const WAITING_MAX: usize = TRACES_MAX;
 
-    fn is_over(&self, now: Duration) -> bool {
+    fn is_expired(&self, now: Duration) -> bool {
         self.trace.deadline <= now
     }
 }
@@ -57,7 +57,7 @@ impl Waits for Pending {
 /// The traces that are waiting for responses.
 #[derive(Default)]
 pub(crate) struct Traces {
-    pending: Table<Pending>,
+    pending: Table<PendingTrace>,
     last_token: u64,
 }
 
@@ -89,7 +89,7 @@ impl Traces {
         let mut awaited = BTreeSet::new();
         let members = node.newest().into_iter().flat_map(Configuration::members);
         for (id, member) in members.filter(|(id, _)| **id != node.id()) {
-            match network.outlook.link(*id) {
+            match network.peers.link(*id) {
                 Some(true) => _ = awaited.insert(*id),
                 // There is no link because neither this node nor the member has a Paxos role, and
                 // such nodes never connect to each other. Do not list the member as unresponsive.
@@ -106,7 +106,7 @@ impl Traces {
         let token = self.last_token;
         let to: Vec<NodeId> = awaited.iter().copied().collect();
         let request = TraceMessage::Ask { token, slot: trace.slot.0 };
-        self.pending.insert(token, Pending { trace, awaited, traced });
+        self.pending.insert(token, PendingTrace { trace, awaited, traced });
         network.send(&to, PeerMessage::Trace(request));
     }
 
@@ -145,12 +145,12 @@ impl Traces {
 
     /// Completes the traces whose deadline has passed, with the responses received so far.
     pub(crate) fn expire(&mut self, now: Duration, node: &Node<impl World>) {
-        let tokens = self.pending.tokens(|pending| pending.is_over(now));
+        let tokens = self.pending.tokens(|pending| pending.is_expired(now));
         tokens.into_iter().for_each(|token| self.end(token, node));
     }
 
     fn end(&mut self, token: u64, node: &Node<impl World>) {
-        let Some(Pending { trace, awaited, mut traced }) = self.pending.remove(&token) else {
+        let Some(PendingTrace { trace, awaited, mut traced }) = self.pending.remove(&token) else {
             return;
         };
         traced.silent.extend(awaited.iter().map(|id| node.name(*id)));

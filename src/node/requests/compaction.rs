@@ -37,10 +37,10 @@ const AGE_STEP: Duration = Duration::from_secs(30);
 const SHORT_BELOW: Duration = Duration::from_secs(5 * 60);
 
 /// The history may use at most the store limit divided by this number.
-const STORE_PART: u64 = 4;
+const STORE_DIVISOR: u64 = 4;
 
 /// Even when the store is full, the history may use an extra `1 / RESERVE_PART` of the store limit.
-const RESERVE_PART: u64 = 16;
+const RESERVE_DIVISOR: u64 = 16;
 
 /// How many changes are sampled to find the tenant (user) that wrote the most history. The samples
 /// are spread evenly over the history's bytes, so that a large change is more likely to be sampled.
@@ -55,7 +55,7 @@ const EXCESS_BYTES_MAX: u64 = 16 << 20;
 /// This threshold is well below `EXCESS_BYTES_MAX`, at which writes are delayed. Compactions must
 /// speed up earlier, because the delay does not stop all growth: it affects neither writes that are
 /// already in flight, nor writes from nodes without a store.
-const PRESSING_BYTES: u64 = EXCESS_BYTES_MAX / 4;
+const URGENT_BYTES: u64 = EXCESS_BYTES_MAX / 4;
 
 /// The default of `history_bytes_max`.
 pub(crate) const HISTORY_BYTES_DEFAULT: u64 = 256 << 20;
@@ -79,11 +79,11 @@ impl<'a> HistoryBudget<'a> {
         memory: Option<(u64, u64)>,
     ) -> HistoryBudget<'a> {
         let (bytes, limit) = memory.unwrap_or((0, u64::MAX));
-        let fixed_bytes_max = setting.min(limit / STORE_PART);
+        let fixed_bytes_max = setting.min(limit / STORE_DIVISOR);
         let free_bytes = limit.saturating_sub(bytes);
         HistoryBudget {
             store,
-            bytes_max: fixed_bytes_max.min(free_bytes.max(limit / RESERVE_PART)),
+            bytes_max: fixed_bytes_max.min(free_bytes.max(limit / RESERVE_DIVISOR)),
             fixed_bytes_max,
             free_bytes,
         }
@@ -97,10 +97,10 @@ impl<'a> HistoryBudget<'a> {
     /// store: the current time and the memory limits. The reported history limit is the lower of
     /// this node's budget and the replicated limit.
     pub(crate) fn present(&self, time: ClusterTime) -> Present {
-        let named = self.store.history_limit().map_or(u64::MAX, |named| named.bytes);
+        let logged = self.store.history_limit().map_or(u64::MAX, |logged| logged.bytes);
         Present {
             time,
-            bytes_max: self.bytes_max.min(named),
+            bytes_max: self.bytes_max.min(logged),
             free_bytes: self.free_bytes,
             row_overhead: MemoryEngine::ROW_OVERHEAD,
         }
@@ -136,8 +136,8 @@ impl<'a> HistoryBudget<'a> {
         shares.largest()
     }
 
-    pub(crate) fn is_pressing(&self) -> bool {
-        self.bytes() > self.bytes_max.saturating_add(PRESSING_BYTES)
+    pub(crate) fn is_urgent(&self) -> bool {
+        self.bytes() > self.bytes_max.saturating_add(URGENT_BYTES)
     }
 
     pub(crate) fn is_far_exceeded(&self) -> bool {
@@ -146,7 +146,7 @@ impl<'a> HistoryBudget<'a> {
 
     /// Returns the entry to propose now, if any: a new replicated limit or a compaction.
     pub(crate) fn upkeep(&self, keep: Duration, node: &Node<impl World>) -> Option<Upkeep> {
-        let limit = self.limit_to_name(node).map(Upkeep::HistoryLimit);
+        let limit = self.limit_to_propose(node).map(Upkeep::HistoryLimit);
         limit.or_else(|| self.first_to_keep(keep, node.time()).map(Upkeep::Compact))
     }
 
@@ -156,12 +156,12 @@ impl<'a> HistoryBudget<'a> {
     /// - There is no replicated limit, or this node's limit is lower.
     /// - This node set the replicated limit, and its setting has changed since.
     /// - The node that set the replicated limit has lost the learner role.
-    fn limit_to_name(&self, node: &Node<impl World>) -> Option<HistoryLimit> {
+    fn limit_to_propose(&self, node: &Node<impl World>) -> Option<HistoryLimit> {
         let own = HistoryLimit { node: node.id(), bytes: self.fixed_bytes_max };
         let newest = node.newest().filter(|newest| newest.keeps_store(own.node))?;
-        let is_due = self.store.history_limit().is_none_or(|named| {
-            let is_stale = named.node == own.node || !newest.keeps_store(named.node);
-            own.bytes < named.bytes || (is_stale && named != own)
+        let is_due = self.store.history_limit().is_none_or(|logged| {
+            let is_stale = logged.node == own.node || !newest.keeps_store(logged.node);
+            own.bytes < logged.bytes || (is_stale && logged != own)
         });
         (is_due && self.store.cluster_version() >= BUDGET_VERSION).then_some(own)
     }

@@ -37,7 +37,7 @@ pub(crate) struct Cooldown {
 impl Cooldown {
     /// Returns whether expensive writes must wait. `is_paused` is true while an expensive slot is
     /// being applied.
-    pub(crate) fn follow(
+    pub(crate) fn update(
         &mut self,
         is_paused: bool,
         now: Duration,
@@ -64,7 +64,7 @@ mod tests {
     fn cooldown_after(pause: u64, random: u64) -> usize {
         let mut cooldown = Cooldown::default();
         let mut waits =
-            |is_paused, at| cooldown.follow(is_paused, Duration::from_millis(at), || random);
+            |is_paused, at| cooldown.update(is_paused, Duration::from_millis(at), || random);
         assert!(!waits(true, 0));
         (pause..).take_while(|at| waits(false, *at)).count()
     }

@@ -41,7 +41,7 @@ use std::time::Duration;
 
 /// A downstream node's poll subscribes it to the outcomes of its writes for this long. While it has
 /// pending writes, it polls twenty times per period, which renews the subscription.
-const SUBSCRIPTION: Duration = Duration::from_secs(1);
+const SUBSCRIPTION_TTL: Duration = Duration::from_secs(1);
 
 /// The maximum number of views pinned for paginated listings. It applies per downstream node, so
 /// that slow listings at one node cannot starve another. `disk::old_views` bounds the views'
@@ -50,21 +50,21 @@ const VIEWS_MAX: usize = 32;
 
 /// How long a view is kept after the last page request or keep-alive. While a client pauses between
 /// pages, the downstream node sends a keep-alive every 10 seconds.
-const VIEW_KEPT: Duration = Duration::from_secs(30);
+const VIEW_TTL: Duration = Duration::from_secs(30);
 
 /// How long a view is kept after the final page was sent, so that the page can be sent again if it
 /// is lost. The downstream node repeats its request every half second. Once it has the page, it
 /// tells this node to release the view.
-const ENDED_KEPT: Duration = Duration::from_secs(5);
+const ENDED_VIEW_TTL: Duration = Duration::from_secs(5);
 
 /// How long this node remembers the token of a finished listing, in order to ignore retries that
 /// arrive late. Such a retry would otherwise look like a new listing. It would pin a new view,
 /// which the downstream node would never release.
-const LEFT_REMEMBERED: Duration = Duration::from_secs(1);
+const RELEASED_TTL: Duration = Duration::from_secs(1);
 
 /// The maximum number of finished listings whose tokens are remembered. Beyond this limit, a late
-/// retry is not recognized, and may pin a view until `VIEW_KEPT` has passed.
-const LEFT_MAX: usize = 1024;
+/// retry is not recognized, and may pin a view until `VIEW_TTL` has passed.
+const RELEASED_MAX: usize = 1024;
 
 /// The maximum bytes of keys and values in one response. This is well below the maximum frame size.
 /// These responses use a separate connection, so they do not delay consensus messages.
@@ -77,11 +77,11 @@ struct Downstream {
     session: SessionId,
     until: Duration,
     /// The sequence numbers and outcomes to send at the end of this loop iteration.
-    news: Vec<(u64, OutcomeCode)>,
+    unsent: Vec<(u64, OutcomeCode)>,
     is_due: bool,
 }
 
-struct Kept {
+struct PinnedView {
     view: OldView<Arc<StoreView>>,
     until: Duration,
 }
@@ -105,7 +105,7 @@ impl PagePosition {
 }
 
 /// A linearizable lookup, with the result of its read-index request.
-struct Awaited {
+struct ReadyLookup {
     from: NodeId,
     position: PagePosition,
     query: Query,
@@ -119,18 +119,18 @@ pub(crate) struct Downstreams {
     /// session.
     cluster: String,
     nodes: BTreeMap<NodeId, Downstream>,
-    views: BTreeMap<(NodeId, u64), Kept>,
+    views: BTreeMap<(NodeId, u64), PinnedView>,
     /// The lookups that are waiting for a read index. Retries of them are ignored, so that each
     /// lookup takes only one entry in this node's bounded read queue.
     awaited: BTreeSet<(NodeId, u64)>,
     /// The queries in progress, keyed by downstream node and token. The `Caller` is used to cancel
     /// a query if its client disconnects.
-    askers: BTreeMap<(NodeId, u64), Caller>,
+    callers: BTreeMap<(NodeId, u64), Caller>,
     /// The tokens of recently released views, each with the time at which it may be forgotten.
-    left: BTreeMap<(NodeId, u64), Duration>,
+    released: BTreeMap<(NodeId, u64), Duration>,
     /// Lookups whose read-index request has completed. Reply callbacks push them here, because they
     /// cannot borrow `self`.
-    ready: Arc<Mutex<Vec<Awaited>>>,
+    ready: Arc<Mutex<Vec<ReadyLookup>>>,
     /// Completed queries, pushed by their reply callbacks: the node, the token and the response.
     responses: Arc<Mutex<Vec<(NodeId, u64, StoreAnswer)>>>,
     budget: ResponseBudget,
@@ -151,7 +151,9 @@ impl Downstreams {
                     downstream.is_due = true;
                 }
             } else if command.session == downstream.session {
-                downstream.news.push((command.sequence, OutcomeCode::of(outcome, cluster_version)));
+                downstream
+                    .unsent
+                    .push((command.sequence, OutcomeCode::of(outcome, cluster_version)));
                 downstream.is_due = true;
             }
         }
@@ -167,24 +169,24 @@ impl Downstreams {
         let most = of_nodes.into_values().max().unwrap_or(0);
         [
             Depth::new("views kept for the lists of one downstream node", most, VIEWS_MAX),
-            Depth::new("lists left by their readers", self.left.len(), LEFT_MAX),
+            Depth::new("lists left by their readers", self.released.len(), RELEASED_MAX),
         ]
     }
 
     /// Removes expired subscriptions, views and tokens.
-    pub(crate) fn forget_the_gone(&mut self, now: Duration) {
+    pub(crate) fn expire(&mut self, now: Duration) {
         self.nodes.retain(|_, downstream| downstream.until > now);
         self.views.retain(|_, kept| kept.until > now);
-        self.left.retain(|_, until| *until > now);
+        self.released.retain(|_, until| *until > now);
     }
 
-    fn leave(&mut self, from: NodeId, token: u64, now: Duration) {
-        if let Some(caller) = self.askers.get(&(from, token)) {
+    fn release(&mut self, from: NodeId, token: u64, now: Duration) {
+        if let Some(caller) = self.callers.get(&(from, token)) {
             return caller.leave();
         }
         self.views.remove(&(from, token));
-        if self.left.len() < LEFT_MAX {
-            self.left.insert((from, token), now + LEFT_REMEMBERED);
+        if self.released.len() < RELEASED_MAX {
+            self.released.insert((from, token), now + RELEASED_TTL);
         }
     }
 
@@ -199,14 +201,14 @@ impl Downstreams {
         node: &Node<impl World>,
     ) -> Option<Job> {
         let is_served = node.is_member(from) && node.applied.store().is_some();
-        if !is_served || self.askers.contains_key(&(from, token)) {
+        if !is_served || self.callers.contains_key(&(from, token)) {
             return None;
         }
         // A `Caller` needs a number that identifies the client's connection. For a peer, use the
         // bitwise complement of its node id. The result is very large, so it cannot collide with
         // the number of a local client's connection.
         let caller = Caller::on(!from.0, query.requester.clone(), query.visibility.clone());
-        self.askers.insert((from, token), caller.clone());
+        self.callers.insert((from, token), caller.clone());
         let responses = Arc::clone(&self.responses);
         let reply = Box::new(move |response| {
             let response = match response {
@@ -251,7 +253,7 @@ impl Downstreams {
                     })
                 } else if page > 0 {
                     Some(position.unreadable(false, "the view is gone"))
-                } else if self.left.contains_key(&(from, token)) {
+                } else if self.released.contains_key(&(from, token)) {
                     // A delayed retry of a lookup that has already finished.
                     None
                 } else if linearizable {
@@ -263,7 +265,7 @@ impl Downstreams {
                         let ready = Arc::clone(&self.ready);
                         let deadline = now + timeout.min(TIMEOUT_MAX);
                         let reply = Box::new(move |allowed| {
-                            let awaited = Awaited { from, position, query, allowed };
+                            let awaited = ReadyLookup { from, position, query, allowed };
                             ready.lock().unwrap_or_else(PoisonError::into_inner).push(awaited);
                         });
                         push(requests, Read { deadline, reply });
@@ -278,12 +280,12 @@ impl Downstreams {
             StoreCall::Ask { .. } => None,
             StoreCall::Keep { token } => {
                 if let Some(kept) = self.views.get_mut(&(from, token)) {
-                    kept.until = kept.until.max(now + VIEW_KEPT);
+                    kept.until = kept.until.max(now + VIEW_TTL);
                 }
                 None
             }
             StoreCall::Leave { token } => {
-                self.leave(from, token, now);
+                self.release(from, token, now);
                 None
             }
         }
@@ -313,9 +315,9 @@ impl Downstreams {
             store.kept_outcome(&principal, session, *sequence).map(|outcome| (*sequence, outcome))
         };
         let outcomes = sequences.iter().filter_map(outcome).collect();
-        let until = now + SUBSCRIPTION;
+        let until = now + SUBSCRIPTION_TTL;
         let downstream =
-            Downstream { principal, nonce, session, until, news: Vec::new(), is_due: false };
+            Downstream { principal, nonce, session, until, unsent: Vec::new(), is_due: false };
         self.nodes.insert(from, downstream);
         StoreAnswer::Outcomes { nonce, session, outcomes }
     }
@@ -337,10 +339,10 @@ impl Downstreams {
         if !ready.is_empty()
             && let Some(view) = node.applied.view().map(Arc::new)
         {
-            for Awaited { from, position, query, allowed } in ready {
+            for ReadyLookup { from, position, query, allowed } in ready {
                 self.awaited.remove(&(from, position.token));
                 let response = match allowed {
-                    Ok(()) if self.left.contains_key(&(from, position.token)) => continue,
+                    Ok(()) if self.released.contains_key(&(from, position.token)) => continue,
                     Ok(()) => self.serve_lookup(from, position, &query, &view, node.now()),
                     Err(error) => position.failed(&error),
                 };
@@ -350,14 +352,14 @@ impl Downstreams {
         let responses =
             std::mem::take(&mut *self.responses.lock().unwrap_or_else(|e| e.into_inner()));
         for (to, token, response) in responses {
-            self.askers.remove(&(to, token));
+            self.callers.remove(&(to, token));
             self.send(to, response, network);
         }
         self.budget = ResponseBudget::default();
         for (id, downstream) in self.nodes.iter_mut().filter(|(_, node)| node.is_due) {
             downstream.is_due = false;
             let (nonce, session) = (downstream.nonce, downstream.session);
-            let outcomes = std::mem::take(&mut downstream.news);
+            let outcomes = std::mem::take(&mut downstream.unsent);
             let response = StoreAnswer::Outcomes { nonce, session, outcomes };
             network.send(&[*id], PeerMessage::Answer(response));
         }
@@ -381,11 +383,11 @@ impl Downstreams {
                 let why = "too many lists are being read through this node; try again shortly";
                 return position.unreadable(true, why);
             }
-            let until = now + VIEW_KEPT;
+            let until = now + VIEW_TTL;
             let view = OldView::new(Arc::new(view.without_history()), Some(view.rows().origin()));
-            self.views.insert((to, token), Kept { view, until });
+            self.views.insert((to, token), PinnedView { view, until });
         } else if let Some(kept) = self.views.get_mut(&(to, token)) {
-            kept.until = kept.until.min(now + ENDED_KEPT);
+            kept.until = kept.until.min(now + ENDED_VIEW_TTL);
         }
         StoreAnswer::Found { token, page, found }
     }

@@ -38,7 +38,7 @@ impl Job {
     }
 
     /// Returns whether the deadline has passed or the client has disconnected.
-    pub(super) fn is_over(&self, now: Duration) -> bool {
+    pub(super) fn is_expired(&self, now: Duration) -> bool {
         self.deadline <= now || self.caller.is_gone()
     }
 }

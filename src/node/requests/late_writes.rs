@@ -18,7 +18,7 @@ use std::time::Duration;
 #[derive(Default)]
 pub(super) struct LateWrites {
     /// The sequence number and timeout of the last write that timed out while in flight.
-    given_up: Option<(u64, Duration)>,
+    timed_out: Option<(u64, Duration)>,
     /// How much to subtract from the next write's remaining time: half the timeout of the write
     /// that was applied late. If that write was late only because its timeout was very short, the
     /// margin is small, and hardly affects other clients.
@@ -26,13 +26,13 @@ pub(super) struct LateWrites {
 }
 
 impl LateWrites {
-    pub(super) fn give_up(&mut self, sequence: u64, timeout: Duration) {
-        self.given_up = Some((sequence, timeout));
+    pub(super) fn on_timeout(&mut self, sequence: u64, timeout: Duration) {
+        self.timed_out = Some((sequence, timeout));
     }
 
     /// Records that a write was applied after its client had stopped waiting.
     pub(super) fn applied(&mut self, sequence: u64) {
-        if let Some((_, timeout)) = self.given_up.take_if(|(last, _)| sequence <= *last) {
+        if let Some((_, timeout)) = self.timed_out.take_if(|(last, _)| sequence <= *last) {
             self.margin = timeout / 2;
         }
     }

@@ -33,7 +33,7 @@ pub(crate) struct Latencies {
 /// The counts and latencies of writes and linearizable reads, which are the requests that involve
 /// the leader. They cover the time since the last reset.
 #[derive(Default)]
-pub(crate) struct Arrived {
+pub(crate) struct RequestStats {
     pub(crate) writes: u64,
     pub(crate) reads: u64,
     pub(crate) write_times: MeanLatency,

@@ -5,7 +5,7 @@
 //! fails if its deadline passes first. The leader is not told about the failure, so leadership may
 //! still move a moment later.
 
-use super::table::{Table, Waits};
+use super::table::{Expiring, Table};
 use crate::node::state::events::{RequestError, Transfer};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
@@ -23,27 +23,27 @@ const TRANSFERS_WAITING_MAX: usize = 64;
 /// The wait before the first retry, as a multiple of the election timeout. It doubles with each
 /// retry. Frequent retries would block clients, because the leader pauses writes during each
 /// attempt. If the successor does not start an election, that pause lasts a whole election timeout.
-const REPEAT_ELECTIONS: u32 = 2;
+const RETRY_ELECTIONS: u32 = 2;
 
 /// The maximum number of retries. With the doubling wait, they span enough time for a broken link
 /// to reconnect. Further retries could move leadership after the client has given up.
-const REPEATS_MAX: u32 = 3;
+const RETRIES_MAX: u32 = 3;
 
-struct Waiting {
+struct PendingTransfer {
     transfer: Transfer,
     /// Why the target node was selected, if the transfer has a target.
     reason: Reason,
     /// The leader at the time of the request.
     before: Option<NodeId>,
     sent_at: Duration,
-    repeats: u32,
+    retries: u32,
 }
 
-impl Waits for Waiting {
+impl Expiring for PendingTransfer {
     const NAME: &'static str = "wishes for a leader";
     const WAITING_MAX: usize = TRANSFERS_WAITING_MAX;
 
-    fn is_over(&self, now: Duration) -> bool {
+    fn is_expired(&self, now: Duration) -> bool {
         self.transfer.deadline <= now
     }
 }
@@ -51,7 +51,7 @@ impl Waits for Waiting {
 /// The leadership transfers that are pending on this node.
 #[derive(Default)]
 pub(crate) struct Transfers {
-    waiting: Table<Waiting>,
+    waiting: Table<PendingTransfer>,
     last_token: u64,
     /// The new leader's ballot and the reason why it was selected. Set when a transfer to a
     /// specific node succeeds. The node's event loop takes the value and records it for
@@ -78,7 +78,7 @@ impl Transfers {
         };
         let leader = replica.status().leader;
         // Stop retrying older requests, because they could undo this transfer.
-        self.waiting.rows_mut().for_each(|(_, older)| older.repeats = REPEATS_MAX);
+        self.waiting.rows_mut().for_each(|(_, older)| older.retries = RETRIES_MAX);
         if let Some(to) = transfer.to {
             if leader == Some(to) {
                 self.placed =
@@ -115,8 +115,13 @@ impl Transfers {
             // may change before the deadline.
             Ok(()) | Err(Stays::NoLeader | Stays::NoSuccessor) => {
                 self.last_token += 1;
-                let waiting =
-                    Waiting { transfer, reason, before: leader, sent_at: node.now(), repeats: 0 };
+                let waiting = PendingTransfer {
+                    transfer,
+                    reason,
+                    before: leader,
+                    sent_at: node.now(),
+                    retries: 0,
+                };
                 self.waiting.insert(self.last_token, waiting);
             }
         }
@@ -127,10 +132,10 @@ impl Transfers {
     pub(crate) fn complete(&mut self, node: &Node<impl World>) {
         let Some(replica) = node.replica().filter(|_| !self.waiting.is_empty()) else { return };
         let Some(leader) = replica.status().leader else { return };
-        let is_done = |Waiting { transfer, before, .. }: &Waiting| {
+        let is_done = |PendingTransfer { transfer, before, .. }: &PendingTransfer| {
             transfer.to.map_or(*before != Some(leader), |to| to == leader)
         };
-        for Waiting { transfer, reason, .. } in self.waiting.take(is_done) {
+        for PendingTransfer { transfer, reason, .. } in self.waiting.take(is_done) {
             if transfer.to.is_some() {
                 self.placed =
                     Some(Placed { ballot: replica.status().ballot, reason, age_seconds: 0 });
@@ -141,15 +146,15 @@ impl Transfers {
 
     /// Resends each request whose retry delay has elapsed, unless the leader has changed since the
     /// request was made.
-    pub(crate) fn repeat(&mut self, election_timeout: Duration, node: &mut Node<impl World>) {
+    pub(crate) fn retry(&mut self, election_timeout: Duration, node: &mut Node<impl World>) {
         self.complete(node);
         let now = node.now();
         let Some((replica, effects)) = node.protocol() else { return };
         for (_, waiting) in self.waiting.rows_mut() {
             let is_same = waiting.before.is_none() || waiting.before == replica.status().leader;
-            let due = waiting.sent_at + election_timeout * (REPEAT_ELECTIONS << waiting.repeats);
-            if is_same && waiting.repeats < REPEATS_MAX && due <= now {
-                (waiting.sent_at, waiting.repeats) = (now, waiting.repeats + 1);
+            let due = waiting.sent_at + election_timeout * (RETRY_ELECTIONS << waiting.retries);
+            if is_same && waiting.retries < RETRIES_MAX && due <= now {
+                (waiting.sent_at, waiting.retries) = (now, waiting.retries + 1);
                 let _may_succeed_later = replica.request_transfer(waiting.transfer.to, effects);
             }
         }
@@ -157,17 +162,17 @@ impl Transfers {
 
     /// Stops retrying the transfers whose target does not satisfy `is_wanted`. Transfers that an
     /// operator requested are not affected.
-    pub(crate) fn keep_moves(&mut self, is_wanted: impl Fn(NodeId) -> bool) {
+    pub(crate) fn retain_wanted(&mut self, is_wanted: impl Fn(NodeId) -> bool) {
         for (_, waiting) in self.waiting.rows_mut() {
             if waiting.reason != Reason::Operator && !waiting.transfer.to.is_some_and(&is_wanted) {
-                waiting.repeats = REPEATS_MAX;
+                waiting.retries = RETRIES_MAX;
             }
         }
     }
 
     /// Fails the requests whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Duration, why: &str) {
-        for Waiting { transfer, .. } in self.waiting.take_overdue(now) {
+        for PendingTransfer { transfer, .. } in self.waiting.take_overdue(now) {
             (transfer.reply)(Err(RequestError::NoQuorum(format!(
                 "leadership did not move before the deadline ({why}); try again"
             ))));

@@ -40,7 +40,7 @@ use std::time::Duration;
 /// The longest time that a forwarded watch poll may wait for events on the peer that serves it. The
 /// peer does not respond while it waits. After a longer wait, this node would conclude that the
 /// peer is stuck, and fail over.
-const PASSED_ON_WAIT_MAX: Duration = Duration::from_secs(1);
+const FORWARDED_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A forwarded request has a token (a number) that matches it with its response. The tokens of this
 /// module count up from this value, so that they do not collide with the tokens of simple key
@@ -54,7 +54,7 @@ const CLEARING_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) type Ticket = (u64, u64);
 
 /// A follow-up step that a reply callback leaves for the driver.
-pub(crate) enum Next {
+pub(crate) enum FollowUp {
     Route(Job),
     /// Run the query now: the store includes every write acknowledged before the query arrived.
     Serve(Job),
@@ -72,10 +72,10 @@ pub(crate) enum Next {
 }
 
 #[derive(Clone, Default)]
-struct Mailbox(Arc<Mutex<Vec<Next>>>);
+struct Mailbox(Arc<Mutex<Vec<FollowUp>>>);
 
 impl Mailbox {
-    fn push(&self, next: Next) {
+    fn push(&self, next: FollowUp) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(next);
     }
 }
@@ -154,7 +154,7 @@ impl Check {
         let (caller, deadline) = (self.subject.caller().clone(), self.subject.deadline());
         let mailbox = self.mailbox.clone();
         let reply = Box::new(move |response| self.on_response(stage, response));
-        mailbox.push(Next::Route(Job::new(request, purpose, caller, deadline, reply)));
+        mailbox.push(FollowUp::Route(Job::new(request, purpose, caller, deadline, reply)));
     }
 
     fn on_response(self, stage: Stage, response: Result<Answer, RequestError>) {
@@ -162,13 +162,13 @@ impl Check {
             (_, Err(error)) => self.fail(error),
             (_, Ok(Answer::NoSpace(why))) => self.fail(RequestError::parse_no_space(&why)),
             (Stage::Check, Ok(Answer::Passed { cluster_version })) => {
-                self.mailbox.push(Next::Version(cluster_version));
+                self.mailbox.push(FollowUp::Version(cluster_version));
                 self.pass();
             }
             (Stage::Check, Ok(Answer::Refused(refusal))) => self.refuse(refusal),
             // The peer's version does not support checks.
             (Stage::Check, Ok(Answer::Response(_))) => {
-                self.mailbox.push(Next::Version(HISTORY_VERSION));
+                self.mailbox.push(FollowUp::Version(HISTORY_VERSION));
                 let leases = self.subject.request().map(holders::used_by).unwrap_or_default();
                 self.query_lease_keys(leases);
             }
@@ -183,8 +183,8 @@ impl Check {
 
     fn pass(self) {
         self.mailbox.push(match self.subject {
-            Subject::Write(write) => Next::Write(write),
-            Subject::Renewal(job) => Next::Route(job),
+            Subject::Write(write) => FollowUp::Write(write),
+            Subject::Renewal(job) => FollowUp::Route(job),
         });
     }
 
@@ -235,7 +235,7 @@ impl PendingWrite {
     fn query_results(self, purpose: Purpose) {
         let PendingWrite { mailbox, caller, request, deadline, reply } = self;
         let reply = Box::new(move |response| reply(results_in(response)));
-        mailbox.push(Next::Route(Job::new(request, purpose, caller, deadline, reply)));
+        mailbox.push(FollowUp::Route(Job::new(request, purpose, caller, deadline, reply)));
     }
 }
 
@@ -255,11 +255,11 @@ pub(crate) struct Queries {
     pub(crate) renewals: Renewals,
     pub(crate) reads: Reads,
     mailbox: Mailbox,
-    passed_on: u64,
+    forwarded: u64,
 }
 
 impl Queries {
-    pub(crate) fn take_mail(&mut self) -> Vec<Next> {
+    pub(crate) fn take_follow_ups(&mut self) -> Vec<FollowUp> {
         std::mem::take(&mut self.mailbox.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -295,11 +295,17 @@ impl Queries {
                 Ok(Answer::NoSpace(why)) => Err(RequestError::parse_no_space(&why)),
                 other => other.map(drop),
             };
-            mailbox.push(Next::SpaceChecked(ticket, result));
+            mailbox.push(FollowUp::SpaceChecked(ticket, result));
         });
         let (purpose, caller) =
             (Purpose::Check { request_id: write.scoped_id() }, write.caller.clone());
-        self.mailbox.push(Next::Route(Job::new(request, purpose, caller, write.deadline, reply)));
+        self.mailbox.push(FollowUp::Route(Job::new(
+            request,
+            purpose,
+            caller,
+            write.deadline,
+            reply,
+        )));
     }
 
     /// Starts an empty linearizable read, in order to free capacity in the write window (the limit
@@ -311,11 +317,11 @@ impl Queries {
     pub(crate) fn clear_window(&self, now: Duration) {
         let mailbox = self.mailbox.clone();
         let reply = Box::new(move |response: Result<Answer, RequestError>| {
-            mailbox.push(Next::Cleared { has_response: response.is_ok() });
+            mailbox.push(FollowUp::Cleared { has_response: response.is_ok() });
         });
         let (request, caller) = (Request::txn(Txn::default()), Caller::named(""));
         let job = Job::new(request, Purpose::Respond, caller, now + CLEARING_TIMEOUT, reply);
-        self.mailbox.push(Next::Route(job));
+        self.mailbox.push(FollowUp::Route(job));
     }
 
     /// Routes a query: serves it at once, waits for a read index first, or forwards it to a node
@@ -349,7 +355,7 @@ impl Queries {
         }
         let (mailbox, deadline) = (self.mailbox.clone(), job.deadline);
         let reply = Box::new(move |confirmed| match confirmed {
-            Ok(()) => mailbox.push(Next::Serve(job)),
+            Ok(()) => mailbox.push(FollowUp::Serve(job)),
             Err(error) => (job.reply)(Err(error)),
         });
         requests.push_read(Read { deadline, reply });
@@ -384,11 +390,11 @@ impl Queries {
 
     fn pass_on(&mut self, mut job: Job, node: &Node<impl World>, upstream: &mut Upstream) {
         if let Request::Watch(poll) = &mut job.query.request {
-            let wait = PASSED_ON_WAIT_MAX.min(job.deadline.saturating_sub(node.now()) / 2);
+            let wait = FORWARDED_WAIT_MAX.min(job.deadline.saturating_sub(node.now()) / 2);
             poll.wait_millis = poll.wait_millis.min(wait.as_millis() as u64);
         }
-        self.passed_on += 1;
-        upstream.query(FIRST_TOKEN + self.passed_on, job);
+        self.forwarded += 1;
+        upstream.query(FIRST_TOKEN + self.forwarded, job);
     }
 }
 

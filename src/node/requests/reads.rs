@@ -148,7 +148,7 @@ impl Reads {
             return Vec::new();
         }
         let view = node.applied.view();
-        self.follow_running(view.as_ref(), node.now());
+        self.poll_running(view.as_ref(), node.now());
         let Some(view) = view else {
             return [&mut self.untried, &mut self.large]
                 .into_iter()
@@ -167,7 +167,7 @@ impl Reads {
     /// Interrupts each large read that has passed its deadline or keeps compacted history in
     /// memory, and cleans up finished reads. If an interrupted read has not reached its deadline,
     /// it is queued again to run on a newer view.
-    fn follow_running(&mut self, view: Option<&StoreView>, now: Duration) {
+    fn poll_running(&mut self, view: Option<&StoreView>, now: Duration) {
         let first_kept = view.map_or(u64::MAX, |view| view.history().first());
         for running in &self.running {
             let keeps_garbage = running.first_revision.is_some_and(|first| first < first_kept);
@@ -179,7 +179,7 @@ impl Reads {
         let ended: Vec<Running> = self.running.extract_if(.., has_ended).collect();
         for Running { control, .. } in ended {
             match control.stopped.lock().unwrap_or_else(PoisonError::into_inner).take() {
-                Some(job) if job.is_over(now) => (job.reply)(Err(too_late(&job.caller))),
+                Some(job) if job.is_expired(now) => (job.reply)(Err(too_late(&job.caller))),
                 Some(job) => self.queue_large(job),
                 None => {}
             }
@@ -224,7 +224,7 @@ impl Reads {
     /// Fails the queued reads whose deadline has passed or whose client has disconnected.
     pub(crate) fn expire(&mut self, now: Duration) {
         for queue in [&mut self.untried, &mut self.large] {
-            for job in queue.extract(|job| job.is_over(now)) {
+            for job in queue.extract(|job| job.is_expired(now)) {
                 (job.reply)(Err(too_late(&job.caller)));
             }
         }

@@ -47,7 +47,7 @@ impl Removal {
     }
 
     /// Updates the state from the newest configuration.
-    pub(crate) fn follow(&mut self, node: &Node<impl World>) {
+    pub(crate) fn update(&mut self, node: &Node<impl World>) {
         let Some(newest) = node.newest() else { return };
         let is_listed = || newest.removed().contains(&node.id());
         if newest.member(node.id()).is_some() {

@@ -49,21 +49,21 @@ const BATCHES_MAX: usize = 4;
 /// Without this rule, new renewals could not be proposed until that slot was done. A second
 /// expensive write could enter the log in the meantime, and the renewals would have to wait for
 /// that write too.
-const BATCH_GROWS_FOR: Duration = Duration::from_millis(100);
+const BATCH_DELAY_MAX: Duration = Duration::from_millis(100);
 
-/// The hard limit on batches in flight, including those sent because of `BATCH_GROWS_FOR`.
+/// The hard limit on batches in flight, including those sent because of `BATCH_DELAY_MAX`.
 const LATE_BATCHES_MAX: usize = 128;
 
-struct Waiting {
+struct PendingRenewal {
     lease: LeaseId,
     /// The client, if its permission to renew the lease still has to be checked.
-    unjudged: Option<Caller>,
+    unchecked: Option<Caller>,
     deadline: Duration,
     reply: Reply<Answer>,
 }
 
 struct Batch {
-    waiting: Vec<Waiting>,
+    waiting: Vec<PendingRenewal>,
     made: Duration,
     /// When the batch was last proposed.
     tried: Option<Duration>,
@@ -78,7 +78,7 @@ fn response(lease: LeaseId, store: &Store<MemoryEngine>) -> Answer {
 pub(crate) struct Renewals {
     /// A random id for this process, generated when the first batch is sent.
     incarnation: Option<u64>,
-    unsent: VecDeque<Waiting>,
+    unsent: VecDeque<PendingRenewal>,
     batches: BTreeMap<u64, Batch>,
     last_batch: u64,
     last_batch_made: Duration,
@@ -101,16 +101,16 @@ impl Renewals {
             let why = format!("{WAITING_MAX} renewals wait at this node already; use another");
             return reply(Err(RequestError::Busy(why)));
         }
-        self.unsent.push_back(Waiting {
+        self.unsent.push_back(PendingRenewal {
             lease,
-            unjudged: (!is_allowed).then_some(caller),
+            unchecked: (!is_allowed).then_some(caller),
             deadline,
             reply,
         });
     }
 
     fn can_add_batch(&self, now: Duration) -> bool {
-        let is_late = now >= self.last_batch_made + BATCH_GROWS_FOR;
+        let is_late = now >= self.last_batch_made + BATCH_DELAY_MAX;
         self.batches.len() < if is_late { LATE_BATCHES_MAX } else { BATCHES_MAX }
     }
 
@@ -138,7 +138,7 @@ impl Renewals {
         for (number, Batch { waiting, tried, .. }) in &mut self.batches {
             if is_new_leader || tried.is_none_or(|tried| tried + retry <= now) {
                 *tried = Some(now);
-                let allowed = waiting.iter().filter(|one| one.unjudged.is_none());
+                let allowed = waiting.iter().filter(|one| one.unchecked.is_none());
                 let leases =
                     allowed.map(|one| one.lease).collect::<BTreeSet<_>>().into_iter().collect();
                 let deadline = waiting.iter().map(|one| one.deadline).max().unwrap_or(now);
@@ -157,8 +157,8 @@ impl Renewals {
         };
         for waiting in batch.waiting {
             let lease = waiting.lease;
-            match waiting.unjudged.as_ref().and_then(|it| store.may_renew(lease, it.requester())) {
-                Some(true) => self.unsent.push_back(Waiting { unjudged: None, ..waiting }),
+            match waiting.unchecked.as_ref().and_then(|it| store.may_renew(lease, it.requester())) {
+                Some(true) => self.unsent.push_back(PendingRenewal { unchecked: None, ..waiting }),
                 Some(false) => (waiting.reply)(Ok(Answer::Refused(Refusal::ForeignLease(lease)))),
                 None => (waiting.reply)(Ok(response(lease, store))),
             }
@@ -172,8 +172,8 @@ impl Renewals {
 
     /// Fails the renewals whose deadline has passed, and returns whether there were any.
     pub(crate) fn expire(&mut self, now: Duration, why: impl Fn() -> String) -> bool {
-        let is_late = |waiting: &mut Waiting| waiting.deadline <= now;
-        let mut late: Vec<Waiting> = Vec::new();
+        let is_late = |waiting: &mut PendingRenewal| waiting.deadline <= now;
+        let mut late: Vec<PendingRenewal> = Vec::new();
         for batch in self.batches.values_mut() {
             late.extend(batch.waiting.extract_if(.., is_late));
         }
@@ -184,7 +184,7 @@ impl Renewals {
             self.unsent = unsent.into();
         }
         let has_timeout = !late.is_empty();
-        for Waiting { reply, .. } in late {
+        for PendingRenewal { reply, .. } in late {
             reply(Err(RequestError::NoQuorum(format!(
                 "no quorum confirmed the renewal before its deadline ({}); renew again",
                 why()

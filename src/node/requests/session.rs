@@ -20,7 +20,7 @@ use std::time::Duration;
 /// A session that has been idle for this long is treated as possibly expired. The store expires a
 /// session only after twice this time. The margin allows for the time that a command takes to reach
 /// the store.
-const DOUBTFUL_AFTER: Duration = Duration::from_nanos(SESSION_TTL / 2);
+const IDLE_MAX: Duration = Duration::from_nanos(SESSION_TTL / 2);
 
 #[derive(Debug)]
 enum SessionState {
@@ -39,13 +39,13 @@ pub(crate) struct NodeSession {
     /// When this node last tried to open a session.
     tried: Option<Duration>,
     /// The latest local time at which the session is known to have been alive.
-    proven: Duration,
+    alive_at: Duration,
 }
 
 impl NodeSession {
     pub(crate) fn new(principal: String) -> NodeSession {
-        let (state, waiting, proven) = (SessionState::Closed, BTreeSet::new(), Duration::ZERO);
-        NodeSession { principal, state, next: 1, waiting, tried: None, proven }
+        let (state, waiting, alive_at) = (SessionState::Closed, BTreeSet::new(), Duration::ZERO);
+        NodeSession { principal, state, next: 1, waiting, tried: None, alive_at }
     }
 
     /// Returns how many sequence numbers are in use, and the limit.
@@ -88,7 +88,7 @@ impl NodeSession {
     }
 
     /// Returns whether `principal` is the name under which this node opens its sessions.
-    pub(super) fn is_of(&self, principal: &str) -> bool {
+    pub(super) fn has_principal(&self, principal: &str) -> bool {
         principal == self.principal
     }
 
@@ -114,7 +114,7 @@ impl NodeSession {
             return false;
         }
         self.state = SessionState::Open { nonce, id };
-        self.proven = self.tried.unwrap_or_default();
+        self.alive_at = self.tried.unwrap_or_default();
         self.next = 1;
         self.waiting.clear();
         true
@@ -124,13 +124,13 @@ impl NodeSession {
     /// command was first sent. The command was executed after that time, which proves that the
     /// session had not expired by then.
     pub(crate) fn used(&mut self, sent: Duration) {
-        self.proven = self.proven.max(sent);
+        self.alive_at = self.alive_at.max(sent);
     }
 
     /// Returns whether the session may have expired unnoticed. The local clock can be wrong, so
     /// correctness must not depend on a result of `false`.
-    pub(super) fn is_doubtful(&self, now: Duration) -> bool {
-        now.saturating_sub(self.proven) > DOUBTFUL_AFTER
+    pub(super) fn may_have_expired(&self, now: Duration) -> bool {
+        now.saturating_sub(self.alive_at) > IDLE_MAX
     }
 
     /// Marks the session as closed. Pending writes need new sequence numbers in the next session.

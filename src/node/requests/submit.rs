@@ -129,7 +129,7 @@ impl ProposalQueue {
                 (waiting.write.reply)(Err(RequestError::unknown_outcome(why)));
             }
         }
-        self.requests.unnumber();
+        self.requests.clear_sequences();
         self.open_session(node);
     }
 
@@ -143,7 +143,7 @@ impl ProposalQueue {
         // A node without a store always gets its outcomes from other nodes.
         let Some(store) = node.applied.store() else { return };
         if planted!(InstallRenumbers) {
-            self.requests.unnumber();
+            self.requests.clear_sequences();
         }
         let nonce = self.session.nonce();
         let found = store.session_of(self.session.principal(), nonce);
@@ -166,7 +166,7 @@ impl ProposalQueue {
     }
 
     /// Returns the session under which to submit a write, or `None` if the write must wait.
-    /// `has_left` is true if the write was submitted before.
+    /// `was_sent` is true if the write was submitted before.
     ///
     /// If the session turns out to have expired, only a node that applies every slot knows that its
     /// writes were not executed. A node that has no store, or is about to install a snapshot, would
@@ -175,7 +175,7 @@ impl ProposalQueue {
     /// new session.
     fn session_for_write(
         &mut self,
-        has_left: bool,
+        was_sent: bool,
         node: &mut Node<impl World>,
     ) -> Option<SessionId> {
         let Some(session) = self.session.id() else {
@@ -185,14 +185,14 @@ impl ProposalQueue {
             return None;
         };
         let applies_all = node.applied.store().is_some() && !node.lacks_entries();
-        let is_safe = applies_all || !self.session.is_doubtful(node.now());
-        if is_safe || has_left {
+        let is_safe = applies_all || !self.session.may_have_expired(node.now());
+        if is_safe || was_sent {
             // A retry always uses the same session as the first attempt. Under a new session, the
             // store would not recognize it as a duplicate.
             return Some(session);
         }
         if !self.requests.has_submitted() {
-            self.requests.unnumber();
+            self.requests.clear_sequences();
             self.open_session(node);
         }
         None
@@ -243,7 +243,7 @@ impl ProposalQueue {
 
     /// Handles a command that was chosen but ignored, because a deposed leader proposed it. If its
     /// write is still pending here, schedules a retry.
-    pub(crate) fn void(&mut self, command: &Command) {
+    pub(crate) fn on_ignored(&mut self, command: &Command) {
         let is_own = self.session.id() == Some(command.session);
         if let Some(token) = self.requests.by_sequence(command.sequence).filter(|_| is_own) {
             self.requests.refused(token);
@@ -252,10 +252,10 @@ impl ProposalQueue {
 
     fn submit_write(&mut self, token: u64, node: &mut Node<impl World>) {
         let now = node.now();
-        let waiting = self.requests.writes.get(&token).filter(|waiting| waiting.may_leave(now));
+        let waiting = self.requests.writes.get(&token).filter(|waiting| waiting.may_submit(now));
         let Some(waiting) = waiting else { return };
-        let has_left = waiting.attempts > 0;
-        let Some(session) = self.session_for_write(has_left, node) else { return };
+        let was_sent = waiting.attempts > 0;
+        let Some(session) = self.session_for_write(was_sent, node) else { return };
         let leaderless = node.replica().is_some_and(|replica| replica.passes_on_to().is_none());
         let Some(waiting) = self.requests.writes.get_mut(&token) else { return };
         waiting.awaits_election = leaderless;
@@ -265,15 +265,15 @@ impl ProposalQueue {
         let request_id = waiting.write.scoped_id();
         // Send the remaining time only from cluster version 4 on. Older nodes would misread it as
         // part of the command.
-        let left = node.applied.has_marks().then(|| waiting.last_chance().saturating_sub(now));
-        let left = left.map(|left| if has_left { left } else { self.late.shorten(left) });
+        let left = node.applied.has_marks().then(|| waiting.propose_by().saturating_sub(now));
+        let left = left.map(|left| if was_sent { left } else { self.late.shorten(left) });
         let (requester, operation) =
             (requester_in_log(&waiting.write, node), operation_in_log(&waiting.write, node));
         let goes_alone =
             waiting.demand.fills_window() && node.applied.writable_version() >= BUDGET_VERSION;
         let numbered = waiting.sequence.filter(|_| !planted!(RetryIsNew));
         let sequence = numbered.unwrap_or_else(|| self.session.issue());
-        self.requests.number(token, sequence);
+        self.requests.set_sequence(token, sequence);
         let command = self.session.command(session, sequence, requester, request_id, operation);
         let command = encode_command(&command, left);
         node.propose(token, if goes_alone { alone(command) } else { command });
@@ -317,7 +317,7 @@ impl ProposalQueue {
 
     /// Handles a reconnect. If requests are sent through `peer`, resubmits them, because they may
     /// have been lost with the old connection.
-    pub(crate) fn send_anew(&mut self, peer: NodeId, node: &mut Node<impl World>) {
+    pub(crate) fn on_reconnect(&mut self, peer: NodeId, node: &mut Node<impl World>) {
         let Some((replica, _)) = node.protocol() else { return };
         replica.linked(peer);
         if replica.passes_on_to() == Some(peer) {
@@ -355,11 +355,7 @@ impl ProposalQueue {
     ///
     /// This must run before the next batch of commands is sent. Requests that waited for an
     /// election then get into the new leader's first batch, and need no additional disk sync.
-    pub(crate) fn follow_leadership(
-        &mut self,
-        node: &mut Node<impl World>,
-        outlook: &mut PeerTable,
-    ) {
+    pub(crate) fn follow_leadership(&mut self, node: &mut Node<impl World>, peers: &mut PeerTable) {
         let Some(replica) = node.replica() else { return };
         let status = replica.status();
         let ballot = status.leader.map_or(Ballot::ZERO, |_| status.ballot);
@@ -369,7 +365,7 @@ impl ProposalQueue {
         }
         self.leadership = leadership;
         if status.leader.is_some_and(|leader| leader != node.id()) {
-            outlook.follow();
+            peers.follow();
         }
         if leadership.is_some() {
             // The local replica buffers submitted writes until its next flush, and will then
@@ -400,7 +396,7 @@ impl ProposalQueue {
     ) {
         if let Operation::OpenSession { nonce } = command.operation {
             if let Outcome::SessionOpened(id) = outcome
-                && self.session.is_of(&command.principal)
+                && self.session.has_principal(&command.principal)
             {
                 self.session_opened(id, nonce, node);
             }
@@ -479,13 +475,13 @@ impl ProposalQueue {
     }
 
     /// Fails all requests, because this node has been removed from the cluster.
-    pub(crate) fn give_up(&mut self) {
+    pub(crate) fn fail_all(&mut self) {
         for waiting in self.requests.take_all_writes() {
             if let Some(sequence) = waiting.sequence {
                 self.session.settle(sequence);
             }
-            let has_left = waiting.attempts > 0;
-            let error = if has_left { removal::unknown_outcome() } else { removal::refusal() };
+            let was_sent = waiting.attempts > 0;
+            let error = if was_sent { removal::unknown_outcome() } else { removal::refusal() };
             (waiting.write.reply)(Err(error));
         }
         for read in self.requests.overdue_reads(Duration::MAX) {
@@ -499,7 +495,7 @@ impl ProposalQueue {
         for waiting in self.requests.overdue_writes(now) {
             if let Some(sequence) = waiting.sequence {
                 self.session.settle(sequence);
-                self.late.give_up(sequence, waiting.timeout());
+                self.late.on_timeout(sequence, waiting.timeout());
             }
             let limit = if waiting.write.deadline <= now {
                 "before its deadline"

@@ -7,7 +7,7 @@ use std::ops::Deref;
 use std::time::Duration;
 
 /// A kind of request that can be stored in a `Table`.
-pub(crate) trait Waits {
+pub(crate) trait Expiring {
     /// The name of the queue in diagnostics.
     const NAME: &'static str;
 
@@ -15,7 +15,7 @@ pub(crate) trait Waits {
     const WAITING_MAX: usize;
 
     /// Returns whether the request should stop waiting, usually because its deadline has passed.
-    fn is_over(&self, now: Duration) -> bool;
+    fn is_expired(&self, now: Duration) -> bool;
 }
 
 /// Pending requests, keyed by a *token* (a number that identifies the request). Dereferences to a
@@ -39,7 +39,7 @@ impl<T> Deref for Table<T> {
     }
 }
 
-impl<T: Waits> Table<T> {
+impl<T: Expiring> Table<T> {
     pub(crate) fn is_full(&self) -> bool {
         self.0.len() >= T::WAITING_MAX
     }
@@ -81,6 +81,6 @@ impl<T: Waits> Table<T> {
 
     /// Removes the requests that have expired. The caller must reply to them.
     pub(crate) fn take_overdue(&mut self, now: Duration) -> Vec<T> {
-        self.take(|request| request.is_over(now))
+        self.take(|request| request.is_expired(now))
     }
 }

@@ -48,7 +48,7 @@ pub(crate) struct Needs {
     /// A compaction of the history or a new history limit, if either is due.
     pub(crate) history: Option<Upkeep>,
     /// Whether the history is so large that writes will soon have to wait for a compaction.
-    pub(crate) is_pressing: bool,
+    pub(crate) is_urgent: bool,
     pub(crate) needs_memory_of_ids: bool,
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct UpkeepTimer {
 impl UpkeepTimer {
     /// Proposes the entries that are due. Called on each tick of the driver.
     pub(crate) fn tick(&mut self, needs: Needs, node: &mut Node<impl World>) {
-        let Needs { history, is_pressing, needs_memory_of_ids } = needs;
+        let Needs { history, is_urgent, needs_memory_of_ids } = needs;
         if !node.applied.has_marks() {
             return;
         }
@@ -97,7 +97,7 @@ impl UpkeepTimer {
         // queue.
         let slot = node.applied.slot().0;
         let is_due = self.proposed.is_none_or(|(when, before)| {
-            let pause = if is_pressing { Duration::ZERO } else { PROPOSE_INTERVAL };
+            let pause = if is_urgent { Duration::ZERO } else { PROPOSE_INTERVAL };
             now >= when + if slot > before { pause } else { TICK_INTERVAL }
         });
         if let Some(upkeep) = upkeep.filter(|_| is_due) {

@@ -12,7 +12,7 @@ use super::job::Job;
 use super::pools::RENEWALS_MAX;
 use super::removal;
 use super::submit::ProposalQueue;
-use super::table::{Table, Waits};
+use super::table::{Expiring, Table};
 use super::waiting::{PROBE_KEY, READS_WAITING_MAX};
 use crate::node::state::caller::Caller;
 use crate::node::state::events::{Lookup, Reply, RequestError};
@@ -61,7 +61,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(2);
 const STUCK_ELECTIONS: u32 = 2;
 
 /// The stuck timeout is at least this many times the silence timeout.
-const STUCK_PATIENCES: u32 = 4;
+const STUCK_FACTOR: u32 = 4;
 
 /// The stuck timeout doubles each time that the next upstream is stuck too, up to this many times.
 /// If all learners are stuck, frequent failovers would only abort the listings in progress.
@@ -95,7 +95,7 @@ impl Default for Polls {
 }
 
 /// A paginated listing in progress.
-struct Begun {
+struct OpenListing {
     /// When the latest page arrived.
     read: Duration,
     /// When the view was last used or kept alive.
@@ -108,7 +108,7 @@ enum Wanted {
     Query { query: Question, caller: Caller, reply: Reply<Answer>, permit: Option<Permit> },
 }
 
-struct Waiting {
+struct Forwarded {
     wanted: Wanted,
     /// How many pages of the listing have already been read.
     page: u64,
@@ -118,7 +118,7 @@ struct Waiting {
     sent: Option<Duration>,
 }
 
-impl Waiting {
+impl Forwarded {
     fn call(&self, token: u64, now: Duration) -> StoreCall {
         let (page, timeout) = (self.page, self.deadline.saturating_sub(now));
         match &self.wanted {
@@ -162,11 +162,11 @@ impl Waiting {
     }
 }
 
-impl Waits for Waiting {
+impl Expiring for Forwarded {
     const NAME: &'static str = "look-ups waiting";
     const WAITING_MAX: usize = READS_WAITING_MAX + with_reserve(POLLS_MAX) + 2 * RENEWALS_MAX;
 
-    fn is_over(&self, now: Duration) -> bool {
+    fn is_expired(&self, now: Duration) -> bool {
         self.deadline <= now
             || matches!(&self.wanted, Wanted::Query { caller, .. } if caller.is_gone())
     }
@@ -184,10 +184,10 @@ pub(crate) struct Upstream {
     /// How long the upstream has left polls unanswered.
     silence: Stopwatch,
     timeout: Duration,
-    lookups: Table<Waiting>,
+    lookups: Table<Forwarded>,
     polls: Polls,
     /// The listings for which the upstream holds a view.
-    begun: BTreeMap<u64, Begun>,
+    listings: BTreeMap<u64, OpenListing>,
     /// The time since which writes have been waiting without any result from the upstream.
     unsettled: Option<Duration>,
     /// The last time at which this node knew no leader. No upstream can make progress without a
@@ -217,8 +217,8 @@ impl Upstream {
     /// Returns whether to postpone a failover because it would abort a listing in progress. It is
     /// postponed if no client's lookup is waiting, and no health probe has waited for long.
     fn protects_listing(&self, now: Duration) -> bool {
-        let is_recent = |it: &Waiting| it.sent.is_none_or(|sent| now < sent + STUCK_AFTER);
-        !self.begun.is_empty()
+        let is_recent = |it: &Forwarded| it.sent.is_none_or(|sent| now < sent + STUCK_AFTER);
+        !self.listings.is_empty()
             && self.lookups.values().all(|it| it.is_health_probe() && is_recent(it))
     }
 
@@ -232,7 +232,7 @@ impl Upstream {
     }
 
     /// Records that the upstream has delivered a result, and so is not stuck.
-    fn got_on(&mut self) {
+    fn made_progress(&mut self) {
         self.unsettled = None;
         self.stuck = 0;
     }
@@ -242,7 +242,7 @@ impl Upstream {
     fn is_stuck(&self, limit: Duration, now: Duration) -> bool {
         let limit = limit * 2_u32.pow(self.stuck.min(STUCK_DOUBLINGS_MAX));
         let waited = |since: Duration| now.saturating_sub(since) > limit;
-        let waits = |waiting: &Waiting| {
+        let waits = |waiting: &Forwarded| {
             let needs_leader = !matches!(waiting.wanted, Wanted::Page { linearizable: false, .. });
             let mut floor = if needs_leader { self.leaderless } else { Duration::ZERO };
             if waiting.may_take_long() {
@@ -257,7 +257,7 @@ impl Upstream {
     /// If a client's read is slow, returns an empty read to send to the upstream. A response to the
     /// empty read shows that the upstream is not stuck, and that the client's read is expensive.
     fn probe(&mut self, now: Duration) -> Option<StoreCall> {
-        let is_slow = |waiting: &Waiting| {
+        let is_slow = |waiting: &Forwarded| {
             waiting.may_take_long() && waiting.sent.is_some_and(|at| now >= at + PROBE_INTERVAL)
         };
         (self.probes.is_due(now) && self.lookups.values().any(|it| is_slow(it))).then(|| {
@@ -292,7 +292,7 @@ impl Upstream {
     }
 
     fn wait_for(&mut self, token: u64, wanted: Wanted, page: u64, deadline: Duration) {
-        let waiting = Waiting { wanted, page, deadline, tried: None, sent: None };
+        let waiting = Forwarded { wanted, page, deadline, tried: None, sent: None };
         if self.lookups.is_full() {
             let why =
                 format!("{} reads wait at this node already; try again shortly", self.pending());
@@ -302,14 +302,14 @@ impl Upstream {
     }
 
     /// Ends a listing that the client no longer needs.
-    pub(crate) fn leave(&mut self, token: u64, network: &mut Network<impl Peers>) {
+    pub(crate) fn release(&mut self, token: u64, network: &mut Network<impl Peers>) {
         self.lookups.remove(&token);
-        self.leave_view(token, network);
+        self.release_view(token, network);
     }
 
     /// Tells the upstream that the view which it keeps for this token is no longer needed.
-    fn leave_view(&mut self, token: u64, network: &mut Network<impl Peers>) {
-        self.begun.remove(&token);
+    fn release_view(&mut self, token: u64, network: &mut Network<impl Peers>) {
+        self.listings.remove(&token);
         if let Some(upstream) = self.id {
             let token = self.base.wrapping_add(token);
             network.send(&[upstream], PeerMessage::Call(StoreCall::Leave { token }));
@@ -325,7 +325,7 @@ impl Upstream {
     ) {
         // If this node has since obtained a store, its earlier lookups still use the upstream.
         let has_store = node.applied.store().is_some();
-        if (has_store && self.lookups.is_empty() && self.begun.is_empty())
+        if (has_store && self.lookups.is_empty() && self.listings.is_empty())
             || node.replica().is_none()
         {
             return;
@@ -359,7 +359,7 @@ impl Upstream {
         }
         if self.polled.is_none_or(|sent| now.saturating_sub(sent) >= POLL_INTERVAL) {
             self.polled = Some(now);
-            self.silence.goes_on(now);
+            self.silence.resume(now);
             network.send(&[upstream], PeerMessage::Call(proposals.outcomes_request()));
             if let Some(probe) = self.probe(now) {
                 network.send(&[upstream], PeerMessage::Call(probe));
@@ -369,9 +369,9 @@ impl Upstream {
 
     /// Sends keep-alives for the views of slowly read listings.
     fn keep_views(&mut self, now: Duration, network: &mut Network<impl Peers>) {
-        self.begun.retain(|_, list| now.saturating_sub(list.read) < LIST_IDLE_MAX);
+        self.listings.retain(|_, list| now.saturating_sub(list.read) < LIST_IDLE_MAX);
         let Some(upstream) = self.id else { return };
-        for (token, list) in &mut self.begun {
+        for (token, list) in &mut self.listings {
             if now.saturating_sub(list.kept) >= KEEPALIVE_INTERVAL {
                 list.kept = now;
                 let token = self.base.wrapping_add(*token);
@@ -381,12 +381,12 @@ impl Upstream {
     }
 
     /// Returns whether the upstream is stuck. This is evaluated only once per poll interval.
-    fn gets_nowhere(&self, election_timeout: Duration, now: Duration) -> bool {
+    fn check_stuck(&self, election_timeout: Duration, now: Duration) -> bool {
         if self.polled.is_some_and(|sent| now.saturating_sub(sent) < POLL_INTERVAL) {
             return false;
         }
         let elections = election_timeout * STUCK_ELECTIONS;
-        let timeout = self.timeout.max(SILENCE_TIMEOUT) * STUCK_PATIENCES;
+        let timeout = self.timeout.max(SILENCE_TIMEOUT) * STUCK_FACTOR;
         self.is_stuck(STUCK_AFTER.max(elections).max(timeout), now)
     }
 
@@ -395,11 +395,11 @@ impl Upstream {
     fn choose(&mut self, node: &Node<impl World>, network: &Network<impl Peers>) {
         let now = node.now();
         let timeout = self.timeout.max(SILENCE_TIMEOUT);
-        let silent = self.silence.lasted(now) > timeout;
-        let link = |id: NodeId| network.outlook.link(id);
+        let silent = self.silence.elapsed(now) > timeout;
+        let link = |id: NodeId| network.peers.link(id);
         let Some(newest) = node.newest() else { return };
         let keeps_store = |id: &NodeId| {
-            let peer = network.outlook.peer(*id);
+            let peer = network.peers.peer(*id);
             *id != node.id() && peer.is_none_or(|peer| peer.keeps_store != Some(false))
         };
         let mut learners: Vec<NodeId> = newest.learners().filter(keeps_store).collect();
@@ -411,7 +411,7 @@ impl Upstream {
         // Leave a disconnected or stuck upstream only if another learner is connected.
         let better =
             |upstream| learners.iter().any(|id| *id != upstream && link(*id) == Some(true));
-        let is_stuck = self.gets_nowhere(network.election_timeout(), now);
+        let is_stuck = self.check_stuck(network.election_timeout(), now);
         let broken = |upstream| link(upstream) == Some(false);
         if self.id.is_some_and(|upstream| {
             !silent && !((broken(upstream) || is_stuck) && better(upstream))
@@ -430,8 +430,8 @@ impl Upstream {
         // Move on from a silent upstream even if no other learner appears connected, because the
         // connection states may be out of date.
         let is_apt = |id: NodeId| !silent || Some(id) != self.id;
-        let stands = rotated.iter().find(|id| link(**id) == Some(true) && is_apt(**id));
-        let next = stands.or(rotated.first()).copied();
+        let connected = rotated.iter().find(|id| link(**id) == Some(true) && is_apt(**id));
+        let next = connected.or(rotated.first()).copied();
         if silent {
             self.timeout = (timeout * 2).min(SILENCE_TIMEOUT_MAX);
         } else if is_stuck {
@@ -441,7 +441,7 @@ impl Upstream {
         self.unsettled = None;
         if next != self.id {
             self.id = next;
-            self.fail_continued();
+            self.fail_listings();
             // Send all pending requests to the new upstream at once.
             self.polled = None;
             for (_, waiting) in self.lookups.rows_mut() {
@@ -451,8 +451,8 @@ impl Upstream {
     }
 
     /// Fails the listings in progress, because their views exist only on the previous upstream.
-    fn fail_continued(&mut self) {
-        self.begun.clear();
+    fn fail_listings(&mut self) {
+        self.listings.clear();
         for waiting in self.lookups.take(|waiting| waiting.page > 0) {
             waiting.fail(list_lost());
         }
@@ -476,13 +476,13 @@ impl Upstream {
         if is_upstream {
             self.probes.on_response(token, now);
         }
-        let is_query = |waiting: &Waiting| matches!(waiting.wanted, Wanted::Query { .. });
+        let is_query = |waiting: &Forwarded| matches!(waiting.wanted, Wanted::Query { .. });
         if self.lookups.get(&token).is_some_and(|it| is_query(it))
             && let Some(Wanted::Query { reply, .. }) =
                 self.lookups.remove(&token).map(|it| it.wanted)
         {
             if is_upstream {
-                self.got_on();
+                self.made_progress();
             }
             reply(Ok(response));
         }
@@ -515,7 +515,7 @@ impl Upstream {
                 }
                 let is_opened = proposals.session_opened(session, nonce, node);
                 if is_upstream && (is_opened || !outcomes.is_empty()) {
-                    self.got_on();
+                    self.made_progress();
                 }
                 for (sequence, outcome) in outcomes {
                     proposals.settle_by_code(session, sequence, outcome, node);
@@ -530,11 +530,11 @@ impl Upstream {
                     return;
                 }
                 if is_upstream {
-                    self.got_on();
+                    self.made_progress();
                     if !found.ended {
-                        self.begun.insert(token, Begun { read: now, kept: now });
+                        self.listings.insert(token, OpenListing { read: now, kept: now });
                     } else if page > 0 {
-                        self.leave_view(token, network);
+                        self.release_view(token, network);
                     }
                 }
                 self.on_found(token, found, proposals);
@@ -547,7 +547,7 @@ impl Upstream {
                 if !is_upstream || !self.awaits(token, page) {
                     return;
                 }
-                self.begun.remove(&token);
+                self.listings.remove(&token);
                 let error = match (page > 0, busy) {
                     (_, true) => RequestError::Busy(why),
                     (true, false) => list_lost(),
@@ -561,7 +561,7 @@ impl Upstream {
     }
 
     /// Fails all lookups, because this node has been removed from the cluster.
-    pub(crate) fn give_up(&mut self) {
+    pub(crate) fn fail_all(&mut self) {
         for waiting in self.lookups.take(|_| true) {
             waiting.fail(removal::refusal());
         }
@@ -576,11 +576,11 @@ impl Upstream {
         network: &mut Network<impl Peers>,
     ) -> bool {
         let mut has_timeout = false;
-        for token in self.lookups.tokens(|waiting| waiting.is_over(now)) {
+        for token in self.lookups.tokens(|waiting| waiting.is_expired(now)) {
             let Some(waiting) = self.lookups.remove(&token) else { continue };
             has_timeout |= waiting.deadline <= now && !waiting.is_health_probe();
             if waiting.deadline > now {
-                self.leave_view(token, network);
+                self.release_view(token, network);
             }
             waiting.fail(RequestError::NoQuorum(format!(
                 "this node keeps no store, and no learner answered the read before its \
@@ -630,7 +630,7 @@ mod tests {
     fn an_open_listing_delays_a_failover_only_briefly_and_only_for_a_probe() {
         for (key, is_probe) in [(PROBE_KEY, true), (&b"key"[..], false)] {
             let (mut upstream, start) = (Upstream::new(0), Duration::ZERO);
-            upstream.begun.insert(1, Begun { read: start, kept: start });
+            upstream.listings.insert(1, OpenListing { read: start, kept: start });
             let query = Query::Get { key: bytes::Bytes::from_static(key) };
             let wanted = Wanted::Page { query, linearizable: true, reply: Box::new(drop) };
             upstream.wait_for(2, wanted, 0, LIST_IDLE_MAX);

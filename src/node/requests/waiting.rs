@@ -9,9 +9,9 @@
 //! definitely not applied, whereas a submitted write may have been applied. Only this module tracks
 //! that difference.
 
-use super::latencies::{Arrived, Latencies};
+use super::latencies::{Latencies, RequestStats};
 use super::pools;
-use super::table::{Table, Waits};
+use super::table::{Expiring, Table};
 use super::write_window::{Demand, WriteWindow};
 use crate::node::state::caller::Caller;
 use crate::node::state::events::{Read, RequestError, Write};
@@ -40,7 +40,7 @@ pub(super) const READS_WAITING_MAX: usize = 2 * with_reserve(pools::READS_MAX);
 
 /// A write with a request id must be proposed within this time of its arrival, even if its deadline
 /// is later. After that, the store might have forgotten the id, and would miss a duplicate.
-const NAMED_WRITE_PROPOSED_WITHIN: Duration = Duration::from_nanos(REQUEST_ID_PROPOSED_MAX);
+const ID_WRITE_AGE_MAX: Duration = Duration::from_nanos(REQUEST_ID_PROPOSED_MAX);
 
 /// How many times the retry interval of a write may double.
 const RETRY_DOUBLINGS_MAX: u32 = 2;
@@ -109,30 +109,30 @@ impl WaitingWrite {
     }
 
     /// Returns the latest time at which the write may be proposed.
-    pub(super) fn last_chance(&self) -> Duration {
-        let named = self.write.request_id.as_ref().map(|_| NAMED_WRITE_PROPOSED_WITHIN);
+    pub(super) fn propose_by(&self) -> Duration {
+        let named = self.write.request_id.as_ref().map(|_| ID_WRITE_AGE_MAX);
         named.map_or(self.write.deadline, |within| self.write.deadline.min(self.arrived + within))
     }
 
-    /// Returns whether the write has a request id and is older than `NAMED_WRITE_PROPOSED_WITHIN`.
+    /// Returns whether the write has a request id and is older than `ID_WRITE_AGE_MAX`.
     fn is_too_old(&self, now: Duration) -> bool {
         let age = now.saturating_sub(self.arrived);
-        self.write.request_id.is_some() && age >= NAMED_WRITE_PROPOSED_WITHIN
+        self.write.request_id.is_some() && age >= ID_WRITE_AGE_MAX
     }
 
     /// Returns whether the write may be submitted.
-    pub(super) fn may_leave(&self, now: Duration) -> bool {
+    pub(super) fn may_submit(&self, now: Duration) -> bool {
         !self.is_held() && !self.is_too_old(now)
     }
 }
 
-impl Waits for WaitingWrite {
+impl Expiring for WaitingWrite {
     const NAME: &'static str = "writes waiting";
     const WAITING_MAX: usize = WRITES_WAITING_MAX;
 
     /// Returns whether the write should fail now: its deadline has passed, or it can never be
     /// proposed.
-    fn is_over(&self, now: Duration) -> bool {
+    fn is_expired(&self, now: Duration) -> bool {
         self.write.deadline <= now || (self.attempts == 0 && self.is_too_old(now))
     }
 }
@@ -173,7 +173,7 @@ pub(crate) struct Requests {
     new_reads: Vec<Read>,
     read_groups: BTreeMap<u64, WaitingReads>,
     reads: usize,
-    pub(crate) arrived: Arrived,
+    pub(crate) arrived: RequestStats,
     pub(crate) latencies: Latencies,
 }
 
@@ -276,8 +276,8 @@ impl Requests {
         self.write_bytes += demand.bytes;
         self.growth += demand.growth;
         let token = self.token();
-        let may_leave = (self.held.is_empty() && self.window.fits(demand)) || !is_limited(&write);
-        if may_leave {
+        let may_submit = (self.held.is_empty() && self.window.fits(demand)) || !is_limited(&write);
+        if may_submit {
             self.window.enter(demand);
         } else {
             self.held.push(write.caller.lane(), token, QueuedWrite { token, demand });
@@ -286,7 +286,7 @@ impl Requests {
             write,
             arrived: now,
             demand,
-            entered: may_leave.then_some(now),
+            entered: may_submit.then_some(now),
             sequence: None,
             attempts: 0,
             tried: None,
@@ -295,7 +295,7 @@ impl Requests {
             awaits_election: false,
         };
         self.writes.insert(token, waiting);
-        may_leave.then_some(token)
+        may_submit.then_some(token)
     }
 
     /// Returns the next held write that may be submitted. Refuses held writes that are too close to
@@ -401,7 +401,7 @@ impl Requests {
     }
 
     /// Assigns a sequence number to a write.
-    pub(crate) fn number(&mut self, token: u64, sequence: u64) {
+    pub(crate) fn set_sequence(&mut self, token: u64, sequence: u64) {
         if let Some(waiting) = self.writes.get_mut(&token) {
             waiting.sequence = Some(sequence);
             self.by_sequence.insert(sequence, token);
@@ -415,7 +415,7 @@ impl Requests {
 
     /// Removes all writes that were submitted under the current session. The caller must reply to
     /// them. A write that was submitted only under an earlier session stays pending, because it is
-    /// known not to have been executed (see [`Requests::unnumber`]).
+    /// known not to have been executed (see [`Requests::clear_sequences`]).
     pub(super) fn take_submitted(&mut self) -> Vec<WaitingWrite> {
         let is_out = |waiting: &WaitingWrite| waiting.attempts > 0 && waiting.sequence.is_some();
         let tokens = self.writes.tokens(is_out);
@@ -424,7 +424,7 @@ impl Requests {
 
     /// Clears all sequence numbers. The caller must ensure that no pending write was, or will be,
     /// executed under its old number.
-    pub(super) fn unnumber(&mut self) {
+    pub(super) fn clear_sequences(&mut self) {
         self.by_sequence.clear();
         for (_, waiting) in self.writes.rows_mut() {
             waiting.sequence = None;
@@ -499,7 +499,7 @@ impl Requests {
 
     /// Removes and returns the writes that have timed out.
     pub(super) fn overdue_writes(&mut self, now: Duration) -> Vec<WaitingWrite> {
-        let tokens = self.writes.tokens(|waiting| waiting.is_over(now));
+        let tokens = self.writes.tokens(|waiting| waiting.is_expired(now));
         let overdue: Vec<WaitingWrite> =
             tokens.into_iter().filter_map(|token| self.end_write(token, now)).collect();
         for waiting in overdue.iter().filter(|waiting| waiting.attempts > 0) {
@@ -543,7 +543,7 @@ impl Requests {
         let is_due = |waiting: &WaitingWrite| {
             waiting.tried.is_none_or(|tried| tried <= stale)
                 && !waiting.awaits_election
-                && waiting.may_leave(now)
+                && waiting.may_submit(now)
         };
         self.writes.tokens(is_due)
     }
@@ -562,7 +562,7 @@ impl Requests {
     ) -> Vec<u64> {
         let due = self.writes.rows_mut().filter_map(|(token, waiting)| {
             let is_lost = timeout.is_some_and(|it| waiting.seems_lost(it, copies, now));
-            ((waiting.tried.is_none() || is_lost) && waiting.may_leave(now)).then_some(*token)
+            ((waiting.tried.is_none() || is_lost) && waiting.may_submit(now)).then_some(*token)
         });
         due.collect()
     }
@@ -616,7 +616,7 @@ mod tests {
     /// If tokens were reused after a restart, a late response to the old process could give a new
     /// read a stale read index.
     #[test]
-    fn no_token_is_one_of_an_earlier_life() {
+    fn tokens_are_not_reused_after_a_restart() {
         let (mut first, mut second) = (Requests::new(1 << 40), Requests::new(1 << 50));
         let before: Vec<u64> = (0..100).map(|_| token_of_a_read(&mut first)).collect();
         assert!((0..100).all(|_| !before.contains(&token_of_a_read(&mut second))));

@@ -39,7 +39,7 @@ const NEAR_CHANGES_MAX: usize = 256;
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a cursor is kept after its last response if the client does not poll again.
-const CURSOR_KEPT: Duration = Duration::from_secs(15);
+const CURSOR_TTL: Duration = Duration::from_secs(15);
 
 /// A watch is reported as lagging if its oldest unread event is older than this many nanoseconds.
 /// The age is measured on the cluster's replicated clock.
@@ -48,11 +48,12 @@ const LAGGING_FROM: u64 = 5_000_000_000;
 /// After this long without a leader, polls fail so that clients fail over to another node.
 const LEADERLESS_MAX: Duration = Duration::from_secs(1);
 
-/// The processing time that the throttle (`Pace`) assumes for one response. It is deliberately
-/// higher than the real cost, so that the event loop has time left for writes.
+/// The processing time that the throttle (`WatchThrottle`) assumes for one response. It is
+/// deliberately higher than the real cost, so that the event loop has time left for writes.
 const RESPONSE_COST: Duration = Duration::from_micros(500);
 
-/// Responses are throttled only while `Pace::spent_until` is more than this far in the future.
+/// Responses are throttled only while `WatchThrottle::spent_until` is more than this far in the
+/// future.
 const BURST: Duration = Duration::from_millis(8);
 
 /// The longest cooldown between two responses to one watch.
@@ -61,14 +62,14 @@ const COOLDOWN_MAX: Duration = Duration::from_millis(20);
 /// Throttles responses when many watches are busy, so that watches do not starve writes. After a
 /// response, a throttled watch must wait for a *cooldown*, so it gets fewer and larger pages.
 #[derive(Default)]
-struct Pace {
+struct WatchThrottle {
     /// The time at which all responses so far would be finished, if each took `RESPONSE_COST`.
     spent_until: Duration,
     /// The watches that have events but are cooling down, ordered by the end of their cooldown.
-    resting: BTreeSet<(Duration, u64)>,
+    cooling: BTreeSet<(Duration, u64)>,
 }
 
-impl Pace {
+impl WatchThrottle {
     /// Accounts for one response to a watch, and returns when that watch's cooldown ends.
     fn count_response(&mut self, now: Duration) -> Duration {
         self.spent_until =
@@ -166,7 +167,7 @@ impl Cursor {
 
     fn respond(&mut self, response: Result<CallResult, RequestError>, now: Duration) {
         if let Some(reply) = self.reply.take() {
-            self.until = now + CURSOR_KEPT;
+            self.until = now + CURSOR_TTL;
             reply(self.refusal.take().map_or(response, |refusal| Err(refusal())));
         }
     }
@@ -190,7 +191,7 @@ impl Cursor {
         &mut self,
         history: &History,
         matcher: &mut Matcher,
-        pace: &mut Pace,
+        throttle: &mut WatchThrottle,
         now: Duration,
     ) -> usize {
         let (last, keys) = (matcher.matched(), &self.span.keys);
@@ -214,7 +215,7 @@ impl Cursor {
         }
         let has_more = page.next < end;
         if !page.events.is_empty() && !has_more {
-            self.cooldown_end = pace.count_response(now);
+            self.cooldown_end = throttle.count_response(now);
         }
         if !page.events.is_empty() || has_more || self.until <= now {
             self.given = page.next;
@@ -257,7 +258,7 @@ pub(crate) struct Watches {
     /// The previous value of `Matcher::matched`. When that value changes, the `early` cursors are
     /// moved back to `ready`.
     early_after: u64,
-    pace: Pace,
+    throttle: WatchThrottle,
     next_expiry: Duration,
     /// When this node last knew a leader.
     led: Duration,
@@ -399,14 +400,14 @@ impl Watches {
         if self.cursors.is_empty() && !self.has_work() {
             return;
         }
-        let Some(store) = store else { return self.give_up(now) };
+        let Some(store) = store else { return self.drop_some(now) };
         self.follow(store);
         self.matcher.catch_up(store.history());
         self.wake();
-        while self.pace.resting.first().is_some_and(|(until, _)| *until <= now) {
-            let rested =
-                self.pace.resting.pop_first().and_then(|(_, id)| self.cursors.get_mut(&id));
-            rested.into_iter().for_each(|cursor| cursor.enqueue(&mut self.ready));
+        while self.throttle.cooling.first().is_some_and(|(until, _)| *until <= now) {
+            let cooled =
+                self.throttle.cooling.pop_first().and_then(|(_, id)| self.cursors.get_mut(&id));
+            cooled.into_iter().for_each(|cursor| cursor.enqueue(&mut self.ready));
         }
         self.serve_queues(store.history(), now);
         (self.matcher.budget, self.ready.budget, self.far_behind.budget) = Default::default();
@@ -414,7 +415,7 @@ impl Watches {
 
     /// Drops the watches after this node has lost its store. Each call drops only as many as one
     /// turn's budget allows. The clients' next polls are forwarded to a node that has a store.
-    fn give_up(&mut self, now: Duration) {
+    fn drop_some(&mut self, now: Duration) {
         let ids: Vec<u64> =
             self.cursors.keys().copied().take(ITERATION_WORK / WATCH_WORK).collect();
         ids.into_iter().for_each(|id| self.remove(id, now));
@@ -453,9 +454,9 @@ impl Watches {
         } else if cursor.refusal.is_some() {
             cursor.release(now);
         } else if now < cursor.cooldown_end.min(cursor.until) {
-            self.pace.resting.extend(cursor.behind().map(|_| (cursor.cooldown_end, id)));
+            self.throttle.cooling.extend(cursor.behind().map(|_| (cursor.cooldown_end, id)));
         } else {
-            let work = cursor.serve(history, &mut self.matcher, &mut self.pace, now);
+            let work = cursor.serve(history, &mut self.matcher, &mut self.throttle, now);
             if cursor.reply.is_some() && cursor.behind().is_some() {
                 cursor.is_queued = true;
                 self.early.push(id);

@@ -32,14 +32,14 @@ const TIMEOUT_COUNTED_MAX: Duration = Duration::from_secs(5);
 /// The window grows while latency is at most `timeout / EARLY_PART`, which is half the latency at
 /// which it shrinks. The window, and with it the latency, can double before the higher latency is
 /// measured. Stopping at half keeps this overshoot from triggering a shrink.
-const EARLY_PART: u32 = 8;
+const GROW_DIVISOR: u32 = 8;
 
 /// The window shrinks when latency exceeds `timeout / LATE_PART`.
-const LATE_PART: u32 = 4;
+const SHRINK_DIVISOR: u32 = 4;
 
 /// When the window shrinks, its target latency is `timeout / AIM_PART`. This lies between the
 /// thresholds for growing and shrinking.
-const AIM_PART: u32 = 5;
+const TARGET_DIVISOR: u32 = 5;
 
 /// The limit on the total work of the writes in flight. It equals the work that a store does in one
 /// iteration of the event loop. A plain write, such as a single put, counts as zero work.
@@ -174,13 +174,13 @@ impl WriteWindow {
     pub(crate) fn measure(&mut self, cost: u64, took: Duration, timeout: Duration) {
         self.latency = took;
         let timeout = timeout.min(TIMEOUT_COUNTED_MAX);
-        if took > timeout / LATE_PART {
+        if took > timeout / SHRINK_DIVISOR {
             // The write was too slow. Shrink its share of the window from `cost` to
             // `cost * target / took`, where `target` is `timeout / AIM_PART`. For example, if every
             // write in the window takes twice the target, the window is halved.
-            let kept = u128::from(cost) * (timeout / AIM_PART).as_nanos() / took.as_nanos();
+            let kept = u128::from(cost) * (timeout / TARGET_DIVISOR).as_nanos() / took.as_nanos();
             self.size = self.size.saturating_sub(cost - kept as u64).max(WINDOW_BYTES_MIN);
-        } else if took <= timeout / EARLY_PART && 2 * self.used >= self.size {
+        } else if took <= timeout / GROW_DIVISOR && 2 * self.used >= self.size {
             self.size += cost;
         }
     }
@@ -232,7 +232,8 @@ mod tests {
             let mut window = WriteWindow::default();
             for rate in [1_000, 50, 400] {
                 let took = saturate(&mut window, rate, timeout);
-                let bounds = TIMEOUT_COUNTED_MAX / EARLY_PART..=TIMEOUT_COUNTED_MAX / LATE_PART;
+                let bounds =
+                    TIMEOUT_COUNTED_MAX / GROW_DIVISOR..=TIMEOUT_COUNTED_MAX / SHRINK_DIVISOR;
                 assert!(bounds.contains(&took), "{took:?} at {rate} writes a second");
             }
         }

@@ -1,6 +1,6 @@
 //! The production implementation of `World`, a node's only source of time and randomness.
 
-use super::gentle::spawn_gently;
+use super::low_priority::spawn_low_priority;
 use crate::node::state::world::World;
 use rustix::time::{ClockId, clock_gettime};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -62,6 +62,6 @@ impl World for SystemWorld {
     }
 
     fn offload_gently(&self, work: Box<dyn FnOnce() + Send>) {
-        spawn_gently("large-read", work);
+        spawn_low_priority("large-read", work);
     }
 }

@@ -37,7 +37,7 @@ impl Departures {
     fn send_encoded(&self, to: &[NodeId], message: &PeerMessage, protocol: Option<u16>) {
         let body = encode_peer(message, protocol.unwrap_or(PROTOCOL_VERSIONS.0));
         let lane = lane(message, body.len());
-        for peer in to.iter().filter(|peer| self.arrivals.knows(**peer, message)) {
+        for peer in to.iter().filter(|peer| self.arrivals.supports(**peer, message)) {
             self.links.send(*peer, lane, body.clone());
         }
     }

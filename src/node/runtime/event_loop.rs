@@ -117,7 +117,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
         let (mut unpublished, mut is_idle) = (0, false);
         let mut timer = pin!(tokio::time::sleep(TICK));
         let inbox = Arc::clone(&self.inbox);
-        self.driver.wake_by(Arc::new(move || inbox.push_news(Event::Resume)));
+        self.driver.set_waker(Arc::new(move || inbox.push_news(Event::Resume)));
         loop {
             self.beat.busy(Work::Waiting);
             if self.driver.has_work() {

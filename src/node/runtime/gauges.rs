@@ -36,37 +36,37 @@ impl Gauges {
         driver: &Driver<L, P, W>,
         status: &NodeStatus,
     ) {
-        let numbers = &self.metrics.consensus;
-        numbers.has_leader.set(i64::from(status.leader.is_some()));
-        numbers.ballot_number.set(count(status.ballot.number.value()));
-        numbers.chosen_slot.set(count(status.chosen.0));
-        numbers.applied_slot.set(count(status.applied.0));
-        numbers.applied_lag.set(count(status.lag()));
-        numbers.revision.set(count(status.revision.unwrap_or(0)));
-        numbers.keys.set(count(driver.views().load().as_ref().map_or(0, |v| v.count())));
+        let metrics = &self.metrics.consensus;
+        metrics.has_leader.set(i64::from(status.leader.is_some()));
+        metrics.ballot_number.set(count(status.ballot.number.value()));
+        metrics.chosen_slot.set(count(status.chosen.0));
+        metrics.applied_slot.set(count(status.applied.0));
+        metrics.applied_lag.set(count(status.lag()));
+        metrics.revision.set(count(status.revision.unwrap_or(0)));
+        metrics.keys.set(count(driver.views().load().as_ref().map_or(0, |v| v.count())));
         let StoreStatus { bytes, bytes_max } = status.store.unwrap_or_default();
-        numbers.store_bytes.set(count(bytes));
-        numbers.store_bytes_max.set(count(bytes_max));
+        metrics.store_bytes.set(count(bytes));
+        metrics.store_bytes_max.set(count(bytes_max));
         if let Some(replica) = driver.replica() {
             let replica = replica.status();
-            numbers.is_leader.set(i64::from(replica.leading.is_some()));
-            numbers.slots_in_flight.set(count(replica.in_flight as u64));
-            numbers.fenced.set(i64::from(replica.fenced));
+            metrics.is_leader.set(i64::from(replica.leading.is_some()));
+            metrics.slots_in_flight.set(count(replica.in_flight as u64));
+            metrics.fenced.set(i64::from(replica.fenced));
         }
-        numbers.requests_pending.set(count(driver.pending() as u64));
+        metrics.requests_pending.set(count(driver.pending() as u64));
         let up = status.members.iter().filter(|member| member.state == PeerState::Up).count();
-        numbers.members.set(count(status.members.len() as u64));
-        numbers.members_up.set(count(up as u64));
+        metrics.members.set(count(status.members.len() as u64));
+        metrics.members_up.set(count(up as u64));
         let margin = status.margin.as_ref();
-        numbers.quorum_margin.set(margin.map_or(-1, |it| it.nodes));
-        numbers.has_quorum.set(margin.is_some_and(|it| it.has_quorum).into());
+        metrics.quorum_margin.set(margin.map_or(-1, |it| it.nodes));
+        metrics.has_quorum.set(margin.is_some_and(|it| it.has_quorum).into());
         self.metrics.progress.configured_margin.set(margin.map_or(0, |it| it.configured));
         self.set_snapshots(&status.snapshots, driver.wall());
         let timing = driver.timing();
         let seconds = |ticks| (TICK * ticks).as_secs_f64();
-        numbers.timeouts.election.set(seconds(timing.election));
-        numbers.timeouts.heartbeat.set(seconds(timing.heartbeat));
-        numbers.timeouts.request.set(seconds(timing.request));
+        metrics.timeouts.election.set(seconds(timing.election));
+        metrics.timeouts.heartbeat.set(seconds(timing.heartbeat));
+        metrics.timeouts.request.set(seconds(timing.request));
         driver.measure(&self.metrics.coordination);
         driver.measure_faults(&self.metrics.progress);
         let missing = status.acceptors.saturating_sub(status.reachable);
@@ -75,13 +75,13 @@ impl Gauges {
     }
 
     fn set_snapshots(&self, snapshots: &SnapshotStatus, wall: Duration) {
-        let numbers = &self.metrics.consensus.snapshots;
-        numbers.log_first_slot.set(count(snapshots.log_first.0));
-        numbers.stores_differing.set(count(snapshots.differing.len() as u64));
+        let metrics = &self.metrics.consensus.snapshots;
+        metrics.log_first_slot.set(count(snapshots.log_first.0));
+        metrics.stores_differing.set(count(snapshots.differing.len() as u64));
         if let Some(slot) = snapshots.slot {
-            numbers.slot.set(count(slot.0));
-            numbers.taken.set(wall.saturating_sub(snapshots.age).as_secs_f64());
-            numbers.bytes.set(count(snapshots.bytes.unwrap_or(0)));
+            metrics.slot.set(count(slot.0));
+            metrics.taken.set(wall.saturating_sub(snapshots.age).as_secs_f64());
+            metrics.bytes.set(count(snapshots.bytes.unwrap_or(0)));
         }
     }
 

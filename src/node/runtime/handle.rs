@@ -178,7 +178,7 @@ impl NodeHandle {
         deadline: Instant,
         reply: impl FnOnce(Result<Outcome, RequestError>) + Send + 'static,
     ) {
-        let Some(reply) = holding(self.pools.take(caller, &request), reply) else { return };
+        let Some(reply) = with_permits(self.pools.take(caller, &request), reply) else { return };
         let (caller, operation) = (caller.clone(), Operation::Request(request));
         let (deadline, reply) = (self.on_node_clock(deadline), Box::new(reply));
         self.inbox.push_admitted(Event::Write(Write {
@@ -205,7 +205,7 @@ impl NodeHandle {
             }
             reply(result);
         };
-        let Some(reply) = holding(self.pools.take(caller, &request), reply) else { return };
+        let Some(reply) = with_permits(self.pools.take(caller, &request), reply) else { return };
         let (caller, deadline, reply) =
             (caller.clone(), self.on_node_clock(deadline), Box::new(reply));
         self.inbox.push_admitted(Event::Request(Asked {
@@ -239,7 +239,7 @@ impl NodeHandle {
         {
             return reply(Ok(view.get(&key)));
         }
-        if let Some(reply) = holding(self.pools.take_read(caller, &key), reply) {
+        if let Some(reply) = with_permits(self.pools.take_read(caller, &key), reply) {
             self.reads.read(key, consistency, self.on_node_clock(deadline), reply);
         }
     }
@@ -444,7 +444,7 @@ impl NodeHandle {
 
 /// Wraps `reply` so that it holds the request's permits until it is called. If the permits were
 /// refused, calls `reply` with the error and returns `None`.
-fn holding<T, F: FnOnce(Result<T, RequestError>)>(
+fn with_permits<T, F: FnOnce(Result<T, RequestError>)>(
     permits: Result<Permits, RequestError>,
     reply: F,
 ) -> Option<impl FnOnce(Result<T, RequestError>) + use<T, F>> {

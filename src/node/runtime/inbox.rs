@@ -53,14 +53,14 @@ struct Lanes {
     /// Only `offer_request` increments the counter. `take_batch` decrements it for every client
     /// request that it removes, whichever method queued the request. A full inbox therefore accepts
     /// one new request for each request that the driver takes.
-    unplaced: usize,
+    without_permit: usize,
     closed: bool,
     /// The driver's waker, while it is waiting. Only the first event of a batch has to wake it.
     reader: Option<Waker>,
 }
 
 impl Lanes {
-    fn has_news(&self) -> bool {
+    fn is_ready(&self) -> bool {
         self.closed
             || self.own.len() + self.peers.len() + self.clients.len() + self.urgent.len() > 0
     }
@@ -108,10 +108,10 @@ impl Inbox {
     /// Queues a client's request. Returns the request as an error if the inbox is full or closed.
     pub(crate) fn offer_request<E: Into<Event>>(&self, event: E) -> Result<(), E> {
         let mut lanes = self.lock();
-        if lanes.unplaced >= CLIENT_EVENTS_MAX || lanes.closed {
+        if lanes.without_permit >= CLIENT_EVENTS_MAX || lanes.closed {
             return Err(event);
         }
-        lanes.unplaced += 1;
+        lanes.without_permit += 1;
         match event.into() {
             view @ Event::View(_) => lanes.urgent.push_back(view),
             other => lanes.clients.push_back(other),
@@ -153,12 +153,12 @@ impl Inbox {
     /// It yields even if events are already waiting, so that the connection tasks on the same
     /// thread can send the messages that the driver has queued.
     pub async fn arrived(&self) {
-        if self.lock().has_news() {
+        if self.lock().is_ready() {
             return tokio::task::yield_now().await;
         }
         std::future::poll_fn(|context| {
             let mut lanes = self.lock();
-            if lanes.has_news() {
+            if lanes.is_ready() {
                 return Poll::Ready(());
             }
             lanes.reader = Some(context.waker().clone());
@@ -183,7 +183,7 @@ impl Inbox {
         };
         let clients = lanes.clients.iter().take(CLIENT_EVENTS_PER_BATCH).take_while(fits).count();
         batch.extend(lanes.clients.drain(..clients));
-        lanes.unplaced = lanes.unplaced.saturating_sub(clients + urgent);
+        lanes.without_permit = lanes.without_permit.saturating_sub(clients + urgent);
         !lanes.closed
     }
 }
@@ -194,7 +194,7 @@ mod tests {
     use crate::paxos::ballot::NodeId;
 
     #[test]
-    fn a_flood_of_clients_keeps_nobody_else_out_and_is_bounded() {
+    fn a_flood_of_clients_is_bounded_and_blocks_no_other_events() {
         let inbox = Inbox::default();
         let mut taken = 0;
         while inbox.offer_request(Event::LinkUp(NodeId(9))).is_ok() {

@@ -30,7 +30,7 @@ pub(crate) fn keep_links(
     // The IDs of all current and former members. These are ignored in the controller's list, so
     // that an outdated list cannot make this node reconnect to a removed member.
     let mut ever_known: BTreeSet<_> = known.iter().map(|peer| peer.id).collect();
-    let mut named: Vec<PeerAddress> = Vec::new();
+    let mut listed: Vec<PeerAddress> = Vec::new();
     async move {
         loop {
             let reading = async {
@@ -45,19 +45,19 @@ pub(crate) fn keep_links(
                     // A peer from the controller's list may just have become a known member. The
                     // driver ignored that peer's connection until now, so report the connection's
                     // state to the driver again.
-                    for peer in named.extract_if(.., |peer| ever_known.contains(&peer.id)) {
+                    for peer in listed.extract_if(.., |peer| ever_known.contains(&peer.id)) {
                         links.report_link(peer.id);
                     }
                 }
                 mut read = reading => {
                     read.retain(|peer| !ever_known.contains(&peer.id));
-                    if read == named {
+                    if read == listed {
                         continue;
                     }
-                    named = read;
+                    listed = read;
                 }
             }
-            links.set_members([&known[..], &named].concat());
+            links.set_members([&known[..], &listed].concat());
         }
     }
 }

@@ -76,7 +76,7 @@ impl Arrivals {
     }
 
     /// Returns whether the peer's protocol version supports this kind of message.
-    pub(super) fn knows(&self, peer: NodeId, message: &PeerMessage) -> bool {
+    pub(super) fn supports(&self, peer: NodeId, message: &PeerMessage) -> bool {
         let least = match message {
             PeerMessage::Members(MemberMessage::Space(_)) => GOSSIP_PROTOCOL,
             // Every protocol version supports this message, but the encoding depends on the
@@ -87,7 +87,7 @@ impl Arrivals {
             PeerMessage::Sites(_) => SITES_PROTOCOL,
             _ => return true,
         };
-        self.protocols().get(&peer).is_some_and(|spoken| *spoken >= least)
+        self.protocols().get(&peer).is_some_and(|version| *version >= least)
     }
 
     /// Fills in the receive counters of a peer's `BulkLane`.
@@ -205,7 +205,7 @@ mod tests {
         let space = MemberSpace { store_bytes: 9, store_bytes_max: 10, has_disk: true };
         let messages = [MemberMessage::BecomeVoter, MemberMessage::Space(space)];
         let messages = messages.map(PeerMessage::Members);
-        let known = |peer| [0, 1].map(|at: usize| arrivals.knows(NodeId(peer), &messages[at]));
+        let known = |peer| [0, 1].map(|at: usize| arrivals.supports(NodeId(peer), &messages[at]));
         assert_eq!([1, 2, 3].map(known), [[true, false], [true, false], [true, true]]);
         arrivals.speaks(NodeId(4), CONDITIONS_PROTOCOL);
         arrivals.speaks(NodeId(5), SITES_PROTOCOL);
@@ -214,7 +214,10 @@ mod tests {
             (PeerMessage::Padding(1), 4),
             (PeerMessage::Sites(SiteMessage::Probe(1)), 5),
         ] {
-            assert_eq!((1..=5).find(|peer| arrivals.knows(NodeId(*peer), &message)), Some(first));
+            assert_eq!(
+                (1..=5).find(|peer| arrivals.supports(NodeId(*peer), &message)),
+                Some(first)
+            );
         }
     }
 }

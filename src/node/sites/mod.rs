@@ -3,13 +3,13 @@
 //!
 //! * `survey` measures the round-trip times between nodes, and the load on each node.
 //! * `tails` measures the 95th percentile of those round-trip times.
-//! * `experience` compares the latency of requests before and after a leadership transfer.
+//! * `latency_history` compares the latency of requests before and after a leadership transfer.
 //! * `latency` estimates the request latency under each possible leader.
 //! * `placement` decides when to transfer leadership.
 //! * `reasons` records why the current leader was selected.
 
-mod experience;
 mod latency;
+mod latency_history;
 pub(super) mod placement;
 pub(super) mod reasons;
 pub(super) mod survey;

@@ -6,8 +6,8 @@
 //! transfer after a minute. If the measured latency has become clearly worse, leadership moves
 //! back.
 
-use super::experience::{COMPARED_PERIOD, combined};
 use super::latency::{RoundTrips, is_idle, mean_latency, relayed_nodes};
+use super::latency_history::{COMPARED_PERIOD, combined};
 use super::reasons::Reasons;
 use super::survey::{SURVEY_INTERVAL, Survey, proposers};
 use crate::config::leader::LeaderSettings;
@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A transfer must reduce the mean latency by at least `current latency / GAIN_PART`.
-const GAIN_PART: u32 = 3;
+const GAIN_DIVISOR: u32 = 3;
 
 /// A transfer must save at least this much latency. Nodes at the same site differ by less, so
 /// leadership does not move between them.
@@ -30,10 +30,10 @@ const GAIN_MIN: Duration = Duration::from_millis(5);
 
 /// How long a node must remain the better choice before a transfer. This filters out bursts of load
 /// and temporary route changes.
-const GAIN_LASTS: Duration = Duration::from_secs(60);
+const GAIN_PERIOD: Duration = Duration::from_secs(60);
 
 /// Latencies are estimated from the requests in a sliding window of this length. A transfer
-/// requires the other node to be the better leader in every window throughout `GAIN_LASTS`.
+/// requires the other node to be the better leader in every window throughout `GAIN_PERIOD`.
 const WINDOW: Duration = Duration::from_secs(10);
 
 /// The penalty that is added to a node's entry in `Placement::costs` if the node is outside the
@@ -98,7 +98,7 @@ impl Placement {
         let (before, mut due) = (latency(from), Vec::new());
         for to in proposers(governing).filter(|id| *id != from) {
             let is_fit = replica.position_of(to) >= Some(caught_up)
-                && is_sound(to, survey, evidence)
+                && is_healthy(to, survey, evidence)
                 && relayed_nodes(to, sites) <= relayed_nodes(from, sites);
             let Some(after) = latency(to).filter(|_| is_fit) else { continue };
             let cost =
@@ -111,10 +111,11 @@ impl Placement {
                 _ if is_avoided => continue,
                 _ if is_idle(&loads) && slows_last_clients(from, to, survey, governing) => continue,
                 (here, there, Some(before)) if here == there && is_worth_a_move(before, after) => {
-                    // After `GAIN_LASTS`, confirm the gain with the 95th percentile. If that fails,
-                    // wait for `GAIN_LASTS` again. If the check were repeated at every evaluation,
-                    // a node with a lossy link would sooner or later pass it by chance.
-                    if now >= since + GAIN_LASTS && !tails_agree(from, to, survey, governing, now) {
+                    // After `GAIN_PERIOD`, confirm the gain with the 95th percentile. If that
+                    // fails, wait for `GAIN_PERIOD` again. If the check were repeated at every
+                    // evaluation, a node with a lossy link would sooner or later pass it by chance.
+                    if now >= since + GAIN_PERIOD && !tails_agree(from, to, survey, governing, now)
+                    {
                         since = now;
                     }
                     Reason::Latency { from, before, after, basis: Basis::Estimated }
@@ -144,7 +145,7 @@ fn best_due(
     // qualify first.
     let best = due.iter().map(|it| it.0).min()?;
     due.retain(|(cost, since, ..)| {
-        now >= *since + GAIN_LASTS + if *cost == best { Duration::ZERO } else { GAIN_LASTS / 4 }
+        now >= *since + GAIN_PERIOD + if *cost == best { Duration::ZERO } else { GAIN_PERIOD / 4 }
     });
     due.into_iter().min_by_key(|it| it.0).map(|(_, _, to, reason)| (to, reason))
 }
@@ -174,7 +175,7 @@ fn tails_agree(
     now: Duration,
 ) -> bool {
     let ages = (0..).map(|index| WINDOW * index);
-    ages.take_while(|age| *age < GAIN_LASTS).all(|age| {
+    ages.take_while(|age| *age < GAIN_PERIOD).all(|age| {
         let loads = survey.loads(age..age + WINDOW, now);
         let latency =
             |id| mean_latency(id, (&loads, RoundTrips::Tail), &survey.sites, configuration);
@@ -202,7 +203,7 @@ fn review(survey: &Survey, reasons: &mut Reasons, me: NodeId) -> Option<(NodeId,
         reasons.revise(Reason::Latency { from, before, after, basis: Basis::Measured });
         return None;
     }
-    let is_slower = after >= before + GAIN_MIN.max(before / GAIN_PART);
+    let is_slower = after >= before + GAIN_MIN.max(before / GAIN_DIVISOR);
     let back = Reason::Latency { from: me, before: after, after: before, basis: Basis::MovedBack };
     (basis == Basis::Measured && is_slower).then_some((from, back))
 }
@@ -212,11 +213,15 @@ fn shares_site(one: NodeId, other: NodeId, survey: &Survey) -> bool {
 }
 
 fn is_worth_a_move(before: Duration, after: Duration) -> bool {
-    before.saturating_sub(after) >= GAIN_MIN.max(before / GAIN_PART)
+    before.saturating_sub(after) >= GAIN_MIN.max(before / GAIN_DIVISOR)
 }
 
 /// Returns whether a peer is responsive, reports no fault, and can send and receive large messages.
-fn is_sound(id: NodeId, survey: &Survey, evidence: &Evidence<'_, impl World, impl Peers>) -> bool {
+fn is_healthy(
+    id: NodeId,
+    survey: &Survey,
+    evidence: &Evidence<'_, impl World, impl Peers>,
+) -> bool {
     let (network, now) = (evidence.network, evidence.node.now());
     let is_faultless = |it: &Condition| {
         Condition {
@@ -229,11 +234,11 @@ fn is_sound(id: NodeId, survey: &Survey, evidence: &Evidence<'_, impl World, imp
             ..it.clone()
         } == Condition::default()
     };
-    let mut all = network.outlook.conditions(now).map(|(_, it)| it).chain([evidence.own]);
+    let mut all = network.peers.conditions(now).map(|(_, it)| it).chain([evidence.own]);
     network.responds(id, now)
         && evidence.node.replica().is_some_and(|it| it.followed_by().contains(&id))
         && survey.sites.get(&id).is_some_and(|site| !site.latest.has_slow_links)
-        && network.outlook.condition(id, now).is_none_or(is_faultless)
+        && network.peers.condition(id, now).is_none_or(is_faultless)
         && evidence.slow_sync(id).is_none()
         && all.all(|it| !it.stalled_lanes.contains(&id))
 }

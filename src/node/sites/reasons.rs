@@ -33,7 +33,7 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(5);
 /// How many times the requesting node sends the reason to the new leader.
 const SENDS_MAX: u32 = 6;
 
-struct Known {
+struct KnownReason {
     placed: Placed,
     leader: NodeId,
     /// The time on this node's clock at which the transfer was `placed.age_seconds` old.
@@ -44,7 +44,7 @@ struct Known {
 
 #[derive(Default)]
 pub(crate) struct Reasons {
-    known: Option<Known>,
+    known: Option<KnownReason>,
     /// No automatic transfer starts before this time, even if the leader changes in between.
     cooldown_end: Duration,
     /// The nodes that made requests slower when they were the leader. Each value is the time until
@@ -109,7 +109,7 @@ impl Reasons {
             }
         }
         let sends_left = if from == node.id() { SENDS_MAX } else { 0 };
-        self.known = Some(Known { placed, leader, heard: now, sent: None, sends_left });
+        self.known = Some(KnownReason { placed, leader, heard: now, sent: None, sends_left });
         self.update_report(node);
     }
 
@@ -154,7 +154,7 @@ impl Reasons {
     }
 
     fn update_report(&mut self, node: &Node<impl World>) {
-        let Some(Known { placed, leader, .. }) = &self.known else { return };
+        let Some(KnownReason { placed, leader, .. }) = &self.known else { return };
         let (leader, age_seconds) = (node.name(*leader), placed.age_seconds);
         let reason = shown(placed.reason, node);
         self.report = Some(PlacementReport { leader, age_seconds, reason });

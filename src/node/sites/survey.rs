@@ -10,10 +10,10 @@
 //! Such a node may never receive the leader's survey request, so it sends its results through the
 //! relay without being asked.
 
-use super::experience::Experience;
 use super::latency::Load;
+use super::latency_history::LatencyHistory;
 use super::tails::Tails;
-use crate::node::requests::latencies::Arrived;
+use crate::node::requests::latencies::RequestStats;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
@@ -37,14 +37,14 @@ const HIGH_LATENCY: Duration = Duration::from_millis(3);
 pub(super) const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a survey and its responses stay valid. This tolerates a few lost messages.
-const SURVEY_COUNTS: Duration = Duration::from_secs(5);
+const SURVEY_TTL: Duration = Duration::from_secs(5);
 
 /// Besides the proposers and acceptors, the leader surveys up to this many nodes that have
 /// forwarded requests to it. If more nodes forward requests, the surveyed nodes serve as a sample.
 const REQUESTERS_MAX: usize = 32;
 
 /// How long a node is still surveyed after its last forwarded request.
-const REQUESTER_COUNTS: Duration = Duration::from_secs(60);
+const REQUESTER_TTL: Duration = Duration::from_secs(60);
 
 /// The maximum length of `Site::loads`. With one survey per second, this covers more than a minute.
 const LOADS_MAX: usize = 64;
@@ -71,7 +71,7 @@ pub(crate) struct Survey {
     /// nodes.
     pub(super) last_clients: BTreeMap<NodeId, Load>,
     tails: Tails,
-    experience: Experience,
+    latencies: LatencyHistory,
     ticked_at: Duration,
     /// When the latest survey took place, if it found that the leader needs high-latency links to
     /// reach a quorum. Otherwise `None`.
@@ -101,7 +101,7 @@ fn relay_and_leader(
 }
 
 fn is_recent(when: Option<Duration>, now: Duration) -> bool {
-    when.is_some_and(|when| now < when + SURVEY_COUNTS)
+    when.is_some_and(|when| now < when + SURVEY_TTL)
 }
 
 impl Survey {
@@ -141,7 +141,7 @@ impl Survey {
 
     pub(crate) fn tick(
         &mut self,
-        arrived: &mut Arrived,
+        arrived: &mut RequestStats,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
@@ -151,7 +151,7 @@ impl Survey {
         }
         self.ticked_at = now;
         self.sites.retain(|_, site| is_recent(Some(site.responded), now));
-        self.requesters.retain(|_, surveyed| now < *surveyed + REQUESTER_COUNTS);
+        self.requesters.retain(|_, surveyed| now < *surveyed + REQUESTER_TTL);
         let is_understood = node.applied.cluster_version() >= SITES_VERSION;
         if let Some((relay, leader)) = relay_and_leader(node, network).filter(|_| is_understood) {
             let own = self.measure(leader, Some(relay), arrived, node, network);
@@ -168,7 +168,7 @@ impl Survey {
             .chain(self.last_clients.keys().copied().filter(|id| node.is_member(*id)))
             .collect();
         let surveyed: Vec<NodeId> = surveyed.into_iter().filter(|id| *id != me).collect();
-        let distance = |id: NodeId| network.outlook.distance(id, now);
+        let distance = |id: NodeId| network.peers.distance(id, now);
         let is_relayed = |id: NodeId| self.sites.get(&id).is_some_and(|site| site.is_relayed);
         let is_wanted = self.is_wanted || self.sites.values().any(|site| site.is_relayed);
         if !is_wanted && !surveyed.iter().any(|id| distance(*id) >= Some(HIGH_LATENCY)) {
@@ -191,7 +191,7 @@ impl Survey {
     pub(crate) fn on_message(
         &mut self,
         (from, message): (NodeId, SiteMessage),
-        arrived: &mut Arrived,
+        arrived: &mut RequestStats,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
@@ -212,7 +212,7 @@ impl Survey {
             }
             SiteMessage::Echo(sent) => {
                 self.tails.echoed(from, Duration::from_micros(sent), now);
-                network.outlook.echoed(from, Duration::from_micros(sent), now);
+                network.peers.echoed(from, Duration::from_micros(sent), now);
             }
             SiteMessage::Distances(distances) if replica.is_leading() => {
                 self.add(from, distances, false, now);
@@ -241,7 +241,7 @@ impl Survey {
         &mut self,
         leader: NodeId,
         relay: Option<NodeId>,
-        arrived: &mut Arrived,
+        arrived: &mut RequestStats,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) -> Distances {
@@ -262,18 +262,18 @@ impl Survey {
         &mut self,
         leader: NodeId,
         to: &[NodeId],
-        arrived: &mut Arrived,
+        arrived: &mut RequestStats,
         network: &Network<impl Peers>,
         now: Duration,
     ) -> Distances {
         if !is_recent(self.counted.replace(now), now) {
             // No survey has run recently, so the request counts may have been accumulating for
             // days. Discard them.
-            *arrived = Arrived::default();
+            *arrived = RequestStats::default();
         }
-        self.experience.add(leader, arrived, now);
-        let Arrived { writes, reads, .. } = std::mem::take(arrived);
-        let measured = to.iter().filter_map(|id| Some((*id, network.outlook.distance(*id, now)?)));
+        self.latencies.add(leader, arrived, now);
+        let RequestStats { writes, reads, .. } = std::mem::take(arrived);
+        let measured = to.iter().filter_map(|id| Some((*id, network.peers.distance(*id, now)?)));
         let tails = to.iter().filter_map(|id| Some((*id, self.tails.get(*id, now)?)));
         Distances {
             round_trips: measured.collect(),
@@ -281,7 +281,7 @@ impl Survey {
             reads,
             has_slow_links: self.has_slow_links,
             tail_round_trips: tails.collect(),
-            comparison: self.experience.comparison(now),
+            comparison: self.latencies.comparison(now),
         }
     }
 
@@ -298,7 +298,7 @@ impl Survey {
         site.loads.push_front((now, load));
         (site.latest, site.responded, site.is_relayed) = (distances, now, is_relayed);
         if load != Load::default() {
-            self.last_clients = self.loads(Duration::ZERO..REQUESTER_COUNTS, now);
+            self.last_clients = self.loads(Duration::ZERO..REQUESTER_TTL, now);
             self.last_clients.retain(|_, load| *load != Load::default());
         }
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The percentile is computed over the probes sent within this period, at one probe per second. A
 /// much shorter period would give so few samples that the 95th percentile equals the maximum. A
 /// single delayed probe could then decide which node becomes the leader.
-const PROBE_COUNTS: Duration = Duration::from_secs(60);
+const PROBE_TTL: Duration = Duration::from_secs(60);
 
 /// The maximum number of probes that are kept for each peer.
 const PROBES_MAX: usize = 64;
@@ -49,7 +49,7 @@ impl Tails {
     }
 
     pub(super) fn get(&self, peer: NodeId, now: Duration) -> Option<Duration> {
-        let recent = self.0.get(&peer)?.iter().filter(|it| now < it.sent + PROBE_COUNTS);
+        let recent = self.0.get(&peer)?.iter().filter(|it| now < it.sent + PROBE_TTL);
         let time = |it: &Probe| it.took.or((now >= it.sent + LOST_AFTER).then_some(LOST_AFTER));
         let mut times: Vec<Duration> = recent.filter_map(time).collect();
         times.sort_unstable();

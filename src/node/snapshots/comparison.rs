@@ -42,7 +42,7 @@ const DISPUTE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Sends this node's reports about its store, handles the peers' reports, and requests comparisons.
 #[derive(Debug)]
-pub(super) struct Comparison {
+pub(super) struct DigestExchange {
     held: HeldSnapshots,
     dispute: Dispute,
     /// When the last periodic report was sent.
@@ -66,16 +66,16 @@ pub(super) struct Comparison {
     wanted: Slot,
 }
 
-impl Comparison {
+impl DigestExchange {
     /// Restores the state at startup, from the persisted `saved` and the loaded snapshot, if any.
     /// Notes are written only at cluster version 4 or later, so non-empty notes show that the
     /// cluster has reached that version.
-    pub(super) fn new(me: NodeId, saved: StoreNotes, loaded: Option<&Loaded>) -> Comparison {
+    pub(super) fn new(me: NodeId, saved: StoreNotes, loaded: Option<&Loaded>) -> DigestExchange {
         let mut held = HeldSnapshots::new(me, saved.clone());
         if let Some(loaded) = loaded.filter(|loaded| loaded.store.is_some()) {
             held.taken(loaded.head.point.slot, loaded.digest);
         }
-        Comparison {
+        DigestExchange {
             dispute: Dispute::new(held.is_in_doubt()),
             held,
             reported: Duration::ZERO,
@@ -98,8 +98,8 @@ impl Comparison {
     }
 
     /// Records that the store is about to be replaced by the snapshot at `slot` from `source`.
-    pub(super) fn copies(&mut self, slot: Slot, source: NodeId, disk: &mut dyn Snapshots) {
-        self.held.copies(slot, source);
+    pub(super) fn begin_copy(&mut self, slot: Slot, source: NodeId, disk: &mut dyn Snapshots) {
+        self.held.begin_copy(slot, source);
         self.persist(disk);
     }
 
@@ -333,7 +333,7 @@ impl Comparison {
         let since = node.now().saturating_sub(when);
         let is_due = (since >= COMPARE_INTERVAL && self.held.stores().len() > 1)
             || (requested_at < wanted && wanted <= node.applied.slot().next())
-            || (since >= DISPUTE_INTERVAL && self.lacks_an_opinion(node, network));
+            || (since >= DISPUTE_INTERVAL && self.lacks_digest(node, network));
         if is_due && let Some((replica, effects)) = node.protocol() {
             // Truncating up to slot 0 removes nothing. By convention, such a log entry instead
             // tells every store to take a snapshot. See the module `schedule`.
@@ -343,11 +343,11 @@ impl Comparison {
 
     /// Returns whether there is a dispute, and some up-to-date store has not reported a digest for
     /// the newest snapshot slot.
-    fn lacks_an_opinion(&self, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
+    fn lacks_digest(&self, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
         let newest = self.held.all().map(|(_, held)| held.slot).max();
         let Some(newest) = newest.filter(|_| self.dispute.is_open()) else { return false };
         let keeps_up = |id: NodeId| {
-            let chosen = network.outlook.peer(id).and_then(|peer| peer.chosen);
+            let chosen = network.peers.peer(id).and_then(|peer| peer.chosen);
             if id == node.id() {
                 return node.applied.store().is_some();
             }
@@ -386,14 +386,14 @@ impl Comparison {
     /// If this node's configuration is outdated, it cannot know whether the dispute has been
     /// resolved. It then ignores the dispute, and relies on the sender to withhold a disputed
     /// snapshot.
-    pub(super) fn shunned(&self, node: &Node<impl World>) -> BTreeSet<NodeId> {
-        let mut shunned = self.held.outvoted_peers();
+    pub(super) fn excluded_sources(&self, node: &Node<impl World>) -> BTreeSet<NodeId> {
+        let mut excluded = self.held.outvoted_peers();
         if self.dispute.is_open() && knows_members(node) && !planted!(DisputedSnapshotSent) {
             let knows = |id| self.held.all().any(|(of, held)| of == id && held.is_disputed);
             let members = node.newest().into_iter().flat_map(|newest| newest.members().keys());
-            shunned.extend(members.filter(|id| **id == node.id() || !knows(**id)));
+            excluded.extend(members.filter(|id| **id == node.id() || !knows(**id)));
         }
-        shunned
+        excluded
     }
 
     /// Returns whether the received snapshot `loaded` is in doubt: another store has reported a
@@ -414,7 +414,7 @@ impl Comparison {
         node: &Node<impl World>,
         network: &Network<impl Peers>,
     ) -> bool {
-        let may_report = |id| network.outlook.link(id) == Some(true) && !network.lacks_store(id);
+        let may_report = |id| network.peers.link(id) == Some(true) && !network.lacks_store(id);
         self.has_flags
             && node.applied.store().is_some()
             && self.held.undecided(slot).any(may_report)
@@ -432,7 +432,7 @@ impl Comparison {
     /// this node still has its original store, this function removes that mark.
     pub(super) fn not_installed(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
         if node.applied.store().is_some() {
-            self.held.not_copied();
+            self.held.cancel_copy();
             self.persist(disk);
         }
     }

@@ -9,7 +9,7 @@
 //! durably applied all truncated entries must be as many as a phase-2 quorum. If fewer learners
 //! remain, all of them must have applied those entries.
 
-use super::comparison::Comparison;
+use super::comparison::DigestExchange;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
@@ -33,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Decides, on the leader, when nodes without a store may truncate their logs.
 #[derive(Debug, Default)]
-pub(super) struct Release {
+pub(super) struct TruncationPolicy {
     /// When the last check ran.
     checked_at: Duration,
     /// The slot of the last proposed truncation, and the time of the proposal.
@@ -44,7 +44,7 @@ pub(super) struct Release {
     too_few_copies: Option<Slot>,
 }
 
-impl Release {
+impl TruncationPolicy {
     /// Returns a warning and a hint while too few stores hold the truncated data.
     pub(super) fn problem(&self) -> Option<(String, String)> {
         self.too_few_copies.map(|_| (TOO_FEW_COPIES.into(), MORE_COPIES.into()))
@@ -56,8 +56,8 @@ impl Release {
     pub(super) fn tick(
         &mut self,
         has_space: bool,
-        comparison: &Comparison,
-        numbers: &SnapshotMetrics,
+        comparison: &DigestExchange,
+        metrics: &SnapshotMetrics,
         node: &mut Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
@@ -67,7 +67,7 @@ impl Release {
         self.checked_at = node.now();
         let (me, droppable) = (node.id(), node.applied.droppable());
         let Some(replica) = node.replica().filter(|replica| replica.is_leading()) else {
-            numbers.single_store.set(0);
+            metrics.single_store.set(0);
             self.too_few_copies = None;
             return;
         };
@@ -110,7 +110,7 @@ impl Release {
                 replica.propose_truncation(slot, effects);
             }
         }
-        numbers.single_store.set(i64::from(is_single || self.too_few_copies.is_some()));
+        metrics.single_store.set(i64::from(is_single || self.too_few_copies.is_some()));
     }
 }
 
@@ -121,6 +121,6 @@ const MORE_COPIES: &str = "make a backup, and start or add another learner";
 
 /// Returns whether a peer has reported that its log is out of disk space.
 fn is_full(peer: NodeId, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
-    network.outlook.peer(peer).is_some_and(|peer| peer.disk == DiskHealth::Full)
-        || network.outlook.spaces(node.now()).any(|(id, space)| id == peer && !space.has_disk)
+    network.peers.peer(peer).is_some_and(|peer| peer.disk == DiskHealth::Full)
+        || network.peers.spaces(node.now()).any(|(id, space)| id == peer && !space.has_disk)
 }

@@ -46,7 +46,7 @@ pub(crate) struct HeldSnapshots {
     /// The last slot at which a majority was seen to agree.
     settled_at: Slot,
     /// The last slot at which a majority was seen to agree with this node.
-    backed_at: Slot,
+    confirmed_at: Slot,
 }
 
 impl HeldSnapshots {
@@ -63,13 +63,13 @@ impl HeldSnapshots {
             copy,
             copy_before: None,
             settled_at: Slot(0),
-            backed_at: Slot(0),
+            confirmed_at: Slot(0),
         }
     }
 
     /// Returns the state that must survive a restart.
     pub(crate) fn saved_state(&self) -> StoreNotes {
-        let differing = self.differing.iter().filter(|(_, slot)| **slot > self.backed_at);
+        let differing = self.differing.iter().filter(|(_, slot)| **slot > self.confirmed_at);
         let differing: BTreeMap<_, _> = differing.map(|(id, at)| (*id, *at)).collect();
         let originals =
             differing.keys().filter(|id| self.originals.contains(id)).copied().collect();
@@ -85,7 +85,7 @@ impl HeldSnapshots {
         self.peers.retain(|id, _| stores.contains(id));
         self.differing.retain(|id, _| stores.contains(id));
         self.stores = stores;
-        self.weigh();
+        self.update_majorities();
     }
 
     /// Returns this node's newest snapshot.
@@ -103,12 +103,12 @@ impl HeldSnapshots {
     /// Returns whether this node's store has differed from another store, and no majority has
     /// agreed with this node since then.
     pub(super) fn is_in_doubt(&self) -> bool {
-        self.differing.values().any(|slot| *slot > self.backed_at)
+        self.differing.values().any(|slot| *slot > self.confirmed_at)
     }
 
     /// Returns the slot of this node's newest snapshot that a majority has confirmed.
-    pub(super) fn backed(&self) -> Option<Slot> {
-        Some(self.backed_at).filter(|slot| *slot > Slot(0) && !planted!(AgreedSnapshotWithheld))
+    pub(super) fn confirmed(&self) -> Option<Slot> {
+        Some(self.confirmed_at).filter(|slot| *slot > Slot(0) && !planted!(AgreedSnapshotWithheld))
     }
 
     /// Returns the other learners that have not yet reported `slot` or a later slot. Empty if a
@@ -117,7 +117,7 @@ impl HeldSnapshots {
         let has_reported =
             move |id: &NodeId| self.peers.get(id).is_some_and(|held| held.slot >= slot);
         let others = self.stores.iter().copied().filter(|id| *id != self.me);
-        others.filter(move |id| self.backed_at < slot && !has_reported(id))
+        others.filter(move |id| self.confirmed_at < slot && !has_reported(id))
     }
 
     /// Returns whether this node's store is a copy whose digest could create a false majority. For
@@ -132,7 +132,7 @@ impl HeldSnapshots {
     }
 
     /// Records that the store is about to be replaced by the snapshot at `slot` from `source`.
-    pub(crate) fn copies(&mut self, slot: Slot, source: NodeId) {
+    pub(crate) fn begin_copy(&mut self, slot: Slot, source: NodeId) {
         self.copy_before.get_or_insert(self.copy);
         self.copy = Some((slot, source)).filter(|_| !planted!(CopyIsSecondOpinion));
     }
@@ -142,8 +142,8 @@ impl HeldSnapshots {
         self.copy_before = None;
     }
 
-    /// Undoes `copies`, because the peer's snapshot was not installed.
-    pub(super) fn not_copied(&mut self) {
+    /// Undoes `begin_copy`, because the peer's snapshot was not installed.
+    pub(super) fn cancel_copy(&mut self) {
         if let Some(before) = self.copy_before.take() {
             self.copy = before;
         }
@@ -154,7 +154,7 @@ impl HeldSnapshots {
         self.own.clear();
         self.copy_before = None;
         self.differing.clear();
-        self.backed_at = Slot(0);
+        self.confirmed_at = Slot(0);
     }
 
     /// Forgets a peer's digests, because its store is gone.
@@ -217,8 +217,8 @@ impl HeldSnapshots {
         parties
     }
 
-    /// Updates `copy`, `settled_at` and `backed_at` from the current digests.
-    fn weigh(&mut self) {
+    /// Updates `copy`, `settled_at` and `confirmed_at` from the current digests.
+    fn update_majorities(&mut self) {
         if self.copy.is_some_and(|copy| self.is_confirmed(copy)) {
             self.copy = None;
         }
@@ -227,7 +227,7 @@ impl HeldSnapshots {
             if self.has_majority(held) {
                 self.settled_at = self.settled_at.max(held.0);
                 if self.own.contains(&held) {
-                    self.backed_at = self.backed_at.max(held.0);
+                    self.confirmed_at = self.confirmed_at.max(held.0);
                 }
             }
         }
@@ -262,7 +262,7 @@ impl HeldSnapshots {
             self.compare(peer, slot, theirs == digest).then_some(peer)
         };
         let differing = peers.into_iter().filter_map(differs).collect();
-        self.weigh();
+        self.update_majorities();
         differing
     }
 
@@ -280,7 +280,7 @@ impl HeldSnapshots {
         }
         let own = self.own.iter().find(|(slot, _)| *slot == held.slot).copied();
         let differs = own.is_some_and(|(slot, own)| self.compare(peer, slot, own == held.digest));
-        self.weigh();
+        self.update_majorities();
         differs
     }
 
@@ -398,20 +398,20 @@ mod tests {
     #[test]
     fn a_snapshot_that_is_not_installed_makes_no_copy() {
         let mut held = among(3);
-        held.copies(Slot(10), PEER);
-        held.not_copied();
+        held.begin_copy(Slot(10), PEER);
+        held.cancel_copy();
         assert_eq!(held.saved_state().copy, None);
-        held.copies(Slot(10), PEER);
+        held.begin_copy(Slot(10), PEER);
         held.copied();
-        held.copies(Slot(20), OTHER);
-        held.not_copied();
+        held.begin_copy(Slot(20), OTHER);
+        held.cancel_copy();
         assert_eq!(held.saved_state().copy, Some((Slot(10), PEER)));
     }
 
     #[test]
     fn copies_confirm_each_other_only_when_all_stores_agree() {
         let mut held = among(4);
-        held.copies(Slot(10), PEER);
+        held.begin_copy(Slot(10), PEER);
         held.taken(Slot(10), 7);
         for (peer, report) in [(PEER, at(10, 7)), (OTHER, copy_at(10, 7)), (NodeId(4), at(10, 8))] {
             held.on_report(peer, report);

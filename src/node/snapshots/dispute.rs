@@ -23,7 +23,7 @@ const GRACE: Duration = REPORT_INTERVAL;
 ///
 /// Digests expire only below cluster version 4, where silence is the only sign that a peer has
 /// discarded its store. From version 4 on, such a peer explicitly withdraws its digest.
-const DIGEST_COUNTS: Duration = REPORT_INTERVAL.saturating_mul(3);
+const DIGEST_TTL: Duration = REPORT_INTERVAL.saturating_mul(3);
 
 /// The state of a dispute between stores.
 #[derive(Debug, Default)]
@@ -61,11 +61,11 @@ impl Dispute {
         self.heard.insert(from, now);
     }
 
-    /// Re-evaluates the dispute. If `lasts` is true, a peer's last digest stays valid even if the
-    /// peer has not repeated it within `DIGEST_COUNTS`.
-    pub(crate) fn update(&mut self, held: &HeldSnapshots, lasts: bool, now: Duration) {
-        self.heard.retain(|_, when| now < *when + DIGEST_COUNTS);
-        self.parties = held.disputing(|id| lasts || self.heard.contains_key(&id));
+    /// Re-evaluates the dispute. If `keeps_digests` is true, a peer's last digest stays valid even
+    /// if the peer has not repeated it within `DIGEST_TTL`.
+    pub(crate) fn update(&mut self, held: &HeldSnapshots, keeps_digests: bool, now: Duration) {
+        self.heard.retain(|_, when| now < *when + DIGEST_TTL);
+        self.parties = held.disputing(|id| keeps_digests || self.heard.contains_key(&id));
         let stops_at = self.stops_at.unwrap_or(now + GRACE);
         self.stops_at = (!self.parties.is_empty()).then_some(stops_at);
         self.stops_writes = self.stops_at.is_some_and(|at| now >= at);

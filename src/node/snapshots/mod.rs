@@ -44,8 +44,8 @@ use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::store_claim::StoreClaim;
 use bytes::Bytes;
-use comparison::Comparison;
-use copies::Release;
+use comparison::DigestExchange;
+use copies::TruncationPolicy;
 use digests::HeldSnapshots;
 pub(crate) use own::Newest;
 use own::OwnSnapshots;
@@ -63,9 +63,9 @@ pub(crate) struct NodeSnapshots {
     own: OwnSnapshots,
     readers: Readers,
     transfer: SnapshotTransfer,
-    comparison: Comparison,
+    comparison: DigestExchange,
     changes: StoreChanges,
-    release: Release,
+    truncation: TruncationPolicy,
     repair: LogRepair,
     /// Identifies the store that this node had at the last tick. If the store has been replaced
     /// since, the old store's views (copy-on-write snapshots that readers hold in memory) must be
@@ -73,7 +73,7 @@ pub(crate) struct NodeSnapshots {
     viewed: Option<ViewOrigin>,
     /// Why the last snapshot could not be written or installed, if it failed.
     problem: Option<String>,
-    numbers: SnapshotMetrics,
+    metrics: SnapshotMetrics,
 }
 
 impl NodeSnapshots {
@@ -84,20 +84,20 @@ impl NodeSnapshots {
         disk: Box<dyn Snapshots>,
         loaded: Option<&Loaded>,
         end: LogPosition,
-        numbers: SnapshotMetrics,
+        metrics: SnapshotMetrics,
     ) -> NodeSnapshots {
         NodeSnapshots {
-            comparison: Comparison::new(id, disk.notes(), loaded),
+            comparison: DigestExchange::new(id, disk.notes(), loaded),
             disk,
             own: OwnSnapshots::new(loaded, end),
             readers: Readers::default(),
             transfer: SnapshotTransfer::default(),
             changes: StoreChanges::new(),
-            release: Release::default(),
+            truncation: TruncationPolicy::default(),
             repair: LogRepair::default(),
             viewed: None,
             problem: None,
-            numbers,
+            metrics,
         }
     }
 
@@ -139,7 +139,7 @@ impl NodeSnapshots {
     /// the operator. The list does not include [`NodeSnapshots::problem`].
     pub(crate) fn problems(&self, node: &Node<impl World>) -> Vec<(String, String)> {
         let dispute = self.comparison.dispute().problem(node);
-        [dispute, self.repair.problem(), self.release.problem()].into_iter().flatten().collect()
+        [dispute, self.repair.problem(), self.truncation.problem()].into_iter().flatten().collect()
     }
 
     /// Returns whether a file that the log still needs is damaged or missing.
@@ -205,7 +205,7 @@ impl NodeSnapshots {
         if self.comparison.report_if_due(&self.own, node, network) {
             self.comparison.request_snapshots(self.wanted(node), node, network);
         }
-        self.release.tick(log.has_space(), &self.comparison, &self.numbers, node, network);
+        self.truncation.tick(log.has_space(), &self.comparison, &self.metrics, node, network);
     }
 
     fn tick_transfer(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
@@ -215,7 +215,7 @@ impl NodeSnapshots {
             Some(StoreRebuild::Replaying(_)) | None => None,
         };
         if rows_from.is_some() || node.lacks_entries() {
-            self.transfer.shun(self.comparison.shunned(node));
+            self.transfer.exclude(self.comparison.excluded_sources(node));
         }
         self.transfer.tick(rows_from, node, network);
     }
@@ -295,7 +295,7 @@ impl NodeSnapshots {
             SnapshotMessage::Ask { slot, offset } => {
                 let takes_part = node.newest().is_some_and(|newest| newest.takes_part(from));
                 let is_withheld = self.comparison.withholds(from, node, network);
-                let slot = slot.or(self.held().backed().filter(|_| is_withheld));
+                let slot = slot.or(self.held().confirmed().filter(|_| is_withheld));
                 self.readers.enqueue(PieceWanted { to: from, slot, offset }, takes_part);
                 self.readers.serve(&mut *self.disk, node.now());
             }
@@ -329,10 +329,10 @@ impl NodeSnapshots {
             self.comparison.saw_version(head.cluster_version);
         }
         if let Some((slot, source)) = self.transfer.take_source() {
-            self.comparison.copies(slot, source, &mut *self.disk);
+            self.comparison.begin_copy(slot, source, &mut *self.disk);
         }
         for chunk in chunks {
-            self.numbers.received_bytes.inc_by(chunk.bytes.len() as u64);
+            self.metrics.received_bytes.inc_by(chunk.bytes.len() as u64);
             self.disk.receive(chunk);
         }
     }
@@ -348,7 +348,7 @@ impl NodeSnapshots {
         match event {
             SnapshotEvent::Taken { slot, digest, bytes, took } => {
                 info!(%slot, bytes, ?took, "a snapshot was written");
-                self.numbers.write_seconds.observe(took);
+                self.metrics.write_seconds.observe(took);
                 let is_extra = self.own.is_extra(slot) == Some(true);
                 self.own.taken(slot, bytes, node.now());
                 self.problem = None;
@@ -373,21 +373,21 @@ impl NodeSnapshots {
             }
             SnapshotEvent::Piece(to, SnapshotPiece { slot, file_bytes, offset, mut bytes }) => {
                 let is_withheld = self.comparison.withholds(to, node, network)
-                    && self.held().backed() != Some(slot);
+                    && self.held().confirmed() != Some(slot);
                 if self.changes.is_damaged() || is_withheld {
                     // An empty chunk makes the peer try another node.
                     bytes.clear();
                 }
                 if !bytes.is_empty() {
                     self.readers.sent(to, slot, node.now());
-                    self.numbers.sent_bytes.inc_by(bytes.len() as u64);
+                    self.metrics.sent_bytes.inc_by(bytes.len() as u64);
                 }
                 let checksum = crc32c::crc32c(&bytes);
                 let chunk = SnapshotMessage::Piece { slot, file_bytes, offset, checksum, bytes };
                 network.send(&[to], PeerMessage::Snapshot(chunk));
             }
             SnapshotEvent::Received { slot, next } => {
-                self.transfer.kept(slot, next, node, network);
+                self.transfer.on_written(slot, next, node, network);
             }
             SnapshotEvent::Refused { slot, why } => {
                 self.transfer.refused(node.now());
@@ -400,7 +400,7 @@ impl NodeSnapshots {
 
     fn fail(&mut self, problem: String) {
         warn!("{problem}");
-        self.numbers.failures.inc();
+        self.metrics.failures.inc();
         self.problem = Some(problem);
     }
 
@@ -429,7 +429,7 @@ impl NodeSnapshots {
     /// `end`.
     pub(crate) fn installed(&mut self, newest: Newest, end: LogPosition) {
         info!(slot = %newest.slot, "goes on from a snapshot of a peer");
-        self.numbers.installed.inc();
+        self.metrics.installed.inc();
         self.comparison.forget_own();
         self.own.installed(newest, end);
         self.problem = None;
@@ -450,7 +450,7 @@ impl NodeSnapshots {
                 "the store of this node differs from those of a majority, and is rebuilt from a \
                  peer's snapshot; have this machine's memory and disk checked"
             );
-            self.numbers.stores_discarded.inc();
+            self.metrics.stores_discarded.inc();
             node.applied.drop_store();
             self.changes.begin();
             self.clear(true);
@@ -466,7 +466,7 @@ impl NodeSnapshots {
             Some(RoleChange::NeedsNone) => {
                 if is_in_doubt {
                     warn!("this node is no learner any more, and discards its disputed store");
-                    self.numbers.stores_discarded.inc();
+                    self.metrics.stores_discarded.inc();
                     self.clear(true);
                 }
                 self.comparison.forget_own();

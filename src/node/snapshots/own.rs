@@ -28,16 +28,16 @@ const WRITING_MAX: usize = 8;
 
 /// How many consecutive snapshots this node may skip while a peer is downloading an older snapshot.
 /// Skipping preserves the log entries that the peer needs after the download. With four snapshots
-/// skipped, the peer has five snapshot intervals to finish. See [`left_out_max`] for large stores.
-const LEFT_OUT_MAX: u32 = 4;
+/// skipped, the peer has five snapshot intervals to finish. See [`skipped_max`] for large stores.
+const SKIPPED_MAX: u32 = 4;
 
-/// The size from which a store counts as large. A smaller store can afford to skip `LEFT_OUT_MAX`
+/// The size from which a store counts as large. A smaller store can afford to skip `SKIPPED_MAX`
 /// snapshots, because its log grows by less than a gigabyte in that time.
 const LARGE_STORE_BYTES: u64 = 3 * SNAPSHOT_AFTER;
 
 /// How long truncation waits for the other stores' digests: about the time to write a large
 /// snapshot.
-const COMPARED_WITHIN: Duration = Duration::from_secs(60);
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns how many consecutive snapshots may be skipped. Skipping a snapshot delays truncation,
 /// and the log of a large store must stay within twice the store's size.
@@ -45,9 +45,9 @@ const COMPARED_WITHIN: Duration = Duration::from_secs(60);
 /// From cluster version 4 on, a snapshot is due each time the log has grown by the size of the
 /// store. Skipping one snapshot thus already takes the log to its limit. At older versions,
 /// snapshots are due four times as often, so more of them may be skipped.
-fn left_out_max(cluster_version: u16, store_bytes: u64) -> u32 {
+fn skipped_max(cluster_version: u16, store_bytes: u64) -> u32 {
     let is_long = cluster_version >= COORDINATION_VERSION && store_bytes >= LARGE_STORE_BYTES;
-    if is_long { 1 } else { LEFT_OUT_MAX }
+    if is_long { 1 } else { SKIPPED_MAX }
 }
 
 /// A snapshot that is being written.
@@ -100,7 +100,7 @@ pub(super) struct OwnSnapshots {
     uncompared: Option<(Truncation, Duration)>,
     truncation: Option<Truncation>,
     /// How many consecutive snapshots have been skipped.
-    left_out: u32,
+    skipped: u32,
     /// A pending deletion of old snapshots, as `(position, slot)`. Once the log is durable up to
     /// `position`, the snapshots before `slot` are deleted.
     obsolete: Option<(LogPosition, Slot)>,
@@ -128,7 +128,7 @@ impl OwnSnapshots {
             newest: loaded.map(|loaded| Newest::of(&loaded.head, None)),
             uncompared: None,
             truncation,
-            left_out: 0,
+            skipped: 0,
             obsolete: None,
             durable: end,
             installed_at: end,
@@ -165,13 +165,13 @@ impl OwnSnapshots {
         if due.snapshot.store.is_none() && may_hold_rows {
             return false;
         }
-        let most = due.snapshot.store.as_ref().map_or(LEFT_OUT_MAX, |store| {
+        let most = due.snapshot.store.as_ref().map_or(SKIPPED_MAX, |store| {
             let bytes = store.rows().bytes() + store.history().bytes_from(0);
-            left_out_max(store.cluster_version(), bytes)
+            skipped_max(store.cluster_version(), bytes)
         });
-        let is_left_out = is_read && self.left_out < most;
-        self.left_out = if is_left_out { self.left_out + 1 } else { 0 };
-        !is_left_out
+        let is_skipped = is_read && self.skipped < most;
+        self.skipped = if is_skipped { self.skipped + 1 } else { 0 };
+        !is_skipped
     }
 
     /// Queues a snapshot, to be written once the log is durable up to `end`.
@@ -240,7 +240,7 @@ impl OwnSnapshots {
     /// send the snapshot to peers, so a lagging peer needs the log entries to catch up.
     pub(super) fn await_comparison(&mut self, now: Duration, is_awaited: impl Fn(Slot) -> bool) {
         let Some((Truncation { snapshot, .. }, since)) = self.uncompared else { return };
-        if !is_awaited(snapshot) || now >= since + COMPARED_WITHIN {
+        if !is_awaited(snapshot) || now >= since + COMPARE_TIMEOUT {
             self.end_comparison();
         }
     }
@@ -311,7 +311,7 @@ mod tests {
         for bytes in (1..100).map(|part| part * SNAPSHOT_AFTER / 4) {
             for (version, share) in [(3, 4), (4, 1)] {
                 let interval = (bytes / share / SNAPSHOT_AFTER).max(1) * SNAPSHOT_AFTER;
-                let log = u64::from(left_out_max(version, bytes) + 1) * interval;
+                let log = u64::from(skipped_max(version, bytes) + 1) * interval;
                 assert!(log <= 2 * bytes + 500_000_000, "{bytes} bytes at version {version}");
             }
         }

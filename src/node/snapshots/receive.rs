@@ -34,7 +34,7 @@ const CHUNKS_IN_FLIGHT: u64 = 4;
 
 /// A download starts only after no slot has been applied for this long. During this delay, the node
 /// may find another peer whose log still has the missing entries.
-const STANDS_STILL: Duration = Duration::from_secs(1);
+const START_DELAY: Duration = Duration::from_secs(1);
 
 /// The minimum time that a source may be silent before the download switches to another peer.
 const CHUNK_TIMEOUT_MIN: Duration = Duration::from_secs(2);
@@ -44,7 +44,7 @@ const CHUNK_TIMEOUT_MAX: Duration = Duration::from_secs(64);
 
 /// Sources are ranked by their time per chunk. If a source times out without sending any chunk,
 /// this penalty is added to its time, so that it ranks behind every peer that did send a chunk.
-const MUTE: Duration = CHUNK_TIMEOUT_MAX;
+const SILENT_PENALTY: Duration = CHUNK_TIMEOUT_MAX;
 
 /// The timeout for a chunk is the time that the previous chunk took, multiplied by this factor.
 const TIMEOUT_FACTOR: u32 = 4;
@@ -59,7 +59,7 @@ const SLOW_CHUNK: Duration = Duration::from_millis(300);
 
 /// The timeout for verifying and loading a complete snapshot. It is a hundred times the time needed
 /// for the largest snapshots that fit in memory.
-const LOADED_WITHIN: Duration = Duration::from_secs(600);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The delay before retrying a failed download. It doubles with each consecutive failure.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -84,12 +84,12 @@ pub(crate) struct SnapshotTransfer {
     /// The snapshot must be at this slot or a later one.
     rows: Option<Slot>,
     /// The peers whose store may be corrupted, and from which no snapshot with rows is accepted.
-    shunned: BTreeSet<NodeId>,
+    excluded: BTreeSet<NodeId>,
     /// The slot of the snapshot whose final chunk has just arrived, and the peer that sent the
     /// chunk.
     source: Option<(Slot, NodeId)>,
     /// Each peer's time per chunk. `Duration::MAX` means that the peer has no usable snapshot.
-    paces: BTreeMap<NodeId, Duration>,
+    chunk_times: BTreeMap<NodeId, Duration>,
     /// The last applied slot, and when it last changed.
     applied: (Slot, Duration),
     /// The earliest time at which the next download may start.
@@ -106,17 +106,17 @@ struct Incoming {
     file_bytes: u64,
     chunk_bytes: u64,
     /// The offset up to which the file has been written to disk.
-    kept: u64,
+    written: u64,
     /// The offset up to which chunks have been passed to the disk thread.
     arrived: u64,
     /// Chunks that arrived out of order, by offset.
     early: BTreeMap<u64, SnapshotPiece>,
     /// The offset up to which chunks have been requested.
     requested: u64,
-    /// When `kept` last grew, or when the first request was sent to the current source.
+    /// When `written` last grew, or when the first request was sent to the current source.
     since: Duration,
     timeout: Duration,
-    /// The start of the current speed measurement, and the value of `kept` at that time.
+    /// The start of the current speed measurement, and the value of `written` at that time.
     measured: (Duration, u64),
     /// The peer that sent the most recent chunk.
     sender: Option<NodeId>,
@@ -127,7 +127,7 @@ struct Incoming {
 
 impl Incoming {
     fn is_complete(&self) -> bool {
-        self.slot.is_some() && self.kept == self.file_bytes
+        self.slot.is_some() && self.written == self.file_bytes
     }
 
     /// Returns how long the source has been silent. Any received bytes end the silence, even if
@@ -150,9 +150,9 @@ impl Incoming {
     fn request_from(&mut self, from: NodeId, now: Duration, network: &mut Network<impl Peers>) {
         self.from = from;
         self.bytes_seen = (network.bulk_lane(from).map(|lane| lane.snapshot_bytes), now);
-        (self.arrived, self.requested) = (self.kept, self.kept);
+        (self.arrived, self.requested) = (self.written, self.written);
         self.early.clear();
-        (self.since, self.measured) = (now, (now, self.kept));
+        (self.since, self.measured) = (now, (now, self.written));
         if self.slot.is_none() {
             let request = SnapshotMessage::Ask { slot: None, offset: 0 };
             network.send(&[from], PeerMessage::Snapshot(request));
@@ -162,7 +162,7 @@ impl Incoming {
 
     /// Requests further chunks, up to the in-flight limit.
     fn request_more(&mut self, network: &mut Network<impl Peers>) {
-        let end = self.kept.saturating_add(CHUNKS_IN_FLIGHT.saturating_mul(self.chunk_bytes));
+        let end = self.written.saturating_add(CHUNKS_IN_FLIGHT.saturating_mul(self.chunk_bytes));
         while self.slot.is_some() && self.requested < end.min(self.file_bytes) {
             let request = SnapshotMessage::Ask { slot: self.slot, offset: self.requested };
             network.send(&[self.from], PeerMessage::Snapshot(request));
@@ -189,7 +189,7 @@ impl Incoming {
 
     /// Accepts a chunk, and returns the chunks that can now be written in order. If all chunks in
     /// flight have arrived except the first, the first is assumed lost and is requested again.
-    fn take_in(
+    fn accept(
         &mut self,
         chunk: SnapshotPiece,
         network: &mut Network<impl Peers>,
@@ -217,22 +217,22 @@ impl SnapshotTransfer {
         Some(Progress {
             from: incoming.from,
             slot: incoming.slot?,
-            received_bytes: incoming.kept,
+            received_bytes: incoming.written,
             bytes: incoming.file_bytes,
         })
     }
 
     /// Sets the peers from which no snapshot with rows is accepted.
-    pub(super) fn shun(&mut self, peers: BTreeSet<NodeId>) {
-        if !self.shunned.is_subset(&peers) {
+    pub(super) fn exclude(&mut self, peers: BTreeSet<NodeId>) {
+        if !self.excluded.is_subset(&peers) {
             // A previously excluded peer is usable again, so retry without delay.
             (self.failed, self.not_before) = (0, Duration::ZERO);
         }
-        self.shunned = peers;
+        self.excluded = peers;
     }
 
-    fn shuns(&self, peer: NodeId, node: &Node<impl World>) -> bool {
-        needs_rows(node) && self.shunned.contains(&peer)
+    fn excludes(&self, peer: NodeId, node: &Node<impl World>) -> bool {
+        needs_rows(node) && self.excluded.contains(&peer)
     }
 
     /// Returns the snapshot's slot and the sender of its final chunk, if that chunk has arrived
@@ -260,29 +260,29 @@ impl SnapshotTransfer {
         let for_rows = || self.rows.and_then(|_| self.sources(node, network).first().copied());
         let Some(hint) = node.replica().and_then(Replica::needs_snapshot).or_else(for_rows) else {
             (self.current, self.failed) = (None, 0);
-            self.paces.clear();
+            self.chunk_times.clear();
             return;
         };
         let Some(incoming) = &mut self.current else {
-            let stands_still = now.saturating_sub(self.applied.1) >= STANDS_STILL;
-            if (stands_still || self.rows.is_some()) && now >= self.not_before {
+            let is_stalled = now.saturating_sub(self.applied.1) >= START_DELAY;
+            if (is_stalled || self.rows.is_some()) && now >= self.not_before {
                 self.begin(hint, node, network);
             }
             return;
         };
         let waited = incoming.silence(now, network);
         if incoming.is_complete() {
-            if waited > LOADED_WITHIN {
+            if waited > LOAD_TIMEOUT {
                 self.fail(now);
             }
-        } else if waited > incoming.timeout || network.outlook.link(incoming.from) == Some(false) {
+        } else if waited > incoming.timeout || network.peers.link(incoming.from) == Some(false) {
             let is_guess = needs_rows(node)
                 && incoming.slot.is_none()
                 && !has_store(incoming.from, node, network);
-            let is_mute = waited > incoming.timeout && incoming.sender != Some(incoming.from);
-            let pace = match (is_guess, is_mute) {
+            let is_silent = waited > incoming.timeout && incoming.sender != Some(incoming.from);
+            let chunk_time = match (is_guess, is_silent) {
                 (true, _) => Duration::MAX,
-                (false, true) => MUTE + incoming.timeout,
+                (false, true) => SILENT_PENALTY + incoming.timeout,
                 (false, false) => incoming.timeout,
             };
             // Double the timeout only if it expired. A disconnect does not show that it is too
@@ -290,7 +290,7 @@ impl SnapshotTransfer {
             if waited > incoming.timeout {
                 incoming.timeout = (incoming.timeout * 2).min(CHUNK_TIMEOUT_MAX);
             }
-            self.change_source(pace, node, network);
+            self.change_source(chunk_time, node, network);
         }
     }
 
@@ -308,7 +308,7 @@ impl SnapshotTransfer {
         // Rotate through the sources after failures, because one peer's file may be damaged.
         let index = (first + self.failed.div_ceil(2) as usize) % sources.len().max(1);
         let from = sources.get(index).copied().unwrap_or(hint);
-        if self.shuns(from, node) {
+        if self.excludes(from, node) {
             return;
         }
         let now = node.now();
@@ -317,7 +317,7 @@ impl SnapshotTransfer {
             slot: None,
             file_bytes: 0,
             chunk_bytes: 0,
-            kept: 0,
+            written: 0,
             arrived: 0,
             early: BTreeMap::new(),
             requested: 0,
@@ -331,35 +331,36 @@ impl SnapshotTransfer {
         self.current = Some(incoming);
     }
 
-    fn pace(&self, of: NodeId) -> Duration {
-        self.paces.get(&of).copied().unwrap_or_default()
+    fn chunk_time(&self, of: NodeId) -> Duration {
+        self.chunk_times.get(&of).copied().unwrap_or_default()
     }
 
     /// Returns an untried source if there is one, and otherwise the fastest source.
     fn quickest(&self, sources: &[NodeId]) -> Option<NodeId> {
-        sources.iter().copied().min_by_key(|id| self.pace(*id))
+        sources.iter().copied().min_by_key(|id| self.chunk_time(*id))
     }
 
-    /// Records `pace` as the current source's time per chunk, and switches to the fastest source.
+    /// Records `chunk_time` as the current source's time per chunk, and switches to the fastest
+    /// source.
     fn change_source(
         &mut self,
-        pace: Duration,
+        chunk_time: Duration,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
         let Some(from) = self.current.as_ref().map(|incoming| incoming.from) else { return };
-        self.paces.insert(from, pace);
+        self.chunk_times.insert(from, chunk_time);
         let sources = self.sources(node, network);
-        let has_none = |id: &NodeId| self.pace(*id) == Duration::MAX;
+        let has_none = |id: &NodeId| self.chunk_time(*id) == Duration::MAX;
         let next = self.quickest(&sources).filter(|next| !has_none(next));
         // Give up if the peers that respond do not have this snapshot, and all others are silent.
         // Otherwise the silent peers would be retried for ever.
         let others_have_none = sources.iter().any(has_none)
-            && sources.iter().all(|id| *id == from || self.pace(*id) > MUTE);
+            && sources.iter().all(|id| *id == from || self.chunk_time(*id) > SILENT_PENALTY);
         let next = next.filter(|_| !others_have_none);
         match (&mut self.current, next) {
             (Some(incoming), Some(next)) => {
-                if !self.paces.contains_key(&next) {
+                if !self.chunk_times.contains_key(&next) {
                     // Use the short timeout, because an untried peer may never respond.
                     incoming.timeout = CHUNK_TIMEOUT_MIN;
                 }
@@ -372,7 +373,7 @@ impl SnapshotTransfer {
     /// Abandons the download. After a delay, the next attempt starts over with the newest snapshot.
     fn fail(&mut self, now: Duration) {
         self.current = None;
-        self.paces.clear();
+        self.chunk_times.clear();
         self.not_before = now + PAUSE_MIN * (1 << self.failed.min(PAUSE_DOUBLINGS_MAX));
         self.failed += 1;
     }
@@ -386,14 +387,14 @@ impl SnapshotTransfer {
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) -> Vec<SnapshotPiece> {
-        let is_shunned = self.shuns(from, node);
+        let is_excluded = self.excludes(from, node);
         let Some(incoming) = self.current.as_mut() else { return Vec::new() };
         let is_source = incoming.from == from;
         let is_first = is_source && incoming.slot.is_none() && chunk.offset == 0;
         let rows = self.rows.filter(|_| !node.lacks_entries());
         let oldest = rows.unwrap_or(node.applied.slot().next());
         let is_head = is_first && needs_rows(node) && lacks_rows(&chunk.bytes);
-        if chunk.bytes.is_empty() || chunk.slot < oldest || is_head || is_shunned {
+        if chunk.bytes.is_empty() || chunk.slot < oldest || is_head || is_excluded {
             if is_source {
                 self.change_source(Duration::MAX, node, network);
             }
@@ -407,13 +408,13 @@ impl SnapshotTransfer {
         if is_last && incoming.lacks(&chunk) && needs_rows(node) {
             self.source = Some((chunk.slot, from));
         }
-        let next = incoming.take_in(chunk, network);
+        let next = incoming.accept(chunk, network);
         incoming.request_more(network);
         next
     }
 
     /// Records that the snapshot has been written to disk up to offset `next`.
-    pub(crate) fn kept(
+    pub(crate) fn on_written(
         &mut self,
         slot: Slot,
         next: u64,
@@ -422,34 +423,34 @@ impl SnapshotTransfer {
     ) {
         let now = node.now();
         let current = self.current.as_mut().filter(|incoming| incoming.slot == Some(slot));
-        let Some(incoming) = current.filter(|incoming| incoming.kept != next) else { return };
-        if next < incoming.kept {
+        let Some(incoming) = current.filter(|incoming| incoming.written != next) else { return };
+        if next < incoming.written {
             // The disk thread has discarded its partial file, so request the data again.
-            incoming.kept = next;
+            incoming.written = next;
             incoming.request_from(incoming.from, now, network);
             return;
         }
         let timeout = now.saturating_sub(incoming.since) * TIMEOUT_FACTOR;
         incoming.timeout = timeout.clamp(CHUNK_TIMEOUT_MIN, CHUNK_TIMEOUT_MAX);
-        (incoming.kept, incoming.since) = (next, now);
+        (incoming.written, incoming.since) = (next, now);
         // `next` may be beyond the chunks requested so far, if the disk thread still has part of
         // this file from an earlier download. Skip that part.
         incoming.arrived = incoming.arrived.max(next);
         incoming.early = incoming.early.split_off(&incoming.arrived);
         incoming.requested = incoming.requested.max(next);
         incoming.request_more(network);
-        let (began, kept) = incoming.measured;
-        let chunks = (next - kept) / incoming.chunk_bytes;
+        let (began, written) = incoming.measured;
+        let chunks = (next - written) / incoming.chunk_bytes;
         if chunks < CHUNKS_MEASURED || incoming.is_complete() {
             return;
         }
         incoming.measured = (now, next);
         let from = incoming.from;
-        let pace = now.saturating_sub(began) / u32::try_from(chunks).unwrap_or(u32::MAX);
-        self.paces.insert(from, pace);
-        let is_better = |id: &NodeId| *id != from && self.pace(*id) < pace / 2;
-        if pace > SLOW_CHUNK && self.sources(node, network).iter().any(is_better) {
-            self.change_source(pace, node, network);
+        let chunk_time = now.saturating_sub(began) / u32::try_from(chunks).unwrap_or(u32::MAX);
+        self.chunk_times.insert(from, chunk_time);
+        let is_better = |id: &NodeId| *id != from && self.chunk_time(*id) < chunk_time / 2;
+        if chunk_time > SLOW_CHUNK && self.sources(node, network).iter().any(is_better) {
+            self.change_source(chunk_time, node, network);
         }
     }
 
@@ -470,10 +471,10 @@ impl SnapshotTransfer {
         // If this node's configuration is outdated, it may list none of the current learners. In
         // that case, also try the peers that have reported that they have a store.
         if node.replica().is_some_and(Replica::is_outdated) && !planted!(OnlyKnownStoresAsked) {
-            peers.extend(network.outlook.stores());
+            peers.extend(network.peers.stores());
         }
         let peers = peers.into_iter().filter(|id| {
-            *id != node.id() && network.outlook.link(*id) != Some(false) && !self.shuns(*id, node)
+            *id != node.id() && network.peers.link(*id) != Some(false) && !self.excludes(*id, node)
         });
         let (mut sources, others): (Vec<NodeId>, Vec<NodeId>) = peers.partition(|id| {
             has_store(*id, node, network) || (!needs_rows(node) && newest.takes_part(*id))
@@ -481,7 +482,7 @@ impl SnapshotTransfer {
         // Also try non-learners: a former learner keeps its last snapshot, which may be newer than
         // any that the current learners have.
         if needs_rows(node) && (sources.is_empty() || self.failed % 2 == 1) {
-            sources.extend(others.into_iter().filter(|id| network.outlook.link(*id) == Some(true)));
+            sources.extend(others.into_iter().filter(|id| network.peers.link(*id) == Some(true)));
         }
         sources
     }
@@ -495,5 +496,5 @@ fn needs_rows(node: &Node<impl World>) -> bool {
 /// enough, because the peer may have become a learner in a slot that this node is missing.
 fn has_store(peer: NodeId, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
     node.newest().is_some_and(|newest| newest.learners().any(|id| id == peer))
-        || network.outlook.peer(peer).is_some_and(|peer| peer.keeps_store == Some(true))
+        || network.peers.peer(peer).is_some_and(|peer| peer.keeps_store == Some(true))
 }

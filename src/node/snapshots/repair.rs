@@ -23,7 +23,7 @@ use std::time::Duration;
 ///
 /// An unlimited wait could deadlock. Choosing those slots may need the vote of a lagging peer, and
 /// that peer cannot catch up until it gets either the unreadable entry or a snapshot.
-const CHOSEN_WITHIN: Duration = Duration::from_secs(1);
+const CHOSEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The delay before retrying a snapshot that could not be written.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(60);
@@ -43,7 +43,7 @@ impl Damaged {
     fn target(&self, node: &Node<impl World>) -> Option<Slot> {
         let LogDamage { unreadable, last } = self.damage;
         let whole = last.map(|last| last.max(Slot(1))).filter(|last| *last <= node.applied.slot());
-        let part = (node.now() >= self.since + CHOSEN_WITHIN).then_some(unreadable);
+        let part = (node.now() >= self.since + CHOSEN_TIMEOUT).then_some(unreadable);
         whole.or(part).filter(|slot| *slot > node.dropped())
     }
 }

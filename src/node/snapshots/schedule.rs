@@ -40,7 +40,7 @@ pub const SNAPSHOT_AFTER: u64 = 64 << 20;
 /// The interval is rounded down to a multiple of `SNAPSHOT_AFTER`. A corrupted store whose size is
 /// slightly off then still takes its snapshots at the same slots as the other stores, and can be
 /// compared with them.
-const STORE_PARTS: u64 = 4;
+const STORE_DIVISOR: u64 = 4;
 
 /// The overhead counted for each slot, in addition to its command. This must never change, because
 /// all nodes have to compute the same sum.
@@ -94,12 +94,12 @@ impl DueSnapshots {
     }
 
     /// Creates a schedule with the same parameters, starting again from an empty log.
-    pub(crate) fn anew(&self) -> DueSnapshots {
+    pub(crate) fn restarted(&self) -> DueSnapshots {
         DueSnapshots::new(&self.genesis, self.counted_min)
     }
 
     /// Resumes the schedule from the header of a loaded snapshot.
-    pub(crate) fn go_on_from(&mut self, head: SnapshotHead) {
+    pub(crate) fn resume_from(&mut self, head: SnapshotHead) {
         self.configurations = Configurations::of(self.genesis.window, head.point.configurations);
         self.time = head.time;
         self.cluster_version = head.cluster_version;
@@ -110,7 +110,7 @@ impl DueSnapshots {
     }
 
     /// Copies the fields needed for snapshot headers out of a store that is being dropped.
-    pub(crate) fn go_on_without(&mut self, store: &Store<MemoryEngine>) {
+    pub(crate) fn on_store_dropped(&mut self, store: &Store<MemoryEngine>) {
         self.cluster_version = store.cluster_version();
         self.bundles = store.bundles().into();
     }
@@ -155,7 +155,7 @@ impl DueSnapshots {
             (Some(_), _) if before < SNAPSHOTS_VERSION => {}
             (Some(store), payload) => {
                 self.counted = self.counted.saturating_add(SLOT_BYTES + command_bytes(payload));
-                let parts = if before < COORDINATION_VERSION { STORE_PARTS } else { 1 };
+                let parts = if before < COORDINATION_VERSION { STORE_DIVISOR } else { 1 };
                 let size = store.bytes() / parts + store.history().bytes_from(0);
                 let times = size / self.counted_min.max(1);
                 if self.counted >= self.counted_min * times.max(1)
@@ -265,7 +265,7 @@ mod tests {
     fn a_node_that_lost_its_store_by_a_change_of_members_remembers_the_trust_bundles() {
         let (mut due, store) = (DueSnapshots::new(&genesis(), 1), store());
         assert_eq!(store.bundles().len(), 1);
-        due.go_on_without(&store);
+        due.on_store_dropped(&store);
         let payload = Payload::TruncationPoint(Slot(99));
         due.applied(Slot(3), &Entry { payload, ..Entry::noop() }, None, 0);
         let Due { snapshot, covers } = due.take().expect("the log asks for one");

@@ -32,7 +32,7 @@ const CHUNKS_WAITING_MAX: usize = 64;
 
 /// How long the log entries after a snapshot are kept for a peer, measured from the last chunk sent
 /// to that peer. This gives the peer time to load the snapshot and to request those entries.
-const READS_FOR: Duration = Duration::from_secs(60);
+const READER_TTL: Duration = Duration::from_secs(60);
 
 /// The peers that download a snapshot from this node.
 #[derive(Debug, Default)]
@@ -81,7 +81,7 @@ impl Readers {
 
     /// Returns the slot of the oldest snapshot that a peer is downloading or has just downloaded.
     pub(crate) fn oldest(&mut self, now: Duration) -> Option<Slot> {
-        self.sent.retain(|_, (_, sent)| now.saturating_sub(*sent) < READS_FOR);
+        self.sent.retain(|_, (_, sent)| now.saturating_sub(*sent) < READER_TTL);
         self.sent.values().map(|(slot, _)| *slot).min()
     }
 
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn however_much_peers_want_they_get_so_much_in_a_second() {
+    fn sending_is_rate_limited() {
         let (mut readers, mut disk) = (Readers::default(), Disk::default());
         let mut now = Duration::from_secs(100);
         for offset in 0..1000 {

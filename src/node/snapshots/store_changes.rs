@@ -19,16 +19,16 @@ const LARGE_STORE_BYTES: u64 = 64 << 20;
 /// How long the download of a peer's snapshot may stall after the node has dropped its store. After
 /// this time, the node reloads the store from its own disk. The time is long enough to try
 /// downloading from several other peers first.
-const STANDSTILL_MAX: Duration = Duration::from_secs(10);
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether the store has been dropped to free memory for a peer's snapshot. This happens at most
 /// once each time the node falls behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum EarlyDrop {
-    NotMade,
+    Allowed,
     /// The store was dropped. `bytes` is the amount of the snapshot that has been downloaded, and
     /// `since` is the time at which the download last made progress.
-    Made {
+    Done {
         bytes: u64,
         since: Duration,
     },
@@ -65,7 +65,7 @@ impl StoreChanges {
         StoreChanges {
             rebuild: None,
             large_store: LARGE_STORE_BYTES,
-            early_drop: EarlyDrop::NotMade,
+            early_drop: EarlyDrop::Allowed,
             is_damaged: false,
             wants_rows: true,
         }
@@ -104,25 +104,25 @@ impl StoreChanges {
         let is_large = node.applied.store().is_some_and(|store| store.memory() >= self.large_store);
         let is_fetching = matches!(self.rebuild, Some(StoreRebuild::Fetching(_)));
         match self.early_drop {
-            EarlyDrop::NotMade if is_large && received.is_some() && node.lacks_entries() => {
+            EarlyDrop::Allowed if is_large && received.is_some() && node.lacks_entries() => {
                 node.applied.drop_store();
                 self.begin();
-                self.early_drop = EarlyDrop::Made { bytes: 0, since: now };
+                self.early_drop = EarlyDrop::Done { bytes: 0, since: now };
                 return true;
             }
-            EarlyDrop::Made { .. } if self.rebuild.is_none() => self.early_drop = EarlyDrop::Used,
-            EarlyDrop::Made { bytes, .. }
+            EarlyDrop::Done { .. } if self.rebuild.is_none() => self.early_drop = EarlyDrop::Used,
+            EarlyDrop::Done { bytes, .. }
                 if !is_fetching || received.is_some_and(|now| now != bytes) =>
             {
-                self.early_drop = EarlyDrop::Made { bytes: received.unwrap_or(0), since: now };
+                self.early_drop = EarlyDrop::Done { bytes: received.unwrap_or(0), since: now };
             }
-            EarlyDrop::Made { since, .. }
-                if !node.lacks_entries() || now > since + STANDSTILL_MAX =>
+            EarlyDrop::Done { since, .. }
+                if !node.lacks_entries() || now > since + STALL_TIMEOUT =>
             {
                 self.early_drop = EarlyDrop::Used;
                 self.rebuild_from_own_disk(node, disk);
             }
-            EarlyDrop::Used if !node.lacks_entries() => self.early_drop = EarlyDrop::NotMade,
+            EarlyDrop::Used if !node.lacks_entries() => self.early_drop = EarlyDrop::Allowed,
             _ => {}
         }
         false
@@ -174,7 +174,7 @@ impl StoreChanges {
     /// Continues the rebuild after the disk thread has stopped its work for the previous store.
     pub(super) fn cleared(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
         let Some(StoreRebuild::Clearing) = self.rebuild else { return };
-        if matches!(self.early_drop, EarlyDrop::Made { .. }) {
+        if matches!(self.early_drop, EarlyDrop::Done { .. }) {
             self.rebuild = Some(StoreRebuild::Fetching(node.dropped()));
         } else {
             self.rebuild_from_own_disk(node, disk);

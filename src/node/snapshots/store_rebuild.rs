@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The delay before a log read is retried. The log's reader drops requests when it is busy.
-const READ_AGAIN: Duration = Duration::from_secs(1);
+const READ_RETRY: Duration = Duration::from_secs(1);
 
 /// After this many failed attempts to read the same log entry, the entry is assumed to be damaged.
 /// The rebuild then waits for a snapshot that includes the entry's slot.
@@ -68,7 +68,7 @@ impl StoreRebuild {
         from: Option<(Newest, Loaded)>,
     ) -> StoreRebuild {
         let base = from.as_ref().map(|(newest, _)| *newest);
-        let applied = node.applied.anew(from.map(|(_, loaded)| loaded));
+        let applied = node.applied.for_rebuild(from.map(|(_, loaded)| loaded));
         let replay = Replay { applied, base, recent: Vec::new(), requested: None, attempts: 0 };
         StoreRebuild::Replaying(Box::new(replay))
     }
@@ -99,7 +99,7 @@ impl StoreRebuild {
         let (now, first, chosen) = (node.now(), replay.applied.slot().next(), node.applied.slot());
         if first > chosen
             || !replay.applied.backlog.is_empty()
-            || replay.requested.is_some_and(|requested| now < requested + READ_AGAIN)
+            || replay.requested.is_some_and(|requested| now < requested + READ_RETRY)
         {
             return None;
         }

@@ -198,12 +198,12 @@ impl<L: Log> AcceptorLog<L> {
 
     /// Returns whether the log is consistent with a pledge that a peer has seen from this acceptor.
     /// If not, the log was rolled back.
-    pub(crate) fn bears_out(&self, seen: HighestPledge) -> bool {
+    pub(crate) fn is_consistent_with(&self, seen: HighestPledge) -> bool {
         self.memory.bears_out(seen)
     }
 
     /// Discards all unsent pledges, because they are based on a log that was rolled back.
-    pub(crate) fn withhold(&mut self) {
+    pub(crate) fn discard_pledges(&mut self) {
         self.held.clear();
         self.own_votes.forget();
     }

@@ -75,7 +75,7 @@ const PREFETCHED_FROM_BYTES: u64 = 8 << 20;
 pub type Judge = Box<dyn FnMut(u64, &[u8]) -> Option<Published> + Send>;
 
 /// The inputs from which `Applied` is built at startup.
-pub(crate) struct Foundation {
+pub(crate) struct StartState {
     pub(crate) validator: Judge,
     /// The newest snapshot, if there is one.
     pub(crate) loaded: Option<Loaded>,
@@ -117,13 +117,9 @@ pub(crate) struct Applied {
 }
 
 impl Applied {
-    /// Creates the state from the snapshot in `foundation`, or empty if there is no snapshot.
-    pub(crate) fn new(
-        with_store: bool,
-        genesis: Option<&Genesis>,
-        foundation: Foundation,
-    ) -> Applied {
-        let Foundation { validator, loaded, snapshot_after } = foundation;
+    /// Creates the state from the snapshot in `start`, or empty if there is no snapshot.
+    pub(crate) fn new(with_store: bool, genesis: Option<&Genesis>, start: StartState) -> Applied {
+        let StartState { validator, loaded, snapshot_after } = start;
         let mut applied = Applied {
             backlog: Backlog::default(),
             revision_slots: RevisionSlots::default(),
@@ -146,23 +142,23 @@ impl Applied {
         // If this node needs a store, ignore a snapshot that has none. Such a snapshot was taken
         // before the node became a learner.
         if let Some(loaded) = loaded.filter(|loaded| loaded.store.is_some() || !with_store) {
-            applied.go_on_from(loaded, Duration::ZERO);
+            applied.resume_from(loaded, Duration::ZERO);
         }
         applied
     }
 
     /// Creates a second state, hidden from readers, in which to rebuild a store from `loaded`.
-    pub(crate) fn anew(&self, loaded: Option<Loaded>) -> Applied {
+    pub(crate) fn for_rebuild(&self, loaded: Option<Loaded>) -> Applied {
         // `self` has already validated the trust bundles.
-        let foundation =
-            Foundation { validator: Box::new(|_, _| None), loaded: None, snapshot_after: 0 };
-        let mut anew = Applied::new(true, None, foundation);
-        anew.backlog.pacing = self.backlog.pacing;
-        anew.snapshots = self.snapshots.as_ref().map(DueSnapshots::anew);
+        let start =
+            StartState { validator: Box::new(|_, _| None), loaded: None, snapshot_after: 0 };
+        let mut rebuilt = Applied::new(true, None, start);
+        rebuilt.backlog.pacing = self.backlog.pacing;
+        rebuilt.snapshots = self.snapshots.as_ref().map(DueSnapshots::restarted);
         if let Some(loaded) = loaded {
-            anew.go_on_from(loaded, Duration::ZERO);
+            rebuilt.resume_from(loaded, Duration::ZERO);
         }
-        anew
+        rebuilt
     }
 
     /// Takes over the rebuilt store from `built`, and publishes it.
@@ -178,7 +174,7 @@ impl Applied {
 
     /// Replaces the state with a snapshot, as if all slots up to the snapshot's had been applied.
     /// If this node has a store, the snapshot must contain a store too.
-    pub(crate) fn go_on_from(&mut self, Loaded { head, store, .. }: Loaded, now: Duration) {
+    pub(crate) fn resume_from(&mut self, Loaded { head, store, .. }: Loaded, now: Duration) {
         assert!(head.point.slot > self.slot, "a snapshot of slots that are applied");
         self.slot = head.point.slot;
         self.backlog.clear();
@@ -204,7 +200,7 @@ impl Applied {
             None => Order::default(),
         };
         if let Some(snapshots) = &mut self.snapshots {
-            snapshots.go_on_from(head);
+            snapshots.resume_from(head);
         }
     }
 
@@ -240,7 +236,7 @@ impl Applied {
             for group in entries.chunks(PREFETCHED_MAX) {
                 self.prefetch(group.iter().map(|(_, entry)| entry));
                 for (contents, entry) in group {
-                    self.take_in(self.slot.next(), entry, contents, None);
+                    self.apply_entry(self.slot.next(), entry, contents, None);
                     if let Some(version) = self.too_new() {
                         let runs = Build::own().cluster_versions;
                         return Err(RebuildError::Version { version, runs });
@@ -331,7 +327,7 @@ impl Applied {
     pub(super) fn apply(&mut self, prepared: Prepared, now: Option<Duration>) -> Executed {
         let Prepared { contents, applied } = prepared;
         let (slot, entry) = self.backlog.pop().expect("a prepared slot is in the backlog");
-        let (effect, outcome) = self.take_in(slot, &entry, &contents, applied);
+        let (effect, outcome) = self.apply_entry(slot, &entry, &contents, applied);
         if let Some(version) = self.too_new() {
             panic!("the cluster was raised to version {version}, which this program does not know");
         }
@@ -347,7 +343,7 @@ impl Applied {
         Executed { slot, entry, contents, outcome }
     }
 
-    fn take_in(
+    fn apply_entry(
         &mut self,
         slot: Slot,
         entry: &Entry<Bytes>,
@@ -406,8 +402,8 @@ impl Applied {
     }
 
     fn validate_bundle(&mut self, epoch: u64, signed: &[u8]) {
-        if let Some(believed) = (self.validator)(epoch, signed) {
-            self.bundles.send_replace(Some(believed));
+        if let Some(valid) = (self.validator)(epoch, signed) {
+            self.bundles.send_replace(Some(valid));
         }
     }
 
@@ -511,7 +507,7 @@ impl Applied {
         let Some(store) = self.store.take() else { return };
         self.large = None;
         if let Some(snapshots) = &mut self.snapshots {
-            snapshots.go_on_without(&store);
+            snapshots.on_store_dropped(&store);
         }
         drop_in_background((store, self.views.swap(None)));
     }
@@ -599,8 +595,8 @@ mod tests {
                 sender.try_send((epoch, signed.to_vec())).unwrap();
                 None
             });
-            let foundation = Foundation { validator, loaded: None, snapshot_after: 0 };
-            let mut applied = Applied::new(with_store, None, foundation);
+            let start = StartState { validator, loaded: None, snapshot_after: 0 };
+            let mut applied = Applied::new(with_store, None, start);
             for (slot, epoch) in (1..).zip([4, u64::MAX, 5]) {
                 let signed = Bytes::from_static(b"signed");
                 let publish = entry(Operation::PublishBundle { epoch, signed });

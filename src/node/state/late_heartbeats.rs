@@ -22,21 +22,21 @@ use std::time::Duration;
 /// How long after its arrival a message may still be redelivered. TCP can retransmit a packet four
 /// times in this period. If no new message has arrived by then, the connection that carries the
 /// heartbeats is considered broken.
-const STANDS_IN_FOR: Duration = Duration::from_secs(4);
+const REDELIVER_FOR: Duration = Duration::from_secs(4);
 
 /// A link counts as saturated if, while one heartbeat is overdue, other bytes arrive during this
 /// many timer ticks. Bytes in a single tick do not prove saturation: the peer's process may have
 /// been paused, and may have sent one burst when it resumed.
-const FULL_FROM_TICKS: u32 = 3;
+const SATURATED_TICKS: u32 = 3;
 
 /// How long a link counts as saturated after saturation was detected.
-const FULL_FOR: Duration = Duration::from_secs(30);
+const SATURATED_FOR: Duration = Duration::from_secs(30);
 
 /// How long redelivery continues on a saturated link after the last bytes arrived. TCP can
 /// retransmit a packet twice in this period.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
-struct Last {
+struct LastHeartbeat {
     statement: Statement<Bytes>,
     came: Duration,
     /// When `statement` was last delivered.
@@ -48,28 +48,28 @@ struct Last {
     arrivals: u32,
     arrived: Duration,
     /// The link counts as saturated until this time.
-    full_until: Duration,
+    saturated_until: Duration,
 }
 
-impl Last {
+impl LastHeartbeat {
     /// Returns whether traffic on the link explains the delay. Called on each tick while the peer's
     /// next message is late.
-    fn is_held_up(&mut self, socket_bytes: Option<u64>, now: Duration) -> bool {
+    fn is_delayed(&mut self, socket_bytes: Option<u64>, now: Duration) -> bool {
         let before = std::mem::replace(&mut self.socket_bytes, socket_bytes);
         if before.is_some() && socket_bytes > before {
             (self.arrivals, self.arrived) = (self.arrivals + 1, now);
-            if self.arrivals >= FULL_FROM_TICKS {
-                self.full_until = now + FULL_FOR;
+            if self.arrivals >= SATURATED_TICKS {
+                self.saturated_until = now + SATURATED_FOR;
             }
         }
-        self.arrived == now || (now < self.full_until && now < self.arrived + SILENCE_MAX)
+        self.arrived == now || (now < self.saturated_until && now < self.arrived + SILENCE_MAX)
     }
 }
 
 /// The last heartbeat or acknowledgement of each peer.
 #[derive(Default)]
 pub(crate) struct LateHeartbeats {
-    last: BTreeMap<NodeId, Last>,
+    last: BTreeMap<NodeId, LastHeartbeat>,
 }
 
 impl LateHeartbeats {
@@ -80,14 +80,17 @@ impl LateHeartbeats {
             // does not acknowledge a heartbeat.
             Statement::HeartbeatAck { round, .. } if token_in(*round).is_some() => {}
             Statement::Heartbeat { .. } | Statement::HeartbeatAck { .. } => {
-                let last = Last {
+                let last = LastHeartbeat {
                     statement: statement.clone(),
                     came: now,
                     delivered: now,
                     socket_bytes: None,
                     arrivals: 0,
                     arrived: now,
-                    full_until: self.last.get(&from).map_or(Duration::ZERO, |it| it.full_until),
+                    saturated_until: self
+                        .last
+                        .get(&from)
+                        .map_or(Duration::ZERO, |it| it.saturated_until),
                 };
                 self.last.insert(from, last);
             }
@@ -111,12 +114,12 @@ impl LateHeartbeats {
         fills_link: bool,
         socket_bytes: impl Fn(NodeId) -> Option<u64>,
     ) -> Vec<(NodeId, Statement<Bytes>)> {
-        self.last.retain(|_, last| now < last.came + STANDS_IN_FOR);
+        self.last.retain(|_, last| now < last.came + REDELIVER_FOR);
         let (late_after, every) = (TICK * timing.election / 2, TICK * timing.heartbeat);
         let late = self.last.iter_mut().filter(|(_, last)| now >= last.came + late_after);
         let due = late.filter_map(|(peer, last)| {
-            let is_held_up = last.is_held_up(socket_bytes(*peer), now) || fills_link;
-            let is_due = is_held_up && now >= last.delivered + every;
+            let is_delayed = last.is_delayed(socket_bytes(*peer), now) || fills_link;
+            let is_due = is_delayed && now >= last.delivered + every;
             is_due.then(|| {
                 last.delivered = now;
                 (*peer, last.statement.clone())

@@ -38,7 +38,7 @@ const FINDINGS_INTERVAL: Duration = Duration::from_millis(250);
 /// The transport to the peers, and this node's knowledge of them.
 pub(crate) struct Network<P> {
     links: P,
-    pub(crate) outlook: PeerTable,
+    pub(crate) peers: PeerTable,
     pub(crate) copies: StoreCopies,
     late_heartbeats: LateHeartbeats,
     /// The highest pledge received from each acceptor.
@@ -55,7 +55,7 @@ impl<P: Peers> Network<P> {
     pub(crate) fn new(links: P, timeouts: Timeouts) -> Network<P> {
         Network {
             links,
-            outlook: PeerTable::default(),
+            peers: PeerTable::default(),
             copies: StoreCopies::default(),
             late_heartbeats: LateHeartbeats::default(),
             highest_pledges: BTreeMap::new(),
@@ -104,7 +104,7 @@ impl<P: Peers> Network<P> {
 
     /// Records the arrival of a Paxos message.
     pub(crate) fn heard(&mut self, from: NodeId, message: &Message<Bytes>, now: Duration) {
-        self.outlook.heard(from, message, now);
+        self.peers.heard(from, message, now);
         self.late_heartbeats.heard(from, message, now);
     }
 
@@ -126,7 +126,7 @@ impl<P: Peers> Network<P> {
                 _ => replica.is_leading(),
             };
             if is_current {
-                self.outlook.mark_responsive(from, now);
+                self.peers.mark_responsive(from, now);
                 replica.step(from, Message::Statement(statement), effects);
             }
         }
@@ -134,7 +134,7 @@ impl<P: Peers> Network<P> {
 
     /// Records that the connection to a peer was lost, or could not be established.
     pub(crate) fn link_down(&mut self, peer: NodeId, error: String, now: Duration) {
-        self.outlook.link_down(peer, error, now);
+        self.peers.link_down(peer, error, now);
         self.late_heartbeats.forget(peer);
     }
 
@@ -171,7 +171,7 @@ impl<P: Peers> Network<P> {
 
     /// Records a new connection to a peer, and sends the peer the highest pledge seen from it.
     pub(crate) fn link_up(&mut self, peer: NodeId, now: Duration) {
-        self.outlook.link_up(peer, now);
+        self.peers.link_up(peer, now);
         self.copies.link_up(peer);
         if let Some(seen) = self.highest_pledges.get(&peer) {
             self.links.send(&[peer], PeerMessage::RollbackCheck(*seen));
@@ -207,12 +207,12 @@ impl<P: Peers> Network<P> {
     pub(crate) fn responds(&self, id: NodeId, now: Duration) -> bool {
         let limit = self.election_timeout() * SILENT_ELECTIONS;
         let state = |peer: &Peer| peer.state(now, limit, Silence::AfterRequest);
-        self.outlook.peer(id).map(state) == Some(PeerState::Up)
+        self.peers.peer(id).map(state) == Some(PeerState::Up)
     }
 
     /// Returns whether a peer has reported that it has no store.
     pub(crate) fn lacks_store(&self, id: NodeId) -> bool {
-        self.outlook.peer(id).is_some_and(|peer| peer.keeps_store == Some(false))
+        self.peers.peer(id).is_some_and(|peer| peer.keeps_store == Some(false))
     }
 
     /// Records the duration of a sync of this node's log.
@@ -230,21 +230,21 @@ impl<P: Peers> Network<P> {
         if replica.is_client() {
             // This node is not a proposer, acceptor or learner, so the leader rarely sends it
             // heartbeats. The long intervals between them must not be mistaken for network delay.
-            self.outlook.forget_gap();
+            self.peers.forget_gap();
         }
         if !replica.is_leading() && replica.passes_on_to().is_some() {
-            self.outlook.expire_round_trips(replica.configurations().newest().acceptors(), now);
+            self.peers.expire_round_trips(replica.configurations().newest().acceptors(), now);
         }
-        let round_trip = self.outlook.slowest_round_trip(replica.configurations().newest());
-        let distance = self.outlook.election_distance(replica.configurations().newest(), now);
+        let round_trip = self.peers.slowest_round_trip(replica.configurations().newest());
+        let distance = self.peers.election_distance(replica.configurations().newest(), now);
         let round_trip = round_trip.at_distance(distance.unwrap_or_default());
-        let measured = Measured { round_trip, gap: self.outlook.gap(), sync: self.sync_time };
+        let measured = Measured { round_trip, gap: self.peers.gap(), sync: self.sync_time };
         self.timing = timeouts::timing(&self.timeouts, &measured);
         replica.retime(self.timing);
-        let link = self.outlook.longest_link(replica.configurations().newest());
+        let link = self.peers.longest_link(replica.configurations().newest());
         replica.expect_short_links(link.is_some() && link < self.sync_time.mean());
         replica.expect_syncs(timeouts::hung(&self.timeouts, &measured));
-        let round_trip = self.outlook.idle_round_trip(replica.configurations().newest());
+        let round_trip = self.peers.idle_round_trip(replica.configurations().newest());
         let idle = Measured { round_trip, gap: Smoothed::default(), ..measured };
         replica.set_idle_timeouts(IdleWaits {
             election: timeouts::timing(&self.timeouts, &idle).election,

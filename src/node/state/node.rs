@@ -4,7 +4,7 @@
 //! *Replicated time* is the cluster's shared clock. It advances through the timestamps that the
 //! leader puts on log entries.
 
-use super::applied::{Applied, Executed, Foundation};
+use super::applied::{Applied, Executed, StartState};
 use super::backlog::Task;
 use super::rebuild_error::RebuildError;
 use super::world::{AppliedSlot, SlotTask, World};
@@ -73,7 +73,7 @@ impl<W: World> Node<W> {
         mut world: W,
         recovered: Recovered<Bytes>,
         timing: Timing,
-        foundation: Foundation,
+        start: StartState,
         log: &mut impl Log,
     ) -> Result<Node<W>, RebuildError> {
         let (chosen, end) = (recovered.chosen, recovered.end);
@@ -87,12 +87,12 @@ impl<W: World> Node<W> {
         // A snapshot taken before this node became a learner has no key-value data. If the log has
         // been truncated, the store cannot be rebuilt from the log either. The node then starts
         // without a store, and keeps voting while it fetches the data from a peer.
-        let has_rows = foundation.loaded.as_ref().is_none_or(|loaded| loaded.store.is_some());
+        let has_rows = start.loaded.as_ref().is_none_or(|loaded| loaded.store.is_some());
         let keeps_store = replica.as_ref().is_some_and(|replica| {
             let is_to_keep_one = replica.configurations().newest().keeps_store(id);
             is_to_keep_one && (has_rows || replica.truncation_point() <= Slot(1))
         });
-        let mut applied = Applied::new(keeps_store, genesis.as_ref(), foundation);
+        let mut applied = Applied::new(keeps_store, genesis.as_ref(), start);
         if let Some(replica) = &replica {
             applied.rebuild(log, chosen, replica, &world)?;
         }

@@ -41,7 +41,7 @@ const LOAD_FACTOR_MAX: u32 = 8;
 
 /// A round-trip estimate that is far above the peer's distance expires after this long without a
 /// new sample. This is twice the default upper bound of the election timeout.
-const HIGH_ESTIMATE_COUNTS: Duration = Duration::from_secs(10);
+const HIGH_ESTIMATE_TTL: Duration = Duration::from_secs(10);
 
 /// Round-trip estimates up to this value never expire. They are too small to raise any timeout
 /// above its default.
@@ -56,10 +56,10 @@ const DISTANCE_MAX: Duration = Duration::from_millis(800);
 ///
 /// When the peer has space again, it reports that only once. If that message is lost, this node may
 /// keep refusing writes until the last low-space report expires.
-const SPACE_COUNTS: Duration = Duration::from_secs(11);
+const SPACE_TTL: Duration = Duration::from_secs(11);
 
 /// How long a peer's fault report stays valid. Reports repeat every second.
-const CONDITION_COUNTS: Duration = Duration::from_secs(3);
+const CONDITION_TTL: Duration = Duration::from_secs(3);
 
 /// How to interpret silence from a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -140,7 +140,7 @@ impl Peer {
     /// Estimates what the round-trip time would be without load, as
     /// `max(minimum, mean / LOAD_FACTOR_MAX)`. The second term lets the estimate rise if the
     /// network route becomes permanently slower, which the minimum would never show.
-    fn link(&self) -> Option<Duration> {
+    fn unloaded_round_trip(&self) -> Option<Duration> {
         Some(self.quickest?.max(self.round_trip.mean().unwrap_or_default() / LOAD_FACTOR_MAX))
     }
 
@@ -378,14 +378,14 @@ impl PeerTable {
 
     /// Returns the peers' unexpired reports of their free space.
     pub(crate) fn spaces(&self, now: Duration) -> impl Iterator<Item = (NodeId, MemberSpace)> {
-        let counts = move |when: Duration| now.saturating_sub(when) < SPACE_COUNTS;
+        let counts = move |when: Duration| now.saturating_sub(when) < SPACE_TTL;
         let spaces = self.spaces.iter().filter(move |(_, (_, when))| counts(*when));
         spaces.map(|(id, (space, _))| (*id, *space))
     }
 
     /// Records a peer's fault report.
     pub(crate) fn on_condition(&mut self, from: NodeId, condition: Condition, now: Duration) {
-        self.conditions.retain(|id, (_, when)| *id != from && now < *when + CONDITION_COUNTS);
+        self.conditions.retain(|id, (_, when)| *id != from && now < *when + CONDITION_TTL);
         if condition != Condition::default() {
             self.conditions.insert(from, (condition, now));
         }
@@ -394,13 +394,13 @@ impl PeerTable {
     /// Returns a peer's fault report, unless it has expired.
     pub(crate) fn condition(&self, peer: NodeId, now: Duration) -> Option<&Condition> {
         let (condition, when) = self.conditions.get(&peer)?;
-        (now < *when + CONDITION_COUNTS).then_some(condition)
+        (now < *when + CONDITION_TTL).then_some(condition)
     }
 
     /// Returns the unexpired fault reports of all peers.
     pub(crate) fn conditions(&self, now: Duration) -> impl Iterator<Item = (NodeId, &Condition)> {
         let fresh =
-            self.conditions.iter().filter(move |(_, (_, when))| now < *when + CONDITION_COUNTS);
+            self.conditions.iter().filter(move |(_, (_, when))| now < *when + CONDITION_TTL);
         fresh.map(|(id, (condition, _))| (*id, condition))
     }
 
@@ -461,7 +461,7 @@ impl PeerTable {
     ) {
         for id in peers {
             if let Some(peer) = self.peers.get_mut(&id)
-                && peer.burst.is_some_and(|(sampled, _)| now >= sampled + HIGH_ESTIMATE_COUNTS)
+                && peer.burst.is_some_and(|(sampled, _)| now >= sampled + HIGH_ESTIMATE_TTL)
                 && let usual = peer.distance.get(now).or(peer.shortest).unwrap_or_default()
                 && peer.round_trip.bound() > HIGH_ESTIMATE_MIN.max(usual * LOAD_FACTOR_MAX)
             {
@@ -504,7 +504,10 @@ impl PeerTable {
     /// Returns the longest estimated round-trip time to an acceptor in the absence of load.
     pub(super) fn longest_link(&self, configuration: &Configuration) -> Option<Duration> {
         let measured = configuration.acceptors().filter_map(|id| self.peers.get(&id));
-        measured.filter(|peer| peer.linked != Some(false)).filter_map(Peer::link).max()
+        measured
+            .filter(|peer| peer.linked != Some(false))
+            .filter_map(Peer::unloaded_round_trip)
+            .max()
     }
 }
 
@@ -557,8 +560,8 @@ mod tests {
             table.expire_round_trips([PEER].into_iter(), now + wait);
             table.peer(PEER).unwrap().round_trip.bound()
         };
-        assert!(bound_after(HIGH_ESTIMATE_COUNTS / 2) > Duration::from_secs(1));
-        assert_eq!(bound_after(HIGH_ESTIMATE_COUNTS), Duration::from_millis(2));
+        assert!(bound_after(HIGH_ESTIMATE_TTL / 2) > Duration::from_secs(1));
+        assert_eq!(bound_after(HIGH_ESTIMATE_TTL), Duration::from_millis(2));
     }
 
     const LIMIT: Duration = Duration::from_secs(1);
@@ -635,7 +638,9 @@ mod tests {
             heartbeat(&mut table, round, sent);
             acknowledge(&mut table, round, sent + took);
         }
-        assert!(table.peer(PEER).and_then(Peer::link) > Some(Duration::from_millis(5)));
+        assert!(
+            table.peer(PEER).and_then(Peer::unloaded_round_trip) > Some(Duration::from_millis(5))
+        );
     }
 
     /// A peer that was paused for two seconds acknowledges forty heartbeats at once. As separate

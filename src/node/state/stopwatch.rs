@@ -14,7 +14,7 @@ pub(crate) struct Stopwatch {
 }
 
 impl Stopwatch {
-    pub(crate) fn goes_on(&mut self, now: Duration) {
+    pub(crate) fn resume(&mut self, now: Duration) {
         self.since.get_or_insert(now);
     }
 
@@ -32,7 +32,7 @@ impl Stopwatch {
     }
 
     /// Returns the total waiting time.
-    pub(crate) fn lasted(&self, now: Duration) -> Duration {
+    pub(crate) fn elapsed(&self, now: Duration) -> Duration {
         self.before + self.since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
 }

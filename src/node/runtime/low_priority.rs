@@ -5,18 +5,18 @@
 /// a normal thread. A node limits the number of these threads, so all of them together get about as
 /// much CPU as one normal thread.
 #[cfg(target_os = "linux")]
-const GENTLE_NICE: i32 = 10;
+const NICE_INCREMENT: i32 = 10;
 
 /// Runs `work` on a new low-priority thread. A pooled thread is unsuitable, because an unprivileged
 /// thread cannot raise its priority again after lowering it.
-pub(crate) fn spawn_gently(name: &str, work: impl FnOnce() + Send + 'static) {
-    let gently = move || {
+pub(crate) fn spawn_low_priority(name: &str, work: impl FnOnce() + Send + 'static) {
+    let run = move || {
         // On Linux, `nice` affects only the calling thread.
         #[cfg(target_os = "linux")]
-        let _refused = rustix::process::nice(GENTLE_NICE);
+        let _refused = rustix::process::nice(NICE_INCREMENT);
         work();
     };
     // If the thread cannot be spawned, `work` is dropped without running, and so is the reply
     // callback that it owns. The client's request then fails or times out.
-    let _thread = std::thread::Builder::new().name(name.into()).spawn(gently);
+    let _thread = std::thread::Builder::new().name(name.into()).spawn(run);
 }

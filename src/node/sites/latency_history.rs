@@ -7,7 +7,7 @@
 //! samples. The median is not affected by short bursts, or by the pause during a leadership
 //! transfer.
 
-use crate::node::requests::latencies::Arrived;
+use crate::node::requests::latencies::RequestStats;
 use crate::paxos::ballot::NodeId;
 use crate::wire::peer::sites::Comparison;
 use std::collections::VecDeque;
@@ -54,14 +54,14 @@ impl Series {
 
 /// The latency of this node's requests under the current and the previous leader.
 #[derive(Default)]
-pub(super) struct Experience {
+pub(super) struct LatencyHistory {
     leader: Option<NodeId>,
     by_kind: [Series; 3],
 }
 
-impl Experience {
+impl LatencyHistory {
     /// Adds a sample with the requests since the previous call.
-    pub(super) fn add(&mut self, leader: NodeId, arrived: &Arrived, now: Duration) {
+    pub(super) fn add(&mut self, leader: NodeId, arrived: &RequestStats, now: Duration) {
         let is_new_leader = self.leader.replace(leader) != Some(leader);
         let expensive = &arrived.expensive_write_times;
         let kinds = [
@@ -109,35 +109,35 @@ mod tests {
 
     #[test]
     fn a_different_mix_of_requests_and_a_short_burst_change_nothing() {
-        let mut experience = Experience::default();
+        let mut history = LatencyHistory::default();
         for second in 0..120 {
             let (leader, writes, reads) = if second < 60 { (1, 1, 9) } else { (2, 900, 1) };
-            let mut arrived = Arrived { writes, reads, ..Arrived::default() };
+            let mut arrived = RequestStats { writes, reads, ..RequestStats::default() };
             let is_burst = (70..90).contains(&second);
             arrived.write_times.add(Duration::from_millis(if is_burst { 900 } else { 110 }));
             arrived.read_times.add(Duration::from_millis(10));
-            experience.add(NodeId(leader), &arrived, Duration::from_secs(second));
+            history.add(NodeId(leader), &arrived, Duration::from_secs(second));
         }
-        let found = experience.comparison(Duration::from_secs(120)).unwrap();
+        let found = history.comparison(Duration::from_secs(120)).unwrap();
         assert_eq!([found.before, found.after], [Duration::from_millis(20); 2]);
     }
 
     #[test]
     fn expensive_writes_are_compared_only_with_each_other() {
         for (first_expensive, expected) in [(0, Some([200, 400])), (60, None)] {
-            let mut experience = Experience::default();
+            let mut history = LatencyHistory::default();
             for second in 0..120 {
                 let (leader, millis) = if second < 60 { (1, 200) } else { (2, 400) };
-                let mut arrived = Arrived { writes: 1, ..Arrived::default() };
+                let mut arrived = RequestStats { writes: 1, ..RequestStats::default() };
                 let times = if second < first_expensive {
                     &mut arrived.write_times
                 } else {
                     &mut arrived.expensive_write_times
                 };
                 times.add(Duration::from_millis(millis));
-                experience.add(NodeId(leader), &arrived, Duration::from_secs(second));
+                history.add(NodeId(leader), &arrived, Duration::from_secs(second));
             }
-            let found = experience.comparison(Duration::from_secs(120));
+            let found = history.comparison(Duration::from_secs(120));
             assert_eq!(found.map(|it| [it.before.as_millis(), it.after.as_millis()]), expected);
         }
     }

@@ -70,7 +70,7 @@ impl<V: Value> Acceptor<V> {
 
     /// Creates an acceptor with a new voter generation, no votes, and `promised` as its initial
     /// promise. `since` is the log position just after the record of the new generation.
-    pub(super) fn reborn(
+    pub(super) fn with_new_generation(
         generation: VoterGeneration,
         since: LogPosition,
         promised: Ballot,
@@ -159,7 +159,7 @@ impl<V: Value> Acceptor<V> {
     /// Returns how many leading entries of the batch fit within the limits on stored votes. The
     /// limits never apply to a slot that already has a vote, or to the first unchosen slot, because
     /// a quorum may need this acceptor's vote to make progress.
-    fn accepts(&self, batch: &ProposedBatch<'_, V>, chosen: Slot, window: u64) -> usize {
+    fn acceptable_len(&self, batch: &ProposedBatch<'_, V>, chosen: Slot, window: u64) -> usize {
         let held = self.votes.len() as u64 + batch.entries.len() as u64;
         if planted!(OldVotesRefused) {
             let fits = held <= window * VOTE_WINDOWS_MAX;
@@ -208,7 +208,7 @@ impl<V: Value> Acceptor<V> {
         if batch.ballot < self.promised && !planted!(AcceptsBelowPromise) {
             return Ok(false);
         }
-        let entries = &batch.entries[..self.accepts(batch, chosen, window)];
+        let entries = &batch.entries[..self.acceptable_len(batch, chosen, window)];
         if entries.is_empty() {
             return Ok(false);
         }

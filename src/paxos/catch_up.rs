@@ -70,13 +70,13 @@ pub(super) struct CatchUp {
     /// or when a new request follows a complete response.
     quiet: u32,
     /// The longest time that a recent chunk took to arrive, in ticks.
-    pace: u32,
+    chunk_ticks: u32,
     /// The peers that have been slow during the current catch-up, each with the number of ticks
     /// that it takes to deliver a chunk.
     slow_sources: BTreeMap<NodeId, u32>,
     /// Whether the node has been fully caught up at some time since its last fetch request. If so,
     /// the entries that it lacks now are recent, and the leader may still be sending them.
-    was_level: bool,
+    was_up_to_date: bool,
     /// A slot, and the number of large batches received for higher slots. These batches have
     /// overtaken the missing entries.
     overtaken: (Slot, usize),
@@ -86,19 +86,20 @@ pub(super) struct CatchUp {
 }
 
 /// The node switches peers when a chunk takes this many times as long as recent chunks did.
-const PACES: u32 = 2;
+const CHUNK_TIMEOUT_FACTOR: u32 = 2;
 
-/// The upper limit on `CatchUp::pace`, as a multiple of the request timeout. The wait for a chunk
-/// grows with `pace`, so without a limit the node could wait very long for a peer that has died.
-const PACE_REQUESTS_MAX: u32 = 16;
+/// The upper limit on `CatchUp::chunk_ticks`, as a multiple of the request timeout. The wait for a
+/// chunk grows with `chunk_ticks`, so without a limit the node could wait very long for a peer that
+/// has died.
+const CHUNK_TIMEOUTS_MAX: u32 = 16;
 
-/// When a chunk arrives sooner than `CatchUp::pace` predicts, that estimate shrinks by at most the
-/// fraction `1 / PACE_DECAY`.
-const PACE_DECAY: u32 = 8;
+/// When a chunk arrives sooner than `CatchUp::chunk_ticks` predicts, that estimate shrinks by at
+/// most the fraction `1 / PACE_DECAY`.
+const CHUNK_TICKS_DECAY: u32 = 8;
 
 /// The node switches from a slow peer to an already measured peer only if that peer was at least
 /// this many times as fast. It may always switch to a peer that it has not measured.
-const FASTER_TIMES: u32 = 4;
+const SPEEDUP_MIN: u32 = 4;
 
 /// A chunk of chosen entries in a peer's response.
 pub(super) struct FetchedChunk<V> {
@@ -122,21 +123,21 @@ impl<V: Value> Replica<V> {
         self.catch_up.age = self.catch_up.age.saturating_add(1);
         self.catch_up.quiet = self.catch_up.quiet.saturating_add(1);
         let known = std::mem::replace(&mut self.catch_up.known, self.learner.chosen());
-        let goes_on = self.learner.chosen() > known;
+        let has_advanced = self.learner.chosen() > known;
         let Some(source) = self.learner.behind().filter(|_| !planted!(NeverCatchesUp)) else {
             if self.learner.chosen() >= self.catch_up.requested {
                 self.catch_up.requested = Slot(0);
             }
             self.catch_up.left = self.fetch_timeout();
             self.catch_up.overtaken = (self.learner.chosen().next(), 0);
-            self.catch_up.was_level = true;
+            self.catch_up.was_up_to_date = true;
             self.catch_up.slow_sources.clear();
             return;
         };
-        if goes_on {
+        if has_advanced {
             self.catch_up.overtaken = (self.catch_up.overtaken.0.max(self.learner.chosen()), 0);
         }
-        if goes_on || self.is_in_transit() {
+        if has_advanced || self.is_in_transit() {
             self.catch_up.left = self.fetch_timeout();
             return;
         }
@@ -156,10 +157,10 @@ impl<V: Value> Replica<V> {
             return;
         }
         let first = self.learner.chosen().next();
-        if self.catch_up.requested == first && self.catch_up.sources >= self.holders().count() {
+        if self.catch_up.requested == first && self.catch_up.sources >= self.log_peers().count() {
             // Every peer has been tried, and none supplied the slot. Discard the report that the
             // slot is chosen. If the report was true, a peer will repeat it.
-            self.learner.forget_rumour();
+            self.learner.forget_report();
             self.catch_up.requested = Slot(0);
             self.catch_up.left = self.fetch_timeout();
             return;
@@ -169,12 +170,12 @@ impl<V: Value> Replica<V> {
 
     /// Returns whether the first missing slot is probably in transit or queued at its sender.
     fn is_in_transit(&self) -> bool {
-        let CatchUp { requested, from, ended, was_level, overtaken: (_, batches), .. } =
+        let CatchUp { requested, from, ended, was_up_to_date, overtaken: (_, batches), .. } =
             self.catch_up;
         let sends = |peer: Option<NodeId>| peer.is_some_and(|it| self.lanes.is_arriving(it));
         let is_arriving = if requested.0 == 0 {
             let leader = self.election.leader().map(|(leader, _)| leader);
-            was_level && batches == 0 && (sends(leader) || sends(self.relay()))
+            was_up_to_date && batches == 0 && (sends(leader) || sends(self.relay()))
         } else {
             !ended && batches < OVERTAKEN_MAX && sends(from)
         };
@@ -203,7 +204,7 @@ impl<V: Value> Replica<V> {
         chosen: Slot,
         newest: ConfigurationNumber,
     ) {
-        self.learner.hear(by, chosen);
+        self.learner.on_report(by, chosen);
         self.newest_reported = self.newest_reported.max(newest);
     }
 
@@ -228,15 +229,15 @@ impl<V: Value> Replica<V> {
     pub(super) fn fetch(&mut self, source: NodeId, first: Slot, effects: &mut Effects<V>) {
         let failed = self.catch_up.from.filter(|_| self.catch_up.requested == first);
         let next = failed.and_then(|failed| {
-            let after = self.holders().find(|id| *id > failed);
-            after.or_else(|| self.holders().next())
+            let after = self.log_peers().find(|id| *id > failed);
+            after.or_else(|| self.log_peers().next())
         });
         let source = next.unwrap_or(source);
         let sources = match failed {
             Some(_) => self.catch_up.sources + 1,
             // Count `source` among the peers tried only if it holds a log. A member without a Paxos
             // role does not.
-            None => usize::from(self.holders().any(|id| id == source)),
+            None => usize::from(self.log_peers().any(|id| id == source)),
         };
         self.catch_up = CatchUp {
             left: 0,
@@ -247,7 +248,7 @@ impl<V: Value> Replica<V> {
             ended: false,
             known: self.learner.chosen(),
             age: 0,
-            was_level: false,
+            was_up_to_date: false,
             overtaken: (self.learner.newest_chosen(), 0),
             slow_sources: std::mem::take(&mut self.catch_up.slow_sources),
             quiet: if self.catch_up.ended { 0 } else { self.catch_up.quiet },
@@ -263,7 +264,7 @@ impl<V: Value> Replica<V> {
     /// chunk can take longer than the normal request timeout. An early retry would produce a second
     /// response, which would take half of the bandwidth from the first.
     fn fetch_timeout(&self) -> u32 {
-        let CatchUp { requested, sources, pace, .. } = self.catch_up;
+        let CatchUp { requested, sources, chunk_ticks, .. } = self.catch_up;
         let request = self.election.timing().request;
         if requested.0 == 0 {
             return request;
@@ -271,8 +272,8 @@ impl<V: Value> Replica<V> {
         // Double the timeout for each peer tried. The peers may only seem unresponsive because this
         // node's own link is slow.
         let doublings = u32::try_from(sources).unwrap_or(u32::MAX).clamp(1, DOUBLINGS_MAX + 1) - 1;
-        let pace = if planted!(FetchedTwiceAtOnce) { 0 } else { pace };
-        request.saturating_mul(1 << doublings).max(pace.saturating_mul(PACES))
+        let chunk_ticks = if planted!(FetchedTwiceAtOnce) { 0 } else { chunk_ticks };
+        request.saturating_mul(1 << doublings).max(chunk_ticks.saturating_mul(CHUNK_TIMEOUT_FACTOR))
     }
 
     pub(super) fn on_fetch(
@@ -326,7 +327,7 @@ impl<V: Value> Replica<V> {
         if first.0 == 0 || end.is_none_or(is_beyond) {
             return Err(Offence::Malformed);
         }
-        self.learner.hear(from, chosen);
+        self.learner.on_report(from, chosen);
         if self.learner.chosen().next() < truncation_point {
             if self.catch_up.from == Some(from) && self.return_to_slow_source(from, effects) {
                 return Ok(());
@@ -381,21 +382,22 @@ impl<V: Value> Replica<V> {
     }
 
     /// Selects the peer for the next request. `last` is the peer that has just responded, and
-    /// `pace` is the number of ticks that its final chunk took.
+    /// `chunk_ticks` is the number of ticks that its final chunk took.
     ///
     /// Call this only after a complete response. After a switch in the middle of a response, both
     /// peers would send the same entries.
-    fn fastest_source(&mut self, last: NodeId, pace: u32) -> NodeId {
-        if pace < self.stalled_after() / 2 {
+    fn fastest_source(&mut self, last: NodeId, chunk_ticks: u32) -> NodeId {
+        if chunk_ticks < self.stalled_after() / 2 {
             return last;
         }
-        self.catch_up.slow_sources.insert(last, pace);
+        self.catch_up.slow_sources.insert(last, chunk_ticks);
         let known = &self.catch_up.slow_sources;
-        let is_faster = |id: &NodeId| known.get(id).is_none_or(|it| *it <= pace / FASTER_TIMES);
-        let next = self.holders().find(is_faster).unwrap_or(last);
+        let is_faster =
+            |id: &NodeId| known.get(id).is_none_or(|it| *it <= chunk_ticks / SPEEDUP_MIN);
+        let next = self.log_peers().find(is_faster).unwrap_or(last);
         // Mark the new peer as slow until it is measured. If it never responds, the mark keeps it
         // from being selected again.
-        self.catch_up.slow_sources.entry(next).or_insert(pace);
+        self.catch_up.slow_sources.entry(next).or_insert(chunk_ticks);
         next
     }
 
@@ -404,10 +406,12 @@ impl<V: Value> Replica<V> {
     /// transfer. Returns whether a request was sent.
     fn return_to_slow_source(&mut self, tried: NodeId, effects: &mut Effects<V>) -> bool {
         let sources = &mut self.catch_up.slow_sources;
-        let Some(pace) = sources.get_mut(&tried) else { return false };
-        *pace = u32::MAX;
-        let usable = sources.iter().filter(|(_, pace)| **pace < u32::MAX);
-        let Some((source, _)) = usable.min_by_key(|(_, pace)| **pace) else { return false };
+        let Some(chunk_ticks) = sources.get_mut(&tried) else { return false };
+        *chunk_ticks = u32::MAX;
+        let usable = sources.iter().filter(|(_, chunk_ticks)| **chunk_ticks < u32::MAX);
+        let Some((source, _)) = usable.min_by_key(|(_, chunk_ticks)| **chunk_ticks) else {
+            return false;
+        };
         let source = *source;
         self.catch_up.from = None;
         self.fetch(source, self.learner.chosen().next(), effects);
@@ -428,14 +432,15 @@ impl<V: Value> Replica<V> {
 
     /// Updates the timers and the speed estimate after a chunk that took `ticks` to arrive.
     fn record_chunk(&mut self, ticks: u32) {
-        let longest = self.election.timing().request.saturating_mul(PACE_REQUESTS_MAX);
-        let CatchUp { age, quiet, pace, .. } = &mut self.catch_up;
+        let longest = self.election.timing().request.saturating_mul(CHUNK_TIMEOUTS_MAX);
+        let CatchUp { age, quiet, chunk_ticks, .. } = &mut self.catch_up;
         (*age, *quiet) = (0, 0);
-        *pace = ticks.min(longest).max(*pace - pace.div_ceil(PACE_DECAY));
+        *chunk_ticks =
+            ticks.min(longest).max(*chunk_ticks - chunk_ticks.div_ceil(CHUNK_TICKS_DECAY));
     }
 
     /// Returns the reachable peers that hold a log, ordered by ID.
-    pub(super) fn holders(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn log_peers(&self) -> impl Iterator<Item = NodeId> {
         let holders = self.configurations.participants().iter().copied();
         holders.filter(|id| *id != self.id && !self.unreachable.contains(id))
     }

@@ -68,7 +68,7 @@ pub(super) fn drop_past(configurations: &mut Vec<(Slot, Configuration)>, chosen:
 /// The tracked value of a slot above `Checkpoint::chosen`. The value is either a configuration (a
 /// membership change), or any value that was learned as chosen out of order.
 #[derive(Debug, Clone)]
-struct Open {
+struct PendingSlot {
     /// The configuration in the slot, or `None` if the slot's chosen value is something else.
     configuration: Option<Configuration>,
     is_learned: bool,
@@ -78,7 +78,7 @@ struct Open {
 #[derive(Debug, Clone, Default)]
 pub struct Summary {
     checkpoint: Option<Checkpoint>,
-    open: BTreeMap<Slot, Open>,
+    open: BTreeMap<Slot, PendingSlot>,
 }
 
 impl Summary {
@@ -113,11 +113,11 @@ impl Summary {
             Record::Accepted(vote) => {
                 checkpoint.promised = checkpoint.promised.max(vote.ballot);
                 if vote.slot > checkpoint.chosen {
-                    self.hold(vote.slot, &vote.entry, false);
+                    self.track(vote.slot, &vote.entry, false);
                 }
             }
             Record::Learned { slot, entry } if *slot > checkpoint.chosen => {
-                self.hold(*slot, entry, true);
+                self.track(*slot, entry, true);
             }
             Record::Learned { .. } => {}
             Record::Chosen(up_to) => self.choose(*up_to),
@@ -140,7 +140,7 @@ impl Summary {
 
     /// Tracks `entry` as the value of a slot above the chosen prefix. A vote never replaces a value
     /// that was learned as chosen.
-    fn hold<V>(&mut self, slot: Slot, entry: &Entry<V>, is_learned: bool) {
+    fn track<V>(&mut self, slot: Slot, entry: &Entry<V>, is_learned: bool) {
         if !is_learned && self.open.get(&slot).is_some_and(|open| open.is_learned) {
             return;
         }
@@ -149,7 +149,7 @@ impl Summary {
             _ => None,
         };
         if configuration.is_some() || is_learned {
-            self.open.insert(slot, Open { configuration, is_learned });
+            self.open.insert(slot, PendingSlot { configuration, is_learned });
         } else {
             self.open.remove(&slot);
         }

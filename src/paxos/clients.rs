@@ -43,8 +43,8 @@ impl<V: Value> Replica<V> {
     pub(super) fn regular_heartbeat(&mut self, effects: &mut Effects<V>) {
         let every = u64::from(self.election.timing().heartbeats_per_client());
         let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) else { return };
-        (leading.quiet, leading.regular) = (0, leading.regular.wrapping_add(1));
-        let index = u64::from(leading.regular) % every;
+        (leading.since_heartbeat, leading.heartbeats) = (0, leading.heartbeats.wrapping_add(1));
+        let index = u64::from(leading.heartbeats) % every;
         let is_due = |id: &NodeId| {
             let is_scheduled = !leading.following_clients.contains(id) || id.0 % every == index;
             is_scheduled && !self.unreachable.contains(id)
@@ -90,7 +90,7 @@ impl<V: Value> Replica<V> {
         if !self.is_client() || !is_leader {
             return reported;
         }
-        let others: Vec<NodeId> = self.holders().filter(|id| *id != reported).collect();
+        let others: Vec<NodeId> = self.log_peers().filter(|id| *id != reported).collect();
         let index = usize::try_from(self.id.0).unwrap_or(0) % others.len().max(1);
         others.get(index).copied().unwrap_or(reported)
     }

@@ -8,7 +8,7 @@ use super::acceptor::{Acceptor, ProposedBatch};
 use super::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use super::catch_up::FetchedChunk;
 use super::effects::{ConfirmedRead, Effects, Note, Offence, StepDown, Token};
-use super::election::Call;
+use super::election::ElectionStep;
 use super::follower::direct_read::token_in;
 use super::message::{DiskHealth, Entry, Message, Pledge, Statement, Value};
 use super::outbox::Outbox;
@@ -98,7 +98,7 @@ impl<V: Value> Replica<V> {
                 self.on_accept(from, ballot, first, &entries, chosen, effects)?;
             }
             Statement::Refused { ballot, promised, hears } => {
-                self.hear_from(from);
+                self.mark_responsive(from);
                 self.on_promised_elsewhere(ballot, promised, hears, effects)?;
             }
             Statement::Chosen { ballot, chosen } => {
@@ -168,8 +168,8 @@ impl<V: Value> Replica<V> {
     }
 
     /// Returns the ballot of the live leader, which may be this node.
-    pub(super) fn hears(&self) -> Option<Ballot> {
-        self.proposer.as_ref().and_then(Proposer::leading).or_else(|| self.election.hears())
+    pub(super) fn live_ballot(&self) -> Option<Ballot> {
+        self.proposer.as_ref().and_then(Proposer::leading).or_else(|| self.election.leader_ballot())
     }
 
     /// Checks that a ballot belongs to its sender and is not implausibly high.
@@ -180,14 +180,14 @@ impl<V: Value> Replica<V> {
         }
         self.check_plausible(ballot)?;
         if let Some(proposer) = &mut self.proposer {
-            proposer.see(ballot);
+            proposer.observe_ballot(ballot);
         }
         Ok(())
     }
 
     /// Checks that a ballot is not implausibly far above the highest ballot seen.
     pub(super) fn check_plausible(&self, ballot: Ballot) -> Result<(), Offence> {
-        let seen = self.promised().max(self.hears().unwrap_or(Ballot::ZERO));
+        let seen = self.promised().max(self.live_ballot().unwrap_or(Ballot::ZERO));
         let seen = seen.max(self.proposer.as_ref().map_or(Ballot::ZERO, |p| p.highest()));
         if ballot.is_plausible_after(seen) { Ok(()) } else { Err(Offence::ImplausibleBallot) }
     }
@@ -209,12 +209,16 @@ impl<V: Value> Replica<V> {
     }
 
     /// Records a ballot that an acceptor has promised.
-    fn see(&mut self, promised: Ballot, effects: &mut Effects<V>) -> Result<(), Offence> {
+    fn observe_promise(
+        &mut self,
+        promised: Ballot,
+        effects: &mut Effects<V>,
+    ) -> Result<(), Offence> {
         let Some(proposer) = &mut self.proposer else { return Ok(()) };
         if !promised.is_plausible_after(proposer.highest()) {
             return Err(Offence::ImplausibleBallot);
         }
-        if proposer.see(promised) {
+        if proposer.observe_ballot(promised) {
             effects.emit(Note::ProposerClash(promised));
         }
         Ok(())
@@ -228,7 +232,7 @@ impl<V: Value> Replica<V> {
         effects: &mut Effects<V>,
     ) -> Result<(), Offence> {
         self.check_ballot(from, ballot)?;
-        let hears = self.hears().filter(|heard| *heard > ballot);
+        let hears = self.live_ballot().filter(|heard| *heard > ballot);
         let mut first_unchosen = self.learner.chosen().next();
         if planted!(TruncationPointPromised) {
             first_unchosen = self.truncation_point;
@@ -276,7 +280,7 @@ impl<V: Value> Replica<V> {
     /// ballot. Phase 2 may need fewer acceptors than phase 1, so writes may still succeed.
     fn defend(&mut self, effects: &mut Effects<V>) {
         let chosen = self.learner.chosen();
-        let electable = self.is_anybody_electable();
+        let electable = self.is_election_possible();
         let Some(proposer) = &mut self.proposer else { return };
         let transfer = proposer.is_transferring();
         let proved = proposer.leading_mut().is_some_and(|leading| chosen >= leading.first_noop);
@@ -314,7 +318,7 @@ impl<V: Value> Replica<V> {
             self.election.set_client(false);
             self.record_overtaking(first, entries);
         }
-        let hears = self.hears().filter(|heard| *heard > ballot);
+        let hears = self.live_ballot().filter(|heard| *heard > ballot);
         let known = self.learner.chosen();
         let may_count = self.may_vote_count(first, Slot(last));
         let learners = self.vote_counters(from, Slot(last));
@@ -371,7 +375,7 @@ impl<V: Value> Replica<V> {
                 None => {}
             }
         }
-        if self.election.heard(from, ballot) {
+        if self.election.on_leader_message(from, ballot) {
             effects.emit(Note::Following(from, ballot));
         }
     }
@@ -392,7 +396,7 @@ impl<V: Value> Replica<V> {
             generation: self.acceptor.as_ref().and_then(|a| a.durable_generation(self.durable)),
             promised: self.promised(),
             // For a member without a role, echoing the leader's ballot requests fewer heartbeats.
-            hears: self.hears().filter(|heard| *heard > ballot || self.is_client()),
+            hears: self.live_ballot().filter(|heard| *heard > ballot || self.is_client()),
             disk: self.disk,
             chosen: self.learner.chosen(),
         };
@@ -414,7 +418,7 @@ impl<V: Value> Replica<V> {
             self.on_direct_read((from, generation), token, promised, effects);
             return Ok(());
         }
-        self.learner.hear(from, chosen);
+        self.learner.on_report(from, chosen);
         let takes_part = self.configurations.participants().contains(&from);
         if let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) {
             match generation {
@@ -432,14 +436,14 @@ impl<V: Value> Replica<V> {
         }
         // Stop here for an acceptor that has lost its log or has the wrong voter generation. A
         // member that is not an acceptor is tracked below, because it may be the next leader.
-        let is_voter = generation.is_some_and(|life| self.governing().is_voter(from, life));
+        let is_voter = generation.is_some_and(|it| self.governing().is_voter(from, it));
         if !is_voter && self.is_acceptor(from) && !planted!(StaleGenerationCounts) {
             return if generation.is_some() { Err(Offence::StaleGeneration) } else { Ok(()) };
         }
         // A higher promise normally triggers a new campaign. Ignore it if the sender cannot vote.
         let promised = if is_voter { promised } else { Ballot::ZERO };
         if promised > ballot {
-            self.hear_from(from);
+            self.mark_responsive(from);
             return self.on_promised_elsewhere(ballot, promised, hears, effects);
         }
         let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) else {
@@ -451,13 +455,13 @@ impl<V: Value> Replica<V> {
         let follower = leading.followers.entry(from).or_default();
         (follower.silent, follower.unheard) = (0, 0);
         follower.round = follower.round.max(round);
-        follower.fit = disk == DiskHealth::Healthy;
+        follower.disk_ok = disk == DiskHealth::Healthy;
         self.confirm_reads(effects);
         Ok(())
     }
 
     /// Records that a follower responded to this leader, even if it refused the request.
-    fn hear_from(&mut self, from: NodeId) {
+    fn mark_responsive(&mut self, from: NodeId) {
         let leading = self.proposer.as_mut().and_then(Proposer::leading_mut);
         if let Some(follower) = leading.and_then(|leading| leading.followers.get_mut(&from)) {
             follower.unheard = 0;
@@ -472,7 +476,7 @@ impl<V: Value> Replica<V> {
         hears: Option<Ballot>,
         effects: &mut Effects<V>,
     ) -> Result<(), Offence> {
-        self.see(promised, effects)?;
+        self.observe_promise(promised, effects)?;
         let Some(proposer) = &self.proposer else { return Ok(()) };
         if promised <= ballot || proposer.leading().or(proposer.preparing()) != Some(ballot) {
             return Ok(());
@@ -493,7 +497,7 @@ impl<V: Value> Replica<V> {
             round,
             generation: acceptor.and_then(|a| a.durable_generation(self.durable)),
             promised: self.promised(),
-            hears: self.hears().or_else(|| self.waits_for(from)),
+            hears: self.live_ballot().or_else(|| self.pending_ballot(from)),
             chosen: self.learner.chosen(),
         };
         self.outbox(effects).send(from, report);
@@ -514,12 +518,12 @@ impl<V: Value> Replica<V> {
     /// Returns the ballot of a campaign in progress: either this node's own, or one for which this
     /// node is still writing a promise to disk. A pre-vote response reports this ballot to keep
     /// `sender` from starting a rival campaign. Returns `None` if the ballot belongs to `sender`.
-    fn waits_for(&self, sender: NodeId) -> Option<Ballot> {
+    fn pending_ballot(&self, sender: NodeId) -> Option<Ballot> {
         let mine = self.proposer.as_ref().and_then(Proposer::preparing);
         let others = self.promising.map(|(ballot, _)| ballot);
-        let is_askers =
+        let is_senders =
             |ballot: &Ballot| self.configurations.is_proposer(sender, ballot.number.proposer());
-        mine.max(others).filter(|ballot| !is_askers(ballot) && !planted!(SlowPromiseGivenUp))
+        mine.max(others).filter(|ballot| !is_senders(ballot) && !planted!(SlowPromiseGivenUp))
     }
 
     fn on_pre_vote_reply(
@@ -531,23 +535,23 @@ impl<V: Value> Replica<V> {
         let Statement::PreVoteAnswer { round, generation, promised, hears, chosen } = report else {
             return Err(Offence::Malformed);
         };
-        self.learner.hear(from, chosen);
+        self.learner.on_report(from, chosen);
         if let Some(ballot) = hears.filter(|_| from != self.id) {
             let is_poor = self.election.relay().is_some_and(|(it, _)| !self.is_good_relay(it));
-            self.election.heard_by(from, ballot, is_poor && self.is_good_relay(from));
+            self.election.offer_relay(from, ballot, is_poor && self.is_good_relay(from));
         }
         let Some(generation) = generation else { return Ok(()) };
         self.check_voter(from, generation)?;
-        self.see(promised, effects)?;
+        self.observe_promise(promised, effects)?;
         if let Some(proposer) = &mut self.proposer {
             proposer.on_promise_syncing(from, promised);
         }
         let idle = self.proposer.as_ref().is_some_and(|p| matches!(p.phase, Phase::Idle));
         let governing = self.configurations.governing(self.learner.chosen().next());
         let call = self.election.on_pre_vote_reply((from, generation), round, hears, governing);
-        let is_called = idle && call == Some(Call::Campaign);
+        let is_called = idle && call == Some(ElectionStep::Campaign);
         let is_unfit = || self.needs_snapshot().is_some() || self.would_be_stuck();
-        let waits = is_called && is_unfit() && self.election.leave_to_others();
+        let waits = is_called && is_unfit() && self.election.skip_election();
         if is_called && !waits {
             self.start_campaign(effects);
         }
@@ -575,7 +579,7 @@ impl<V: Value> Replica<V> {
         promised: Ballot,
         effects: &mut Effects<V>,
     ) {
-        if let Some(index) = generation.and_then(|life| self.direct_index((from, life), promised)) {
+        if let Some(index) = generation.and_then(|it| self.direct_index((from, it), promised)) {
             effects.send(from, Statement::ReadIndex { origin: from, token, index });
         } else if !self.has_left(from) {
             self.on_read_request(Reader { origin: from, token, via: from }, 0, effects);

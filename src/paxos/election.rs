@@ -52,7 +52,7 @@ struct TakingOver {
 
 /// The action to take after a tick or a pre-vote response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Call {
+pub(super) enum ElectionStep {
     /// Send a pre-vote with this round number to every acceptor.
     PreVote(u64),
     /// The pre-vote succeeded, so start phase 1.
@@ -75,7 +75,7 @@ pub struct Election {
     relay: Option<(NodeId, Ballot, u32)>,
     taking_over: Option<TakingOver>,
     /// The number of elections that this node has skipped since it last had a leader.
-    left_to_others: u32,
+    skipped: u32,
 }
 
 /// How long a candidate waits for acceptors that are still writing their promises to disk, as a
@@ -98,7 +98,7 @@ const RELAY_ELECTIONS: u32 = 2;
 /// The number of elections that a node skips if it would be a poor leader, because it needs a
 /// snapshot or cannot send large messages. After skipping this many, it campaigns anyway, in case
 /// there is no better candidate.
-const LEFT_TO_OTHERS_MAX: u32 = 4;
+const SKIPPED_ELECTIONS_MAX: u32 = 4;
 
 impl Election {
     pub(super) fn new(timing: Timing, seed: u64) -> Election {
@@ -115,7 +115,7 @@ impl Election {
             round: 0,
             relay: None,
             taking_over: None,
-            left_to_others: 0,
+            skipped: 0,
         }
     }
 
@@ -161,7 +161,7 @@ impl Election {
     }
 
     /// Returns the leader's ballot, unless the leader has timed out.
-    pub(super) fn hears(&self) -> Option<Ballot> {
+    pub(super) fn leader_ballot(&self) -> Option<Ballot> {
         self.leader().map(|(_, ballot)| ballot)
     }
 
@@ -175,7 +175,7 @@ impl Election {
     }
 
     /// Records a message from a leader. Returns true if the leader is new or had timed out.
-    pub(super) fn heard(&mut self, node: NodeId, ballot: Ballot) -> bool {
+    pub(super) fn on_leader_message(&mut self, node: NodeId, ballot: Ballot) -> bool {
         if let Some((_, current)) = self.leader()
             && ballot < current
         {
@@ -186,7 +186,7 @@ impl Election {
         self.leader = Some(Leader { node, ballot, silent: 0 });
         self.backoff.reset();
         self.relay = None;
-        self.left_to_others = 0;
+        self.skipped = 0;
         self.phase = Phase::Waiting(0);
         !known || was_lost
     }
@@ -221,10 +221,10 @@ impl Election {
 
     /// Tries to skip an election so that a better candidate can win. Returns false if this node has
     /// already skipped too many. It should then campaign, because there may be no other candidate.
-    pub(super) fn leave_to_others(&mut self) -> bool {
-        let waits = self.left_to_others < LEFT_TO_OTHERS_MAX;
+    pub(super) fn skip_election(&mut self) -> bool {
+        let waits = self.skipped < SKIPPED_ELECTIONS_MAX;
         if waits {
-            self.left_to_others += 1;
+            self.skipped += 1;
             self.phase = Phase::Waiting(self.long_wait());
         }
         waits
@@ -277,7 +277,7 @@ impl Election {
 
     /// Advances the timers of a non-leader by one tick. Returns the leader if it has just timed
     /// out.
-    pub(super) fn age(&mut self) -> Option<NodeId> {
+    pub(super) fn tick_timers(&mut self) -> Option<NodeId> {
         if let Some((_, _, silent)) = &mut self.relay {
             *silent += 1;
             if *silent > self.timing.election * RELAY_ELECTIONS {
@@ -302,7 +302,7 @@ impl Election {
     }
 
     /// Advances the pre-vote state by one tick, on a node that neither leads nor campaigns.
-    pub(super) fn tick(&mut self) -> Option<Call> {
+    pub(super) fn tick(&mut self) -> Option<ElectionStep> {
         if self.leader().is_some() {
             return None;
         }
@@ -314,15 +314,15 @@ impl Election {
             Phase::Waiting(_) => {
                 self.phase =
                     Phase::PreVoting { left: self.timing.request, reports: BTreeMap::new() };
-                Some(Call::PreVote(self.next_round()))
+                Some(ElectionStep::PreVote(self.next_round()))
             }
             Phase::PreVoting { left, .. } if *left > 0 => {
                 *left -= 1;
                 None
             }
             Phase::PreVoting { reports, .. } => {
-                let somebody_hears = reports.values().any(Option::is_some);
-                if somebody_hears || self.is_client {
+                let any_has_leader = reports.values().any(Option::is_some);
+                if any_has_leader || self.is_client {
                     self.phase = Phase::Waiting(self.long_wait());
                 } else {
                     // No acceptor reported a leader, so retry soon. A backoff would grow during an
@@ -342,7 +342,7 @@ impl Election {
     /// If this node has no leader, `other` becomes its relay. However, a current relay that still
     /// responds is kept, unless `is_better` is set or `other` reports a newer leader. The reason is
     /// that switching relays means resending all pending requests.
-    pub(super) fn heard_by(&mut self, other: NodeId, ballot: Ballot, is_better: bool) {
+    pub(super) fn offer_relay(&mut self, other: NodeId, ballot: Ballot, is_better: bool) {
         let interval = self.timing.election + self.timing.request;
         let stays = self.relay.is_some_and(|(relay, known, silent)| {
             relay != other && known >= ballot && silent <= interval && !is_better
@@ -359,7 +359,7 @@ impl Election {
         round: u64,
         hears: Option<Ballot>,
         governing: &Configuration,
-    ) -> Option<Call> {
+    ) -> Option<ElectionStep> {
         if !governing.is_voter(from, generation) && !planted!(StaleGenerationCounts) {
             return None;
         }
@@ -373,7 +373,7 @@ impl Election {
             if enough {
                 self.taking_over = None;
             }
-            return enough.then_some(Call::Campaign);
+            return enough.then_some(ElectionStep::Campaign);
         }
         let Phase::PreVoting { reports, .. } = &mut self.phase else { return None };
         if round != self.round {
@@ -384,6 +384,6 @@ impl Election {
         let missing = governing.acceptors().filter(|a| reports.get(a) == Some(&None)).count();
         let all = quorums.acceptors();
         let needed = if planted!(LeaderNeverReplaced) { all } else { quorums.phase1() };
-        (reached >= quorums.campaign() && missing >= needed).then_some(Call::Campaign)
+        (reached >= quorums.campaign() && missing >= needed).then_some(ElectionStep::Campaign)
     }
 }

@@ -65,7 +65,7 @@ const MOVING_TICKS: u32 = 400;
 
 /// The leader is outpaced if another node's bandwidth is more than this many times the leader's.
 /// The factor is large because both bandwidths are rough estimates.
-pub(crate) const FASTER_TIMES: u64 = 4;
+pub(crate) const SPEEDUP_MIN: u64 = 4;
 
 /// The time after which a batch is stuck doubles with each recent step-down of this node, at most
 /// this many times. On a low-latency network, it then reaches half a minute.
@@ -76,7 +76,7 @@ const STEP_DOWN_MEMORY_TICKS: u32 = 6_000;
 
 /// How long a node avoids campaigning after it stepped down because of its lanes, in ticks (ten
 /// seconds). If its lanes are still stalled after that, it waits longer.
-const HOLDS_BACK_FOR: u32 = 1_000;
+const CAMPAIGN_COOLDOWN_TICKS: u32 = 1_000;
 
 /// The bulk lanes between this node and one peer, as the driver sees them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -116,7 +116,7 @@ pub(crate) enum StalledLane {
 
 /// The progress of one outgoing lane.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-struct Sending {
+struct LaneProgress {
     receipts: u64,
     /// Consecutive ticks for which the lane has had data to deliver.
     busy: u32,
@@ -124,7 +124,7 @@ struct Sending {
     waited: u32,
 }
 
-impl Sending {
+impl LaneProgress {
     fn tick(&mut self, receipts: u64, is_waiting: bool) {
         let has_waited = is_waiting && receipts == self.receipts;
         self.waited = if has_waited { self.waited.saturating_add(1) } else { 0 };
@@ -139,9 +139,9 @@ impl Sending {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-struct Progress {
-    consensus: Sending,
-    bulk: Sending,
+struct PeerLanes {
+    consensus: LaneProgress,
+    bulk: LaneProgress,
     /// The highest value of [`BulkLane::received_bytes`] so far. That counter can decrease, when a
     /// partly received message turns out not to be a Paxos message.
     received_bytes: u64,
@@ -151,7 +151,7 @@ struct Progress {
 
 /// The status that peers have reported about themselves.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-pub(crate) struct Reported {
+pub(crate) struct PeerReports {
     /// The peers whose large messages do not reach this node.
     pub(crate) cut_off: BTreeSet<NodeId>,
     /// The peers that have problems which would make them poor leaders.
@@ -173,7 +173,7 @@ pub(crate) struct Reported {
 /// The progress of the lanes to the peers that have a role.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct Lanes {
-    peers: BTreeMap<NodeId, Progress>,
+    peers: BTreeMap<NodeId, PeerLanes>,
     /// How often this node recently stepped down because of its lanes, and the ticks since it last
     /// did.
     step_downs: Option<(u32, u32)>,
@@ -181,7 +181,7 @@ pub(super) struct Lanes {
     slow_batch: Option<(u64, u32)>,
     /// The relay that this node uses when heartbeats arrive but a lane to the leader is stalled.
     pub(super) detour: Option<NodeId>,
-    pub(super) reported: Reported,
+    pub(super) reported: PeerReports,
     pub(super) idle_waits: Option<IdleWaits>,
 }
 
@@ -194,7 +194,7 @@ impl Lanes {
     /// Returns the factor by which this node raises its thresholds for being stuck or outpaced. The
     /// factor doubles with each recent step-down, so that a re-elected leader is slower to step
     /// down again.
-    fn reluctance(&self) -> u32 {
+    fn threshold_factor(&self) -> u32 {
         1 << self.step_downs.map_or(0, |(times, _)| times.min(STUCK_DOUBLINGS_MAX))
     }
 
@@ -248,7 +248,7 @@ impl<V: Value> Replica<V> {
     /// Messages on a stalled bulk lane are not considered. A retransmission can help in that case,
     /// because a small one takes the consensus lane.
     pub(crate) fn receiving_peers(&self) -> impl Iterator<Item = NodeId> {
-        let is_busy = |(peer, it): &(&NodeId, &Progress)| {
+        let is_busy = |(peer, it): &(&NodeId, &PeerLanes)| {
             it.consensus.busy > 0 || (it.bulk.busy > 0 && self.stalled_for(**peer).is_none())
         };
         self.lanes.peers.iter().filter(is_busy).map(|(peer, _)| *peer)
@@ -268,7 +268,7 @@ impl<V: Value> Replica<V> {
         let has_large_batch = leading.batches.iter().any(|batch| batch.bytes >= BULK_BYTES);
         let mut lanes =
             self.lanes.peers.iter().filter(|(peer, _)| self.stalled_for(**peer).is_none());
-        lanes.any(|(_, Progress { consensus, bulk, .. })| {
+        lanes.any(|(_, PeerLanes { consensus, bulk, .. })| {
             (has_large_batch && bulk.busy > 0) || bulk.is_moving() || consensus.is_moving()
         })
     }
@@ -297,7 +297,7 @@ impl<V: Value> Replica<V> {
         let Some(proposer) = &self.proposer else { return false };
         let Phase::Leading(leading) = &proposer.phase else { return false };
         let Some(batch) = leading.batches.front() else { return false };
-        let bound = self.stalled_after().saturating_mul(self.lanes.reluctance());
+        let bound = self.stalled_after().saturating_mul(self.lanes.threshold_factor());
         if proposer.queue.now() - batch.proposed < u64::from(bound) || planted!(StuckLeaderStays) {
             return false;
         }
@@ -317,7 +317,7 @@ impl<V: Value> Replica<V> {
             && !self.should_hand_over()
     }
 
-    pub(crate) fn set_reported(&mut self, reported: Reported) {
+    pub(crate) fn set_reported(&mut self, reported: PeerReports) {
         self.lanes.reported = reported;
         self.select_detour();
     }
@@ -351,7 +351,7 @@ impl<V: Value> Replica<V> {
         let bound = self.idle_waits().election.saturating_mul(SLOW_ELECTIONS);
         // Blame the network only if the lane has been busy throughout. A lane that became idle has
         // delivered the batch, so the vote must be waiting for the peer's disk.
-        let has_queue = |it: &Progress| {
+        let has_queue = |it: &PeerLanes| {
             it.consensus.busy >= bound || (bytes >= BULK_BYTES && it.bulk.busy >= bound)
         };
         let is_full = |id| self.lanes.peers.get(&id).is_some_and(has_queue);
@@ -366,7 +366,7 @@ impl<V: Value> Replica<V> {
     /// Returns whether this node is the leader and `peer` has much faster links.
     pub(super) fn is_outpaced_by(&self, peer: NodeId) -> bool {
         let Some(rate) = self.lanes.reported.rates.get(&peer) else { return false };
-        let times = FASTER_TIMES * u64::from(self.lanes.reluctance());
+        let times = SPEEDUP_MIN * u64::from(self.lanes.threshold_factor());
         self.slow_rate().is_some_and(|own| own.saturating_mul(times) < *rate)
     }
 
@@ -391,7 +391,7 @@ impl<V: Value> Replica<V> {
     /// Returns whether this node has just stepped down because of its lanes, and so avoids
     /// campaigning.
     pub(crate) fn recently_stepped_down(&self) -> bool {
-        self.lanes.step_downs.is_some_and(|(_, since)| since < HOLDS_BACK_FOR)
+        self.lanes.step_downs.is_some_and(|(_, since)| since < CAMPAIGN_COOLDOWN_TICKS)
     }
 
     /// Returns whether this node would probably fail to replicate large values, and so should let
@@ -414,7 +414,7 @@ impl<V: Value> Replica<V> {
     /// Returns a lane to `peer` that the status should report as stalled, together with the
     /// number of ticks for which it has made no progress.
     pub(crate) fn stall_to_report(&self, peer: NodeId) -> Option<(StalledLane, u32)> {
-        let Progress { bulk, consensus, .. } = self.lanes.peers.get(&peer)?;
+        let PeerLanes { bulk, consensus, .. } = self.lanes.peers.get(&peer)?;
         let threshold = self.stalled_after().min(REPORT_STALL_TICKS_MAX);
         [(StalledLane::Bulk, bulk.waited), (StalledLane::Consensus, consensus.waited)]
             .into_iter()

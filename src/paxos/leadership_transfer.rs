@@ -62,15 +62,15 @@ pub enum Stays {
 const HANG_ELECTIONS: u32 = 4;
 
 /// The initial wait between automatic transfer attempts, in election timeouts.
-const RELIEF_WAIT_ELECTIONS: u32 = 2;
+const BACKOFF_ELECTIONS: u32 = 2;
 
 /// The maximum number of times that the wait between transfer attempts is doubled. The longest wait
 /// is half a minute on a fast network. The leader pauses new commands during each attempt. With the
 /// longest wait, commands are paused for at most 1% of the time.
-const RELIEF_DOUBLINGS_MAX: u32 = 7;
+const BACKOFF_DOUBLINGS_MAX: u32 = 7;
 
 /// The backoff is reset after this many ticks (one minute) without a disk or lane problem.
-const RELIEF_COUNTS: u32 = 6_000;
+const BACKOFF_RESET_TICKS: u32 = 6_000;
 
 /// How long an outpaced leader waits for its successor, in ticks (five seconds). The transfer
 /// request may arrive late, because it queues behind proposals on the slow link. If the leader had
@@ -79,28 +79,28 @@ const OUTPACED_TRANSFER_TICKS: u32 = 500;
 
 /// The backoff state for automatic leadership transfers.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-pub(super) struct Relief {
+pub(super) struct TransferBackoff {
     tries: u32,
     /// Ticks until the next attempt.
     left: u32,
     /// `tries` is reset after this many more ticks without a disk or lane problem. An immediate
     /// reset would let an intermittent problem restart the backoff each time.
-    counts_for: u32,
+    reset_in: u32,
 }
 
-impl Relief {
-    fn tick_without_reason(&mut self) {
+impl TransferBackoff {
+    fn tick_healthy(&mut self) {
         self.left = self.left.saturating_sub(1);
-        self.counts_for = self.counts_for.saturating_sub(1);
-        if self.counts_for == 0 {
-            *self = Relief::default();
+        self.reset_in = self.reset_in.saturating_sub(1);
+        if self.reset_in == 0 {
+            *self = TransferBackoff::default();
         }
     }
 
     /// Called when this node becomes leader again. The backoff is then reset at the first tick
     /// without a disk or lane problem.
-    pub(super) fn leads_anew(&mut self) {
-        self.counts_for = 0;
+    pub(super) fn on_elected(&mut self) {
+        self.reset_in = 0;
     }
 }
 
@@ -141,8 +141,8 @@ impl<V: Value> Replica<V> {
         if to == self.id || !self.followed_by().contains(&to) || !self.may_lead_next(to) {
             return Err(Stays::NoSuccessor);
         }
-        let can_promise = |follower: &Follower| follower.fit || planted!(TransfersInVain);
-        if let Some((heard, needed)) = self.elections_lack(can_promise)
+        let can_promise = |follower: &Follower| follower.disk_ok || planted!(TransfersInVain);
+        if let Some((heard, needed)) = self.election_shortfall(can_promise)
             && !self.is_blocked_by_disk_and_links()
         {
             return Err(Stays::Unelectable { heard, needed });
@@ -160,25 +160,26 @@ impl<V: Value> Replica<V> {
     pub(super) fn transfer_if_unhealthy(&mut self, effects: &mut Effects<V>) {
         let should_hand_over = self.should_hand_over();
         if self.disk == DiskHealth::Healthy && !should_hand_over {
-            self.relief.tick_without_reason();
+            self.transfer_backoff.tick_healthy();
             return;
         }
         let hang = self.election.timing().election.saturating_mul(HANG_ELECTIONS);
         if self.disk == DiskHealth::Stalled && self.stalled < hang && !should_hand_over {
             return;
         }
-        if self.relief.left > 0 && !planted!(TransfersInVain) {
-            self.relief.left -= 1;
+        if self.transfer_backoff.left > 0 && !planted!(TransfersInVain) {
+            self.transfer_backoff.left -= 1;
             return;
         }
         let is_in_progress = self.proposer.as_ref().is_some_and(Proposer::is_transferring);
         let Some(successor) = self.successor().filter(|_| !is_in_progress) else { return };
         // If the transfer is refused, keep leading: a leader with a slow disk is better than none.
         if self.transfer_leadership(successor, effects).is_ok() {
-            let wait = self.election.timing().election * RELIEF_WAIT_ELECTIONS;
-            self.relief.left = wait << self.relief.tries.min(RELIEF_DOUBLINGS_MAX);
-            self.relief.tries += 1;
-            self.relief.counts_for = RELIEF_COUNTS;
+            let wait = self.election.timing().election * BACKOFF_ELECTIONS;
+            self.transfer_backoff.left =
+                wait << self.transfer_backoff.tries.min(BACKOFF_DOUBLINGS_MAX);
+            self.transfer_backoff.tries += 1;
+            self.transfer_backoff.reset_in = BACKOFF_RESET_TICKS;
             let is_outpaced = self.is_outpaced_by(successor);
             let is_blocked = self.is_blocked_by_disk_and_links();
             let idle_election = self.idle_waits().election;
@@ -227,13 +228,13 @@ impl<V: Value> Replica<V> {
     }
 
     /// Returns whether an election could succeed now, as far as this leader knows.
-    pub(super) fn is_anybody_electable(&self) -> bool {
-        self.elections_lack(|_| true).is_none()
+    pub(super) fn is_election_possible(&self) -> bool {
+        self.election_shortfall(|_| true).is_none()
     }
 
     /// Counts the acceptors that satisfy `counts` and responded within the election timeout. If
     /// they are too few for an election, returns their number and the number needed.
-    fn elections_lack(&self, counts: impl Fn(&Follower) -> bool) -> Option<(usize, usize)> {
+    fn election_shortfall(&self, counts: impl Fn(&Follower) -> bool) -> Option<(usize, usize)> {
         let Some(Phase::Leading(leading)) = self.proposer.as_ref().map(|p| &p.phase) else {
             return None;
         };
@@ -263,12 +264,12 @@ impl<V: Value> Replica<V> {
         leading
             .followers
             .iter()
-            .filter(|(id, f)| **id != self.id && f.fit && f.silent < election)
+            .filter(|(id, f)| **id != self.id && f.disk_ok && f.silent < election)
             .filter(|(id, _)| self.may_lead_next(**id))
             .max_by_key(|(id, _)| {
                 let is_reached = self.stalled_for(**id).is_none();
-                let is_sound = !self.lanes.reported.unhealthy.contains(*id);
-                let fitness = (self.is_outpaced_by(**id), is_reached, is_sound);
+                let is_healthy = !self.lanes.reported.unhealthy.contains(*id);
+                let fitness = (self.is_outpaced_by(**id), is_reached, is_healthy);
                 let placement = self.lanes.reported.costs.get(id).map(std::cmp::Reverse);
                 (fitness, placement, leading.positions.get(id), std::cmp::Reverse(**id))
             })

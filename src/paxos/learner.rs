@@ -68,9 +68,9 @@ impl Tally {
         if self.voters.len() < needed {
             return false;
         }
-        let is_any_life = planted!(VotesCountedByName) || planted!(StaleGenerationCounts);
+        let ignores_generation = planted!(VotesCountedByName) || planted!(StaleGenerationCounts);
         let counts = |voter: &(NodeId, VoterGeneration)| {
-            if is_any_life {
+            if ignores_generation {
                 self.voters.iter().any(|(id, _)| *id == voter.0)
             } else {
                 self.voters.binary_search(voter).is_ok()
@@ -96,7 +96,7 @@ fn deciding(configurations: &Configurations, slot: Slot) -> &Configuration {
 pub struct Learner<V> {
     chosen: Slot,
     /// The highest slot that a peer reported as chosen, and which peer.
-    rumour: Option<(Slot, NodeId)>,
+    reported_chosen: Option<(Slot, NodeId)>,
     proposals: SlotMap<(Ballot, Arc<Entry<V>>)>,
     proposal_bytes: usize,
     tallies: SlotMap<Tally>,
@@ -119,7 +119,7 @@ impl<V: Value> Learner<V> {
     pub(super) fn new(chosen: Slot) -> Learner<V> {
         Learner {
             chosen,
-            rumour: None,
+            reported_chosen: None,
             proposals: SlotMap::new(),
             proposal_bytes: 0,
             tallies: SlotMap::new(),
@@ -148,12 +148,12 @@ impl<V: Value> Learner<V> {
 
     /// Returns the peer to fetch from, if this node is missing chosen slots.
     pub(super) fn behind(&self) -> Option<NodeId> {
-        self.rumour.filter(|(slot, _)| *slot > self.chosen).map(|(_, from)| from)
+        self.reported_chosen.filter(|(slot, _)| *slot > self.chosen).map(|(_, from)| from)
     }
 
     /// Returns the highest slot known to be chosen, either locally or from a peer's report.
     pub(super) fn newest_chosen(&self) -> Slot {
-        self.rumour.map_or(self.chosen, |(slot, _)| slot.max(self.chosen))
+        self.reported_chosen.map_or(self.chosen, |(slot, _)| slot.max(self.chosen))
     }
 
     fn within_reach(&self, slot: Slot, window: u64) -> bool {
@@ -222,7 +222,7 @@ impl<V: Value> Learner<V> {
                         true => self.decide(slot, ballot, from),
                         // The slot's configuration is not known yet, so these votes may not be a
                         // real quorum. Fetch the chosen entry from the voter instead.
-                        false => self.hear(from, slot),
+                        false => self.on_report(from, slot),
                     }
                 }
             }
@@ -231,7 +231,7 @@ impl<V: Value> Learner<V> {
     }
 
     /// Removes the votes of `acceptor` from all tallies.
-    pub(super) fn disown(&mut self, acceptor: NodeId) {
+    pub(super) fn discard_votes_of(&mut self, acceptor: NodeId) {
         for tally in self.tallies.values_mut() {
             tally.voters.retain(|(voter, _)| *voter != acceptor);
         }
@@ -242,7 +242,7 @@ impl<V: Value> Learner<V> {
         if up_to <= self.chosen {
             return;
         }
-        self.hear(from, up_to);
+        self.on_report(from, up_to);
         let slots: Vec<Slot> = self
             .proposals
             .rows_from(self.chosen.next())
@@ -257,25 +257,25 @@ impl<V: Value> Learner<V> {
     }
 
     /// Records a peer's report that the slots up to `chosen` are chosen.
-    pub(super) fn hear(&mut self, from: NodeId, chosen: Slot) {
-        if chosen > self.chosen && self.rumour.is_none_or(|(known, _)| known <= chosen) {
-            self.rumour = Some((chosen, from));
+    pub(super) fn on_report(&mut self, from: NodeId, chosen: Slot) {
+        if chosen > self.chosen && self.reported_chosen.is_none_or(|(known, _)| known <= chosen) {
+            self.reported_chosen = Some((chosen, from));
         }
     }
 
     /// Drops the latest report of a chosen slot, so that another peer can be selected for fetching.
-    pub(super) fn forget_rumour(&mut self) {
-        self.rumour = None;
+    pub(super) fn forget_report(&mut self) {
+        self.reported_chosen = None;
     }
 
     /// Stores chosen entries fetched from a peer. If there is a gap between the chosen prefix and
     /// `first`, only the entries within `AHEAD_WINDOWS_MAX` are kept. Without a gap, all entries
     /// are kept, because they are delivered immediately and so do not accumulate.
     pub(super) fn on_fetched(&mut self, first: Slot, entries: &[Arc<Entry<V>>], window: u64) {
-        let goes_on = first <= self.chosen.next();
+        let is_contiguous = first <= self.chosen.next();
         let mut slot = first;
         for entry in entries {
-            if (goes_on && slot > self.chosen) || self.within_reach(slot, window) {
+            if (is_contiguous && slot > self.chosen) || self.within_reach(slot, window) {
                 self.ahead.get_or_insert_with(slot, || Arc::clone(entry));
             }
             slot = slot.next();
@@ -287,7 +287,7 @@ impl<V: Value> Learner<V> {
             Some((known, entry)) if *known >= ballot => {
                 self.ahead.get_or_insert_with(slot, || Arc::clone(entry));
             }
-            _ => self.hear(from, slot),
+            _ => self.on_report(from, slot),
         }
     }
 

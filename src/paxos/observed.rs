@@ -51,9 +51,9 @@ impl<V: Value> Replica<V> {
     }
 
     /// Sets whether a round trip to the acceptors is faster than a disk sync.
-    pub(crate) fn expect_short_links(&mut self, are_short: bool) {
+    pub(crate) fn set_low_latency(&mut self, is_low: bool) {
         if let Some(proposer) = &mut self.proposer {
-            proposer.are_links_short = are_short;
+            proposer.low_latency = is_low;
         }
     }
 
@@ -64,7 +64,7 @@ impl<V: Value> Replica<V> {
         self.lanes.linked(peer);
         self.greet(peer);
         if let Some(proposer) = &mut self.proposer {
-            proposer.send_anew(peer);
+            proposer.schedule_resend(peer);
             if let Some(leading) = proposer.leading_mut() {
                 // Forget the ID of the peer's log (its voter generation), because the peer may have
                 // restarted with a different log.

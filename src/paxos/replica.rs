@@ -19,14 +19,14 @@ use super::ballot::{Ballot, Incarnation, NodeId, Slot};
 use super::catch_up::CatchUp;
 use super::configuration::{Configuration, ConfigurationNumber, Configurations};
 use super::effects::{ConfirmedRead, Effects, Note, Rejection, StepDown, Token};
-use super::election::{Call, Election};
+use super::election::{Election, ElectionStep};
 use super::follower::forward::FORWARD_ENTRIES_MAX;
 use super::lanes::Lanes;
-use super::leadership_transfer::Relief;
+use super::leadership_transfer::TransferBackoff;
 use super::learner::Learner;
 use super::message::{DiskHealth, Message, Payload, Pledge, Statement, Value};
 use super::outbox::{Loopback, Outbox};
-use super::proposer::candidate::GivenUp;
+use super::proposer::candidate::CampaignTimeout;
 use super::proposer::flight::flight_ticks;
 use super::proposer::reads::{Reader, Reads};
 use super::proposer::stamps::Stamps;
@@ -113,7 +113,7 @@ pub struct Replica<V> {
     pub(super) lanes: Lanes,
     /// A leader with disk or network problems tries to transfer its leadership. This is the backoff
     /// between those attempts.
-    pub(super) relief: Relief,
+    pub(super) transfer_backoff: TransferBackoff,
     pub(super) stamps: Stamps,
     pub(super) durable: LogPosition,
     awaited: LogPosition,
@@ -160,7 +160,7 @@ impl<V: Value> Replica<V> {
             backlogged: BTreeSet::new(),
             unreachable: BTreeSet::new(),
             lanes: Lanes::default(),
-            relief: Relief::default(),
+            transfer_backoff: TransferBackoff::default(),
             stamps: Stamps::default(),
             durable: recovered.end,
             awaited: LogPosition(0),
@@ -256,7 +256,7 @@ impl<V: Value> Replica<V> {
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects };
         if let Some(proposer) = &mut self.proposer {
             let clock = (self.stamps, self.election.timing());
-            proposer.land(chosen, flight_ticks);
+            proposer.complete_batches(chosen, flight_ticks);
             proposer.flush(chosen, clock, self.high_latency, &self.configurations, &mut out);
             proposer.push_transfer(chosen, is_held_up, &self.configurations, &mut out);
         }
@@ -295,8 +295,8 @@ impl<V: Value> Replica<V> {
         proposer.tick_transfer();
         let leading = proposer.leading_mut().expect("this node leads");
         leading.earlier.tick(chosen, timing);
-        leading.quiet = leading.quiet.saturating_add(1);
-        let speak = leading.quiet >= timing.heartbeat;
+        leading.since_heartbeat = leading.since_heartbeat.saturating_add(1);
+        let is_heartbeat_due = leading.since_heartbeat >= timing.heartbeat;
         for follower in leading.followers.values_mut() {
             follower.silent = follower.silent.saturating_add(1);
             follower.unheard = follower.unheard.saturating_add(1);
@@ -310,21 +310,21 @@ impl<V: Value> Replica<V> {
             self.step_down(StepDown::QuorumLost, effects);
             return;
         }
-        if speak {
+        if is_heartbeat_due {
             self.regular_heartbeat(effects);
         }
         self.transfer_if_unhealthy(effects);
     }
 
     fn tick_following(&mut self, effects: &mut Effects<V>) {
-        if let Some(lost) = self.election.age() {
+        if let Some(lost) = self.election.tick_timers() {
             effects.emit(Note::LeaderLost(lost));
         }
         let timing = self.election.timing();
         let Some(proposer) = &mut self.proposer else {
             // This node cannot lead, so it uses the pre-vote only to find a relay: an acceptor that
             // can forward this node's requests while this node cannot reach the leader.
-            if let Some(Call::PreVote(round)) = self.election.tick() {
+            if let Some(ElectionStep::PreVote(round)) = self.election.tick() {
                 effects.emit(Note::PreVoting);
                 self.request_pre_votes(round, effects);
             }
@@ -337,8 +337,8 @@ impl<V: Value> Replica<V> {
             let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects };
             proposer.stop(None, &mut out);
             match given_up {
-                GivenUp::NoResponse => self.election.failed(),
-                GivenUp::Unwritten => self.election.gave_up_waiting(),
+                CampaignTimeout::NoResponse => self.election.failed(),
+                CampaignTimeout::NotDurable => self.election.gave_up_waiting(),
             }
             self.drop_reads(effects);
         } else if proposer.preparing().is_some() {
@@ -349,7 +349,7 @@ impl<V: Value> Replica<V> {
                 proposer.poll_promises(round, &self.configurations, &mut out);
             }
             self.try_lead(effects);
-        } else if let Some(Call::PreVote(round)) = self.election.tick() {
+        } else if let Some(ElectionStep::PreVote(round)) = self.election.tick() {
             effects.emit(Note::PreVoting);
             self.request_pre_votes(round, effects);
         }
@@ -384,16 +384,18 @@ impl<V: Value> Replica<V> {
         if let Some(leading) = proposer.leading_mut() {
             leading.mark_first_noop(self.stamps);
             for acceptor in self.configurations.governing(chosen.next()).acceptors() {
-                leading.followers.insert(acceptor, Follower { fit: true, ..Follower::default() });
+                leading
+                    .followers
+                    .insert(acceptor, Follower { disk_ok: true, ..Follower::default() });
             }
             self.election.won();
-            self.relief.leads_anew();
+            self.transfer_backoff.on_elected();
             self.heartbeat(effects);
         } else if let Some((source, last)) = missing_at {
             // An acceptor's promise shows that this node lacks chosen slots. No other message may
             // report them, so record the gap now. The fetch below is then retried if it is lost.
             if self.learner.behind().is_none() {
-                self.learner.hear(source, last);
+                self.learner.on_report(source, last);
             }
             let first = chosen.next();
             if self.catch_up.requested != first || self.catch_up.left == 0 {
@@ -522,7 +524,7 @@ impl<V: Value> Replica<V> {
                 proposer.progress(chosen);
             }
             self.follow_configuration(effects);
-            self.take_up_roles(effects);
+            self.update_roles(effects);
             self.try_lead(effects);
         }
     }

@@ -73,12 +73,12 @@ pub struct Memory {
     promised: Ballot,
     chosen: Slot,
     votes: BTreeMap<Slot, Ballot>,
-    since: Option<Since>,
+    since: Option<PledgedSinceStart>,
 }
 
 /// A summary of the pledges made since the process started.
 #[derive(Debug, Clone, Copy)]
-struct Since {
+struct PledgedSinceStart {
     /// The ballot of the first pledge, and the lowest slot accepted under it. No later pledge has a
     /// lower ballot.
     first: (Ballot, Slot),
@@ -112,14 +112,14 @@ impl Memory {
             Pledge::Accepted { first, .. } => first,
         };
         self.since = Some(match self.since {
-            None => Since { first: (sent.ballot, slot), highest: sent, lowest: slot },
+            None => PledgedSinceStart { first: (sent.ballot, slot), highest: sent, lowest: slot },
             Some(since) if since.highest.ballot > sent.ballot => since,
-            Some(Since { first, highest, lowest }) => {
+            Some(PledgedSinceStart { first, highest, lowest }) => {
                 let is_same = highest.ballot == sent.ballot;
                 let lowest = if is_same { lowest.min(slot) } else { slot };
                 let first = if first.0 == sent.ballot { (first.0, lowest) } else { first };
                 let highest = if is_same { highest.max(sent) } else { sent };
-                Since { first, highest, lowest }
+                PledgedSinceStart { first, highest, lowest }
             }
         });
     }
@@ -128,14 +128,14 @@ impl Memory {
     /// another voter generation cannot be checked, and always passes.
     pub fn bears_out(&self, seen: HighestPledge) -> bool {
         let is_ours = self.generation == Some(seen.generation);
-        !is_ours || self.may_have_pledged(seen) || self.held(seen)
+        !is_ours || self.may_have_pledged(seen) || self.was_in_log(seen)
     }
 
-    /// Returns whether the current process may have made the pledge. `Since` stores only the lowest
-    /// and highest ballots and slots, so this returns true for any pledge in that range, even one
-    /// that was never made.
+    /// Returns whether the current process may have made the pledge. `PledgedSinceStart` stores
+    /// only the lowest and highest ballots and slots, so this returns true for any pledge in that
+    /// range, even one that was never made.
     fn may_have_pledged(&self, seen: HighestPledge) -> bool {
-        self.since.is_some_and(|Since { first, highest, lowest }| {
+        self.since.is_some_and(|PledgedSinceStart { first, highest, lowest }| {
             let is_promise = seen.last == Slot(0);
             let is_within = |lowest| is_promise || seen.last >= lowest;
             if seen.ballot == highest.ballot {
@@ -151,7 +151,7 @@ impl Memory {
     /// Returns whether the log held the pledge at process start. Individual votes are not kept for
     /// the slots up to `chosen`, so a reported vote for such a slot is assumed to have been in the
     /// log.
-    fn held(&self, seen: HighestPledge) -> bool {
+    fn was_in_log(&self, seen: HighestPledge) -> bool {
         let voted = || self.votes.get(&seen.last).is_some_and(|ballot| *ballot >= seen.ballot);
         self.promised >= seen.ballot && (seen.last <= self.chosen || voted())
     }
@@ -172,7 +172,7 @@ impl<V: Value> Replica<V> {
         self.acceptor = None;
         self.fenced = true;
         self.loopback.held.clear();
-        self.learner.disown(self.id);
+        self.learner.discard_votes_of(self.id);
         let is_idle = |proposer: &Proposer<V>| matches!(proposer.phase, Phase::Idle);
         if !self.proposer.as_ref().is_none_or(is_idle) {
             self.step_down(StepDown::Fenced, effects);

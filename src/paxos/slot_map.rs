@@ -132,7 +132,7 @@ mod tests {
         })]
 
         #[test]
-        fn it_acts_as_a_tree_does(
+        fn behaves_like_a_btree_map(
             steps in prop::collection::vec(
                 (0..10, prop_oneof![20 => 0..12_u64, 1 => Just(u64::MAX)]),
                 0..100,

@@ -65,7 +65,7 @@ impl<V: Value> Replica<V> {
             proposer.progress(self.learner.chosen());
         }
         self.follow_configuration(effects);
-        self.take_up_roles(effects);
+        self.update_roles(effects);
         self.try_lead(effects);
         self.settle(effects);
         true

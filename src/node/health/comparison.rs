@@ -10,7 +10,7 @@ use super::series::FAILS_AFTER;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
-use crate::paxos::lanes::{BULK_BYTES, Reported};
+use crate::paxos::lanes::{BULK_BYTES, PeerReports};
 use crate::wire::peer::condition::Condition;
 use std::time::Duration;
 
@@ -62,8 +62,8 @@ pub(crate) fn reported<'a>(
     me: NodeId,
     leader: Option<NodeId>,
     conditions: impl Iterator<Item = (NodeId, &'a Condition)>,
-) -> Reported {
-    let (mut reported, mut unreached) = (Reported::default(), Vec::new());
+) -> PeerReports {
+    let (mut reported, mut unreached) = (PeerReports::default(), Vec::new());
     for (id, it) in conditions {
         let is_slow = it.held_up_percent.is_some() || it.lag_seconds.is_some();
         let is_unhealthy = is_slow || it.has_stepped_down;

@@ -16,7 +16,7 @@ use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::{TICK, World};
 use crate::paxos::ballot::NodeId;
-use crate::paxos::lanes::{BULK_BYTES, FASTER_TIMES};
+use crate::paxos::lanes::{BULK_BYTES, SPEEDUP_MIN};
 use crate::wire::frame::HEALTH_PROTOCOL;
 use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::link_test::{TEST_BYTES_MAX, TestTransfer};
@@ -157,7 +157,7 @@ impl LinkTest {
             let all = node.replica().map_or(0, |it| it.configurations().participants().len());
             let share = peers.len() as f64 / all.saturating_sub(1).max(1) as f64;
             let rate = (bytes as f64 * share / took.as_secs_f64()) as u64;
-            self.has_slow_links &= rate <= self.slow_rate.saturating_mul(FASTER_TIMES);
+            self.has_slow_links &= rate <= self.slow_rate.saturating_mul(SPEEDUP_MIN);
             self.result = left_out.map(|_| (rate, node.now()));
             self.round = None;
         }

@@ -242,7 +242,7 @@ impl<P: Peers> Network<P> {
         self.timing = timeouts::timing(&self.timeouts, &measured);
         replica.retime(self.timing);
         let link = self.peers.longest_link(replica.configurations().newest());
-        replica.expect_short_links(link.is_some() && link < self.sync_time.mean());
+        replica.set_low_latency(link.is_some() && link < self.sync_time.mean());
         replica.expect_syncs(timeouts::hung(&self.timeouts, &measured));
         let round_trip = self.peers.idle_round_trip(replica.configurations().newest());
         let idle = Measured { round_trip, gap: Smoothed::default(), ..measured };

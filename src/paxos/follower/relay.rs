@@ -58,7 +58,7 @@ impl<V: Value> Replica<V> {
     pub(in crate::paxos) fn select_detour(&mut self) {
         let leader = self.election.leader().filter(|(leader, _)| self.is_cut_off_from(*leader));
         self.lanes.detour = leader.and_then(|_| {
-            let good = self.holders().filter(|peer| self.is_good_relay(*peer));
+            let good = self.log_peers().filter(|peer| self.is_good_relay(*peer));
             good.min_by_key(|peer| Some(*peer) != self.lanes.detour)
         });
     }

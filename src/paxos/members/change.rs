@@ -498,7 +498,7 @@ mod tests {
         QuorumSystem::majority(acceptors).unwrap()
     }
 
-    fn made(
+    fn apply(
         configurations: &Configurations,
         change: &MemberChange,
     ) -> Result<Option<Configuration>, ChangeError> {
@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn each_change_is_made_once_and_found_to_be_in_force_then() {
+    fn changes_are_idempotent() {
         let remove = MemberChange::Remove { name: "n1".to_owned() };
         let replace = MemberChange::Replace { name: "2".to_owned() };
         let address =
@@ -540,21 +540,21 @@ mod tests {
         ];
         for (change, acceptors, quorums) in changes {
             let mut configurations = cluster(3, majority(3));
-            let next = made(&configurations, &change).unwrap().expect("it is new");
+            let next = apply(&configurations, &change).unwrap().expect("it is new");
             assert_eq!(next.number, ConfigurationNumber(2));
             assert_eq!((next.acceptors().count(), next.quorums()), (acceptors, quorums));
             configurations.chosen(Slot(1), next);
-            assert_eq!(made(&configurations, &change), Ok(None), "{change:?}");
+            assert_eq!(apply(&configurations, &change), Ok(None), "{change:?}");
         }
     }
 
     #[test]
-    fn a_new_voter_is_the_one_that_its_log_is_and_proposes_under_a_free_id() {
+    fn promotion_uses_the_reported_generation_and_a_free_proposer_id() {
         let mut configurations = cluster(3, majority(3));
         let change = promote("n4", RoleSet::ALL);
         let no_voter = change.next(&configurations, |_| None);
         assert_eq!(no_voter, Err(ChangeError::NoVoter(NodeId(4))));
-        let next = made(&configurations, &change).unwrap().unwrap();
+        let next = apply(&configurations, &change).unwrap().unwrap();
         let roles = next.member(NodeId(4)).unwrap().roles;
         let own = ProposerId::new(4).ok();
         assert_eq!((roles.acceptor, roles.proposer), (Some(VoterGeneration(104)), own));
@@ -563,24 +563,24 @@ mod tests {
         // previous configuration still lists the removed node 1.
         let gone = MemberChange::Remove { name: "n1".to_owned() };
         configurations
-            .chosen(Slot(1), made(&configurations, &add("n103", 103, "h:1")).unwrap().unwrap());
-        configurations.chosen(Slot(9), made(&configurations, &gone).unwrap().unwrap());
+            .chosen(Slot(1), apply(&configurations, &add("n103", 103, "h:1")).unwrap().unwrap());
+        configurations.chosen(Slot(9), apply(&configurations, &gone).unwrap().unwrap());
         let proposer = RoleSet { proposer: true, ..RoleSet::default() };
-        let next = made(&configurations, &promote("n103", proposer)).unwrap().unwrap();
+        let next = apply(&configurations, &promote("n103", proposer)).unwrap().unwrap();
         assert_eq!(next.member(NodeId(103)).unwrap().roles.proposer, ProposerId::new(0).ok());
     }
 
     #[test]
-    fn what_cannot_be_is_refused_with_what_to_do() {
+    fn invalid_changes_are_refused_with_a_hint() {
         let one = cluster(1, majority(1));
         let client = RoleSet::default();
         let no = |error| Err(ChangeError::Invalid(error));
         let last = QuorumError::NoAcceptors;
-        assert_eq!(made(&one, &demote("n1", client)), no(ConfigurationError::Quorum(last)));
+        assert_eq!(apply(&one, &demote("n1", client)), no(ConfigurationError::Quorum(last)));
         let acceptor = RoleSet { acceptor: true, ..client };
-        assert_eq!(made(&one, &demote("n1", acceptor)), no(ConfigurationError::NoProposer));
+        assert_eq!(apply(&one, &demote("n1", acceptor)), no(ConfigurationError::NoProposer));
         let proposer = RoleSet { proposer: true, ..acceptor };
-        assert_eq!(made(&one, &demote("n1", proposer)), no(ConfigurationError::NoLearner));
+        assert_eq!(apply(&one, &demote("n1", proposer)), no(ConfigurationError::NoLearner));
 
         let three = cluster(3, majority(3));
         for (change, part) in [
@@ -595,7 +595,7 @@ mod tests {
             (MemberChange::Replace { name: "n4".to_owned() }, "no vote to replace"),
             (MemberChange::Quorums { phase1: 2, phase2: 1 }, "need not intersect"),
         ] {
-            let error = made(&three, &change).unwrap_err().to_string();
+            let error = apply(&three, &change).unwrap_err().to_string();
             assert!(error.contains(part) && error.contains("; "), "{change:?}: {error}");
         }
     }
@@ -603,7 +603,7 @@ mod tests {
     /// Adding or removing an acceptor either succeeds with the custom quorum sizes, or fails with
     /// an error that suggests other sizes. With the suggested sizes, the change must succeed.
     #[test]
-    fn sizes_that_are_named_do_for_both_numbers_of_acceptors() {
+    fn suggested_sizes_are_valid_before_and_after() {
         for acceptors in 1..=7_u16 {
             for (phase1, phase2) in
                 (1..=acceptors).flat_map(|a| (1..=acceptors).map(move |b| (a, b)))
@@ -615,11 +615,11 @@ mod tests {
                 let more = promote(&format!("n{}", acceptors + 1), RoleSet::ALL);
                 let fewer = MemberChange::Remove { name: "n1".to_owned() };
                 for change in [more, fewer].into_iter().take(usize::from(acceptors)) {
-                    let Err(error) = made(&configurations, &change) else { continue };
+                    let Err(error) = apply(&configurations, &change) else { continue };
                     let ChangeError::Sizes { fitting, .. } = error else { panic!("{error}") };
                     let quorums = QuorumSystem::flexible(acceptors, fitting.0, fitting.1).unwrap();
                     let configurations = cluster(u64::from(acceptors), quorums);
-                    assert!(made(&configurations, &change).is_ok(), "{acceptors} {fitting:?}");
+                    assert!(apply(&configurations, &change).is_ok(), "{acceptors} {fitting:?}");
                 }
             }
         }

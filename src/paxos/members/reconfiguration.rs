@@ -173,7 +173,7 @@ impl<V: Value> Replica<V> {
         self.fenced = false;
         let seen = self.proposer.as_ref().map_or(Ballot::ZERO, Proposer::highest);
         effects.append(Record::Voter(generation));
-        self.acceptor = Some(Acceptor::reborn(generation, effects.end(), seen));
+        self.acceptor = Some(Acceptor::with_new_generation(generation, effects.end(), seen));
         // The `Voter` record precedes this promise and all later promises and votes in the log.
         // Those are sent only once they are durable, so by then the `Voter` record is durable too.
         effects.append(Record::Promised(seen));
@@ -182,7 +182,7 @@ impl<V: Value> Replica<V> {
 
     /// Updates this node's roles after a configuration was chosen or took effect. Creates, replaces
     /// or removes the proposer to match the node's proposer ID.
-    pub(crate) fn take_up_roles(&mut self, effects: &mut Effects<V>) {
+    pub(crate) fn update_roles(&mut self, effects: &mut Effects<V>) {
         self.update_is_client();
         let first = self.learner.chosen().next();
         let wanted = self.configurations.from(first).find_map(|open| proposer_id(open, self.id));
@@ -190,7 +190,7 @@ impl<V: Value> Replica<V> {
             return;
         }
         let seen = self.proposer.as_ref().map_or(Ballot::ZERO, Proposer::highest);
-        let highest = seen.max(self.promised()).max(self.hears().unwrap_or(Ballot::ZERO));
+        let highest = seen.max(self.promised()).max(self.live_ballot().unwrap_or(Ballot::ZERO));
         if self.proposer.as_ref().is_some_and(|proposer| proposer.elected_in().is_some()) {
             self.step_down(StepDown::Superseded, effects);
         }

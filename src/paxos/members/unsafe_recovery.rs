@@ -55,7 +55,7 @@ pub struct UnsafeRecovery<V> {
 
 /// Returns the highest possible ballot. No real vote can have this ballot, because nodes reject
 /// messages with implausibly high ballots (see `dispatch`).
-fn above_all() -> Ballot {
+fn max_ballot() -> Ballot {
     Ballot { number: ProposalNumber::from_raw(u64::MAX), incarnation: Incarnation(u64::MAX) }
 }
 
@@ -64,12 +64,12 @@ fn above_all() -> Ballot {
 /// Messages and the recovery file therefore need no separate field for chosen values. Older
 /// releases handle such a vote correctly too, because they pick the vote with the highest ballot.
 pub fn known_chosen<V>(slot: Slot, entry: Arc<Entry<V>>) -> Vote<V> {
-    Vote { slot, ballot: above_all(), entry }
+    Vote { slot, ballot: max_ballot(), entry }
 }
 
 /// Returns whether `vote` was created by [`known_chosen`].
 pub fn is_known_chosen<V>(vote: &Vote<V>) -> bool {
-    vote.ballot == above_all()
+    vote.ballot == max_ballot()
 }
 
 /// The reason why a log cannot be used for the recovery.
@@ -145,7 +145,7 @@ pub fn recovery_records<V: Value>(
     if recovered.fenced {
         return Err(UnsafeRecoveryError::Fenced);
     }
-    let votes = recovered.generation.filter(|life| recovery.configuration.is_voter(me, *life));
+    let votes = recovered.generation.filter(|it| recovery.configuration.is_voter(me, *it));
     if votes.is_none() {
         return Err(UnsafeRecoveryError::NoVoter(me, recovered.generation));
     }
@@ -171,8 +171,8 @@ pub fn recovery_records<V: Value>(
         let ours = Record::Learned { slot: *slot, entry: Arc::clone(entry) };
         records.contains(&ours)
     };
-    let stranger = recovered.learned.range(at..).find(|(slot, entry)| !is_ours(slot, entry));
-    match stranger {
+    let unexpected = recovered.learned.range(at..).find(|(slot, entry)| !is_ours(slot, entry));
+    match unexpected {
         Some((slot, _)) => {
             Err(UnsafeRecoveryError::HoldsMore { holds: *slot, known: recovery.last })
         }
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn an_attempt_that_was_cut_short_anywhere_comes_to_the_same() {
+    fn an_interrupted_recovery_gives_the_same_records() {
         let newer = UnsafeRecovery { votes: vec![vote(3, 9, 30)], ..recovery(5) };
         let whole = recovery_records(&log(), NodeId(1), &newer).unwrap();
         for cut in 0..whole.len() {
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_cannot_be_the_one_is_refused() {
+    fn an_unsuitable_log_is_refused() {
         let refused = |log: &Recovered<u64>, me, recovery: &UnsafeRecovery<u64>| {
             recovery_records(log, NodeId(me), recovery).expect_err("it is refused")
         };

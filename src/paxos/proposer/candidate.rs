@@ -11,7 +11,7 @@
 
 use super::flight::FIRST_BYTES_MAX;
 use super::found::fill_gaps;
-use super::{EarlierChosen, Leading, Phase, Proposer};
+use super::{ChosenSamples, Leading, Phase, Proposer};
 use crate::paxos::ballot::{Ballot, BallotError, NodeId, Slot, VoterGeneration};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Configurations};
 use crate::paxos::effects::{Note, Offence};
@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// in between, so the second response may split the votes differently. Parts of the two responses
 /// must not be mixed, and the response with the higher `first_unchosen` replaces the other.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-struct Parts {
+struct PromiseParts {
     first_unchosen: Slot,
     of: u32,
     arrived: BTreeSet<u32>,
@@ -41,7 +41,7 @@ pub(crate) struct Preparing<V> {
     pub(crate) configuration: ConfigurationNumber,
     first: Slot,
     /// The promises received, by acceptor and voter generation (the ID of the acceptor's log).
-    promises: BTreeMap<(NodeId, VoterGeneration), Parts>,
+    promises: BTreeMap<(NodeId, VoterGeneration), PromiseParts>,
     /// For each slot, the vote with the highest ballot and the acceptor that reported it.
     pub(crate) found: BTreeMap<Slot, (NodeId, Vote<V>)>,
     /// The highest `first_unchosen` in any promise, and the acceptor that reported it. All earlier
@@ -57,11 +57,11 @@ pub(crate) struct Preparing<V> {
 
 /// The reason why phase 1 was abandoned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum GivenUp {
+pub(crate) enum CampaignTimeout {
     /// Too few acceptors responded.
     NoResponse,
     /// Enough acceptors responded, but their promises did not become durable in time.
-    Unwritten,
+    NotDurable,
 }
 
 impl<V: Value> Proposer<V> {
@@ -149,7 +149,7 @@ impl<V: Value> Proposer<V> {
             return;
         }
         if (first_unchosen, parts) > (promise.first_unchosen, promise.of) {
-            *promise = Parts { first_unchosen, of: parts, arrived: BTreeSet::new() };
+            *promise = PromiseParts { first_unchosen, of: parts, arrived: BTreeSet::new() };
         }
         promise.arrived.insert(part);
         if first_unchosen > preparing.first_unchosen.0 {
@@ -195,8 +195,8 @@ impl<V: Value> Proposer<V> {
             found.clear();
         }
         let recovered = fill_gaps(start, &mut found, configurations.window());
-        if let Some((_, (liar, _))) = found.pop_first() {
-            out.emit(Note::Refused(liar, Offence::Malformed));
+        if let Some((_, (offender, _))) = found.pop_first() {
+            out.emit(Note::Refused(offender, Offence::Malformed));
         }
         let first_noop = Slot(start.0 + recovered.len() as u64 - 1);
         self.phase = Phase::Leading(Box::new(Leading {
@@ -210,13 +210,13 @@ impl<V: Value> Proposer<V> {
             batches: VecDeque::new(),
             flight_bytes_max: FIRST_BYTES_MAX,
             round: 0,
-            quiet: u32::MAX,
-            regular: 0,
+            since_heartbeat: u32::MAX,
+            heartbeats: 0,
             following_clients: BTreeSet::new(),
             announced: chosen,
             followers: BTreeMap::new(),
             positions: BTreeMap::new(),
-            earlier: EarlierChosen::default(),
+            earlier: ChosenSamples::default(),
             generations: BTreeMap::new(),
             transfer: None,
         }));
@@ -233,7 +233,7 @@ impl<V: Value> Proposer<V> {
         disk_wait: u32,
         configurations: &Configurations,
         is_arriving: impl Fn(NodeId) -> bool,
-    ) -> Option<GivenUp> {
+    ) -> Option<CampaignTimeout> {
         let Phase::Preparing(preparing) = &mut self.phase else { return None };
         preparing.ticks += 1;
         preparing.age = preparing.age.saturating_add(1);
@@ -245,7 +245,7 @@ impl<V: Value> Proposer<V> {
             preparing.has_promised(acceptor) || preparing.syncing.contains(&acceptor.0)
         };
         if !is_quorum(governing, responds) || planted!(SlowPromiseGivenUp) {
-            return Some(GivenUp::NoResponse);
+            return Some(CampaignTimeout::NoResponse);
         }
         // An acceptor in `syncing` may have sent its promise by now, and the message may have
         // been lost. Remove the acceptor from the set, so that it must confirm again that it is
@@ -256,7 +256,7 @@ impl<V: Value> Proposer<V> {
             preparing.age = 0;
         }
         if preparing.age > disk_wait {
-            return Some(GivenUp::Unwritten);
+            return Some(CampaignTimeout::NotDurable);
         }
         preparing.ticks = 0;
         None

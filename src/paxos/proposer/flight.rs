@@ -79,7 +79,7 @@ impl<V> Leading<V> {
 impl<V: Value> Proposer<V> {
     /// Removes the chosen batches from the pipeline, and adjusts the byte limit so that later
     /// batches complete within `flight_ticks`.
-    pub(in crate::paxos) fn land(&mut self, chosen: Slot, flight_ticks: u32) {
+    pub(in crate::paxos) fn complete_batches(&mut self, chosen: Slot, flight_ticks: u32) {
         let Phase::Leading(leading) = &mut self.phase else { return };
         while let Some(batch) = leading.batches.pop_front_if(|batch| batch.last() <= chosen) {
             self.queue.chosen(batch.proposed);

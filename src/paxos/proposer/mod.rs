@@ -45,7 +45,7 @@ use super::outbox::Outbox;
 use super::timing::Timing;
 use candidate::Preparing;
 use flight::{Capacity, PIPELINE_DEPTH_MAX};
-use pipeline::{Batch, EarlierChosen, send};
+use pipeline::{Batch, ChosenSamples, send};
 use queue::CommandQueue;
 use stamps::Stamps;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -64,7 +64,7 @@ const BATCH_BYTES_MAX: usize = 256 << 10;
 
 /// On low-latency links, a batch is held back until the previous one is chosen, unless at least
 /// this many commands or bytes are queued.
-const WORTH_A_BATCH: (usize, usize) = (128, 64 << 10);
+const BATCH_THRESHOLD: (usize, usize) = (128, 64 << 10);
 
 /// The leader's view of a follower.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -76,9 +76,9 @@ pub(super) struct Follower {
     /// The newest heartbeat round that the follower acknowledged.
     pub(super) round: u64,
     /// Whether the follower's disk is healthy.
-    pub(super) fit: bool,
+    pub(super) disk_ok: bool,
     /// The longest time that the follower recently took to vote for a batch, in ticks.
-    pub(super) voting: u32,
+    pub(super) vote_ticks: u32,
 }
 
 /// The state of a leader (phase 2).
@@ -104,9 +104,9 @@ pub(super) struct Leading<V> {
     /// Ticks since the last regular heartbeat. The counter starts at its maximum, so that a new
     /// leader sends a heartbeat at its first tick. Members without a role need that heartbeat to
     /// learn of the new leader, because they receive no proposals.
-    pub(super) quiet: u32,
+    pub(super) since_heartbeat: u32,
     /// The number of regular heartbeats sent so far.
-    pub(super) regular: u32,
+    pub(super) heartbeats: u32,
     /// The members without a role that have confirmed that they follow this leader.
     pub(super) following_clients: BTreeSet<NodeId>,
     /// The end of the chosen prefix that was last announced to the followers.
@@ -115,7 +115,7 @@ pub(super) struct Leading<V> {
     /// The end of the chosen prefix that each node reported. This includes acceptors that lost
     /// their log and cannot vote.
     pub(super) positions: BTreeMap<NodeId, Slot>,
-    pub(super) earlier: EarlierChosen,
+    pub(super) earlier: ChosenSamples,
     /// The voter generation that each node reported, including nodes that do not vote yet. A voter
     /// generation is the ID of a node's log.
     pub(super) generations: BTreeMap<NodeId, VoterGeneration>,
@@ -144,7 +144,7 @@ pub struct Proposer<V> {
     pub(super) phase: Phase<V>,
     pub(super) queue: CommandQueue<V>,
     /// Whether a round trip to the acceptors is faster than a disk sync.
-    pub(super) are_links_short: bool,
+    pub(super) low_latency: bool,
 }
 
 impl<V: Value> Proposer<V> {
@@ -156,7 +156,7 @@ impl<V: Value> Proposer<V> {
             issued: false,
             phase: Phase::Idle,
             queue: CommandQueue::new(),
-            are_links_short: false,
+            low_latency: false,
         }
     }
 
@@ -202,7 +202,7 @@ impl<V: Value> Proposer<V> {
     }
 
     /// Records a ballot. Returns true if it shows that another process uses this proposer's ID.
-    pub(super) fn see(&mut self, ballot: Ballot) -> bool {
+    pub(super) fn observe_ballot(&mut self, ballot: Ballot) -> bool {
         let clash = self.issued
             && ballot > self.highest
             && ballot.number.proposer() == self.id
@@ -252,11 +252,11 @@ impl<V: Value> Proposer<V> {
             // large value could arrive in the meantime, join the same batch, and slow down the
             // small commands in it.
             let is_behind_values = leading.batches.iter().any(Batch::ends_with_large_value);
-            let is_due = has_own || is_behind_values || self.queue.holds(WORTH_A_BATCH);
+            let is_due = has_own || is_behind_values || self.queue.holds(BATCH_THRESHOLD);
             let may_wait = !is_due && last.is_none();
-            let waits = self.are_links_short && may_wait && !leading.batches.is_empty();
+            let waits = self.low_latency && may_wait && !leading.batches.is_empty();
             let capacity =
-                leading.free_capacity(high_latency && !self.are_links_short, self.queue.now());
+                leading.free_capacity(high_latency && !self.low_latency, self.queue.now());
             let Some(capacity) = capacity.filter(|_| space > 0 && !waits) else { return };
             let space = usize::try_from(space).unwrap_or(usize::MAX).min(BATCH_ENTRIES_MAX);
             let (entries, commands) = match capacity {
@@ -286,10 +286,10 @@ impl<V: Value> Proposer<V> {
             let newest = configurations.newest();
             let peers = governing.participants().chain(newest.participants());
             let peers = peers.filter(|id| !behind.contains(id));
-            let hearers: BTreeSet<NodeId> = peers.chain([out.me]).collect();
+            let receivers: BTreeSet<NodeId> = peers.chain([out.me]).collect();
             let Phase::Leading(leading) = &mut self.phase else { return };
             leading.next = batch.last().next();
-            send(leading.ballot, &batch, hearers, chosen, configurations, out);
+            send(leading.ballot, &batch, receivers, chosen, configurations, out);
             leading.announced = chosen;
             out.emit(Note::Proposed { last: batch.last(), commands });
             leading.batches.push_back(batch);

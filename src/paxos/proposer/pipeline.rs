@@ -22,14 +22,14 @@ use std::sync::Arc;
 const RESEND_REQUESTS_MAX: u32 = 16;
 
 /// The retransmission timeout, as a multiple of the acceptor's recent response time.
-const VOTING_TIMES: u32 = 2;
+const RESEND_FACTOR: u32 = 2;
 
 /// The minimum retransmission timeout, in heartbeat intervals.
 const RESEND_HEARTBEATS_MIN: u32 = 2;
 
 /// If an acceptor votes faster than its estimated response time, the estimate shrinks by up to
 /// `1 / VOTING_DECAY` of its value.
-const VOTING_DECAY: u32 = 8;
+const VOTE_TICKS_DECAY: u32 = 8;
 
 /// How often the leader samples the slot up to which its log is chosen, in election timeouts (one
 /// second on a fast network).
@@ -40,18 +40,18 @@ const SAMPLE_ELECTIONS: u32 = 4;
 
 /// The last two samples of the slot up to which the leader's log is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub(crate) struct EarlierChosen {
+pub(crate) struct ChosenSamples {
     older: Slot,
     newer: Slot,
     /// Ticks since `newer` was sampled.
     age: u32,
 }
 
-impl EarlierChosen {
+impl ChosenSamples {
     pub(crate) fn tick(&mut self, chosen: Slot, timing: Timing) {
         self.age += 1;
         if self.age >= timing.election.saturating_mul(SAMPLE_ELECTIONS) {
-            *self = EarlierChosen { older: self.newer, newer: chosen, age: 0 };
+            *self = ChosenSamples { older: self.newer, newer: chosen, age: 0 };
         }
     }
 }
@@ -93,7 +93,8 @@ struct PendingVote {
 }
 
 impl PendingVote {
-    /// Estimates the acceptor's response time for this batch. `voting` is the previous estimate.
+    /// Estimates the acceptor's response time for this batch. `vote_ticks` is the previous
+    /// estimate.
     ///
     /// The time is measured from the last transmission. If it were measured from the first, it
     /// would include the time spent waiting after a message was lost. Every loss would then make
@@ -102,9 +103,9 @@ impl PendingVote {
     /// If a vote arrives unusually soon after a retransmission, it probably responds to an earlier
     /// transmission. The acceptor is then slower than estimated, so the estimate is raised
     /// slightly.
-    fn took(&self, voting: u32) -> u32 {
-        if self.is_repeated && self.age < voting && !planted!(LossesTakenForSlowness) {
-            voting + voting.div_ceil(VOTING_DECAY)
+    fn response_ticks(&self, vote_ticks: u32) -> u32 {
+        if self.is_repeated && self.age < vote_ticks && !planted!(LossesTakenForSlowness) {
+            vote_ticks + vote_ticks.div_ceil(VOTE_TICKS_DECAY)
         } else {
             self.age
         }
@@ -207,7 +208,7 @@ impl<V> Leading<V> {
         }
         let votes = |id: &NodeId| {
             let follower = self.followers.get(id);
-            !behind.contains(id) && follower.is_some_and(|it| it.fit && it.silent < election)
+            !behind.contains(id) && follower.is_some_and(|it| it.disk_ok && it.silent < election)
         };
         let is_quorum = governing.acceptors().filter(votes).count() >= governing.quorums().phase2();
         if is_quorum { behind } else { BTreeSet::new() }
@@ -220,15 +221,15 @@ impl<V: Value> Proposer<V> {
     /// small batches.
     pub(super) fn vote_wait(&self, acceptor: NodeId, bytes: usize, timing: Timing) -> u32 {
         let Phase::Leading(leading) = &self.phase else { return timing.request };
-        let voting = leading.followers.get(&acceptor).map_or(0, |follower| follower.voting);
+        let vote_ticks = leading.followers.get(&acceptor).map_or(0, |follower| follower.vote_ticks);
         if planted!(SentTwiceAtOnce) {
             return timing.request;
         }
-        let least = match voting {
+        let least = match vote_ticks {
             1.. if bytes < BULK_BYTES => timing.heartbeat * RESEND_HEARTBEATS_MIN,
             _ => timing.request,
         };
-        least.max(voting.saturating_mul(VOTING_TIMES))
+        least.max(vote_ticks.saturating_mul(RESEND_FACTOR))
     }
 
     /// Handles an acceptor's vote for the slots `first..=last`.
@@ -247,16 +248,17 @@ impl<V: Value> Proposer<V> {
             if let Some(pending) = batch.pending.remove(&from)
                 && let Some(follower) = leading.followers.get_mut(&from)
             {
-                let before = follower.voting - follower.voting.div_ceil(VOTING_DECAY);
+                let before = follower.vote_ticks - follower.vote_ticks.div_ceil(VOTE_TICKS_DECAY);
                 // Use at least one tick, because zero means that there is no measurement.
-                follower.voting = before.max(pending.took(follower.voting)).max(1);
+                follower.vote_ticks =
+                    before.max(pending.response_ticks(follower.vote_ticks)).max(1);
             }
         }
     }
 
     /// Schedules a retransmission after `peer` reconnects, because messages on the old connection
     /// may be lost.
-    pub(crate) fn send_anew(&mut self, peer: NodeId) {
+    pub(crate) fn schedule_resend(&mut self, peer: NodeId) {
         let Phase::Leading(leading) = &mut self.phase else { return };
         for batch in &mut leading.batches {
             if let Some(pending) = batch.pending.get_mut(&peer) {

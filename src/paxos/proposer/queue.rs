@@ -35,7 +35,7 @@ const URGENT_BYTES_MAX: usize = 4 << 20;
 /// Used to estimate the time from proposing a command until its client has the response. The
 /// estimate is the time that the last batch took to be chosen, plus `1 / RETURN_PART` of that time
 /// for delivering the response.
-const RETURN_PART: u64 = 4;
+const RETURN_DIVISOR: u64 = 4;
 
 /// During overload, a command is overtaken once it has waited for `1 / PASSED_AFTER_PART` of its
 /// slack. The commands that are proposed first therefore still have most of their slack left.
@@ -43,43 +43,43 @@ const RETURN_PART: u64 = 4;
 /// That margin is needed because this node may overestimate how long a client will wait, for
 /// example if the node's clock is slow. The margin is chosen so that the response still arrives in
 /// time if the client waits only half as long as estimated.
-const PASSED_AFTER_PART: u64 = 4;
+const SLACK_DIVISOR: u64 = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Waiting<V> {
+struct QueuedCommand<V> {
     /// `None` if a peer forwarded the command.
     token: Option<Token>,
     command: V,
-    goes_alone: bool,
+    is_expensive: bool,
     /// The arrival tick and the deadline tick, if the command has a deadline.
     ticks: Option<(u64, u64)>,
 }
 
-impl<V: Value> Waiting<V> {
+impl<V: Value> QueuedCommand<V> {
     fn deadline(&self) -> Option<u64> {
         self.ticks.map(|(_, deadline)| deadline)
     }
 
     /// Returns whether overload may change the command's position in the queue.
     fn is_ordinary(&self) -> bool {
-        !self.goes_alone && !self.command.is_urgent()
+        !self.is_expensive && !self.command.is_urgent()
     }
 }
 
-/// Whether a command keeps its position, is overtaken (`Passed`), or is dropped (`Late`).
+/// Whether a command keeps its position, is overtaken (`Overtaken`), or is dropped (`Late`).
 #[derive(PartialEq, Eq)]
 enum Timeliness {
     InTime,
-    Passed,
+    Overtaken,
     Late,
 }
 
 /// The queued commands, with urgent commands first.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct CommandQueue<V> {
-    waiting: VecDeque<Waiting<V>>,
+    waiting: VecDeque<QueuedCommand<V>>,
     /// The commands that were overtaken during overload, ordered by deadline.
-    passed: VecDeque<Waiting<V>>,
+    overtaken: VecDeque<QueuedCommand<V>>,
     bytes: usize,
     /// The requests that are queued or in flight. Used to drop duplicates.
     held: BTreeSet<RequestNumber>,
@@ -87,30 +87,30 @@ pub(crate) struct CommandQueue<V> {
     now: u64,
     /// How many ticks passed between proposing the last chosen batch and learning that it was
     /// chosen.
-    choosing: u64,
+    commit_ticks: u64,
     /// Set when a late command is dropped. Cleared when the queue is empty or has nothing to
     /// propose.
     is_overloaded: bool,
     /// The slot of the last expensive command.
-    alone: Slot,
+    last_expensive: Slot,
 }
 
 impl<V: Value> CommandQueue<V> {
     pub(crate) fn new() -> CommandQueue<V> {
         CommandQueue {
             waiting: VecDeque::new(),
-            passed: VecDeque::new(),
+            overtaken: VecDeque::new(),
             bytes: 0,
             held: BTreeSet::new(),
             now: 0,
-            choosing: 0,
+            commit_ticks: 0,
             is_overloaded: false,
-            alone: Slot(0),
+            last_expensive: Slot(0),
         }
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.waiting.len() + self.passed.len()
+        self.waiting.len() + self.overtaken.len()
     }
 
     /// Returns whether the queue holds at least `commands` commands or `bytes` bytes.
@@ -150,7 +150,7 @@ impl<V: Value> CommandQueue<V> {
         }
         self.bytes += weight;
         self.is_overloaded &= self.len() > 0;
-        let waiting = Waiting { token, command, goes_alone, ticks };
+        let waiting = QueuedCommand { token, command, is_expensive: goes_alone, ticks };
         if is_urgent {
             let first_ordinary =
                 self.waiting.iter().take_while(|it| it.command.is_urgent()).count();
@@ -164,16 +164,17 @@ impl<V: Value> CommandQueue<V> {
     /// expensive commands until `applied` reaches the slot of the previous expensive command.
     pub(super) fn pop(&mut self, slot: Slot, applied: Slot, out: &mut Outbox<'_, V>) -> Option<V> {
         self.drop_late(out);
-        let at = self.waiting.iter().position(|it| !it.goes_alone || applied >= self.alone);
+        let at =
+            self.waiting.iter().position(|it| !it.is_expensive || applied >= self.last_expensive);
         let next = match at {
-            Some(at) if self.goes_before_passed(&self.waiting[at]) => self.waiting.remove(at),
-            Some(_) => self.passed.pop_back(),
-            None => self.passed.pop_front(),
+            Some(at) if self.may_overtake(&self.waiting[at]) => self.waiting.remove(at),
+            Some(_) => self.overtaken.pop_back(),
+            None => self.overtaken.pop_front(),
         };
         self.is_overloaded &= next.is_some();
-        let Waiting { command, goes_alone, .. } = next?;
+        let QueuedCommand { command, is_expensive: goes_alone, .. } = next?;
         if goes_alone {
-            self.alone = slot;
+            self.last_expensive = slot;
         }
         self.bytes -= command.weight();
         Some(command)
@@ -182,33 +183,34 @@ impl<V: Value> CommandQueue<V> {
     /// Removes and returns the next command if it is urgent.
     pub(super) fn pop_urgent(&mut self, out: &mut Outbox<'_, V>) -> Option<V> {
         self.drop_late(out);
-        let Waiting { command, .. } = self.waiting.pop_front_if(|it| it.command.is_urgent())?;
+        let QueuedCommand { command, .. } =
+            self.waiting.pop_front_if(|it| it.command.is_urgent())?;
         self.bytes -= command.weight();
         Some(command)
     }
 
-    /// Returns whether `next` may overtake the commands in `passed`. Urgent and expensive commands
-    /// always may.
+    /// Returns whether `next` may overtake the commands in `overtaken`. Urgent and expensive
+    /// commands always may.
     ///
     /// An ordinary command may overtake only if it has a deadline and has waited for no more than
-    /// `wait_max`. That limit is computed from the last command in `passed`. If it were computed
+    /// `wait_max`. That limit is computed from the last command in `overtaken`. If it were computed
     /// from `next`, a long timeout would give `next` a high limit, and clients with long timeouts
     /// would starve all others.
-    fn goes_before_passed(&self, next: &Waiting<V>) -> bool {
-        let Some(ticks) = self.passed.back().and_then(|it| it.ticks) else { return true };
-        let wait_max = self.passed_after(ticks);
+    fn may_overtake(&self, next: &QueuedCommand<V>) -> bool {
+        let Some(ticks) = self.overtaken.back().and_then(|it| it.ticks) else { return true };
+        let wait_max = self.overtaken_after(ticks);
         !next.is_ordinary() || next.ticks.is_some_and(|(since, _)| self.now - since <= wait_max)
     }
 
     /// Returns the wait after which a command may be overtaken, given its arrival and deadline
     /// ticks.
-    fn passed_after(&self, (came, deadline): (u64, u64)) -> u64 {
-        (deadline - came).saturating_sub(self.time_needed()) / PASSED_AFTER_PART
+    fn overtaken_after(&self, (arrival, deadline): (u64, u64)) -> u64 {
+        (deadline - arrival).saturating_sub(self.time_needed()) / SLACK_DIVISOR
     }
 
     /// Returns the expected ticks from proposing a command until its client has the response.
     fn time_needed(&self) -> u64 {
-        self.choosing + self.choosing / RETURN_PART
+        self.commit_ticks + self.commit_ticks / RETURN_DIVISOR
     }
 
     /// Classifies a command by its waiting time.
@@ -216,32 +218,35 @@ impl<V: Value> CommandQueue<V> {
     /// A command that arrived in this tick always counts as in time. Otherwise one very slow batch
     /// could raise `time_needed` above every client's timeout. All later commands would be dropped
     /// as late, so there would never be another batch to lower `time_needed` again.
-    fn timeliness(&self, waiting: &Waiting<V>) -> Timeliness {
+    fn timeliness(&self, waiting: &QueuedCommand<V>) -> Timeliness {
         let ticks = waiting.ticks.filter(|_| !planted!(LateCommandsProposed));
-        let Some((came, deadline)) = ticks.filter(|(came, _)| *came < self.now) else {
+        let Some((arrival, deadline)) = ticks.filter(|(arrival, _)| *arrival < self.now) else {
             return Timeliness::InTime;
         };
-        let may_be_passed = self.is_overloaded && waiting.is_ordinary();
+        let may_be_overtaken = self.is_overloaded && waiting.is_ordinary();
         if deadline < self.now + self.time_needed() {
             Timeliness::Late
-        } else if may_be_passed && self.now - came > self.passed_after((came, deadline)) {
-            Timeliness::Passed
+        } else if may_be_overtaken && self.now - arrival > self.overtaken_after((arrival, deadline))
+        {
+            Timeliness::Overtaken
         } else {
             Timeliness::InTime
         }
     }
 
-    /// Drops the late commands at the front of the queue, and moves overtaken commands to `passed`.
+    /// Drops the late commands at the front of the queue, and moves overtaken commands to
+    /// `overtaken`.
     pub(super) fn drop_late(&mut self, out: &mut Outbox<'_, V>) {
         let mut at = 0;
         while let Some(waiting) = self.waiting.get(at) {
             match self.timeliness(waiting) {
-                Timeliness::InTime if waiting.goes_alone => at += 1,
+                Timeliness::InTime if waiting.is_expensive => at += 1,
                 Timeliness::InTime => break,
-                Timeliness::Passed => {
-                    let passed = self.waiting.remove(at).expect("it is there");
-                    let to = self.passed.partition_point(|it| it.deadline() <= passed.deadline());
-                    self.passed.insert(to, passed);
+                Timeliness::Overtaken => {
+                    let overtaken = self.waiting.remove(at).expect("it is there");
+                    let to =
+                        self.overtaken.partition_point(|it| it.deadline() <= overtaken.deadline());
+                    self.overtaken.insert(to, overtaken);
                 }
                 Timeliness::Late => {
                     let late = self.waiting.remove(at).expect("it is there");
@@ -249,17 +254,17 @@ impl<V: Value> CommandQueue<V> {
                 }
             }
         }
-        while self.passed.front().is_some_and(|it| self.timeliness(it) == Timeliness::Late)
-            && let Some(late) = self.passed.pop_front()
+        while self.overtaken.front().is_some_and(|it| self.timeliness(it) == Timeliness::Late)
+            && let Some(late) = self.overtaken.pop_front()
         {
             self.refuse(late, out);
         }
     }
 
-    fn refuse(&mut self, late: Waiting<V>, out: &mut Outbox<'_, V>) {
+    fn refuse(&mut self, late: QueuedCommand<V>, out: &mut Outbox<'_, V>) {
         // A late expensive command does not indicate overload. It may only have been waiting for
         // earlier expensive commands, which are proposed one at a time.
-        self.is_overloaded |= !late.goes_alone;
+        self.is_overloaded |= !late.is_expensive;
         self.bytes -= late.command.weight();
         self.release(&late.command);
         if let Some(token) = late.token {
@@ -269,7 +274,7 @@ impl<V: Value> CommandQueue<V> {
 
     /// Records that the batch proposed at tick `proposed` has been chosen.
     pub(crate) fn chosen(&mut self, proposed: u64) {
-        self.choosing = self.now - proposed;
+        self.commit_ticks = self.now - proposed;
     }
 
     /// Stops treating copies of `command` as duplicates.
@@ -281,17 +286,20 @@ impl<V: Value> CommandQueue<V> {
 
     /// Resets the state for a new ballot. Requests that were in flight may be proposed again.
     pub(crate) fn restart(&mut self) {
-        let all = self.passed.iter().chain(&self.waiting);
+        let all = self.overtaken.iter().chain(&self.waiting);
         self.held = all.filter_map(|waiting| waiting.command.request()).collect();
-        (self.choosing, self.is_overloaded, self.alone) = (0, false, Slot(0));
+        (self.commit_ticks, self.is_overloaded, self.last_expensive) = (0, false, Slot(0));
     }
 
     /// Drops all commands. Each is retried by the node that received it from the client.
     pub(crate) fn clear(&mut self, out: &mut Outbox<'_, V>) {
         self.bytes = 0;
         self.held.clear();
-        for token in
-            self.passed.drain(..).chain(self.waiting.drain(..)).filter_map(|waiting| waiting.token)
+        for token in self
+            .overtaken
+            .drain(..)
+            .chain(self.waiting.drain(..))
+            .filter_map(|waiting| waiting.token)
         {
             out.reject(token, Rejection::NoLeader);
         }

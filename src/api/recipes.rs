@@ -143,7 +143,7 @@ impl Console for Session<'_> {
         chunk
     }
 
-    async fn hold(&self, bytes: usize) {
+    async fn reserve_memory(&self, bytes: usize) {
         if let Some(import) = &self.import {
             import.charge(bytes).await;
         }
@@ -153,7 +153,7 @@ impl Console for Session<'_> {
         self.output.gone().await;
     }
 
-    fn is_cut_off(&self) -> bool {
+    fn is_disconnected(&self) -> bool {
         self.output.is_closed()
     }
 }

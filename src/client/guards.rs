@@ -41,7 +41,7 @@ impl Lease {
     /// safety margin is a fifth of the TTL, up to 5 seconds. The check uses the local clock, so it
     /// works even if no node is reachable.
     pub fn is_lost(&self) -> bool {
-        self.lost.borrow().is_some() || self.held_lease.stops().left().is_zero()
+        self.lost.borrow().is_some() || self.held_lease.stop_at().left().is_zero()
     }
 
     /// Waits until the lease is lost, and returns [`Error::Lost`]. This method is cancel safe.

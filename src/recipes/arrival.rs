@@ -14,22 +14,22 @@ use std::time::Duration;
 /// The timeout for each of the two cleanup steps when a contender gives up: waiting for its
 /// in-flight command, and revoking its lease. It is long enough for a write between continents. If
 /// a step times out, the key may remain until the lease expires.
-pub(super) const PARTING_MAX: Duration = Duration::from_millis(500);
+pub(super) const CLEANUP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The state that a contender keeps across attempts to join the queue.
-pub(super) struct Arrival<'a> {
+pub(super) struct JoinAttempts<'a> {
     plan: &'a LockPlan,
     ttl_seconds: u64,
     note: &'a str,
     /// The lease ID of an attempt whose outcome is unknown. That attempt may have added a key to
     /// the queue, so retries reuse the ID. With a new lease, the contender could end up waiting
     /// behind its own earlier key.
-    doubtful: Option<LeaseId>,
+    pending_lease: Option<LeaseId>,
 }
 
-impl<'a> Arrival<'a> {
-    pub(super) fn new(plan: &'a LockPlan, ttl_seconds: u64, note: &'a str) -> Arrival<'a> {
-        Arrival { plan, ttl_seconds, note, doubtful: None }
+impl<'a> JoinAttempts<'a> {
+    pub(super) fn new(plan: &'a LockPlan, ttl_seconds: u64, note: &'a str) -> JoinAttempts<'a> {
+        JoinAttempts { plan, ttl_seconds, note, pending_lease: None }
     }
 
     /// Creates the lease. Also returns the result of joining the queue, if the same command did
@@ -38,15 +38,15 @@ impl<'a> Arrival<'a> {
         &mut self,
         cluster: &impl KvClient,
     ) -> Result<(HeldLease, Option<TxnResult>), Failure> {
-        let earlier = self.doubtful;
-        let id = *self.doubtful.get_or_insert_with(random_id);
+        let earlier = self.pending_lease;
+        let id = *self.pending_lease.get_or_insert_with(random_id);
         let contender = self.plan.contender(id);
         let arrived =
             match HeldLease::contend(cluster, contender, self.ttl_seconds, self.note).await {
                 Ok((lease, joined)) => (lease, Some(joined)),
                 Err(failure) if failure.code == Code::UnknownOutcome => return Err(failure),
                 Err(failure) => {
-                    self.doubtful = earlier;
+                    self.pending_lease = earlier;
                     // `NoSpace` does not prove that the lease is missing. An earlier attempt may have
                     // created it, and a full store can still reject this retry.
                     let may_exist = earlier.is_some() && failure.code == Code::NoSpace;
@@ -58,12 +58,12 @@ impl<'a> Arrival<'a> {
                     (self.lease_alone(cluster).await?, None)
                 }
             };
-        self.doubtful = None;
+        self.pending_lease = None;
         Ok(arrived)
     }
 
     async fn lease_alone(&self, cluster: &impl KvClient) -> Result<HeldLease, Failure> {
-        if let Some(id) = self.doubtful {
+        if let Some(id) = self.pending_lease {
             match HeldLease::adopt(cluster, id).await {
                 Err(failure) if failure.code == Code::NoLease => {}
                 adopted => return adopted,
@@ -75,12 +75,12 @@ impl<'a> Arrival<'a> {
     /// Revokes the lease of an attempt whose outcome is unknown, which also removes its key from
     /// the queue.
     pub(super) async fn withdraw(self, cluster: &impl KvClient) {
-        if let Some(id) = self.doubtful {
+        if let Some(id) = self.pending_lease {
             // The request that creates the lease may still be queued on the node. Give the
             // revocation the full request timeout, so that it does not expire while that request
             // can still be applied. Wait only briefly for the response, though.
             let revoked = cluster.send(Request::RevokeLease(id), cluster.timeout());
-            let _ends_by_its_ttl = tokio::time::timeout(PARTING_MAX, revoked).await;
+            let _ends_by_its_ttl = tokio::time::timeout(CLEANUP_TIMEOUT, revoked).await;
         }
     }
 }

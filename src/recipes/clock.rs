@@ -68,7 +68,7 @@ impl Moment {
 
     /// Sleeps until the time returned by `moment`. The function is called repeatedly, so the
     /// deadline can be extended during the sleep.
-    pub(crate) async fn reach(moment: impl Fn() -> Moment) {
+    pub(crate) async fn sleep_until(moment: impl Fn() -> Moment) {
         while let Some(left) = Some(moment().left()).filter(|left| !left.is_zero()) {
             tokio::time::sleep(left.min(POLL_INTERVAL)).await;
         }

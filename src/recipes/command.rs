@@ -4,7 +4,7 @@
 use super::lease::HeldLease;
 use super::lock::{HeldLock, Observer, QueueEntry};
 use super::prune::prune;
-use super::queue::{Queue, explained, intrusion};
+use super::queue::{Queue, blocker_warning, explained};
 use super::transfer::{Import, export_lines};
 use super::watch::{Batch, Pages, Watching};
 use super::{KvClient, deletion, history, undo};
@@ -44,7 +44,7 @@ pub(crate) trait Console: Sync {
 
     /// Reserves memory in which the `undo` command buffers the changes to revert. Waits until the
     /// memory is available.
-    fn hold(&self, _bytes: usize) -> impl Future<Output = ()> + Send {
+    fn reserve_memory(&self, _bytes: usize) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
 
@@ -61,7 +61,7 @@ pub(crate) trait Console: Sync {
     }
 
     /// Returns whether the connection to the client is lost. The client may not have noticed yet.
-    fn is_cut_off(&self) -> bool {
+    fn is_disconnected(&self) -> bool {
         false
     }
 }
@@ -108,7 +108,7 @@ pub(crate) async fn run(
             Recipe::Watch(plan) => return watch(cluster, plan, style, console).await,
             Recipe::History(plan) => return history::print(cluster, plan, style, console).await,
             Recipe::Undo(plan) => Box::pin(undo::run(cluster, plan, console)).await?,
-            Recipe::Delete { keys, is_dry: true } => deletion::rehearse(cluster, keys).await?,
+            Recipe::Delete { keys, is_dry: true } => deletion::dry_run(cluster, keys).await?,
             Recipe::Delete { keys, is_dry: false } => deletion::delete(cluster, keys).await?,
             Recipe::Keep(id) => return keep(cluster, *id).await,
             Recipe::Prune { filter, is_confirmed } => prune(cluster, filter, *is_confirmed).await?,
@@ -209,7 +209,7 @@ async fn hold(
     };
     // If the connection was lost, the client may not have noticed, and may still act as the lock's
     // holder. In that case, do not release the lock. It is freed when its lease expires.
-    if ended.is_ok() && !console.is_cut_off() {
+    if ended.is_ok() && !console.is_disconnected() {
         holder.release(cluster, plan.at_least).await?;
     }
     ended
@@ -287,7 +287,7 @@ async fn observe(
             style.write(&mut out, "vacant", None, fields, || "\n".to_owned());
             left -= 1;
         } else if let Some(leader) = change.flatten() {
-            if let Some(text) = intrusion(name, &leader) {
+            if let Some(text) = blocker_warning(name, &leader) {
                 cluster.warn(&text).await;
             }
             let fields = || {

@@ -51,7 +51,7 @@ pub(super) async fn delete(
 }
 
 /// Performs a dry run: counts the keys, and estimates whether they would fit in the history.
-pub(super) async fn rehearse(
+pub(super) async fn dry_run(
     cluster: &impl KvClient,
     keys: &KeyRange,
 ) -> Result<CommandResult, Failure> {

@@ -45,7 +45,7 @@ impl DeploymentWait {
             self.0 = None;
             return Err(failure);
         }
-        cluster.tries_again(&failure);
+        cluster.on_retry(&failure);
         pause().await;
         Ok(())
     }

@@ -6,7 +6,7 @@
 
 use super::clock::Moment;
 use super::deployment::may_be_deploying;
-use super::{KvClient, is_passing, pause};
+use super::{KvClient, is_transient, pause};
 use crate::wire::client_request::{
     Contender, LeaseId, LeaseInfo, NOTE_BYTES_MAX, Request, Response, TxnResult, trusted_millis,
 };
@@ -98,7 +98,7 @@ impl HeldLease {
         Duration::from_secs(self.ttl_seconds)
     }
 
-    /// The time between [`HeldLease::stops`] and [`HeldLease::expires_at`].
+    /// The time between [`HeldLease::stop_at`] and [`HeldLease::expires_at`].
     pub(crate) fn stop_time(&self) -> Duration {
         STOP_TIME_MAX.min(self.ttl() / 5)
     }
@@ -109,7 +109,7 @@ impl HeldLease {
     }
 
     /// Returns the time at which the holder must start to shut down its work.
-    pub(crate) fn stops(&self) -> Moment {
+    pub(crate) fn stop_at(&self) -> Moment {
         let trusted = Duration::from_millis(trusted_millis(self.ttl_seconds));
         self.sent.borrow().plus(trusted.saturating_sub(self.stop_time()))
     }
@@ -135,7 +135,7 @@ impl HeldLease {
     pub(crate) async fn renew(&self, cluster: &impl KvClient) -> Failure {
         let every = self.ttl() / RENEWALS_PER_TTL;
         loop {
-            Moment::reach(|| self.next_renewal()).await;
+            Moment::sleep_until(|| self.next_renewal()).await;
             // When renewing on behalf of a remote client, `wait_for_holder` waits for a sign that
             // the client is still alive. The TTL is counted from `sent`, so read the clock before
             // that wait. Otherwise a slow response from the client would make this process trust
@@ -143,10 +143,12 @@ impl HeldLease {
             let sent = Moment::now();
             cluster.wait_for_holder().await;
             // A slow renewal is still useful, so let it run until the holder would have to stop.
-            let timeout = cluster.timeout().min(every.max(self.stops().left()));
+            let timeout = cluster.timeout().min(every.max(self.stop_at().left()));
             match cluster.send(Request::RenewLease(self.id), timeout).await {
                 Ok(_) => _ = self.sent.send_replace(sent),
-                Err(failure) if is_passing(&failure) || may_be_deploying(&failure) => pause().await,
+                Err(failure) if is_transient(&failure) || may_be_deploying(&failure) => {
+                    pause().await
+                }
                 Err(failure) => return failure,
             }
         }
@@ -157,7 +159,7 @@ impl HeldLease {
     pub(crate) async fn keep(&self, cluster: &impl KvClient) -> Failure {
         let why = tokio::select! {
             biased;
-            () = Moment::reach(|| self.stops()) => {
+            () = Moment::sleep_until(|| self.stop_at()) => {
                 format!("no renewal succeeded in time for its TTL of {} s", self.ttl_seconds)
             }
             failure = self.renew(cluster) => match failure.code {
@@ -236,6 +238,6 @@ mod tests {
         lease.renew(&cluster).await;
         // A `Moment` holds the readings of two system clocks. Allow for a small drift between them.
         let deadline = cluster.0.into_inner().unwrap().unwrap().plus(Duration::from_millis(50));
-        assert!(lease.stops().left() <= deadline.left());
+        assert!(lease.stop_at().left() <= deadline.left());
     }
 }

@@ -4,13 +4,13 @@
 //! and holds the lock when that key reaches the front. [`Contender`] defines the key layout and the
 //! rules.
 
-use super::arrival::{Arrival, PARTING_MAX};
+use super::arrival::{CLEANUP_TIMEOUT, JoinAttempts};
 use super::clock::Moment;
 use super::deployment::{DeploymentWait, Origin, REPLACED};
 use super::lease::{HeldLease, lost};
-use super::queue::{explained, intrusion};
-use super::watch::Follower;
-use super::{KvClient, first_txn, insist, is_passing, pause, txn};
+use super::queue::{blocker_warning, explained};
+use super::watch::WatchCursor;
+use super::{KvClient, first_txn, is_transient, pause, retry_request, txn};
 use crate::wire::client_request::{
     Contender, Item, KeyRange, LeaseId, Op, OpResult, Request, Response, Standing, Txn, TxnResult,
     first_of, lock_prefix,
@@ -50,7 +50,7 @@ pub(crate) struct QueueEntry {
     contender: Contender,
     lease: LeaseId,
     /// A watch on the contender's own key.
-    own: Follower,
+    own: WatchCursor,
     /// Identifies the cluster in which the contender joined the queue. This lets the contender
     /// detect that the cluster has been replaced, for example by a restore from a backup.
     origin: Origin,
@@ -60,8 +60,8 @@ pub(crate) struct QueueEntry {
     pub(crate) token: u64,
 }
 
-async fn insist_on(cluster: &impl KvClient, txn: Txn) -> Result<TxnResult, Failure> {
-    match insist(cluster, Request::txn(txn), cluster.timeout()).await? {
+async fn retry_txn(cluster: &impl KvClient, txn: Txn) -> Result<TxnResult, Failure> {
+    match retry_request(cluster, Request::txn(txn), cluster.timeout()).await? {
         Response::Txn(result) => Ok(result),
         _ => Err(mismatch()),
     }
@@ -71,11 +71,11 @@ async fn insist_on(cluster: &impl KvClient, txn: Txn) -> Result<TxnResult, Failu
 /// missed such a change, because the history was compacted or the cluster was replaced.
 pub(super) async fn changed(
     cluster: &impl KvClient,
-    follower: &mut Follower,
+    cursor: &mut WatchCursor,
     matters: impl Fn(&Bytes) -> bool,
 ) -> Result<(), Failure> {
     loop {
-        match follower.next(cluster, POLL_WAIT).await {
+        match cursor.next(cluster, POLL_WAIT).await {
             Ok(events) if !events.iter().any(|event| matters(&event.key)) => {}
             Err(failure) if failure.code != Code::Compacted => return Err(failure),
             _ => return Ok(()),
@@ -88,7 +88,7 @@ pub(super) async fn changed(
 /// The contender cannot acquire the lock until one of these keys changes, so it rereads the queue
 /// only then. Rereading after every change would be expensive, because each read scans the whole
 /// queue.
-fn in_sight(result: &TxnResult) -> &[Item] {
+fn keys_read(result: &TxnResult) -> &[Item] {
     match result.results.as_deref() {
         Some([.., OpResult::Get(found)]) => &found.items,
         _ => &[],
@@ -116,7 +116,7 @@ fn not_acquired(plan: &LockPlan) -> Failure {
 impl QueueEntry {
     pub(crate) fn new(plan: &LockPlan, lease: LeaseId) -> QueueEntry {
         let contender = plan.contender(lease);
-        let own = Follower::new(KeyRange::Key(contender.key().clone()), false);
+        let own = WatchCursor::new(KeyRange::Key(contender.key().clone()), false);
         QueueEntry { contender, lease, own, origin: Origin::default(), joined: None, token: 0 }
     }
 
@@ -139,7 +139,7 @@ impl QueueEntry {
         loop {
             let joined = match until {
                 Some(_) => txn(cluster, self.contender.join()).await,
-                None => insist_on(cluster, self.contender.join()).await,
+                None => retry_txn(cluster, self.contender.join()).await,
             };
             match joined {
                 Err(failure) if failure.is_rate_limited() => {
@@ -160,7 +160,7 @@ impl QueueEntry {
     ) -> Result<bool, Failure> {
         let late = || async {
             match until {
-                Some(until) => Moment::reach(|| until).await,
+                Some(until) => Moment::sleep_until(|| until).await,
                 None => std::future::pending().await,
             }
         };
@@ -169,7 +169,7 @@ impl QueueEntry {
             None => self.join(cluster, until).await?,
         };
         self.origin = Origin::of(cluster);
-        let mut before = Follower::new(KeyRange::Key(self.key().clone()), false);
+        let mut before = WatchCursor::new(KeyRange::Key(self.key().clone()), false);
         // If the time limit is short, do not warn about an unrelated key that blocks the lock. The
         // wait will soon time out, and the resulting error reports that key.
         let is_silent = |wait| wait <= SILENT_WAIT_MAX || plan.conflict.is_quiet;
@@ -196,18 +196,18 @@ impl QueueEntry {
             }
             let reread = async {
                 before.set_keys(keys);
-                let in_sight = in_sight(&result);
-                let intrusion = in_sight.iter().find_map(|item| intrusion(&plan.name, item));
+                let keys_read = keys_read(&result);
+                let intrusion = keys_read.iter().find_map(|item| blocker_warning(&plan.name, item));
                 if let Some(text) = intrusion.filter(|_| may_warn) {
                     may_warn = false;
                     cluster.warn(&text).await;
                 }
-                let in_sight: BTreeSet<&Bytes> = in_sight.iter().map(|item| &item.key).collect();
+                let keys_read: BTreeSet<&Bytes> = keys_read.iter().map(|item| &item.key).collect();
                 tokio::select! {
-                    moved = changed(cluster, &mut before, |key| in_sight.contains(key)) => moved?,
+                    moved = changed(cluster, &mut before, |key| keys_read.contains(key)) => moved?,
                     moved = changed(cluster, &mut self.own, |_| true) => moved?,
                 }
-                insist_on(cluster, self.contender.look()).await
+                retry_txn(cluster, self.contender.look()).await
             };
             result = tokio::select! {
                 biased;
@@ -252,7 +252,7 @@ impl QueueEntry {
         }
         for _ in 0..LEAVE_TRIES {
             match self.leave(cluster).await {
-                Err(failure) if is_passing(&failure) => pause().await,
+                Err(failure) if is_transient(&failure) => pause().await,
                 _ => break,
             }
         }
@@ -290,7 +290,7 @@ impl QueueEntry {
     async fn until_removed(&mut self, cluster: &impl KvClient) -> Failure {
         loop {
             let reread = match changed(cluster, &mut self.own, |_| true).await {
-                Ok(()) => insist_on(cluster, self.contender.look()).await,
+                Ok(()) => retry_txn(cluster, self.contender.look()).await,
                 Err(failure) => Err(failure),
             };
             match reread {
@@ -298,7 +298,7 @@ impl QueueEntry {
                     return self.removed(cluster);
                 }
                 Ok(result) => self.own.skip_to(result.revision + 1, Origin::of(cluster)),
-                Err(failure) if is_passing(&failure) => {}
+                Err(failure) if is_transient(&failure) => {}
                 Err(failure) => return lost(&failure.message),
             }
         }
@@ -320,7 +320,7 @@ async fn retry_after(
     failure: Failure,
     until: Option<Moment>,
 ) -> Result<(), Failure> {
-    if !is_passing(&failure) {
+    if !is_transient(&failure) {
         return Err(failure);
     }
     let is_late = until.is_some_and(|until| until.left().is_zero());
@@ -335,7 +335,7 @@ async fn retry_after(
         let hint = paxos_hint!("\"{}\" shows what is missing", "status");
         return Err(Failure::new(Code::NoQuorum, message, hint));
     }
-    cluster.tries_again(&failure);
+    cluster.on_retry(&failure);
     pause().await;
     Ok(())
 }
@@ -349,7 +349,7 @@ impl HeldLock {
         note: &str,
         stop: impl Future<Output = ()>,
     ) -> Result<Option<HeldLock>, Failure> {
-        let mut arrival = Arrival::new(plan, ttl_seconds, note);
+        let mut arrival = JoinAttempts::new(plan, ttl_seconds, note);
         let contended = HeldLock::contend(cluster, plan, &mut arrival, stop).await;
         arrival.withdraw(cluster).await;
         match contended {
@@ -361,7 +361,7 @@ impl HeldLock {
     async fn contend(
         cluster: &impl KvClient,
         plan: &LockPlan,
-        arrival: &mut Arrival<'_>,
+        arrival: &mut JoinAttempts<'_>,
         stop: impl Future<Output = ()>,
     ) -> Result<Option<HeldLock>, Failure> {
         let until = plan.wait.map(|wait| Moment::now().plus(wait));
@@ -378,7 +378,7 @@ impl HeldLock {
                 () = &mut stop => {
                     // Wait for the pending request that creates the lease, and only then revoke the
                     // lease. An earlier revocation could arrive before the lease exists.
-                    if let Ok(Ok((lease, _))) = tokio::time::timeout(PARTING_MAX, attempt).await {
+                    if let Ok(Ok((lease, _))) = tokio::time::timeout(CLEANUP_TIMEOUT, attempt).await {
                         let _ends_by_its_ttl = lease.revoke(cluster).await;
                     }
                     return Ok(None);
@@ -387,7 +387,7 @@ impl HeldLock {
             };
             let (lease, joined) = match arrived {
                 Ok(arrived) => arrived,
-                Err(failure) if !is_passing(&failure) && !is_late() => {
+                Err(failure) if !is_transient(&failure) && !is_late() => {
                     deployment.retry_after(cluster, failure).await?;
                     continue;
                 }
@@ -461,7 +461,7 @@ impl HeldLock {
 pub(crate) struct Observer {
     name: Bytes,
     /// A watch on the election's keys, or `None` before the first read.
-    changes: Option<Follower>,
+    changes: Option<WatchCursor>,
     last: Option<Item>,
 }
 
@@ -493,10 +493,10 @@ impl Observer {
                 // while there is a leader, only changes to its key matter.
                 let matters = |key: &Bytes| self.last.as_ref().is_none_or(|last| last.key == key);
                 changed(cluster, &mut ahead, matters).await?;
-                insist_on(cluster, first).await?
+                retry_txn(cluster, first).await?
             }
         };
-        let all = || Follower::new(KeyRange::Prefix(lock_prefix(&self.name)), false);
+        let all = || WatchCursor::new(KeyRange::Prefix(lock_prefix(&self.name)), false);
         self.changes.get_or_insert_with(all).skip_to(result.revision + 1, Origin::of(cluster));
         let Some(OpResult::Get(mut found)) = result.results.and_then(|mut all| all.pop()) else {
             return Err(mismatch());

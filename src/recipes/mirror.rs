@@ -2,8 +2,8 @@
 //! revision.
 
 use super::deployment::{DeploymentWait, REPLACED};
-use super::watch::{Follower, Pages};
-use super::{KvClient, is_passing, pause};
+use super::watch::{Pages, WatchCursor};
+use super::{KvClient, is_transient, pause};
 use crate::wire::client_request::{Event, Item, KeyRange};
 use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
@@ -32,7 +32,7 @@ enum Source {
     Loading(Pages, BTreeMap<Bytes, Item>),
     /// Watching for changes. The events of one revision may arrive in several responses, and are
     /// held in the vector until the revision is complete.
-    Following(Follower, Vec<Event>),
+    Following(WatchCursor, Vec<Event>),
 }
 
 impl Source {
@@ -78,8 +78,8 @@ impl Mirror {
                 }
                 // `BadSettings` can mean outdated credentials. Treat it like an outage: keep the
                 // local copy, and retry until the credentials are replaced.
-                Err(failure) if is_passing(&failure) || failure.code == Code::BadSettings => {
-                    cluster.tries_again(&failure);
+                Err(failure) if is_transient(&failure) || failure.code == Code::BadSettings => {
+                    cluster.on_retry(&failure);
                 }
                 Err(failure) => self.deployment.retry_after(cluster, failure).await?,
                 Ok(has_changed) => {
@@ -101,19 +101,19 @@ impl Mirror {
                 let is_new =
                     self.revision.replace(pages.revision).is_none() || self.items != *loaded;
                 self.items = std::mem::take(loaded);
-                let mut follower = Follower::new(self.range.clone(), false);
-                follower.skip_to(pages.revision + 1, pages.origin);
-                self.source = Source::Following(follower, Vec::new());
+                let mut cursor = WatchCursor::new(self.range.clone(), false);
+                cursor.skip_to(pages.revision + 1, pages.origin);
+                self.source = Source::Following(cursor, Vec::new());
                 Ok(is_new)
             }
-            Source::Following(follower, events) => {
-                events.extend(follower.next(cluster, self.wait).await?);
-                let whole = events.partition_point(|event| event.revision <= follower.reached());
+            Source::Following(cursor, events) => {
+                events.extend(cursor.next(cluster, self.wait).await?);
+                let whole = events.partition_point(|event| event.revision <= cursor.reached());
                 for event in events.drain(..whole) {
                     self.items.remove(&event.key);
                     self.items.extend(event.item.map(entry));
                 }
-                self.revision = Some(follower.reached());
+                self.revision = Some(cursor.reached());
                 Ok(whole > 0)
             }
         }

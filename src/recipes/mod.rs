@@ -74,7 +74,7 @@ pub(crate) trait KvClient: Sync {
     }
 
     /// Called when a request has failed and the recipe is about to retry.
-    fn tries_again(&self, _failure: &Failure) {}
+    fn on_retry(&self, _failure: &Failure) {}
 
     /// Shows a message to the user, separately from the command's output.
     fn notify(&self, _text: &str) -> impl Future<Output = ()> + Send {
@@ -114,7 +114,7 @@ async fn first_txn(cluster: &impl KvClient, first: Txn) -> Result<TxnResult, Fai
 }
 
 /// Returns whether the failure is transient, so that a retry may succeed.
-fn is_passing(failure: &Failure) -> bool {
+fn is_transient(failure: &Failure) -> bool {
     matches!(
         failure.code,
         Code::NoQuorum | Code::Busy | Code::UnknownOutcome | Code::SessionExpired
@@ -126,7 +126,7 @@ fn is_passing(failure: &Failure) -> bool {
 ///
 /// Unless the client is tied to a single node, the retries are unlimited, because watches and lock
 /// waits run until they are cancelled.
-pub(crate) async fn insist(
+pub(crate) async fn retry_request(
     cluster: &impl KvClient,
     request: Request,
     each: Duration,
@@ -134,11 +134,11 @@ pub(crate) async fn insist(
     let (started, mut deployment) = (Instant::now(), DeploymentWait::default());
     loop {
         match cluster.send(request.clone(), each).await {
-            Err(failure) if is_passing(&failure) => {
+            Err(failure) if is_transient(&failure) => {
                 if cluster.is_one_node() && started.elapsed() >= cluster.timeout() {
                     return Err(failure);
                 }
-                cluster.tries_again(&failure);
+                cluster.on_retry(&failure);
                 pause().await;
             }
             Err(failure) => deployment.retry_after(cluster, failure).await?,

@@ -69,8 +69,8 @@ impl<A: KvClient> KvClient for Paced<'_, A> {
         self.cluster.is_one_node()
     }
 
-    fn tries_again(&self, failure: &Failure) {
-        self.cluster.tries_again(failure);
+    fn on_retry(&self, failure: &Failure) {
+        self.cluster.on_retry(failure);
     }
 
     async fn notify(&self, text: &str) {

@@ -14,7 +14,7 @@ use crate::wire::show::fields::Fields;
 use futures::{StreamExt, TryStreamExt};
 
 /// The maximum number of concurrent revocations.
-const AT_ONCE: usize = 128;
+const CONCURRENCY_MAX: usize = 128;
 
 /// Counts the leases that match `filter`, and revokes them if `is_confirmed` is set.
 pub(super) async fn prune(
@@ -39,7 +39,7 @@ pub(super) async fn prune(
         (count, after) = (count + ids.len() as u64, Some(*last));
         if is_confirmed {
             let revoking = futures::stream::iter(ids).map(|id| revoke(cluster, id));
-            revoking.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+            revoking.buffer_unordered(CONCURRENCY_MAX).try_collect::<()>().await?;
         }
     }
     let mut leases = format!("{count} {}", if count == 1 { "lease" } else { "leases" });

@@ -22,11 +22,11 @@ use std::time::Duration;
 const SHOWN_MAX: u64 = 100;
 
 /// A "not acquired" error shows who holds the lock. This is the timeout for looking up that holder.
-const NAMING_MAX: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns a warning if `item` is not a contender for the lock `name`, but an unrelated key that
 /// happens to be under `NAME/`. Such a key blocks the lock just as a contender does.
-pub(super) fn intrusion(name: &[u8], item: &Item) -> Option<String> {
+pub(super) fn blocker_warning(name: &[u8], item: &Item) -> Option<String> {
     let what = match lock_of(&item.key).filter(|_| item.lease.is_some()) {
         Some((lock, _)) if lock == name => return None,
         Some((lock, _)) => format!("belongs to the lock \"{}\"", visible(lock)),
@@ -125,7 +125,7 @@ impl Entry {
 
     fn fields(&self, name: &[u8]) -> Fields {
         let Item { key, value, create_revision, lease, .. } = &self.item;
-        let is_foreign = intrusion(name, &self.item).is_some();
+        let is_foreign = blocker_warning(name, &self.item).is_some();
         Fields::default()
             .with("key", key.clone())
             .with("token", *create_revision)
@@ -141,14 +141,14 @@ impl Entry {
         let Item { value, create_revision, lease, .. } = &self.item;
         let lease = lease.map_or("-".to_owned(), |id| id.to_string());
         let holder = self.holder.as_ref().map_or("-".to_owned(), holder_text);
-        let last = intrusion(name, &self.item).unwrap_or_else(|| visible_value(value));
+        let last = blocker_warning(name, &self.item).unwrap_or_else(|| visible_value(value));
         format!("{role}\t{create_revision}\t{lease}\t{holder}\t{last}").trim_end().to_owned()
     }
 }
 
 /// Adds details to the error from a failed attempt to acquire a lock. For `not_acquired`, adds the
-/// current holder if it can be looked up within `NAMING_MAX`. For `no_space`, adds that the lock
-/// was not taken.
+/// current holder if it can be looked up within `LOOKUP_TIMEOUT`. For `no_space`, adds that the
+/// lock was not taken.
 pub(super) async fn explained(
     cluster: &impl KvClient,
     plan: &LockPlan,
@@ -167,11 +167,11 @@ pub(super) async fn explained(
         queue.entries.first_mut()?.look_up(cluster).await.ok()?;
         Some(queue)
     };
-    let Ok(Some(queue)) = tokio::time::timeout(NAMING_MAX, Box::pin(reading)).await else {
+    let Ok(Some(queue)) = tokio::time::timeout(LOOKUP_TIMEOUT, Box::pin(reading)).await else {
         return failure;
     };
     let (first, mut parts) = (&queue.entries[0], vec![failure.message]);
-    if let (Some(id), None) = (first.item.lease, intrusion(&plan.name, &first.item)) {
+    if let (Some(id), None) = (first.item.lease, blocker_warning(&plan.name, &first.item)) {
         let holder = first.holder.as_ref().map(|holder| format!(", {}", holder_text(holder)));
         let whose = if queue.holders > 1 {
             format!("the first of {} holders", queue.holders)
@@ -181,8 +181,10 @@ pub(super) async fn explained(
         parts.push(format!("{whose} has the lease {id}{}", holder.unwrap_or_default()));
         parts.push(format!("waiters: {}", queue.count.saturating_sub(queue.holders as u64)));
     }
-    if let Some(intrusion) = queue.entries.iter().find_map(|it| intrusion(&plan.name, &it.item)) {
-        parts.push(intrusion);
+    if let Some(blocker_warning) =
+        queue.entries.iter().find_map(|it| blocker_warning(&plan.name, &it.item))
+    {
+        parts.push(blocker_warning);
         failure.hint = "give the lock a name under which no other keys lie".to_owned();
     }
     Failure { message: parts.join("; "), ..failure }

@@ -9,8 +9,8 @@
 use super::deployment::{Origin, may_be_deploying};
 use super::lease::HeldLease;
 use super::lock::changed;
-use super::watch::{Follower, Pages};
-use super::{KvClient, is_passing, pause, txn};
+use super::watch::{Pages, WatchCursor};
+use super::{KvClient, is_transient, pause, txn};
 use crate::wire::client_request::{Attach, Compare, KeyRange, Op, Txn};
 use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
@@ -60,7 +60,9 @@ impl Registrar {
         let untaken = Txn { otherwise: vec![Op::put(&self.key, &self.value)], ..Txn::default() };
         match txn(cluster, untaken).await {
             Err(failure) if may_be_deploying(&failure) => Ok(()),
-            Err(failure) if !is_passing(&failure) && failure.code != Code::NoSpace => Err(failure),
+            Err(failure) if !is_transient(&failure) && failure.code != Code::NoSpace => {
+                Err(failure)
+            }
             _ => Ok(()),
         }
     }
@@ -101,7 +103,7 @@ impl Registrar {
         &mut self,
         cluster: &impl KvClient,
     ) -> Result<Infallible, Failure> {
-        let mut changes = Follower::new(KeyRange::Key(self.key.clone()), false);
+        let mut changes = WatchCursor::new(KeyRange::Key(self.key.clone()), false);
         loop {
             let revision = self.put(cluster).await?;
             changes.skip_to(revision + 1, Origin::of(cluster));
@@ -122,8 +124,8 @@ impl Registrar {
             };
             if failure.code == Code::NoLease {
                 self.lease = None;
-            } else if is_passing(&failure) || may_be_deploying(&failure) {
-                cluster.tries_again(&failure);
+            } else if is_transient(&failure) || may_be_deploying(&failure) {
+                cluster.on_retry(&failure);
             } else {
                 if self.reported.replace(failure.code) != Some(failure.code) {
                     let Failure { message, hint, .. } = failure;

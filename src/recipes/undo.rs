@@ -105,13 +105,13 @@ async fn read<C: Console>(
     let mut undo = Undo::new(plan.goal, plan.prefix.clone());
     while let Some(query) = undo.read() {
         let (before, found) = (undo.bytes(), page(cluster, query).await);
-        undo.take(found.map_err(|failure| unread(failure, plan))?);
+        undo.take(found.map_err(|failure| history_error(failure, plan))?);
         if undo.bytes() > C::IMPORT_BYTES_MAX {
             let most = C::IMPORT_BYTES_MAX >> 20;
             let message = format!("nothing was written: an undo here holds at most {most} MiB");
             return Err(Failure::new(Code::TooLarge, message, "undo one --prefix after the other"));
         }
-        console.hold(undo.bytes() - before).await;
+        console.reserve_memory(undo.bytes() - before).await;
     }
     match plan.goal {
         Goal::Revision(revision) if undo.steps().is_empty() => {
@@ -127,7 +127,7 @@ async fn read<C: Console>(
 }
 
 /// Adds undo-specific advice to an error from reading the history.
-fn unread(failure: Failure, plan: &UndoPlan) -> Failure {
+fn history_error(failure: Failure, plan: &UndoPlan) -> Failure {
     match (failure.code, failure.revision) {
         (Code::Compacted, Some(first)) => {
             let message = format!("the history is too short: it begins at revision {first}");

@@ -4,7 +4,7 @@
 //! the same on every node, so the watch can continue on any node.
 
 use super::deployment::{Origin, replaced};
-use super::{KvClient, first_txn, insist, is_passing, pause, txn};
+use super::{KvClient, first_txn, is_transient, pause, retry_request, txn};
 use crate::wire::client_request::{
     ClientRequest, Event, Item, KeyRange, Op, OpResult, Poll, Position, RangeRead, Request,
     Response, Txn,
@@ -35,19 +35,19 @@ const PAGE_KEYS: u64 = 1024;
 
 /// A cursor over the changes to a key range.
 #[derive(Debug, Clone)]
-pub(crate) struct Follower {
+pub(crate) struct WatchCursor {
     poll: Poll,
     origin: Origin,
     /// When the cursor's position was last set or checked against the cluster's revision.
     verified: Instant,
 }
 
-impl Follower {
-    /// Creates a cursor without a position. Call [`Follower::skip_to`] before polling it.
-    pub(crate) fn new(keys: KeyRange, previous: bool) -> Follower {
+impl WatchCursor {
+    /// Creates a cursor without a position. Call [`WatchCursor::skip_to`] before polling it.
+    pub(crate) fn new(keys: KeyRange, previous: bool) -> WatchCursor {
         let (watcher, from) = (rand::random(), Position::at(0));
         let poll = Poll { watcher, keys, from, previous, wait_millis: 0 };
-        Follower { poll, origin: Origin::default(), verified: Instant::now() }
+        WatchCursor { poll, origin: Origin::default(), verified: Instant::now() }
     }
 
     /// Switches to another key range. The watcher ID stays the same, so the node reuses the state
@@ -76,7 +76,7 @@ impl Follower {
     ) -> Result<Vec<Event>, Failure> {
         let poll = Poll { wait_millis: wait.as_millis() as u64, ..self.poll.clone() };
         let timeout = cluster.timeout().max(wait * POLL_TIMEOUT_IN_WAITS);
-        let response = insist(cluster, Request::Watch(poll), timeout).await;
+        let response = retry_request(cluster, Request::Watch(poll), timeout).await;
         let Response::Events(page) = self.origin.check(cluster, response)? else {
             return Err(mismatch());
         };
@@ -162,7 +162,7 @@ pub(crate) struct Batch {
 #[derive(Debug)]
 pub(crate) struct Watching {
     initial: Option<Pages>,
-    follower: Follower,
+    cursor: WatchCursor,
     /// The wait time of the next poll. It is zero for the first poll, so that errors are reported
     /// immediately.
     wait: Duration,
@@ -174,8 +174,8 @@ impl Watching {
         cluster: &impl KvClient,
         plan: &WatchPlan,
     ) -> Result<Watching, Failure> {
-        let mut follower = Follower::new(plan.keys.clone(), plan.previous);
-        ClientRequest::from(Request::Watch(follower.poll.clone())).check()?;
+        let mut cursor = WatchCursor::new(plan.keys.clone(), plan.previous);
+        ClientRequest::from(Request::Watch(cursor.poll.clone())).check()?;
         let next = first_txn(cluster, Txn::default()).await?.revision + 1;
         let from = plan.from.unwrap_or(next);
         if from > next {
@@ -193,8 +193,8 @@ impl Watching {
         let (before, origin) = (Some(from.saturating_sub(1)), Origin::of(cluster));
         let initial =
             plan.initial.then(|| Pages { origin, ..Pages::new(plan.keys.clone(), before) });
-        follower.skip_to(from, origin);
-        Ok(Watching { initial, follower, wait: Duration::ZERO })
+        cursor.skip_to(from, origin);
+        Ok(Watching { initial, cursor, wait: Duration::ZERO })
     }
 
     /// Returns the next events. The batch may be empty, and then only reports `reached`. Cancel
@@ -204,7 +204,7 @@ impl Watching {
             let items = match pages.next(cluster).await {
                 Ok(Some(items)) => items,
                 Ok(None) => break,
-                Err(failure) if is_passing(&failure) && !cluster.is_one_node() => {
+                Err(failure) if is_transient(&failure) && !cluster.is_one_node() => {
                     pause().await;
                     continue;
                 }
@@ -213,8 +213,8 @@ impl Watching {
             let reached = pages.read.is_none().then_some(pages.revision);
             return Ok(Batch { events: items.into_iter().map(Event::put).collect(), reached });
         }
-        let events = self.follower.next(cluster, self.wait).await?;
+        let events = self.cursor.next(cluster, self.wait).await?;
         self.wait = POLL_WAIT;
-        Ok(Batch { events, reached: Some(self.follower.reached()) })
+        Ok(Batch { events, reached: Some(self.cursor.reached()) })
     }
 }

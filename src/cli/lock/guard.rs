@@ -186,7 +186,7 @@ impl GuardState {
                 },
                 Some(()) = OptionFuture::from(self.outer.as_mut().map(OuterGuard::changed)) => {}
                 () = self.inners.changed() => {}
-                () = Moment::reach(|| deadline), if !was_killed && !has_gone => {}
+                () = Moment::sleep_until(|| deadline), if !was_killed && !has_gone => {}
                 () = tokio::time::sleep(POLL_INTERVAL), if is_orphan => {}
             }
         }

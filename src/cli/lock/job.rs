@@ -117,7 +117,7 @@ impl Job {
             self.ear = Some(Ear::start(self.group).await?);
         }
         self.guard.send_orders(self.orders())?;
-        if !self.lease.stops().left().is_zero() {
+        if !self.lease.stop_at().left().is_zero() {
             self.offer_terminal();
             self.signal(Signal::CONT);
         }

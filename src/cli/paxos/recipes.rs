@@ -55,7 +55,7 @@ impl KvClient for RetryingClient {
         output::stderr(format!("paxos: {text}\n").as_bytes());
     }
 
-    fn tries_again(&self, failure: &Failure) {
+    fn on_retry(&self, failure: &Failure) {
         let is_untrusted = self.client.untrusted_for().is_some();
         let was_untrusted = self.is_untrusted.swap(is_untrusted, Ordering::Relaxed);
         if !self.is_waiting.swap(true, Ordering::Relaxed) || (is_untrusted && !was_untrusted) {

@@ -23,14 +23,14 @@ use futures::future::try_join_all;
 use std::collections::BTreeSet;
 
 /// The maximum number of concurrent lease requests, chosen to stay within a node's per-user limit.
-const AT_ONCE: usize = 32;
+const CONCURRENCY_MAX: usize = 32;
 
 /// The maximum number of keys deleted per transaction. Each key uses two operations: a nested
 /// transaction that checks that the key is unmodified, and the delete inside it.
 const DELETES_MAX: usize = TXN_OPERATIONS_MAX / 2;
 
 /// Sends `request` for each lease in `ids`, and returns the leases that exist.
-async fn living(
+async fn live_leases(
     cluster: &impl KvClient,
     ids: impl IntoIterator<Item = &LeaseId>,
     request: impl Fn(LeaseId) -> Request,
@@ -42,7 +42,7 @@ async fn living(
         Err(failure) => Err(failure),
     };
     let mut found = Vec::new();
-    for ids in Vec::from_iter(ids).chunks(AT_ONCE) {
+    for ids in Vec::from_iter(ids).chunks(CONCURRENCY_MAX) {
         found.extend(try_join_all(ids.iter().map(|id| send(**id))).await?.into_iter().flatten());
     }
     Ok(found)
@@ -53,7 +53,7 @@ pub(super) async fn check_leases(
     cluster: &impl KvClient,
     ids: &BTreeSet<LeaseId>,
 ) -> Result<(), Failure> {
-    let in_use = living(cluster, ids, |id| Request::ShowLease { id, keys: false }).await?;
+    let in_use = live_leases(cluster, ids, |id| Request::ShowLease { id, keys: false }).await?;
     let Some(LeaseInfo { id, .. }) = in_use.first() else { return Ok(()) };
     Err(Failure::new(
         Code::ConditionFailed,
@@ -92,7 +92,7 @@ impl<A: KvClient> Addition<'_, A> {
     async fn write(&mut self, Part { items, leases }: Part) -> Result<(), Failure> {
         let (known, new): (Vec<_>, Vec<_>) =
             leases.into_iter().partition(|(id, _)| self.leases.contains(id));
-        let renewed = living(self.cluster, known.iter().map(|it| &it.0), Request::RenewLease);
+        let renewed = live_leases(self.cluster, known.iter().map(|it| &it.0), Request::RenewLease);
         let mut alive: BTreeSet<_> = renewed.await?.iter().map(|lease| lease.id).collect();
         if !new.is_empty() {
             alive.extend(new.iter().map(|(id, _)| id));
@@ -105,7 +105,7 @@ impl<A: KvClient> Addition<'_, A> {
                 Err(failure) if failure.code == Code::NoLease => failure,
                 result => return result,
             };
-            let renewed = living(self.cluster, &alive, Request::RenewLease).await?;
+            let renewed = live_leases(self.cluster, &alive, Request::RenewLease).await?;
             if renewed.len() == alive.len() {
                 return Err(failure);
             }
@@ -181,7 +181,7 @@ impl<A: KvClient> Addition<'_, A> {
             txn(self.cluster, Txn::of(deletes.to_vec())).await?;
         }
         for id in &self.leases {
-            let shown = living(self.cluster, [id], |id| Request::ShowLease { id, keys: true });
+            let shown = live_leases(self.cluster, [id], |id| Request::ShowLease { id, keys: true });
             if shown.await?.iter().any(|lease| lease.keys.is_empty()) {
                 let revoked = write(self.cluster, Request::RevokeLease(*id)).await;
                 revoked.err().filter(|it| it.code != Code::NoLease).map_or(Ok(()), Err)?;

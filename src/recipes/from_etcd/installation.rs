@@ -41,7 +41,7 @@ pub(super) struct Installation {
     pub(super) has_alarm: bool,
 }
 
-async fn page(source: &Source<'_>, files: &TlsFiles, path: &str) -> Option<(u16, Value)> {
+async fn get_json(source: &Source<'_>, files: &TlsFiles, path: &str) -> Option<(u16, Value)> {
     let (status, body) =
         timeout(PROBE_TIMEOUT, client::http_get(&source.plan.endpoint, files, path))
             .await
@@ -75,8 +75,8 @@ async fn trusts_name(source: &Source<'_>) -> bool {
 impl Installation {
     pub(super) async fn of(source: &Source<'_>, users: Users) -> Installation {
         let (files, checks_users) = (files(source.plan), checks_users(source).await);
-        let (_, variables) = page(source, &files, "/debug/vars").await.unwrap_or_default();
-        let has_v2_keys = match page(source, &files, "/v2/keys").await {
+        let (_, variables) = get_json(source, &files, "/debug/vars").await.unwrap_or_default();
+        let has_v2_keys = match get_json(source, &files, "/v2/keys").await {
             Some((200, root)) => Some(root["node"]["nodes"].get(0).is_some()),
             Some((404, _)) => Some(false),
             _ => None,
@@ -88,7 +88,7 @@ impl Installation {
             users,
             checks_users,
             needs_certificates: files != nameless
-                && page(source, &nameless, "/version").await.is_none(),
+                && get_json(source, &nameless, "/version").await.is_none(),
             is_tls_unknown: source.plan.endpoint.starts_with("http://"),
             trusts_names: checks_users && trusts_name(source).await,
             command_line: serde_json::from_value(variables["cmdline"].clone()).unwrap_or_default(),

@@ -5,26 +5,26 @@
 //! tolerates differences only for keys with a lease, because leases can expire during the import.
 //!
 //! * [`source`] reads from etcd, and [`parts`] splits the keys into batches and verifies the copy.
-//! * [`first`] writes the keys to an empty store, and [`add`] writes them to a store that is in
-//!   use.
+//! * [`empty_store`] writes the keys to an empty store, and [`add`] writes them to a store that is
+//!   in use.
 //! * [`users`] converts etcd's users to users of a *sidecar*, the proxy that serves etcd's API.
 //! * In a dry run, [`installation`] detects how etcd is configured, [`obstacles`] reports what
 //!   would hinder the migration, and [`inventory`] generates the deployment configuration for the
 //!   sidecars.
-//! * [`back`] implements the opposite direction, `export --to-etcd`.
+//! * [`to_etcd`] implements the opposite direction, `export --to-etcd`.
 
 mod add;
-mod back;
-mod first;
+mod empty_store;
 mod installation;
 mod inventory;
 mod obstacles;
 mod parts;
 mod reach;
 mod source;
+mod to_etcd;
 mod users;
 
-pub(crate) use back::export;
+pub(crate) use to_etcd::export;
 
 use super::paced::Paced;
 use super::{KvClient, txn};
@@ -161,8 +161,8 @@ fn incomplete_copy(command: &str, failure: Failure, advice: String) -> Failure {
     let Failure { code, message, hint, .. } = failure;
     // `NoQuorum` and `Busy` tell the caller that nothing was changed. Some keys have already been
     // written, so report `UnknownOutcome` instead.
-    let is_passing = matches!(code, Code::NoQuorum | Code::Busy);
-    let code = if is_passing { Code::UnknownOutcome } else { code };
+    let is_transient = matches!(code, Code::NoQuorum | Code::Busy);
+    let code = if is_transient { Code::UnknownOutcome } else { code };
     Failure::new(code, format!("the {command} is incomplete: {message} ({hint})"), advice)
 }
 
@@ -217,7 +217,7 @@ pub(crate) async fn import(
     }
     let (Compared { equal: keys, expired: ended }, revision) = match plan.adds {
         true => Box::pin(add::copy(cluster, &mut source, at)).await?,
-        false => Box::pin(first::copy(cluster, &mut source, at)).await?,
+        false => Box::pin(empty_store::copy(cluster, &mut source, at)).await?,
     };
     if let Some(version) = version {
         record(cluster, &source, version).await?;

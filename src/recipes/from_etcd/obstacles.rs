@@ -22,7 +22,7 @@ const V2_UNKNOWN: &str = "etcd did not tell whether it has keys of API v2, which
 const ALARM: &str = "etcd has an alarm: see `etcdctl alarm list` before you trust its data";
 const PLAIN: &str = "other hosts reach etcd unencrypted: add the networks of its clients to \
                      paxos_sidecar_etcd_trust_network, for no others get in";
-const NO_PROOF: &str = "etcd's TLS port asks for no certificate and no password, which a sidecar \
+const NO_CLIENT_AUTH: &str = "etcd's TLS port asks for no certificate and no password, which a sidecar \
                         refuses: give the clients one of them first";
 const PARTIAL: &str = "not all users and rights can be carried over: see the comments below";
 const PASSWORDS: &str = "passwords cannot be read from etcd: write each password_file on each host";
@@ -45,8 +45,9 @@ const UNSEEN: &str = "not seen: settings in etcd's environment or file, and thos
 impl Installation {
     fn obstacles(&self, version: Option<u16>) -> Vec<String> {
         let different = BTreeSet::from_iter(self.list.members.iter().map(|it| &it.client_urls));
-        let wide: Vec<_> = inventory::all_ports(self).filter(|port| port.is_external()).collect();
-        let has_proof = self.checks_users || self.needs_certificates;
+        let external: Vec<_> =
+            inventory::all_ports(self).filter(|port| port.is_external()).collect();
+        let has_client_auth = self.checks_users || self.needs_certificates;
         let is_odd =
             |urls: &[String]| urls.is_empty() || urls.iter().any(|url| Url::parse(url).is_none());
         let all = [
@@ -55,8 +56,8 @@ impl Installation {
             (self.has_alarm, ALARM),
             (self.list.members.is_empty(), "etcd did not list its members: add the hosts"),
             (self.list.members.iter().any(|it| is_odd(&it.client_urls)), OTHER_URL),
-            (wide.iter().any(|port| !port.is_tls), PLAIN),
-            (wide.iter().any(|port| port.is_tls) && !has_proof, NO_PROOF),
+            (external.iter().any(|port| !port.is_tls), PLAIN),
+            (external.iter().any(|port| port.is_tls) && !has_client_auth, NO_CLIENT_AUTH),
             (self.checks_users && self.users.is_partial, PARTIAL),
             (self.checks_users && !self.trusts_names, PASSWORDS),
             (

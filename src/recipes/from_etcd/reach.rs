@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 /// The timeout for probing an address. A probe may get no response at all, for example because of a
 /// firewall. The timeout is short because clients cannot write until the migration has finished.
-const PROBE_MAX: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum size of the stored address list. It equals the maximum key size, and is enough for
 /// dozens of members.
@@ -48,7 +48,8 @@ pub(super) async fn serving(source: &Source<'_>) -> (String, bool) {
     let list = members(source).await;
     let urls = list.members.iter().flat_map(|member| &member.client_urls);
     let urls: Vec<_> = urls.filter_map(|url| member_url(url)).take(MEMBERS_MAX).collect();
-    let probes = urls.iter().map(|url| timeout(PROBE_MAX, probe(source, url, cluster_id(&list))));
+    let probes =
+        urls.iter().map(|url| timeout(PROBE_TIMEOUT, probe(source, url, cluster_id(&list))));
     let mut live: Vec<_> = join_all(probes).await.into_iter().flatten().flatten().collect();
     let (own, has_port) = (source.client().await.peer, |url: &str, of: &SocketAddr| {
         url.ends_with(&format!(":{}", of.port()))

@@ -83,7 +83,7 @@ pub(super) fn read_error(plan: &EtcdSource, status: &Status) -> Failure {
 
 /// Converts a connection error into a failure. At this stage, `INVALID_ARGUMENT` means a bad TLS
 /// file or certificate.
-fn unconnected(plan: &EtcdSource, status: &Status) -> Failure {
+fn connect_error(plan: &EtcdSource, status: &Status) -> Failure {
     let failure = read_error(plan, status);
     if status.code != INVALID_ARGUMENT {
         return failure;
@@ -127,7 +127,7 @@ impl Source<'_> {
         cluster: &impl KvClient,
         plan: &'a EtcdSource,
     ) -> Result<Source<'a>, Failure> {
-        let client = connect(cluster, plan).await.map_err(|status| unconnected(plan, &status))?;
+        let client = connect(cluster, plan).await.map_err(|status| connect_error(plan, &status))?;
         let mut login = None;
         if let Some((name, file)) = plan.login.clone() {
             let password = encoding::read_to_string(&file).map_err(|error| {

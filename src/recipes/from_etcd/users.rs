@@ -66,7 +66,7 @@ fn includes(outer: &Permission, inner: &Permission) -> bool {
 /// Returns the permission `one`, upgraded to read-write if the user has both kinds of access to its
 /// keys. For example, a read permission is upgraded if a write permission in `all` covers the same
 /// keys. This reflects that an etcd user has the union of the permissions of all their roles.
-fn added_up(one: &Permission, all: &[Permission]) -> Permission {
+fn combined(one: &Permission, all: &[Permission]) -> Permission {
     let lacks = if one.kind == READ { WRITE } else { READ };
     let has_both = all.iter().any(|it| [lacks, READ_WRITE].contains(&it.kind) && includes(it, one));
     Permission { kind: if has_both { READ_WRITE } else { one.kind }, ..one.clone() }
@@ -104,7 +104,7 @@ async fn list(source: &Source<'_>) -> Result<Users, Status> {
             all.extend(role.perm);
         }
         for permission in &all {
-            match convert_permission(&added_up(permission, &all)) {
+            match convert_permission(&combined(permission, &all)) {
                 Ok(grant) => _ = grants.insert(grant),
                 Err(why) => lines.push(format!("# {shown}: {why}")),
             }

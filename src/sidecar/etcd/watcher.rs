@@ -9,7 +9,7 @@ use super::memory::Charge;
 use super::requests::key_value;
 use crate::etcd::messages::{self as etcd, KeyValue, WatchCreate};
 use crate::recipes::deployment::Origin;
-use crate::recipes::insist;
+use crate::recipes::retry_request;
 use crate::sidecar::keys::ClusterHandle;
 use crate::store::events::{Event, Events, Poll, Position};
 use crate::store::range::KeyRange;
@@ -132,7 +132,7 @@ impl Watcher {
                 Some(permits) => Some(permits.wait(&cluster.tenant).await),
                 None => None,
             };
-            let page = match insist(&cluster, Request::Watch(poll), POLL_TIMEOUT).await {
+            let page = match retry_request(&cluster, Request::Watch(poll), POLL_TIMEOUT).await {
                 Ok(Response::Events(page)) => Ok(page),
                 other => Err(other.err().unwrap_or_else(mismatch)),
             };

@@ -11,14 +11,14 @@ use crate::wire::error::{Code, Failure};
 /// The batch size for importing leases that have no keys.
 const PART_LEASES: usize = 1024;
 
-struct Copy<'a, A> {
+struct InitialImport<'a, A> {
     cluster: &'a A,
     /// The etcd revision that is being imported.
     revision: u64,
     has_written: bool,
 }
 
-impl<A: KvClient> Copy<'_, A> {
+impl<A: KvClient> InitialImport<'_, A> {
     async fn write(&mut self, Part { items, leases }: Part) -> Result<(), Failure> {
         let (revision, is_first) = (self.revision, !self.has_written);
         let part = Imported { revision, is_first, leases: leases.into_iter().collect(), items };
@@ -67,7 +67,7 @@ pub(super) async fn copy(
     source: &mut Source<'_>,
     revision: u64,
 ) -> Result<(Compared, u64), Failure> {
-    let mut copy = Copy { cluster, revision, has_written: false };
+    let mut copy = InitialImport { cluster, revision, has_written: false };
     match copy.run(source).await {
         Err(failure) if copy.has_written || failure.code == Code::UnknownOutcome => {
             let hint = "if no other client uses this cluster, then to start over";

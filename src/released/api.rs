@@ -1,7 +1,7 @@
 //! Backward-compatible versions of `api::Api` and `api::backend`. They keep the signatures that
 //! earlier releases of this crate exposed, and call the current implementation.
 
-use super::node_event::newer_than_adapter;
+use super::node_event::unsupported_request;
 use super::settings::live::LiveSettings;
 use super::store_command::{Operation, Outcome};
 use super::v0_4::event::{Answered, RequestError};
@@ -223,7 +223,7 @@ impl<B: Backend> node::Backend for Adapter<B> {
         operation: operation::Operation,
         deadline: Instant,
     ) -> Result<outcome::Outcome, events::RequestError> {
-        let operation = Operation::of(operation).ok_or_else(newer_than_adapter)?;
+        let operation = Operation::of(operation).ok_or_else(unsupported_request)?;
         Ok(self.0.write(principal, operation, None, deadline).await?.read(None))
     }
 
@@ -235,7 +235,7 @@ impl<B: Backend> node::Backend for Adapter<B> {
         reply: impl FnOnce(Result<outcome::Outcome, events::RequestError>) + Send + 'static,
     ) {
         let Some(operation) = Operation::of(operation::Operation::Request(request.clone())) else {
-            return reply(Err(newer_than_adapter()));
+            return reply(Err(unsupported_request()));
         };
         let (node, principal) = (self.0.clone(), Arc::clone(caller.user()));
         tokio::spawn(async move {
@@ -251,7 +251,7 @@ impl<B: Backend> node::Backend for Adapter<B> {
         _deadline: Instant,
         reply: impl FnOnce(Result<Answered, events::RequestError>) + Send + 'static,
     ) {
-        reply(Err(newer_than_adapter()));
+        reply(Err(unsupported_request()));
     }
 
     fn start_read(
@@ -287,7 +287,7 @@ impl<B: Backend> node::Backend for Adapter<B> {
     }
 
     fn status(&self) -> Arc<node_status::NodeStatus> {
-        Arc::new(self.0.status().today())
+        Arc::new(self.0.status().current())
     }
 
     async fn transfer(
@@ -327,7 +327,7 @@ impl<B: Backend> node::Backend for Adapter<B> {
     }
 
     fn settings(&self) -> Option<Arc<config::live::LiveSettings>> {
-        self.0.settings().map(|settings| settings.today())
+        self.0.settings().map(|settings| settings.current())
     }
 }
 

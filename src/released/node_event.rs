@@ -208,7 +208,7 @@ impl Event {
             | new::Event::ProbeSlowAfter(_)
             | new::Event::HealthRequested
             | new::Event::Resume => {
-                event.refuse(newer_than_adapter);
+                event.refuse(unsupported_request);
                 return None;
             }
             new::Event::Peer(first, second) => Self::Peer(first, second),
@@ -249,7 +249,7 @@ impl Event {
 }
 
 /// Returns the error for a request that the released types cannot represent.
-pub(super) fn newer_than_adapter() -> new::RequestError {
+pub(super) fn unsupported_request() -> new::RequestError {
     let why = "this node does not know the request; nothing was applied";
     new::RequestError::Internal(why.to_owned())
 }
@@ -259,7 +259,7 @@ impl Write {
         let new::Write { caller, operation, request_id, deadline, reply } = write;
         let request = operation.request().cloned();
         let Some(operation) = Operation::of(operation) else {
-            reply(Err(newer_than_adapter()));
+            reply(Err(unsupported_request()));
             return None;
         };
         let reply: Reply<_> = adapt(reply);

@@ -358,7 +358,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn requests_come_back(id: u64, call in call()) {
+        fn requests_round_trip(id: u64, call in call()) {
             let request = Request { id, timeout: Duration::from_millis(250), call };
             let mut out = Vec::new();
             encode_request(&request, &mut out);

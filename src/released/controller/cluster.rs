@@ -4,7 +4,7 @@
 
 use super::calls::adapt_progress;
 use super::inventory::{Inventory, NodeSpec};
-use super::operations::{Current, Host};
+use super::operations::{Host, HostAdapter};
 use crate::controller::facts::cluster as current;
 use crate::controller::facts::state::Backup;
 use crate::controller::keys::signers::AskPassphrase;
@@ -50,7 +50,7 @@ impl Cluster {
             own_binary: self.tool.clone(),
             binary: self.binary.clone(),
             backup: self.backup.clone(),
-            host: Arc::new(Current(self.host.clone())),
+            host: Arc::new(HostAdapter(self.host.clone())),
             prompt: self.ask,
             force: false,
         }

@@ -96,9 +96,9 @@ fn dispatch(
 }
 
 /// Adapts an implementation of the released `Host` trait to the current trait.
-pub(super) struct Current<H>(pub H);
+pub(super) struct HostAdapter<H>(pub H);
 
-impl<H: Deref<Target: Host> + Send + Sync> interface::Host for Current<H> {
+impl<H: Deref<Target: Host> + Send + Sync> interface::Host for HostAdapter<H> {
     fn call(&self, call: protocol::Call) -> Result<protocol::Answer, error::HostError> {
         dispatch(&*self.0, call)
     }
@@ -190,13 +190,13 @@ released_host!(RemoteHost);
 impl dyn Host + '_ {
     /// Inspects the node's files and process without changing anything.
     pub fn find(&self, paths: &NodePaths, wanted: &Wanted<'_>) -> Result<HostState, HostError> {
-        <dyn interface::Host>::find(&Current(self), paths, wanted).map_err(HostError::of)
+        <dyn interface::Host>::find(&HostAdapter(self), paths, wanted).map_err(HostError::of)
     }
 
     /// Generates the node's key unless it exists, and returns the public key. The private key stays
     /// on the host.
     pub fn ensure_node_key(&self, paths: &NodePaths, comment: &str) -> Result<String, HostError> {
-        <dyn interface::Host>::ensure_node_key(&Current(self), paths, comment)
+        <dyn interface::Host>::ensure_node_key(&HostAdapter(self), paths, comment)
             .map_err(HostError::of)
     }
 
@@ -204,13 +204,14 @@ impl dyn Host + '_ {
     /// The node switches to the new key once it has certificates for that key. The private key
     /// stays on the host.
     pub fn next_node_key(&self, paths: &NodePaths, comment: &str) -> Result<String, HostError> {
-        <dyn interface::Host>::next_node_key(&Current(self), paths, comment).map_err(HostError::of)
+        <dyn interface::Host>::next_node_key(&HostAdapter(self), paths, comment)
+            .map_err(HostError::of)
     }
 
     /// Finishes a key rotation by making the next key the node's only key. The new certificates
     /// must already be installed. Does nothing if there is no next key.
     pub fn settle_node_key(&self, paths: &NodePaths) -> Result<(), HostError> {
-        <dyn interface::Host>::settle_node_key(&Current(self), paths).map_err(HostError::of)
+        <dyn interface::Host>::settle_node_key(&HostAdapter(self), paths).map_err(HostError::of)
     }
 
     /// Writes a complete file to the node's data directory. Creates the directory with mode 0700 if
@@ -222,7 +223,7 @@ impl dyn Host + '_ {
         mode: u32,
         bytes: &[u8],
     ) -> Result<(), HostError> {
-        <dyn interface::Host>::receive(&Current(self), paths, name, mode, bytes)
+        <dyn interface::Host>::receive(&HostAdapter(self), paths, name, mode, bytes)
             .map_err(HostError::of)
     }
 
@@ -235,64 +236,64 @@ impl dyn Host + '_ {
         offset: u64,
         bytes: Vec<u8>,
     ) -> Result<(), HostError> {
-        <dyn interface::Host>::receive_part(&Current(self), paths, name, offset, bytes)
+        <dyn interface::Host>::receive_part(&HostAdapter(self), paths, name, offset, bytes)
             .map_err(HostError::of)
     }
 
     /// Starts the node in a new process session, with its output appended to its log file. Returns
     /// the pid.
     pub fn start(&self, paths: &NodePaths) -> Result<u32, HostError> {
-        <dyn interface::Host>::start(&Current(self), paths).map_err(HostError::of)
+        <dyn interface::Host>::start(&HostAdapter(self), paths).map_err(HostError::of)
     }
 
     /// Stops the node's process and waits for it to exit. The timeout depends on `how`.
     pub fn halt(&self, paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
-        <dyn interface::Host>::halt(&Current(self), paths, how).map_err(HostError::of)
+        <dyn interface::Host>::halt(&HostAdapter(self), paths, how).map_err(HostError::of)
     }
 
     /// Sends SIGHUP to make the node reload its keys directory. Returns the pid, or `None` if the
     /// node is not running. The node's status shows whether it accepted the keys.
     pub fn reload(&self, paths: &NodePaths) -> Result<Option<u32>, HostError> {
-        <dyn interface::Host>::reload(&Current(self), paths).map_err(HostError::of)
+        <dyn interface::Host>::reload(&HostAdapter(self), paths).map_err(HostError::of)
     }
 
     /// Queries the node's status through its local socket, which requires no SSH key.
     pub fn status(&self, paths: &NodePaths) -> Result<StatusReport, HostError> {
-        <dyn interface::Host>::status(&Current(self), paths).map_err(HostError::of)
+        <dyn interface::Host>::status(&HostAdapter(self), paths).map_err(HostError::of)
     }
 
     /// Summarises the write-ahead log of a stopped node.
     pub fn survey(&self, paths: &NodePaths) -> Result<Remains, HostError> {
-        <dyn interface::Host>::survey(&Current(self), paths).map_err(HostError::of)
+        <dyn interface::Host>::survey(&HostAdapter(self), paths).map_err(HostError::of)
     }
 
     /// Returns the last lines of the node's log file.
     pub fn log_tail(&self, paths: &NodePaths, lines: usize) -> Result<Vec<String>, HostError> {
-        <dyn interface::Host>::log_tail(&Current(self), paths, lines).map_err(HostError::of)
+        <dyn interface::Host>::log_tail(&HostAdapter(self), paths, lines).map_err(HostError::of)
     }
 
     /// Locks the node's host against other controllers until the lock is released or this process
     /// exits. If another controller holds the lock, returns a description of that controller. If
     /// nothing has been installed on the host yet, no lock is taken.
     pub fn acquire(&self, paths: &NodePaths, holder: &Holder) -> Result<Option<Busy>, HostError> {
-        <dyn interface::Host>::acquire(&Current(self), paths, holder).map_err(HostError::of)
+        <dyn interface::Host>::acquire(&HostAdapter(self), paths, holder).map_err(HostError::of)
     }
 
     /// Renews the lock taken by `acquire`. Does nothing while another operation is running on the
     /// host, because the process that runs the operation there renews the lock itself.
     pub fn renew(&self, paths: &NodePaths) -> Result<(), HostError> {
-        <dyn interface::Host>::renew(&Current(self), paths).map_err(HostError::of)
+        <dyn interface::Host>::renew(&HostAdapter(self), paths).map_err(HostError::of)
     }
 
     /// Releases the host's lock. If this fails, the lock expires later.
     pub fn release(&self, paths: &NodePaths) {
-        <dyn interface::Host>::release(&Current(self), paths)
+        <dyn interface::Host>::release(&HostAdapter(self), paths)
     }
 
     /// Stops the node and its supervisor, and removes the node's files. Returns the files that were
     /// kept because they do not belong to the node.
     pub fn remove(&self, paths: &NodePaths) -> Result<Vec<PathBuf>, HostError> {
-        <dyn interface::Host>::remove(&Current(self), paths).map_err(HostError::of)
+        <dyn interface::Host>::remove(&HostAdapter(self), paths).map_err(HostError::of)
     }
 
     /// Starts a test listener on the node's addresses, which runs until `dismiss` is called.
@@ -304,18 +305,18 @@ impl dyn Host + '_ {
         cluster: &str,
         callers: &[String],
     ) -> Result<String, HostError> {
-        <dyn interface::Host>::test_listener(&Current(self), paths, cluster, callers)
+        <dyn interface::Host>::test_listener(&HostAdapter(self), paths, cluster, callers)
             .map_err(HostError::of)
     }
 
     /// Stops the test listener, if one is running. Call `examine` first.
     pub fn dismiss(&self, paths: &NodePaths) -> Result<(), HostError> {
-        <dyn interface::Host>::stop_listener(&Current(self), paths).map_err(HostError::of)
+        <dyn interface::Host>::stop_listener(&HostAdapter(self), paths).map_err(HostError::of)
     }
 
     /// Tries to connect from this host to each target in `to`, and returns the results in the same
     /// order. Call `examine` first.
     pub fn dial(&self, paths: &NodePaths, to: &[Dial]) -> Result<Vec<Dialled>, HostError> {
-        <dyn interface::Host>::dial(&Current(self), paths, to).map_err(HostError::of)
+        <dyn interface::Host>::dial(&HostAdapter(self), paths, to).map_err(HostError::of)
     }
 }

@@ -24,7 +24,7 @@ pub use crate::controller::facts::gather;
 /// Plans the steps that bring the cluster from the state in `facts` to the state in `inventory`.
 pub fn plan(inventory: &Inventory, facts: &Facts) -> Plan {
     let step::Plan { steps, blockers, notes, .. } =
-        planner::plan_nodes(&inventory.topology(), &facts.clone().today());
+        planner::plan_nodes(&inventory.topology(), &facts.clone().current());
     let steps = steps
         .into_iter()
         .filter_map(|it| Some(Step { action: Action::of(it.action)?, nodes: it.nodes }));
@@ -83,12 +83,12 @@ impl<A> From<A> for Step<A> {
 }
 
 impl Step {
-    fn today(&self) -> step::Step {
-        step::Step { action: self.action.clone().today(), nodes: self.nodes.clone() }
+    fn current(&self) -> step::Step {
+        step::Step { action: self.action.clone().current(), nodes: self.nodes.clone() }
     }
 
     fn without(&self, left_out: &[&String]) -> Option<Step> {
-        Some(Step { action: self.action.clone(), nodes: self.today().without(left_out)?.nodes })
+        Some(Step { action: self.action.clone(), nodes: self.current().without(left_out)?.nodes })
     }
 }
 
@@ -98,7 +98,7 @@ impl fmt::Display for Step {
             Action::Install(what) => {
                 write!(f, "{}: install {}", self.nodes.join(", "), what.join(", "))
             }
-            _ => self.today().fmt(f),
+            _ => self.current().fmt(f),
         }
     }
 }
@@ -185,7 +185,7 @@ impl Action {
         })
     }
 
-    fn today(self) -> step::Action {
+    fn current(self) -> step::Action {
         match self {
             Action::CreateKeys => step::Action::CreateKeys,
             Action::SendProgram => step::Action::SendProgram,
@@ -292,7 +292,7 @@ impl NodeFacts {
         }
     }
 
-    fn today(mut self) -> facts::NodeFacts {
+    fn current(mut self) -> facts::NodeFacts {
         let missing = self.held.extract_if(.., |holder| matches!(holder.process, Some((0, _))));
         facts::NodeFacts {
             missing_addresses: missing.map(|holder| holder.address).collect(),
@@ -367,9 +367,9 @@ impl Facts {
         }
     }
 
-    fn today(self) -> facts::Facts {
+    fn current(self) -> facts::Facts {
         facts::Facts {
-            nodes: self.nodes.into_iter().map(|(name, found)| (name, found.today())).collect(),
+            nodes: self.nodes.into_iter().map(|(name, found)| (name, found.current())).collect(),
             state: self.state,
             keys: self.keys,
             operator: self.operator,

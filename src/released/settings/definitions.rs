@@ -50,7 +50,7 @@ pub fn named(key: &str) -> Option<&'static Definition> {
 
 /// Returns the current definition of a setting. This runs at compile time, so an unknown key causes
 /// a compile error.
-const fn today(key: &str) -> &'static definitions::Definition {
+const fn current(key: &str) -> &'static definitions::Definition {
     let mut at = 0;
     while !definitions::DEFINITIONS[at].key.eq_ignore_ascii_case(key) {
         at += 1;
@@ -59,22 +59,22 @@ const fn today(key: &str) -> &'static definitions::Definition {
 }
 
 const fn plain(key: &'static str, kind: Kind) -> Definition {
-    let definitions::Definition { otherwise, reloads, meaning, .. } = *today(key);
+    let definitions::Definition { otherwise, reloads, meaning, .. } = *current(key);
     Definition { key, kind, otherwise, reloads, meaning }
 }
 
 const fn time(key: &'static str, field: Field<Duration>) -> Definition {
-    let kind::Kind::Time(_, bounds) = today(key).kind else { panic!("the type has changed") };
+    let kind::Kind::Time(_, bounds) = current(key).kind else { panic!("the type has changed") };
     plain(key, Kind::Time(field, bounds))
 }
 
 const fn count(key: &'static str, field: Field<usize>) -> Definition {
-    let kind::Kind::Count(_, bounds) = today(key).kind else { panic!("the type has changed") };
+    let kind::Kind::Count(_, bounds) = current(key).kind else { panic!("the type has changed") };
     plain(key, Kind::Count(field, bounds))
 }
 
 const fn size(key: &'static str, field: Field<usize>) -> Definition {
-    let kind::Kind::Size(_, bounds) = today(key).kind else { panic!("the type has changed") };
+    let kind::Kind::Size(_, bounds) = current(key).kind else { panic!("the type has changed") };
     plain(key, Kind::Size(field, bounds))
 }
 

@@ -45,26 +45,26 @@ pub enum Kind {
 impl Kind {
     /// Describes the accepted values.
     pub fn wanted(&self) -> &'static str {
-        self.today(&mut Settings::default()).0.wanted()
+        self.current(&mut Settings::default()).0.wanted()
     }
 
     /// Returns the minimum, the maximum and the reason for these bounds, or `None` if the type is
     /// unbounded.
     pub fn bounds(&self) -> Option<(String, String, &'static str)> {
-        self.today(&mut Settings::default()).0.bounds()
+        self.current(&mut Settings::default()).0.bounds()
     }
 
     /// Formats the value in the syntax of the settings file, except that lists of nodes are
     /// abbreviated.
     pub fn show(&self, settings: &mut Settings) -> String {
-        let (kind, mut holder) = self.today(settings);
+        let (kind, mut holder) = self.current(settings);
         kind.show(&mut holder)
     }
 
     /// Converts to the current `Kind`. The result cannot read its value from `settings`, because it
     /// expects the current type `config::Settings`. This method therefore also returns a temporary
     /// `config::Settings` that contains a copy of the value.
-    fn today(&self, settings: &mut Settings) -> (config::kind::Kind, config::Settings) {
+    fn current(&self, settings: &mut Settings) -> (config::kind::Kind, config::Settings) {
         let mut holder = config::Settings::default();
         macro_rules! convert {
             ($($kind:ident($($bounds:ident)?) in $($place:ident).+;)*) => {

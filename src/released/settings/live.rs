@@ -29,7 +29,7 @@ fn released(changes: Vec<live::Change>) -> Vec<Change> {
     changes.into_iter().filter_map(convert).collect()
 }
 
-pub(super) fn today(changes: &[Change]) -> Vec<live::Change> {
+pub(super) fn current(changes: &[Change]) -> Vec<live::Change> {
     let convert = |Change { definition, before, after }| {
         Some(live::Change { definition: definitions::named(definition.key)?, before, after })
     };
@@ -88,7 +88,7 @@ impl LiveSettings {
         self.0.watch()
     }
 
-    pub(in crate::released) fn today(&self) -> Arc<live::LiveSettings> {
+    pub(in crate::released) fn current(&self) -> Arc<live::LiveSettings> {
         Arc::clone(&self.0)
     }
 }
@@ -98,7 +98,7 @@ impl NodeHandle {
     /// Makes `settings` available through this `NodeHandle` and all its clones, so that status
     /// reports and clients can read them.
     pub fn set_settings(&self, settings: Arc<LiveSettings>) {
-        self.attach_settings(settings.today());
+        self.attach_settings(settings.current());
     }
 
     /// Returns the settings, or `None` if the node has no settings file.
@@ -112,10 +112,10 @@ impl NodeStatus {
     /// Adds any settings-related problems to the status.
     pub fn with_settings(self, settings: &Standing) -> NodeStatus {
         let settings = live::Standing {
-            loaded: settings.loaded.today(),
-            waiting: today(&settings.waiting),
+            loaded: settings.loaded.current(),
+            waiting: current(&settings.waiting),
             refused: settings.refused.clone(),
         };
-        self.today().with_settings_problems(&settings).into()
+        self.current().with_settings_problems(&settings).into()
     }
 }

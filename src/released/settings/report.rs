@@ -1,7 +1,7 @@
 //! Backward-compatible wrappers for the functions that build the output of `paxos config`.
 
 use super::SettingsError;
-use super::live::{Change, LiveSettings, today};
+use super::live::{Change, LiveSettings, current};
 use crate::config::report;
 use crate::released::wire_failure::Failure;
 use crate::wire::error;
@@ -10,13 +10,13 @@ use std::path::Path;
 
 /// Reports the settings in effect, and any values in the settings file that differ from them.
 pub fn show(live: &LiveSettings) -> SettingsReport {
-    report::show(&live.today(), true)
+    report::show(&live.current(), true)
 }
 
 /// Builds the report for `changes`, the settings that were edited in the settings file. `taken_up`
 /// is true if the node has applied the changes.
 pub fn changes(live: &LiveSettings, changes: &[Change], taken_up: bool) -> ChangesReport {
-    report::changes(&live.today(), &today(changes), taken_up, true)
+    report::changes(&live.current(), &current(changes), taken_up, true)
 }
 
 /// Returns the help for one setting.

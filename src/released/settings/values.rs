@@ -126,11 +126,11 @@ impl Settings {
 
     /// Converts to the current type, using defaults for the settings that this type lacks.
     fn today(&self) -> config::Settings {
-        self.over(config::Settings::default())
+        self.merged_into(config::Settings::default())
     }
 
     /// Converts to the current type. The settings that this type lacks are taken from `newer`.
-    fn over(&self, newer: config::Settings) -> config::Settings {
+    fn merged_into(&self, newer: config::Settings) -> config::Settings {
         let settings = self.clone();
         config::Settings {
             cluster: settings.cluster,
@@ -181,7 +181,7 @@ impl Loaded {
     /// Serializes the settings that cannot change without a restart. Comparing two such strings
     /// shows whether any of these settings differ.
     pub fn fixed_values(&self) -> String {
-        self.today().fixed_values()
+        self.current().fixed_values()
     }
 
     /// Formats the value of a setting in the syntax of the settings file.
@@ -199,9 +199,9 @@ impl Loaded {
         Loaded { settings: Settings::of(read.settings.clone()), read }
     }
 
-    pub(super) fn today(&self) -> config::Loaded {
+    pub(super) fn current(&self) -> config::Loaded {
         let mut loaded = self.read.clone();
-        loaded.settings = self.settings.over(loaded.settings);
+        loaded.settings = self.settings.merged_into(loaded.settings);
         loaded
     }
 }

@@ -106,7 +106,7 @@ pub struct Departures {
 }
 
 impl Departures {
-    fn today(&self) -> departures::Departures {
+    fn current(&self) -> departures::Departures {
         departures::Departures {
             links: Arc::clone(&self.links),
             arrivals: Arc::clone(&self.arrivals),
@@ -116,35 +116,35 @@ impl Departures {
 
 impl Peers for Departures {
     fn send(&mut self, to: &[NodeId], message: PeerMessage) {
-        new::Peers::send(&mut self.today(), to, message.into());
+        new::Peers::send(&mut self.current(), to, message.into());
     }
 
     fn report(&mut self, to: &[NodeId], report: &Report) {
-        new::Peers::send(&mut self.today(), to, report.clone().into());
+        new::Peers::send(&mut self.current(), to, report.clone().into());
     }
 
     fn takes_reports(&self, peer: NodeId) -> bool {
-        new::Peers::protocol(&self.today(), peer) >= Some(CONDITIONS_PROTOCOL)
+        new::Peers::protocol(&self.current(), peer) >= Some(CONDITIONS_PROTOCOL)
     }
 
     fn has_expired_certificate(&self) -> bool {
-        new::Peers::has_expired_certificate(&self.today())
+        new::Peers::has_expired_certificate(&self.current())
     }
 
     fn backlogged(&self) -> BTreeSet<NodeId> {
-        new::Peers::backlogged(&self.today())
+        new::Peers::backlogged(&self.current())
     }
 
     fn bulk_lane(&self, peer: NodeId) -> Option<BulkLane> {
-        new::Peers::bulk_lane(&self.today(), peer)
+        new::Peers::bulk_lane(&self.current(), peer)
     }
 
     fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
-        new::Peers::reach(&self.today(), peer)
+        new::Peers::reach(&self.current(), peer)
     }
 
     fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>> {
-        new::Peers::dialled_by(&self.today(), node)
+        new::Peers::dialled_by(&self.current(), node)
     }
 }
 

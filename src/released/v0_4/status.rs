@@ -133,29 +133,29 @@ convert_status! {
 }
 
 impl NodeStatus {
-    pub(crate) fn today(&self) -> new::NodeStatus {
+    pub(crate) fn current(&self) -> new::NodeStatus {
         self.clone().into()
     }
 
     /// Returns whether a write to the log is stuck waiting for the disk.
     pub fn disk_hangs(&self) -> bool {
-        self.today().disk_hangs()
+        self.current().disk_hangs()
     }
 
     /// Returns a member's liveness, based on this node's connection to the member, or on gossip if
     /// there is no connection.
     pub fn state_of(&self, member: &MemberStatus) -> PeerState {
-        self.today().state_of(member)
+        self.current().state_of(member)
     }
 
     /// Returns this node's health, ignoring problems on other nodes.
     pub fn own_health(&self) -> Health {
-        self.today().own_health()
+        self.current().own_health()
     }
 
     /// Returns the number of slots that are known to be chosen but that this node has not applied.
     pub fn lag(&self) -> u64 {
-        self.today().lag()
+        self.current().lag()
     }
 
     /// Brings a published status up to date when it is read. Recomputes `age` and `uptime` from
@@ -173,7 +173,7 @@ impl NodeStatus {
 
 impl StatusCell for ArcSwap<NodeStatus> {
     fn latest(&self) -> Arc<new::NodeStatus> {
-        Arc::new(self.load().today())
+        Arc::new(self.load().current())
     }
 
     fn publish(&self, status: new::NodeStatus) {

@@ -31,7 +31,7 @@ pub mod cluster {
 
     /// Converts an `AskError`, which means that no node accepted a command, into a `Failure`.
     pub fn unasked(error: AskError) -> Failure {
-        current::cluster::not_taken(error).into()
+        current::cluster::command_failure(error).into()
     }
 }
 

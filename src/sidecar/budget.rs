@@ -68,7 +68,7 @@ pub(super) struct Budget {
 
 /// The time limits of a request, and the growth factor of its response.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Terms {
+pub(super) struct RequestLimits {
     pub(super) timeout: Duration,
     /// How long the request may wait for memory.
     memory_wait: Duration,
@@ -76,15 +76,15 @@ pub(super) struct Terms {
     growth: usize,
 }
 
-impl Terms {
+impl RequestLimits {
     /// Returns the limits for a single request. It may spend three quarters of `timeout` waiting
     /// for memory, which leaves at least a quarter for the cluster.
-    pub(super) fn of_call(timeout: Duration, growth: usize) -> Terms {
-        Terms { timeout, memory_wait: timeout - timeout / 4, growth }
+    pub(super) fn of_call(timeout: Duration, growth: usize) -> RequestLimits {
+        RequestLimits { timeout, memory_wait: timeout - timeout / 4, growth }
     }
 
-    pub(super) fn of_stream(timeout: Duration) -> Terms {
-        Terms { timeout, memory_wait: LONG_WAIT_MAX, growth: AS_TEXT }
+    pub(super) fn of_stream(timeout: Duration) -> RequestLimits {
+        RequestLimits { timeout, memory_wait: LONG_WAIT_MAX, growth: AS_TEXT }
     }
 }
 
@@ -114,7 +114,7 @@ impl Budget {
         &self,
         cluster: &Cluster,
         request: &mut ClientRequest,
-        Terms { timeout, memory_wait, growth }: Terms,
+        RequestLimits { timeout, memory_wait, growth }: RequestLimits,
     ) -> Result<(Response, Option<Charge>), Failure> {
         let started = Instant::now();
         let after_wait = || timeout.saturating_sub(started.elapsed()).max(timeout / 4);
@@ -159,13 +159,17 @@ impl Budget {
 pub(super) struct Budgeted<'a> {
     budget: &'a Budget,
     cluster: &'a Cluster,
-    terms: Terms,
+    limits: RequestLimits,
     reserved: Mutex<Option<Charge>>,
 }
 
 impl<'a> Budgeted<'a> {
-    pub(super) fn new(budget: &'a Budget, cluster: &'a Cluster, terms: Terms) -> Budgeted<'a> {
-        Budgeted { budget, cluster, terms, reserved: Mutex::default() }
+    pub(super) fn new(
+        budget: &'a Budget,
+        cluster: &'a Cluster,
+        limits: RequestLimits,
+    ) -> Budgeted<'a> {
+        Budgeted { budget, cluster, limits, reserved: Mutex::default() }
     }
 }
 
@@ -173,14 +177,15 @@ impl KvClient for Budgeted<'_> {
     async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
         let mut reserved = self.reserved.lock().await;
         *reserved = None;
-        let terms = Terms { timeout, ..self.terms };
-        let (response, charge) = self.budget.send(self.cluster, &mut request.into(), terms).await?;
+        let limits = RequestLimits { timeout, ..self.limits };
+        let (response, charge) =
+            self.budget.send(self.cluster, &mut request.into(), limits).await?;
         *reserved = charge;
         Ok(response)
     }
 
     fn timeout(&self) -> Duration {
-        self.terms.timeout
+        self.limits.timeout
     }
 }
 

@@ -7,7 +7,7 @@
 //! request and then closes. That request is rejected unless it renews or revokes a lease. A client
 //! can therefore keep its lease even when all permits are taken, by reconnecting for each renewal.
 
-use super::budget::{AS_BYTES, Terms};
+use super::budget::{AS_BYTES, RequestLimits};
 use super::cluster::Cluster;
 use super::limiter::RequestLimiter;
 use super::metrics::{Interface, Metrics};
@@ -94,10 +94,11 @@ pub(super) async fn serve(
     )| async move {
         let started = Instant::now();
         let is_poll = matches!(call.request.facts().effect, Effect::Watch(_));
-        let terms = Terms::of_call(timeout.min(TIMEOUT_MAX), AS_BYTES);
-        let is_of_holder = matches!(call.request, Request::RenewLease(_) | Request::RevokeLease(_));
+        let terms = RequestLimits::of_call(timeout.min(TIMEOUT_MAX), AS_BYTES);
+        let is_lease_upkeep =
+            matches!(call.request, Request::RenewLease(_) | Request::RevokeLease(_));
         let entered = match refusal {
-            Some(busy) if !is_of_holder => Err(busy.clone()),
+            Some(busy) if !is_lease_upkeep => Err(busy.clone()),
             // A watch request only waits for events, so it is exempt from the limit on concurrent
             // requests (`requests_max`).
             _ => (!is_poll).then(|| limiter.enter_for(&call.request)).transpose(),

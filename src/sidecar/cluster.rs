@@ -93,7 +93,7 @@ pub struct Cluster {
 struct Login {
     client: Client,
     /// Whether a node has reported cluster version 4 or later to this client.
-    is_known: AtomicBool,
+    has_history: AtomicBool,
     nodes: Arc<[Node]>,
     /// Whether [`Login::learn_name`] has succeeded.
     is_named: AtomicBool,
@@ -101,7 +101,7 @@ struct Login {
     /// All connections opened since the certificate's permissions last changed. This includes the
     /// connections opened on behalf of users of the etcd API.
     connections: Arc<ConnectionGroup>,
-    files: Vec<Stamp>,
+    files: Vec<FileStamp>,
     /// The start and end of the certificate's validity, in Unix seconds.
     dates: Option<(u64, u64)>,
     /// The certificate's serial number, or 0 without a certificate.
@@ -110,7 +110,7 @@ struct Login {
 
 /// A fingerprint for detecting that a file has changed: the path and, if the file exists, its
 /// device, inode, size and ctime.
-type Stamp = (PathBuf, Option<(u64, u64, u64, i64, i64)>);
+type FileStamp = (PathBuf, Option<(u64, u64, u64, i64, i64)>);
 
 /// The result of the latest health check of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -135,14 +135,14 @@ impl ClusterHealth {
 }
 
 /// The retry state for new credentials that cannot be used yet.
-struct Refused {
-    files: Vec<Stamp>,
+struct ReloadRetry {
+    files: Vec<FileStamp>,
     reason: String,
     next_try: Instant,
     wait: Duration,
 }
 
-fn stamp(path: &Path) -> Stamp {
+fn stamp(path: &Path) -> FileStamp {
     let found = std::fs::metadata(path).ok();
     let stamp = found.map(|m| (m.dev(), m.ino(), m.size(), m.ctime(), m.ctime_nsec()));
     (path.to_owned(), stamp)
@@ -170,10 +170,10 @@ impl Login {
         let renewed = previous.filter(|old| old.credentials.grants == credentials.grants);
         let connections = renewed.map(|old| Arc::clone(&old.connections)).unwrap_or_default();
         let client = Client::in_group(&nodes, &connections, None);
-        let is_known = AtomicBool::new(false);
+        let has_history = AtomicBool::new(false);
         Ok(Login {
             client,
-            is_known,
+            has_history,
             nodes: nodes.into(),
             is_named: AtomicBool::new(false),
             credentials,
@@ -225,8 +225,8 @@ impl Login {
     }
 
     /// Returns the current fingerprints of the files, or `None` if no file has changed.
-    fn replaced(&self) -> Option<Vec<Stamp>> {
-        let files: Vec<Stamp> = self.files.iter().map(|(path, _)| stamp(path)).collect();
+    fn replaced(&self) -> Option<Vec<FileStamp>> {
+        let files: Vec<FileStamp> = self.files.iter().map(|(path, _)| stamp(path)).collect();
         (files != self.files).then_some(files)
     }
 }
@@ -388,7 +388,7 @@ impl Cluster {
         let mut listed = Instant::now();
         let mut is_forced = false;
         loop {
-            refused = self.renew(refused.filter(|_| !is_forced), is_forced).await;
+            refused = self.try_reload(refused.filter(|_| !is_forced), is_forced).await;
             self.check_health().await;
             self.learn_members(&mut listed).await;
             let is_due = last.is_none_or(|last| last.elapsed() >= STATUS_INTERVAL);
@@ -418,7 +418,7 @@ impl Cluster {
     /// revision for non-linearizable reads. Returns true if the query must be repeated later.
     async fn learn_cluster(&self) -> bool {
         let login = self.login.load_full();
-        if login.is_known.load(Ordering::Relaxed) {
+        if login.has_history.load(Ordering::Relaxed) {
             return false;
         }
         if let Ok(reply) = query_node(&login.client, Verb::Status, QUERY_TIMEOUT).await
@@ -429,15 +429,19 @@ impl Cluster {
                 self.floor().cluster.get_or_init(|| id.to_owned());
             }
             let is_new = reply.json["cluster_version"].as_u64() >= Some(HISTORY_VERSION.into());
-            self.floor().is_understood.store(is_new, Ordering::Relaxed);
-            login.is_known.store(is_new, Ordering::Relaxed);
+            self.floor().is_supported.store(is_new, Ordering::Relaxed);
+            login.has_history.store(is_new, Ordering::Relaxed);
         }
-        !login.is_known.load(Ordering::Relaxed)
+        !login.has_history.load(Ordering::Relaxed)
     }
 
     /// Switches to new credentials if the files have changed. Returns the retry state if the new
     /// credentials cannot be used yet.
-    async fn renew(&self, refused: Option<Refused>, is_forced: bool) -> Option<Refused> {
+    async fn try_reload(
+        &self,
+        refused: Option<ReloadRetry>,
+        is_forced: bool,
+    ) -> Option<ReloadRetry> {
         let unchanged = || is_forced.then(|| self.login.load().files.clone());
         let Some(files) = self.login.load().replaced().or_else(unchanged) else {
             self.metrics.keys_last_reload_successful.set(1);
@@ -454,7 +458,7 @@ impl Cluster {
             warn!(reason, "the new credentials cannot be used; the old ones stay in use");
         }
         let wait = refused.map_or(POLL_INTERVAL, |refused| refused.wait * 2).min(REFUSED_WAIT_MAX);
-        Some(Refused { files, reason, next_try: Instant::now() + wait, wait })
+        Some(ReloadRetry { files, reason, next_try: Instant::now() + wait, wait })
     }
 
     /// Reads the credential files and starts to use them. The error is the reason why the old
@@ -544,7 +548,7 @@ pub(crate) async fn query_json(
     timeout: Duration,
 ) -> Result<Told, Failure> {
     let call = async {
-        let mut command = client.command(line, timeout).await.map_err(not_taken)?;
+        let mut command = client.command(line, timeout).await.map_err(command_failure)?;
         let reply = read_response(&mut command).await?;
         if reply.json["health"] == "no_quorum" {
             client.fail_over_from(&command);
@@ -584,7 +588,7 @@ fn no_response(reason: &str) -> Failure {
 }
 
 /// Builds the error for a command that no node accepted.
-pub(crate) fn not_taken(error: AskError) -> Failure {
+pub(crate) fn command_failure(error: AskError) -> Failure {
     match error {
         AskError::Denied(reason) => Failure::new(
             Code::Denied,

@@ -35,7 +35,7 @@ pub(super) enum Revisions {
 
 /// Parses a header value into a set of revisions. Returns `None` if the value is malformed. An ETag
 /// that is not a number, such as `"abc"`, is accepted but matches no revision.
-fn named(text: &[u8], takes_weak: bool) -> Option<Revisions> {
+fn parse_etags(text: &[u8], takes_weak: bool) -> Option<Revisions> {
     if text.trim_ascii() == b"*" {
         return Some(Revisions::Except(vec![ABSENT]));
     }
@@ -67,7 +67,7 @@ fn malformed(name: &str, text: &[u8]) -> Failure {
 /// allowed.
 fn matching(headers: Headers<'_>) -> Result<Revisions, Failure> {
     let Some(text) = headers.if_match else { return Ok(Revisions::Except(Vec::new())) };
-    named(text, false).ok_or_else(|| malformed("If-Match", text))
+    parse_etags(text, false).ok_or_else(|| malformed("If-Match", text))
 }
 
 impl Revisions {
@@ -99,7 +99,7 @@ impl Revisions {
         let Some(text) = headers.if_none_match else {
             return Ok(headers.if_match.map(|_| allowed));
         };
-        let known = named(text, true).ok_or_else(|| malformed("If-None-Match", text))?;
+        let known = parse_etags(text, true).ok_or_else(|| malformed("If-None-Match", text))?;
         Ok(Some(allowed.without(known)))
     }
 
@@ -161,7 +161,7 @@ pub(super) fn outcome(key: Bytes, txn: &Txn, result: &TxnResult) -> Result<Comma
 
 /// Returns whether `If-None-Match` shows that the client already has `revision`. Fails if
 /// `If-Match` does not allow that revision.
-pub(super) fn is_known(headers: Headers<'_>, key: &[u8], revision: u64) -> Result<bool, Failure> {
+pub(super) fn is_cached(headers: Headers<'_>, key: &[u8], revision: u64) -> Result<bool, Failure> {
     if !matching(headers)?.contains(revision) {
         let key = printable(key);
         let message = format!("If-Match does not hold: \"{key}\" is at revision {revision}");
@@ -169,7 +169,7 @@ pub(super) fn is_known(headers: Headers<'_>, key: &[u8], revision: u64) -> Resul
         return Err(Failure { revision: Some(revision), ..failure });
     }
     // Ignore a malformed header. At worst, the value is sent to a client that already has it.
-    let known = headers.if_none_match.and_then(|text| named(text, true));
+    let known = headers.if_none_match.and_then(|text| parse_etags(text, true));
     Ok(known.is_some_and(|known| known.contains(revision)))
 }
 

@@ -11,12 +11,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// One user's connection to the cluster. It is opened on the user's first request.
 pub(super) struct Delegate {
     subsystem: Arc<str>,
-    kept: Mutex<Option<Kept>>,
+    cached: Mutex<Option<CachedClient>>,
 }
 
 /// A cached client. `nodes` and `members` are the values that the client was last given, and are
 /// kept to detect when either changes.
-struct Kept {
+struct CachedClient {
     client: Client,
     nodes: Arc<[Node]>,
     members: Arc<Vec<Member>>,
@@ -24,7 +24,7 @@ struct Kept {
 
 impl Delegate {
     pub(super) fn new(delegation: &Delegation) -> Delegate {
-        Delegate { subsystem: delegation.subsystem().into(), kept: Mutex::default() }
+        Delegate { subsystem: delegation.subsystem().into(), cached: Mutex::default() }
     }
 
     /// Returns the user's client. The client is cached until the sidecar reloads its node
@@ -35,17 +35,17 @@ impl Delegate {
         group: &Arc<ConnectionGroup>,
         members: &Arc<Vec<Member>>,
     ) -> Client {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.take_if(|kept| !Arc::ptr_eq(&kept.nodes, nodes));
-        let kept = kept.get_or_insert_with(|| Kept {
+        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        cached.take_if(|cached| !Arc::ptr_eq(&cached.nodes, nodes));
+        let cached = cached.get_or_insert_with(|| CachedClient {
             client: Client::in_group(nodes, group, Some(&self.subsystem)),
             nodes: Arc::clone(nodes),
             members: Arc::default(),
         });
-        if !Arc::ptr_eq(&kept.members, members) {
-            kept.client.set_members(members);
-            kept.members = Arc::clone(members);
+        if !Arc::ptr_eq(&cached.members, members) {
+            cached.client.set_members(members);
+            cached.members = Arc::clone(members);
         }
-        kept.client.clone()
+        cached.client.clone()
     }
 }

@@ -1,7 +1,7 @@
 //! Parses and validates the sidecar's settings for the etcd API: listen addresses, TLS and
 //! authentication.
 
-use super::settings::{AWAIT_IMPORT, Given, SidecarSettings, TRUST_NETWORK, Values};
+use super::settings::{AWAIT_IMPORT, SettingText, SidecarSettings, TRUST_NETWORK, Values};
 use crate::api::http::preferences::parse_bool;
 use crate::api::socket::Access;
 use crate::etcd::members::{MEMBERS_MAX, member_url};
@@ -36,7 +36,7 @@ pub(crate) struct Port {
     /// Whether the common name in a client certificate authenticates that user without a password.
     pub(super) trusts_names: bool,
     pub(super) tls: Option<TlsFiles>,
-    pub(super) login: Login,
+    pub(super) login: AuthSetting,
     /// The URL at which other hosts reach this sidecar.
     pub(super) advertised: Option<String>,
     /// The sorted URLs of all sidecars in the etcd member list. Empty if this sidecar advertises no
@@ -54,7 +54,7 @@ pub(super) struct TlsFiles {
 
 /// The authentication that a client needs in addition to any TLS handshake.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Login {
+pub(super) enum AuthSetting {
     None,
     Token(PathBuf),
     Users(PathBuf),
@@ -69,22 +69,29 @@ impl Port {
     /// be meant for the external port. The loopback port is then restricted only if the networks
     /// include a loopback range.
     pub(super) fn networks_of(&self, listen: Listen) -> Option<Networks> {
-        let is_further =
+        let is_extra_loopback =
             !listen.is_external() && self.listens.iter().any(|it| it.is_external() && !it.is_tls);
-        self.networks.clone().filter(|it| !listen.is_tls && (!is_further || it.has_loopback()))
+        self.networks
+            .clone()
+            .filter(|it| !listen.is_tls && (!is_extra_loopback || it.has_loopback()))
     }
 
     /// Returns the member URLs to report to clients of `listen`. The list is empty if those clients
     /// might be unable to use the URLs, for example because the scheme differs.
     pub(super) fn members_at(&self, listen: Listen) -> Vec<String> {
         let fits = self.advertised.as_ref().is_some_and(|it| it.starts_with(listen.scheme()));
-        let is_further = !listen.is_external() && self.listens.iter().any(|it| it.is_external());
-        if fits && (listen.is_tls || !is_further) { self.members.clone() } else { Vec::new() }
+        let is_extra_loopback =
+            !listen.is_external() && self.listens.iter().any(|it| it.is_external());
+        if fits && (listen.is_tls || !is_extra_loopback) {
+            self.members.clone()
+        } else {
+            Vec::new()
+        }
     }
 
     /// Returns the token file, if the port uses token authentication.
     pub(super) fn token(&self) -> Option<PathBuf> {
-        let Login::Token(file) = &self.login else { return None };
+        let AuthSetting::Token(file) = &self.login else { return None };
         Some(file.clone())
     }
 }
@@ -93,8 +100,8 @@ fn refused(message: impl Into<String>, hint: impl Into<String>) -> Failure {
     Failure::new(Code::BadSettings, message, hint)
 }
 
-fn url(given: &Given, text: &str) -> Result<String, Failure> {
-    member_url(text).ok_or_else(|| given.wrong("write each URL as https://HOST:PORT"))
+fn url(given: &SettingText, text: &str) -> Result<String, Failure> {
+    member_url(text).ok_or_else(|| given.invalid("write each URL as https://HOST:PORT"))
 }
 
 impl Values {
@@ -112,31 +119,32 @@ impl Values {
             TlsFiles { certificate, key, client_ca, client_crl }
         });
         let networks = self.optional(TRUST_NETWORK, |it| {
-            Networks::parse(&it.text).map_err(|hint| it.wrong(hint))
+            Networks::parse(&it.text).map_err(|hint| it.invalid(hint))
         })?;
         let listens = self.listens(tls.is_some())?;
-        let is_wide = listens.iter().any(|it| it.is_external() && !it.is_tls);
-        if tls.is_some() && !is_wide && networks.as_ref().is_some_and(|it| !it.has_loopback()) {
-            return Err(self.given(TRUST_NETWORK).wrong(
+        let is_external = listens.iter().any(|it| it.is_external() && !it.is_tls);
+        if tls.is_some() && !is_external && networks.as_ref().is_some_and(|it| !it.has_loopback()) {
+            return Err(self.given(TRUST_NETWORK).invalid(
                 "leave it out: it guards no port with TLS, and would shut the one on loopback",
             ));
         }
         let login = self.login(&listens)?;
         let names = self.given("etcd-client-cert-auth");
-        let trusts_names =
-            parse_bool(names.text.as_bytes()).ok_or_else(|| names.wrong("write true or false"))?;
+        let trusts_names = parse_bool(names.text.as_bytes())
+            .ok_or_else(|| names.invalid("write true or false"))?;
         let advertised = self.optional("etcd-advertise", |given| {
             let url = url(given, &given.text)?;
             let is_served = listens.iter().any(|it| url.starts_with(it.scheme()));
             is_served.then_some(url).ok_or_else(|| {
-                given.wrong("give --etcd-cert for https, or a port without TLS for http")
+                given.invalid("give --etcd-cert for https, or a port without TLS for http")
             })
         })?;
         let members = self.members(advertised.as_ref())?;
         // The sidecar's Unix sockets need no login, and grant all of the sidecar's permissions. If
         // per-user permissions are configured, let only the sockets' owner connect to them.
         // Otherwise a user with limited permissions could gain the rest by using a socket.
-        let access = if matches!(login, Login::Users(_)) { Access::Owner } else { settings.access };
+        let access =
+            if matches!(login, AuthSetting::Users(_)) { Access::Owner } else { settings.access };
         let port = Port { listens, networks, trusts_names, tls, login, advertised, members };
         let etcd_port = Some(port).filter(|port| !port.listens.is_empty());
         let (etcd_socket, etcd_import) = (self.file("etcd-socket"), self.import()?);
@@ -144,8 +152,9 @@ impl Values {
     }
 
     fn listens(&self, has_certificate: bool) -> Result<Vec<Listen>, Failure> {
-        let list =
-            |it: &Given| Listen::list(&it.text, has_certificate).map_err(|hint| it.wrong(hint));
+        let list = |it: &SettingText| {
+            Listen::list(&it.text, has_certificate).map_err(|hint| it.invalid(hint))
+        };
         let all = self.optional("etcd-listen", list)?.unwrap_or_default();
         let (flag, hint) = if all.iter().any(|it| it.is_tls) != has_certificate {
             ("etcd-listen", "give https:// together with --etcd-cert and --etcd-key")
@@ -159,7 +168,7 @@ impl Values {
         } else {
             return Ok(all);
         };
-        Err(self.given(flag).wrong(hint))
+        Err(self.given(flag).invalid(hint))
     }
 
     fn import(&self) -> Result<Option<AwaitedImport>, Failure> {
@@ -167,7 +176,7 @@ impl Values {
         match given.text.to_ascii_lowercase().as_str() {
             "off" | "false" | "no" | "0" => Ok(None),
             _ if !self.is_on("etcd-socket") && !self.is_on("etcd-listen") => {
-                Err(given.wrong("also give --etcd-listen or --etcd-socket"))
+                Err(given.invalid("also give --etcd-listen or --etcd-socket"))
             }
             "on" | "true" | "yes" | "1" | "" => Ok(Some(AwaitedImport { prefix: None })),
             _ => Ok(Some(AwaitedImport { prefix: Some(given.text) })),
@@ -178,14 +187,14 @@ impl Values {
         self.is_on(flag).then(|| home_path::resolved(&self.given(flag).text))
     }
 
-    fn login(&self, listens: &[Listen]) -> Result<Login, Failure> {
-        let is_wide = listens.iter().any(|it| it.is_tls && it.is_external());
+    fn login(&self, listens: &[Listen]) -> Result<AuthSetting, Failure> {
+        let is_external = listens.iter().any(|it| it.is_tls && it.is_external());
         let (auth, has_ca) = (self.given("etcd-auth"), self.is_on("etcd-client-ca"));
         match (auth.text.as_str(), self.file("etcd-users"), self.file("token-file")) {
-            ("token", Some(users), _) => Ok(Login::Users(users)),
-            ("token", None, Some(token)) => Ok(Login::Token(token)),
-            ("none", Some(_), _) => Err(auth.wrong("leave it out, or leave out --etcd-users")),
-            ("token" | "none", ..) if is_wide && !has_ca => Err(refused(
+            ("token", Some(users), _) => Ok(AuthSetting::Users(users)),
+            ("token", None, Some(token)) => Ok(AuthSetting::Token(token)),
+            ("none", Some(_), _) => Err(auth.invalid("leave it out, or leave out --etcd-users")),
+            ("token" | "none", ..) if is_external && !has_ca => Err(refused(
                 "etcd_listen is no loopback address, and its clients need no proof: every machine \
                  could use the sidecar's credentials",
                 "give --etcd-client-ca, --etcd-users or --token-file, and no --etcd-auth none",
@@ -195,8 +204,8 @@ impl Values {
                  use the sidecar's credentials",
                 "give --token-file FILE, use --etcd-socket, or say --etcd-auth none",
             )),
-            ("token" | "none", ..) => Ok(Login::None),
-            _ => Err(auth.wrong("write token or none")),
+            ("token" | "none", ..) => Ok(AuthSetting::None),
+            _ => Err(auth.invalid("write token or none")),
         }
     }
 
@@ -208,11 +217,11 @@ impl Values {
             urls.dedup();
             if urls.len() > MEMBERS_MAX || advertised.is_some_and(|own| !urls.contains(own)) {
                 let hint = format!("list at most {MEMBERS_MAX}, with the URL of --etcd-advertise");
-                return Err(given.wrong(hint));
+                return Err(given.invalid(hint));
             }
             if urls.windows(2).any(|two| two[0].starts_with("https") != two[1].starts_with("https"))
             {
-                return Err(given.wrong("give all members https, or all http"));
+                return Err(given.invalid("give all members https, or all http"));
             }
             Ok(urls)
         })?;

@@ -14,7 +14,7 @@ pub(super) struct Floor {
     /// The cluster's id, once a node has reported it.
     pub(super) cluster: OnceLock<String>,
     /// Whether the nodes support reads with a minimum revision, which requires cluster version 4.
-    pub(super) is_understood: AtomicBool,
+    pub(super) is_supported: AtomicBool,
 }
 
 impl Floor {
@@ -24,7 +24,7 @@ impl Floor {
 
     pub(super) fn apply_to(&self, request: &mut Request) {
         let revision = self.revision();
-        if revision == 0 || !self.is_understood.load(Ordering::Relaxed) {
+        if revision == 0 || !self.is_supported.load(Ordering::Relaxed) {
             return;
         }
         let at = match request {
@@ -81,7 +81,7 @@ mod tests {
         };
         [9, 7].iter().for_each(|revision| floor.raise(&Response::Written { revision: *revision }));
         assert_eq!(sent(At::Newest), get(At::Newest));
-        floor.is_understood.store(true, Ordering::Relaxed);
+        floor.is_supported.store(true, Ordering::Relaxed);
         assert_eq!(sent(At::Newest), get(At::AtLeast(9)));
         assert_eq!(sent(At::Revision(3)), get(At::Revision(3)));
     }

@@ -8,18 +8,18 @@ use std::path::Path;
 use tokio::signal::unix::Signal;
 use tracing::{info, warn};
 
-/// Handles each SIGHUP, and never returns. `guard` is the etcd API's cached copy of the token,
+/// Handles each SIGHUP, and never returns. `cache` is the etcd API's cached copy of the token,
 /// which normally expires after one second. Each signal clears this cache immediately.
-pub(super) async fn follow(
+pub(super) async fn handle(
     mut hangups: Option<Signal>,
     cluster: &Cluster,
-    (token_file, guard): (Option<&Path>, Option<Token>),
+    (token_file, cache): (Option<&Path>, Option<Token>),
 ) {
     while let Some(hangups) = &mut hangups
         && hangups.recv().await.is_some()
     {
-        if let Some(guard) = &guard {
-            guard.forget().await;
+        if let Some(cache) = &cache {
+            cache.clear_cache().await;
         }
         info!("reloading the ssh_config and the credentials (SIGHUP)");
         cluster.reload();

@@ -4,14 +4,14 @@
 //! A key's value is transferred as the raw body. All other responses have the same JSON format as
 //! the `paxos` command with `-o json`.
 
-use super::budget::{self, AS_BYTES, AS_TEXT, Terms};
+use super::budget::{self, AS_BYTES, AS_TEXT, RequestLimits};
 use super::key_routes::{Headers, HttpCall, Parts, timeout_alone};
 use super::limiter::RequestLimiter;
 use super::metrics::Interface;
 use super::pages::Pages;
 use super::routes::{Route, Routed, routes};
 use super::target::{Observed, Resource, resource};
-use super::waits::Waits;
+use super::waits::WaitPermits;
 use super::{conditions, streams, token};
 use crate::api::http::preferences::prefers;
 use crate::api::http::{
@@ -42,7 +42,7 @@ const RAW: &str = "application/octet-stream";
 const RETRY_AFTER: &str = "1";
 
 /// The methods allowed on read-only endpoints.
-const READING: &str = "GET, HEAD";
+const READ_METHODS: &str = "GET, HEAD";
 
 /// The order in which the `Allow` header lists methods.
 const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
@@ -70,12 +70,12 @@ pub struct Http {
 /// The [`Http`] handler for one listener. Each listener has its own limit (`waits`) on long-lived
 /// requests such as watches. This wrapper passes the limit to the handler by storing it in each
 /// request's `extensions`.
-pub(super) struct Listening {
+pub(super) struct ListenerService {
     pub(super) http: Http,
-    pub(super) waits: Arc<Waits>,
+    pub(super) waits: Arc<WaitPermits>,
 }
 
-impl Service for Listening {
+impl Service for ListenerService {
     fn answer(&self, mut request: Request) -> Answering<'_> {
         request.extensions_mut().insert(Arc::clone(&self.waits));
         self.http.answer(request)
@@ -88,15 +88,15 @@ impl Service for Listening {
 
 /// An error response: the HTTP status, the error for the body, and an optional header such as
 /// `Retry-After`.
-pub(super) struct Refusal {
+pub(super) struct ErrorResponse {
     status: StatusCode,
     failure: Failure,
     header: Option<(HeaderName, HeaderValue)>,
 }
 
-impl From<Failure> for Refusal {
-    fn from(failure: Failure) -> Refusal {
-        Refusal::new(status(failure.code), failure)
+impl From<Failure> for ErrorResponse {
+    fn from(failure: Failure) -> ErrorResponse {
+        ErrorResponse::new(status(failure.code), failure)
     }
 }
 
@@ -136,7 +136,7 @@ impl Service for Http {
             };
             let failure = served.as_ref().err().map(|refusal| &refusal.failure);
             self.pages.metrics.count_response(Interface::Http, failure, started.elapsed());
-            served.unwrap_or_else(Refusal::into_response)
+            served.unwrap_or_else(ErrorResponse::into_response)
         })
     }
 
@@ -154,7 +154,7 @@ impl Service for Http {
             }
             _ => Failure::usage(why, "nothing was written; send the whole request again"),
         };
-        Refusal::new(status, failure).into_response()
+        ErrorResponse::new(status, failure).into_response()
     }
 }
 
@@ -163,14 +163,14 @@ impl Http {
     async fn admit(
         &self,
         request: &Request,
-        handler: impl Future<Output = Result<Response, Refusal>>,
-    ) -> Result<Response, Refusal> {
+        handler: impl Future<Output = Result<Response, ErrorResponse>>,
+    ) -> Result<Response, ErrorResponse> {
         if let Some(file) = &self.token_file {
             let given = text_of(request.headers(), &header::AUTHORIZATION);
             token::check(file, given).await.map_err(|failure| match failure.code {
-                Code::Denied => Refusal {
+                Code::Denied => ErrorResponse {
                     header: Some((header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))),
-                    ..Refusal::new(StatusCode::UNAUTHORIZED, failure)
+                    ..ErrorResponse::new(StatusCode::UNAUTHORIZED, failure)
                 },
                 _ => failure.into(),
             })?;
@@ -183,7 +183,7 @@ impl Http {
         routes: &[Route],
         key: Bytes,
         request: &Request,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, ErrorResponse> {
         let route_of = |method: &str| {
             let method = if method == "HEAD" { "GET" } else { method };
             routes.iter().find(|route| route.method == method)
@@ -203,7 +203,7 @@ impl Http {
         };
         if !route.is_of_one_key() {
             conditions::check_untagged(conditions, route.method == "GET")
-                .map_err(Refusal::of_precondition)?;
+                .map_err(ErrorResponse::of_precondition)?;
         }
         let (body, query, timeout) = (request.body().clone(), query_of(request), self.timeout);
         let parts = Parts { key: key.clone(), body, query, headers: conditions, timeout };
@@ -211,7 +211,7 @@ impl Http {
             Routed::Call(call) => self.call((call, &key), conditions, request).await,
             Routed::Recipe(recipe, timeout) => self.recipe(recipe, timeout, request).await,
         };
-        served.map_err(|refusal| refusal.explaining(&key))
+        served.map_err(|refusal| refusal.with_slash_hint(&key))
     }
 
     /// Returns the account that tracks how much memory is held by responses that the client has not
@@ -229,7 +229,7 @@ impl Http {
         mut recipe: Recipe,
         timeout: Duration,
         request: &Request,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, ErrorResponse> {
         let has_events = matches!(recipe, Recipe::Watch(_) | Recipe::Observe { .. });
         let is_events =
             has_events && prefers(request.headers(), EVENT_STREAM, "application/x-ndjson");
@@ -247,7 +247,7 @@ impl Http {
             Recipe::Take(plan, _) => plan.wait == Some(Duration::ZERO),
             other => matches!(other, Recipe::Import { .. } | Recipe::Show { .. }),
         };
-        let _permit = match request.extensions().get::<Arc<Waits>>().filter(|_| !is_short) {
+        let _permit = match request.extensions().get::<Arc<WaitPermits>>().filter(|_| !is_short) {
             Some(waits) => Some(waits.enter(&Tenant::default()).await?),
             None => None,
         };
@@ -266,11 +266,11 @@ impl Http {
         ),
         conditions: Headers<'_>,
         request: &Request,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, ErrorResponse> {
         let (_permit, unread) = (self.room.enter_for(&call.request)?, self.unread(request));
         let is_raw = matches!(call.request, data::Request::Get { .. })
             && (is_raw || !prefers(request.headers(), JSON, RAW));
-        let terms = Terms::of_call(timeout, if is_raw { AS_BYTES } else { AS_TEXT });
+        let terms = RequestLimits::of_call(timeout, if is_raw { AS_BYTES } else { AS_TEXT });
         let (response, _reserved) =
             match self.room.budget.send(&self.pages.cluster, &mut call, terms).await {
                 // A failed `If-Match` or `If-None-Match` gets status 412. If the precondition was
@@ -279,23 +279,23 @@ impl Http {
                 Err(failure)
                     if has_precondition && !matches!(call.request, data::Request::Txn { .. }) =>
                 {
-                    return Err(Refusal::of_precondition(failure));
+                    return Err(ErrorResponse::of_precondition(failure));
                 }
                 served => served?,
             };
         let answer = match (call.request, response) {
             (data::Request::Txn { txn, .. }, data::Response::Txn(result)) if has_precondition => {
                 let outcome = conditions::outcome(key.clone(), &txn, &result);
-                outcome.map_err(Refusal::of_precondition)?
+                outcome.map_err(ErrorResponse::of_precondition)?
             }
             (call, response) => CommandResult::of(call, response, true),
         };
         let json = || http::in_chunks(JSON, budget::render(&answer, Format::Json, &unread));
         Ok(match &answer {
             CommandResult::Value { record, .. } => {
-                let is_known = conditions::is_known(conditions, key, record.revision);
+                let is_known = conditions::is_cached(conditions, key, record.revision);
                 let value = record.value.clone().unwrap_or_default();
-                let response = match is_known.map_err(Refusal::of_precondition)? {
+                let response = match is_known.map_err(ErrorResponse::of_precondition)? {
                     true => not_modified(),
                     false if is_raw => http::in_chunks(RAW, unread.hold_in_chunks(&value)),
                     false => json(),
@@ -310,16 +310,16 @@ impl Http {
     }
 
     /// Forwards a query about the leader or the members to a node.
-    async fn query_node(&self, verb: Verb, request: &Request) -> Result<Response, Refusal> {
+    async fn query_node(&self, verb: Verb, request: &Request) -> Result<Response, ErrorResponse> {
         let _permit = self.room.enter()?;
-        allow(request, READING)?;
+        allow(request, READ_METHODS)?;
         let timeout = timeout_alone(query_of(request), self.timeout)?;
         let reply = self.pages.cluster.query(&Tenant::default(), verb, timeout).await;
         let reply = reply.map_err(|failure| {
             match failure.code {
                 // There is no leader at the moment. Return 503 instead of 404, because the
                 // condition is temporary.
-                Code::NotFound => Refusal::new(StatusCode::SERVICE_UNAVAILABLE, failure),
+                Code::NotFound => ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, failure),
                 _ => failure.into(),
             }
         })?;
@@ -327,19 +327,19 @@ impl Http {
     }
 }
 
-impl Refusal {
-    fn new(status: StatusCode, failure: Failure) -> Refusal {
-        let is_for_now = status == StatusCode::SERVICE_UNAVAILABLE;
+impl ErrorResponse {
+    fn new(status: StatusCode, failure: Failure) -> ErrorResponse {
+        let is_transient = status == StatusCode::SERVICE_UNAVAILABLE;
         let header =
-            is_for_now.then_some((header::RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER)));
-        Refusal { status, failure, header }
+            is_transient.then_some((header::RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER)));
+        ErrorResponse { status, failure, header }
     }
 
     /// Converts the failure of a request with `If-Match` or `If-None-Match`. A failed condition
     /// gets status 412 instead of 409.
-    fn of_precondition(failure: Failure) -> Refusal {
+    fn of_precondition(failure: Failure) -> ErrorResponse {
         match failure.code.general() {
-            Code::ConditionFailed => Refusal::new(StatusCode::PRECONDITION_FAILED, failure),
+            Code::ConditionFailed => ErrorResponse::new(StatusCode::PRECONDITION_FAILED, failure),
             _ => failure.into(),
         }
     }
@@ -347,7 +347,7 @@ impl Refusal {
     /// Adds a hint to a `denied` error if the user may have forgotten the key's leading slash. For
     /// example, the path `/v1/kv/app/x` refers to the key `app/x`, and not to `/app/x`. A user who
     /// has permission only for the prefix `/app/` is therefore denied.
-    fn explaining(mut self, key: &[u8]) -> Refusal {
+    fn with_slash_hint(mut self, key: &[u8]) -> ErrorResponse {
         if self.failure.code == Code::Denied && key.contains(&b'/') && !key.starts_with(b"/") {
             let key = printable(key);
             self.failure.hint += &format!("; if you meant \"/{key}\", write //{key} in the path");
@@ -389,18 +389,18 @@ fn status(code: Code) -> StatusCode {
 
 /// Rejects the request unless its method is in `methods`, a list in the format of the `Allow`
 /// header.
-pub(super) fn allow(request: &Request, methods: &str) -> Result<(), Refusal> {
+pub(super) fn allow(request: &Request, methods: &str) -> Result<(), ErrorResponse> {
     if methods.split(", ").any(|method| method == request.method().as_str()) {
         return Ok(());
     }
     Err(not_allowed(request, methods))
 }
 
-fn not_allowed(request: &Request, methods: &str) -> Refusal {
+fn not_allowed(request: &Request, methods: &str) -> ErrorResponse {
     let message = format!("{} is not allowed for this path", request.method());
     let failure = Failure::usage(message, format!("use one of {methods}"));
     let header = HeaderValue::try_from(methods).ok().map(|methods| (header::ALLOW, methods));
-    Refusal { header, ..Refusal::new(StatusCode::METHOD_NOT_ALLOWED, failure) }
+    ErrorResponse { header, ..ErrorResponse::new(StatusCode::METHOD_NOT_ALLOWED, failure) }
 }
 
 fn query_of(request: &Request) -> &str {
@@ -434,7 +434,7 @@ pub fn header_refusals(lines: &[u8]) -> Vec<Failure> {
     let (if_match, if_none_match) = (if_match.as_deref(), if_none_match.as_deref());
     let given = Headers { if_match, if_none_match, idempotency_key: None };
     let body = framing::refusal(&Method::PUT, &headers).map(|(_, why)| Failure::usage(why, "none"));
-    let read = conditions::is_known(given, b"k", 7).err();
+    let read = conditions::is_cached(given, b"k", 7).err();
     [body, read, conditions::check_untagged(given, false).err()].into_iter().flatten().collect()
 }
 
@@ -461,7 +461,8 @@ mod tests {
     /// need different HTTP statuses.
     #[test]
     fn what_may_have_been_applied_has_a_status_of_its_own() {
-        let answer = |code| Refusal::from(Failure::new(code, "message", "hint")).into_response();
+        let answer =
+            |code| ErrorResponse::from(Failure::new(code, "message", "hint")).into_response();
         let unknown = answer(Code::UnknownOutcome);
         assert_eq!(unknown.status(), StatusCode::GATEWAY_TIMEOUT);
         assert!(!unknown.headers().contains_key(header::RETRY_AFTER));

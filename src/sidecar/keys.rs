@@ -74,8 +74,11 @@ pub(super) async fn send_as(
 /// Call this function both before and after the command. The first call waits until the node has
 /// reached the highest revision that the sidecar has served. The second call records the node's
 /// current revision as the minimum for later reads.
-pub(super) async fn level_with_node(cluster: &Cluster, timeout: Duration) -> Result<(), Failure> {
-    if !cluster.floor().is_understood.load(Ordering::Relaxed) {
+pub(super) async fn sync_revision_floor(
+    cluster: &Cluster,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    if !cluster.floor().is_supported.load(Ordering::Relaxed) {
         return Ok(());
     }
     let nothing = Request::Txn { txn: Arc::default(), consistency: Consistency::Local };

@@ -61,10 +61,10 @@ impl RequestLimiter {
     /// releases a lock or a lease takes a reserved permit if one is free, and an ordinary permit
     /// otherwise.
     pub(super) fn enter_for(&self, request: &Request) -> Result<RequestPermit<'_>, Failure> {
-        self.for_holder(&Tenant::default(), request).map_or_else(|| self.enter(), Ok)
+        self.priority_permit(&Tenant::default(), request).map_or_else(|| self.enter(), Ok)
     }
 
-    fn for_holder(&self, tenant: &Tenant, request: &Request) -> Option<RequestPermit<'_>> {
+    fn priority_permit(&self, tenant: &Tenant, request: &Request) -> Option<RequestPermit<'_>> {
         if matches!(request, Request::RenewLease(_)) {
             return Some(self.permit(None));
         }
@@ -79,7 +79,7 @@ impl RequestLimiter {
         request: &Request,
         limit: Duration,
     ) -> Result<RequestPermit<'_>, Failure> {
-        match self.for_holder(tenant, request) {
+        match self.priority_permit(tenant, request) {
             Some(permit) => Ok(permit),
             None => self.or_busy(self.permits.wait_for(tenant, limit).await),
         }

@@ -5,7 +5,7 @@
 //! would provide no backpressure: the node would send the whole list to the sidecar regardless of
 //! how fast the client reads.
 
-use super::budget::{AS_TEXT, Budget, Prepaid, Terms};
+use super::budget::{AS_TEXT, Budget, Prepaid, RequestLimits};
 use super::cluster::Cluster;
 use crate::api::send_all;
 use crate::api::send_failure;
@@ -44,7 +44,7 @@ impl Listing<'_> {
         timeout: Duration,
         output: &Output,
     ) -> Result<Option<u8>, Failure> {
-        let mut page = self.next(Terms::of_call(timeout, AS_TEXT), true).await?;
+        let mut page = self.next(RequestLimits::of_call(timeout, AS_TEXT), true).await?;
         loop {
             let (chunks, is_last) = page;
             match send_all(output, chunks).await {
@@ -52,7 +52,7 @@ impl Listing<'_> {
                 Ok(()) if is_last => return Ok(Some(0)),
                 Ok(()) => {}
             }
-            page = match self.next(Terms::of_stream(timeout), false).await {
+            page = match self.next(RequestLimits::of_stream(timeout), false).await {
                 Ok(page) => page,
                 // Report the error on standard error even in JSON mode, because standard output
                 // holds an incomplete JSON object.
@@ -68,16 +68,20 @@ impl Listing<'_> {
     }
 
     /// Fetches and renders the next page. Also returns whether it is the last page.
-    async fn next(&mut self, terms: Terms, is_first: bool) -> Result<(Vec<Bytes>, bool), Failure> {
+    async fn next(
+        &mut self,
+        limits: RequestLimits,
+        is_first: bool,
+    ) -> Result<(Vec<Bytes>, bool), Failure> {
         let limit = Some(self.scan.limit.map_or(PAGE_KEYS, |left| left.min(PAGE_KEYS)));
         let request = &mut Request::List(Scan { limit, ..self.scan.clone() }).into();
-        let (response, _reserved) = self.budget.send(self.cluster, request, terms).await?;
+        let (response, _reserved) = self.budget.send(self.cluster, request, limits).await?;
         let Response::Listed(Page { revision, items, more }) = response else {
             return Err(mismatch());
         };
         let is_json = self.format == Format::Json;
         let leases = if is_json {
-            let cluster = Prepaid(self.cluster, terms.timeout);
+            let cluster = Prepaid(self.cluster, limits.timeout);
             let start = (&self.scan.prefix, self.scan.after.take());
             Box::pin(key_leases::of_page(&cluster, start, revision, &items)).await?
         } else {

@@ -16,7 +16,7 @@ use std::time::Duration;
 pub use crate::released::sidecar_types::Way;
 
 /// The `code` label of a successful request.
-const GRANTED: &str = "ok";
+const SUCCESS: &str = "ok";
 
 /// The interface on which a request arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,7 +103,7 @@ impl Default for Metrics {
             registry: Registry::with_prefix("paxos_sidecar"),
         };
         for interface in Interface::ALL.map(Interface::name) {
-            let codes = Code::GENERAL.into_iter().map(Code::name).chain([GRANTED]);
+            let codes = Code::GENERAL.into_iter().map(Code::name).chain([SUCCESS]);
             for code in codes {
                 metrics.requests.get_or_create_owned(&RequestLabels { interface, code });
             }
@@ -216,7 +216,7 @@ impl Metrics {
         took: Duration,
     ) {
         let interface = interface.name();
-        let code = failure.map_or(GRANTED, |failure| failure.code.general().name());
+        let code = failure.map_or(SUCCESS, |failure| failure.code.general().name());
         self.requests.get_or_create_owned(&RequestLabels { interface, code }).inc();
         self.seconds.get_or_create_owned(&InterfaceLabels { interface }).observe(took);
     }

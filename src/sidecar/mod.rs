@@ -64,7 +64,7 @@ use crate::wire::words::txn::TXN_TEXT_BYTES_MAX;
 use cluster::Cluster;
 use etcd::Etcd;
 use etcd_settings::Port;
-use http::{Http, Listening};
+use http::{Http, ListenerService};
 use limiter::RequestLimiter;
 use metrics::Metrics;
 use pages::Pages;
@@ -82,11 +82,11 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use verbs::Verbs;
-use waits::Waits;
+use waits::WaitPermits;
 
 /// How long requests in progress may take to finish at shutdown. This is longer than the usual
 /// request timeout, and shorter than Kubernetes' termination grace period.
-const STOP_MAX: Duration = Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The listen backlog, which must be large enough for a burst of connections. Linux caps it at
 /// `net.core.somaxconn`.
@@ -108,11 +108,11 @@ pub(crate) async fn run_until(
     let stop = CancellationToken::new();
     let mut serving = JoinSet::new();
     let pages = Pages { cluster: Arc::clone(&cluster), metrics: Arc::clone(&metrics) };
-    let waits = || Waits::within(settings.connections_max);
+    let waits = || WaitPermits::within(settings.connections_max);
     let http = |token_file| {
         let (pages, limiter, timeout) = (pages.clone(), Arc::clone(&limiter), settings.timeout);
         let http = Http { pages, room: limiter, timeout, token_file };
-        Arc::new(Listening { http, waits: Arc::new(waits()) })
+        Arc::new(ListenerService { http, waits: Arc::new(waits()) })
     };
     let limits =
         Limits { connections_max: waits().connections_max(), body_bytes_max: TXN_TEXT_BYTES_MAX };
@@ -129,13 +129,13 @@ pub(crate) async fn run_until(
         let limits = Limits { connections_max: settings.connections_max, body_bytes_max: 0 };
         serving.spawn(serve(listen(address).await?, limits, Arc::new(pages.clone()), stop.clone()));
     }
-    let mut guard = None;
+    let mut token_cache = None;
     let etcd_token = settings.etcd_port.as_ref().and_then(Port::token);
     let token_file = settings.api_listen.as_ref().map(|(_, file)| file.clone()).or(etcd_token);
     if settings.etcd_socket.is_some() || settings.etcd_port.is_some() {
         let parts = (Arc::clone(&cluster), Arc::clone(&limiter), Arc::clone(&metrics));
         let etcd = Etcd::new(parts, stop.clone());
-        guard = Box::pin(etcd::open(etcd, &settings, &mut serving)).await?;
+        token_cache = Box::pin(etcd::open(etcd, &settings, &mut serving)).await?;
     }
     let socket = settings.socket.as_deref();
     let socket = socket.map(|path| bind(path, |path| LocalSocket::bind_at(path, settings.access)));
@@ -149,7 +149,7 @@ pub(crate) async fn run_until(
     tokio::select! {
         () = stopped => {}
         () = cluster.keep() => {}
-        () = hangup::follow(hangups, &cluster, (token_file.as_deref(), guard)) => {}
+        () = hangup::handle(hangups, &cluster, (token_file.as_deref(), token_cache)) => {}
     }
     stop.cancel();
     if let Some(verbs) = verbs {
@@ -165,7 +165,7 @@ async fn finish(mut serving: JoinSet<()>, limiter: &RequestLimiter) {
         while serving.join_next().await.is_some() {}
         limiter.emptied().await;
     };
-    match tokio::time::timeout(STOP_MAX, ended).await {
+    match tokio::time::timeout(SHUTDOWN_TIMEOUT, ended).await {
         Ok(()) => info!("stopped"),
         Err(_elapsed) => warn!("stopped before all requests in progress ended"),
     }

@@ -160,14 +160,14 @@ pub(crate) struct SidecarSettings {
 /// An unparsed value and its origin. Error messages quote the origin, such as `--timeout`,
 /// `PAXOS_CFG__TIMEOUT` or `timeout in FILE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Given {
+pub(super) struct SettingText {
     pub(super) text: String,
     origin: String,
 }
 
 /// The unparsed values by flag name, each from the source with the highest precedence.
 #[derive(Debug, Default)]
-pub struct Values(BTreeMap<&'static str, Given>);
+pub struct Values(BTreeMap<&'static str, SettingText>);
 
 impl Setting {
     /// Returns the setting's key in a settings file.
@@ -229,7 +229,7 @@ impl Values {
             let message = format!("{origin} is no setting of a sidecar");
             return Err(Failure::new(Code::BadSettings, message, hint));
         };
-        self.0.insert(setting.flag, Given { text, origin });
+        self.0.insert(setting.flag, SettingText { text, origin });
         Ok(())
     }
 
@@ -243,7 +243,7 @@ impl Values {
 
     /// Like `to_settings`, but leaves the etcd API disabled.
     pub(crate) fn without_etcd(&self) -> Result<SidecarSettings, Failure> {
-        let path = |given: &Given| Ok(home_path::resolved(&given.text));
+        let path = |given: &SettingText| Ok(home_path::resolved(&given.text));
         let api_listen = self.optional("api-listen", loopback)?;
         let token_file = self.optional("token-file", path)?;
         let api_listen = match (api_listen, token_file) {
@@ -294,65 +294,65 @@ impl Values {
         self.given(flag).text != OFF
     }
 
-    pub(super) fn given(&self, flag: &str) -> Given {
+    pub(super) fn given(&self, flag: &str) -> SettingText {
         self.0.get(flag).cloned().unwrap_or_else(|| {
             let setting = SETTINGS.iter().find(|setting| setting.flag == flag);
             let setting = setting.expect("every setting asked for is in the table");
-            Given { text: setting.default.to_owned(), origin: setting.key() }
+            SettingText { text: setting.default.to_owned(), origin: setting.key() }
         })
     }
 
     pub(super) fn optional<T>(
         &self,
         flag: &str,
-        parse: impl FnOnce(&Given) -> Result<T, Failure>,
+        parse: impl FnOnce(&SettingText) -> Result<T, Failure>,
     ) -> Result<Option<T>, Failure> {
         let given = self.given(flag);
         (given.text != OFF).then(|| parse(&given)).transpose()
     }
 }
 
-impl Given {
-    pub(super) fn wrong(&self, hint: impl Into<String>) -> Failure {
+impl SettingText {
+    pub(super) fn invalid(&self, hint: impl Into<String>) -> Failure {
         let message = format!("{} is {:?}, which cannot be used", self.origin, self.text);
         Failure::new(Code::BadSettings, message, hint)
     }
 }
 
-fn address(given: &Given) -> Result<SocketAddr, Failure> {
-    given.text.parse().map_err(|_| given.wrong("write an address and a port, as 127.0.0.1:7023"))
+fn address(given: &SettingText) -> Result<SocketAddr, Failure> {
+    given.text.parse().map_err(|_| given.invalid("write an address and a port, as 127.0.0.1:7023"))
 }
 
-fn loopback(given: &Given) -> Result<SocketAddr, Failure> {
+fn loopback(given: &SettingText) -> Result<SocketAddr, Failure> {
     let address = address(given)?;
     if address.ip().is_loopback() {
         Ok(address)
     } else {
-        Err(given.wrong("use a loopback address, as 127.0.0.1:7080: HTTP is not encrypted"))
+        Err(given.invalid("use a loopback address, as 127.0.0.1:7080: HTTP is not encrypted"))
     }
 }
 
-fn access(given: &Given) -> Result<Access, Failure> {
+fn access(given: &SettingText) -> Result<Access, Failure> {
     match given.text.as_str() {
         "owner" => Ok(Access::Owner),
         "group" => Ok(Access::Group),
         "everyone" => Ok(Access::Everyone),
-        _ => Err(given.wrong("write owner, group or everyone")),
+        _ => Err(given.invalid("write owner, group or everyone")),
     }
 }
 
-fn timeout(given: &Given) -> Result<Duration, Failure> {
+fn timeout(given: &SettingText) -> Result<Duration, Failure> {
     let parsed = parse_timeout(given.text.as_bytes()).ok();
     parsed.filter(|timeout| *timeout <= TIMEOUT_MAX).ok_or_else(|| {
-        given.wrong(format!("write a duration of at most {TIMEOUT_MAX:?}, as 5s or 500ms"))
+        given.invalid(format!("write a duration of at most {TIMEOUT_MAX:?}, as 5s or 500ms"))
     })
 }
 
-fn count(given: &Given) -> Result<usize, Failure> {
+fn count(given: &SettingText) -> Result<usize, Failure> {
     /// A sanity limit, higher than the number of file descriptors that a process has.
     const COUNT_MAX: usize = 100_000;
     let count = given.text.parse().ok().filter(|count| (1..=COUNT_MAX).contains(count));
-    count.ok_or_else(|| given.wrong(format!("write a whole number from 1 to {COUNT_MAX}")))
+    count.ok_or_else(|| given.invalid(format!("write a whole number from 1 to {COUNT_MAX}")))
 }
 
 #[cfg(test)]

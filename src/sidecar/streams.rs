@@ -2,7 +2,7 @@
 //! Watches, election observers and exports stream their output; locks and imports return a single
 //! response.
 
-use super::budget::Terms;
+use super::budget::RequestLimits;
 use super::cluster::Cluster;
 use super::limiter::RequestLimiter;
 use crate::api::http::{self, EVENT_STREAM, Response};
@@ -68,8 +68,8 @@ impl KvClient for Running {
             let hint = "connect again, and read the stream as it comes";
             Failure::new(Code::Interrupted, "the client reads the stream too slowly", hint)
         })?;
-        let (call, terms) = (&mut request.into(), Terms::of_stream(timeout));
-        let (response, reserved) = Box::pin(limiter.budget.send(cluster, call, terms)).await?;
+        let (call, limits) = (&mut request.into(), RequestLimits::of_stream(timeout));
+        let (response, reserved) = Box::pin(limiter.budget.send(cluster, call, limits)).await?;
         *lock(&self.unprinted) = reserved;
         Ok(response)
     }

@@ -133,8 +133,8 @@ pub(super) fn decode(text: &str, in_query: bool) -> Result<Vec<u8>, Failure> {
         let message = format!("\"{text}\" has a percent sign without two digits");
         return Err(Failure::usage(message, "write %25 for a percent sign"));
     }
-    let blank = if in_query { " " } else { "+" };
-    Ok(percent_decode_str(&text.replace('+', blank)).collect())
+    let plus = if in_query { " " } else { "+" };
+    Ok(percent_decode_str(&text.replace('+', plus)).collect())
 }
 
 #[cfg(test)]
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slip_in_a_query_is_named() {
+    fn a_typo_in_a_query_is_reported() {
         let known = ["prefix", "limit"];
         let query = Query::read("prefix=a+b%2B&limit", &known).unwrap();
         assert_eq!((query.get("prefix"), query.get("limit")), (Some(&b"a b+"[..]), Some(&b""[..])));

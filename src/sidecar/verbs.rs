@@ -10,12 +10,12 @@
 //! exit status, as it would if a local node crashed. The `paxos` command then retries if that is
 //! safe, or reports that the outcome is unknown.
 
-use super::budget::{self, AS_TEXT, Budgeted, Terms};
-use super::cluster::{Cluster, not_taken};
+use super::budget::{self, AS_TEXT, Budgeted, RequestLimits};
+use super::cluster::{Cluster, command_failure};
 use super::limiter::{RequestLimiter, RequestPermit};
 use super::lists::Listing;
 use super::metrics::{Interface, Metrics};
-use super::waits::Waits;
+use super::waits::WaitPermits;
 use super::{calls, keys};
 use crate::api::exec::dialect_of;
 use crate::api::exec::read_value;
@@ -53,7 +53,7 @@ const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
 /// The client's next read must not return older data than the forwarded command did. The sidecar
 /// does not parse that command's output, so it asks the node for the current revision. It sends the
 /// exit status to the client only after that query.
-const LEVEL_MAX: Duration = Duration::from_secs(1);
+const FLOOR_SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum number of output chunks that are queued on their way from a node to a client. It is
 /// so high that the memory limit on these chunks is normally reached first.
@@ -65,7 +65,7 @@ pub struct Verbs {
     cluster: Arc<Cluster>,
     metrics: Arc<Metrics>,
     limiter: Arc<RequestLimiter>,
-    waits: Arc<Waits>,
+    waits: Arc<WaitPermits>,
 }
 
 impl Sessions for Verbs {
@@ -88,7 +88,7 @@ impl Verbs {
         cluster: Arc<Cluster>,
         metrics: Arc<Metrics>,
         limiter: Arc<RequestLimiter>,
-        waits: Waits,
+        waits: WaitPermits,
     ) -> Verbs {
         Verbs { cluster, metrics, limiter, waits: Arc::new(waits) }
     }
@@ -99,10 +99,10 @@ impl Verbs {
         if let Verb::Data(args) = verb {
             return Ok((self.limiter.enter_for(&args.client_request.request)?, None));
         }
-        let lasts = verb.is_batch() || verb.is_endless() || matches!(verb, Verb::Top(..));
+        let is_long_lived = verb.is_batch() || verb.is_endless() || matches!(verb, Verb::Top(..));
         Ok((
             self.limiter.enter()?,
-            lasts.then(|| self.waits.try_enter(&Tenant::default())).transpose()?,
+            is_long_lived.then(|| self.waits.try_enter(&Tenant::default())).transpose()?,
         ))
     }
 
@@ -154,7 +154,7 @@ impl Verbs {
                     () = output.gone() => Ok(Some(Code::Interrupted.exit())),
                     listed = listing.stream(request.timeout, &output) => listed,
                 },
-                None => self.pass_on(request, stdin, &output).await,
+                None => self.forward(request, stdin, &output).await,
             },
         };
         if !matches!(result, Ok(None)) {
@@ -193,14 +193,14 @@ impl Verbs {
             let Verb::Data(DataCommand { client_request: mut call, raw, .. }) = verb else {
                 unreachable!("only requests about keys are calls")
             };
-            let terms = Terms::of_call(timeout, AS_TEXT);
+            let limits = RequestLimits::of_call(timeout, AS_TEXT);
             if matches!((&call.request, format), (Request::Get { .. }, Some(Format::Json))) {
                 self.cluster.floor().apply_to(&mut call.request);
-                let cluster = Budgeted::new(budget, &self.cluster, terms);
+                let cluster = Budgeted::new(budget, &self.cluster, limits);
                 let answer = Box::pin(key_leases::get(&cluster, &call.request)).await?;
                 return Ok((budget::render(&answer, Format::Json, unread), answer.exit()));
             }
-            let (response, _reserved) = budget.send(&self.cluster, &mut call, terms).await?;
+            let (response, _reserved) = budget.send(&self.cluster, &mut call, limits).await?;
             let answer = CommandResult::of(call.request, response, raw);
             let chunks = budget::render(&answer, format.unwrap_or_default(), unread);
             Ok::<_, Failure>((chunks, answer.exit()))
@@ -222,7 +222,7 @@ impl Verbs {
     ) -> Option<Listing<'a>> {
         let Verb::Data(args) = &line.verb else { return None };
         let (scan, format) = (args.listing()?.clone(), line.format.unwrap_or_default());
-        let has_history = self.cluster.floor().is_understood.load(Ordering::Relaxed);
+        let has_history = self.cluster.floor().is_supported.load(Ordering::Relaxed);
         let (cluster, budget) = (&*self.cluster, &self.limiter.budget);
         let listing = Listing { cluster, budget, unread, scan, format };
         (has_history && line.timeout <= TIMEOUT_MAX).then_some(listing)
@@ -230,7 +230,7 @@ impl Verbs {
 
     /// Forwards the command to a node. Returns the exit status, or `None` if the client or the node
     /// has disconnected.
-    async fn pass_on(
+    async fn forward(
         &self,
         request: ParsedCommand,
         stdin: Stdin,
@@ -239,7 +239,7 @@ impl Verbs {
         let shows_keys = request.verb.wants_keys();
         let starting = async {
             if shows_keys {
-                keys::level_with_node(&self.cluster, request.timeout).await?;
+                keys::sync_revision_floor(&self.cluster, request.timeout).await?;
             }
             Ok::<_, Failure>(self.start_at_node(request).await)
         };
@@ -250,15 +250,17 @@ impl Verbs {
         };
         match command {
             Ok(command) => {
-                let exit = converse(command, stdin, output, &self.limiter.budget.relayed).await;
+                let exit =
+                    relay_command(command, stdin, output, &self.limiter.budget.relayed).await;
                 if shows_keys && exit.is_some() {
-                    let _best_effort = keys::level_with_node(&self.cluster, LEVEL_MAX).await;
+                    let _best_effort =
+                        keys::sync_revision_floor(&self.cluster, FLOOR_SYNC_TIMEOUT).await;
                 }
                 Ok(exit)
             }
             // The node may have received the command, so the outcome is unknown.
             Err(AskError::Broken(_)) => Ok(None),
-            Err(error) => Err(not_taken(error)),
+            Err(error) => Err(command_failure(error)),
         }
     }
 
@@ -271,11 +273,11 @@ impl Verbs {
         // The time spent connecting is subtracted from the command's timeout below. Batches are an
         // exception, because their timeout applies to each line separately. So are commands that
         // stream indefinitely.
-        let lasts = request.verb.is_batch() || request.verb.is_endless();
+        let is_long_lived = request.verb.is_batch() || request.verb.is_endless();
         let mut backoff = Backoff::default();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            if !lasts {
+            if !is_long_lived {
                 request.timeout = left.max(Duration::from_millis(1));
             }
             let result = self.cluster.command(&request.to_line(), left).await;
@@ -304,7 +306,7 @@ fn settings_of_a_node() -> Failure {
 
 /// Relays input and output until the command exits. Returns the exit status, or `None` if the
 /// client or the node disconnects first.
-async fn converse(
+async fn relay_command(
     command: Command,
     stdin: Stdin,
     output: &Output,
@@ -320,7 +322,7 @@ async fn converse(
             // still expects its response.
             _ended = feed(stdin, &sender) => output.gone().await,
         }
-        let _nobody_listens = sender.interrupt().await;
+        let _node_is_gone = sender.interrupt().await;
     };
     tokio::select! {
         exit = &mut taking => exit,

@@ -13,40 +13,45 @@ use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// One in this many connections is reserved for renewals, releases and other short requests.
-const KEPT_ONE_IN: usize = 8;
+const RESERVED_ONE_IN: usize = 8;
 
 /// The minimum number of reserved connections. One of them may be occupied by a request that is
 /// waiting for a permit, so a second is needed for short requests.
-const KEPT_MIN: usize = 2;
+const RESERVED_MIN: usize = 2;
 
 /// How long a request waits for a permit if none is free.
 ///
 /// Waiting helps a client that has just reconnected. Its old connection may still hold the last
 /// permit, because the sidecar takes about a second to notice a closed TCP connection.
-const STAND_BY_MAX: Duration = Duration::from_secs(2);
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The wait permits of one listener.
 #[derive(Debug)]
-pub(super) struct Waits {
+pub(super) struct WaitPermits {
     permits: Arc<Loans>,
     count: usize,
-    kept: usize,
+    reserved: usize,
     /// Ensures that only one request waits for a permit at a time, because waiting also occupies a
     /// connection.
     waiter: Mutex<()>,
 }
 
-impl Waits {
-    pub(super) fn within(connections_max: usize) -> Waits {
-        let kept = (connections_max / KEPT_ONE_IN).max(KEPT_MIN);
-        let count = connections_max.saturating_sub(kept).max(1);
-        Waits { permits: Loans::new(Resource::Waits, count), count, kept, waiter: Mutex::new(()) }
+impl WaitPermits {
+    pub(super) fn within(connections_max: usize) -> WaitPermits {
+        let reserved = (connections_max / RESERVED_ONE_IN).max(RESERVED_MIN);
+        let count = connections_max.saturating_sub(reserved).max(1);
+        WaitPermits {
+            permits: Loans::new(Resource::Waits, count),
+            count,
+            reserved,
+            waiter: Mutex::new(()),
+        }
     }
 
     /// Returns the listener's connection limit. This is the configured limit, raised if necessary
     /// to fit the reserved connections and one long-lived request.
     pub(super) fn connections_max(&self) -> usize {
-        self.count + self.kept
+        self.count + self.reserved
     }
 
     /// Returns how many connections all logged-in etcd users together are entitled to. Any further
@@ -55,7 +60,7 @@ impl Waits {
     /// The result is the number of wait permits plus half of the reserved connections. These users
     /// can therefore still send short requests when all permits are taken.
     pub(super) fn connections_of_users(&self) -> usize {
-        self.count + self.kept / 2
+        self.count + self.reserved / 2
     }
 
     /// Takes a free permit, or reclaims one from a tenant that holds more than its fair share.
@@ -71,7 +76,8 @@ impl Waits {
     /// Takes a permit, waiting briefly if necessary. Fails with `busy` if none becomes free.
     pub(super) async fn enter(&self, tenant: &Tenant) -> Result<Loan, Failure> {
         if let Ok(_alone) = self.waiter.try_lock()
-            && let Ok(permit) = tokio::time::timeout(STAND_BY_MAX, self.permits.wait(tenant)).await
+            && let Ok(permit) =
+                tokio::time::timeout(PERMIT_TIMEOUT, self.permits.wait(tenant)).await
         {
             return Ok(permit);
         }
@@ -100,14 +106,14 @@ mod tests {
     #[test]
     fn every_limit_has_room_for_a_wait_and_for_a_renewal() {
         for (setting, waits, connections) in [(1, 1, 3), (3, 1, 3), (16, 14, 16), (256, 224, 256)] {
-            let limits = Waits::within(setting);
+            let limits = WaitPermits::within(setting);
             assert_eq!((limits.count, limits.connections_max()), (waits, connections));
         }
     }
 
     #[tokio::test]
     async fn only_one_request_waits_for_a_permit() {
-        let (waits, app) = (Waits::within(1), Tenant::default());
+        let (waits, app) = (WaitPermits::within(1), Tenant::default());
         let first = waits.try_enter(&app).unwrap();
         let mut second = Box::pin(waits.enter(&app));
         assert!((&mut second).now_or_never().is_none());

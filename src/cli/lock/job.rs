@@ -204,7 +204,7 @@ impl Job {
     async fn handle_event(&mut self, timeout: Duration) -> Result<Option<Signal>, Failure> {
         tokio::select! {
             (signal, sender) = self.signals.next_with_sender() => {
-                self.pass_on(signal, sender);
+                self.forward(signal, sender);
                 return Ok(Some(signal));
             }
             _ = self.renewals.changed() => {
@@ -222,7 +222,7 @@ impl Job {
         Ok(None)
     }
 
-    fn pass_on(&mut self, signal: Signal, sender: Sender) {
+    fn forward(&mut self, signal: Signal, sender: Sender) {
         let is_second = matches!(signal, Signal::TERM | Signal::INT)
             && std::mem::replace(&mut self.stop_forwarded, true);
         let is_of_terminal = sender == Sender::Terminal

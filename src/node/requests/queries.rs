@@ -333,7 +333,7 @@ impl Queries {
         requests: &mut Requests,
         upstream: &mut Upstream,
     ) {
-        let Some(store) = node.applied.store() else { return self.pass_on(job, node, upstream) };
+        let Some(store) = node.applied.store() else { return self.forward(job, node, upstream) };
         let is_linearizable = match job.query.request.facts().effect {
             // If the local store permits the renewal, accept that result even though the store may
             // be stale, as the `renewals` module does. Waiting for a read index could delay the
@@ -363,7 +363,7 @@ impl Queries {
 
     /// Serves a query from the current state of the store.
     pub(crate) fn serve(&mut self, job: Job, node: &Node<impl World>, upstream: &mut Upstream) {
-        let Some(store) = node.applied.store() else { return self.pass_on(job, node, upstream) };
+        let Some(store) = node.applied.store() else { return self.forward(job, node, upstream) };
         let version = store.cluster_version();
         match (job.query.request.facts().effect, &job.query.purpose) {
             _ if version < HISTORY_VERSION => {
@@ -388,7 +388,7 @@ impl Queries {
         }
     }
 
-    fn pass_on(&mut self, mut job: Job, node: &Node<impl World>, upstream: &mut Upstream) {
+    fn forward(&mut self, mut job: Job, node: &Node<impl World>, upstream: &mut Upstream) {
         if let Request::Watch(poll) = &mut job.query.request {
             let wait = FORWARDED_WAIT_MAX.min(job.deadline.saturating_sub(node.now()) / 2);
             poll.wait_millis = poll.wait_millis.min(wait.as_millis() as u64);

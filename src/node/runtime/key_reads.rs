@@ -65,7 +65,7 @@ impl KeyReads {
     ) {
         let linearizable = consistency == Consistency::Linearizable;
         if !self.has_store() {
-            return self.pass_on(key, linearizable, deadline, Box::new(reply));
+            return self.forward(key, linearizable, deadline, Box::new(reply));
         }
         let reads = Arc::clone(self);
         // This closure runs on the driver's thread, so no slot is being applied. A missing view
@@ -74,7 +74,7 @@ impl KeyReads {
         {
             (Err(error), _) => reply(Err(error)),
             (Ok(()), Some(view)) => reply(Ok(view.get(&key))),
-            (Ok(()), None) => reads.pass_on(key, linearizable, deadline, Box::new(reply)),
+            (Ok(()), None) => reads.forward(key, linearizable, deadline, Box::new(reply)),
         };
         self.inbox.push_admitted(if linearizable {
             Event::Read(Read { deadline, reply: Box::new(respond) })
@@ -83,7 +83,7 @@ impl KeyReads {
         });
     }
 
-    fn pass_on(
+    fn forward(
         &self,
         key: Bytes,
         linearizable: bool,

@@ -8,8 +8,8 @@
 use super::bodies::{Input, ResponseBody, Sink};
 use super::memory::{Account, CALL_BYTES, Charge};
 use super::server::{Connection, InUse};
-use super::share::{DISPLACED, Share};
-use super::{Etcd, POLL_INTERVAL, TIMEOUT, gate, watch};
+use super::share::{EVICTED, UserResources};
+use super::{Etcd, POLL_INTERVAL, TIMEOUT, auth, watch};
 use crate::api::http::framing;
 use crate::etcd::frames::{Format, Message};
 use crate::etcd::messages::{AuthStatusResponse, Done};
@@ -31,7 +31,7 @@ use std::time::Instant;
 
 /// Hints for unsupported etcd methods. Each entry has a substring of the gRPC or JSON path, and the
 /// alternative to suggest.
-const ELSEWHERE: [(&str, &str); 3] = [
+const UNSUPPORTED_HINTS: [(&str, &str); 3] = [
     ("snapshot", "save a backup with: paxos-ctl backup FILE INVENTORY"),
     ("member", "edit the inventory, and run: paxos-ctl deploy INVENTORY"),
     ("auth", "list users in the file of --etcd-users, or see: `paxos-ctl keys issue --help`"),
@@ -55,34 +55,34 @@ pub(super) async fn handle(
     let refuse = |status: Status| ResponseBody::error(format, &status, false);
     let Some(call) = InUse::of(connection) else { return refuse(Status::STOPPED) };
     let (head, body) = request.into_parts();
-    if let Some(response) = by_head(&head, format) {
+    if let Some(response) = early_response(&head, format) {
         return response;
     }
-    let (door, path) = (&call.0.door, head.uri.path());
+    let (listener, path) = (&call.0.listener, head.uri.path());
     let method = match method_at(format, path) {
         Ok(_) if head.method != hyper::Method::POST => {
             return refuse(Status::fixed(UNIMPLEMENTED, "paxos: use the method POST"));
         }
         Ok(method) => method,
         Err(status) => {
-            let Ok(_waiting) = call.0.charge_stranger() else {
+            let Ok(_waiting) = call.0.charge_anonymous() else {
                 return refuse(Status::TOO_MANY_REQUESTS);
             };
-            return door.etcd.page(&head.uri).await.unwrap_or_else(|| refuse(status));
+            return listener.etcd.page(&head.uri).await.unwrap_or_else(|| refuse(status));
         }
     };
     let needs_leader = needs_leader(&head.headers);
     let (share, permit) = match admit(&call.0, method, &head.headers, needs_leader).await {
         Ok(admitted) => admitted,
         Err(status) => {
-            let status = passing(status, method, format);
-            door.etcd.series.count_call(method, &status);
+            let status = make_retryable(status, method, format);
+            listener.etcd.series.count_call(method, &status);
             return ResponseBody::error(format, &status, method.is_stream());
         }
     };
     let Some(call) = call.admitted() else { return refuse(Status::STOPPED) };
     let charge = account(&call.0, &share, method).charge(CALL_BYTES);
-    let is_small = method.is_stream() || is_open(method);
+    let is_small = method.is_stream() || needs_no_login(method);
     let mut input = Input::new(Arc::clone(&share.etcd), body, format, is_small, charge);
     if method.is_stream() {
         let (sink, queued) = Sink::new(format, &share.responses, method == Method::KeepAlive);
@@ -98,7 +98,7 @@ pub(super) async fn handle(
     share.etcd.series.count_call(method, served.as_ref().err().unwrap_or(&Status::SUCCESS));
     match served {
         Ok(bytes) => ResponseBody::one(format, &share.responses, bytes),
-        Err(status) => refuse(passing(status, method, format)),
+        Err(status) => refuse(make_retryable(status, method, format)),
     }
 }
 
@@ -110,7 +110,7 @@ pub(super) async fn handle(
 async fn while_admitted(
     serving: impl Future<Output = Result<Vec<u8>, Status>>,
     connection: &Connection,
-    share: &Share,
+    share: &UserResources,
     permit: Option<&Loan>,
 ) -> Result<Vec<u8>, Status> {
     let Some(permit) = permit else { return serving.await };
@@ -118,14 +118,14 @@ async fn while_admitted(
         biased;
         served = serving => served,
         () = share.etcd.revoked.cancelled() => Err(Status::INVALID_TOKEN),
-        () = connection.closing.cancelled() => Err(DISPLACED),
-        () = permit.lost.cancelled() => Err(DISPLACED),
+        () = connection.closing.cancelled() => Err(EVICTED),
+        () = permit.lost.cancelled() => Err(EVICTED),
     }
 }
 
 /// Returns an immediate response if the request head shows that this is not a valid API call: a
 /// request from a web page, an unsupported body encoding, or `OPTIONS *`.
-fn by_head(head: &Parts, format: Format) -> Option<Response<ResponseBody>> {
+fn early_response(head: &Parts, format: Format) -> Option<Response<ResponseBody>> {
     let refuse = |status: Status| ResponseBody::error(format, &status, false);
     if head.headers.contains_key(ORIGIN) {
         let status = Status::fixed(PERMISSION_DENIED, "paxos: web pages may not use etcd's API");
@@ -173,7 +173,7 @@ fn method_at(format: Format, path: &str) -> Result<Method, Status> {
     };
     Method::ALL.iter().copied().find(fits).ok_or_else(|| {
         let lower = path.to_ascii_lowercase();
-        match ELSEWHERE.iter().find(|(part, _)| lower.contains(part)) {
+        match UNSUPPORTED_HINTS.iter().find(|(part, _)| lower.contains(part)) {
             Some((_, hint)) => Status::new(UNIMPLEMENTED, format!("paxos: not served; {hint}")),
             None if format == Format::Json && rest.is_none() => {
                 Status::fixed(NOT_FOUND, "Not Found")
@@ -185,16 +185,22 @@ fn method_at(format: Format, path: &str) -> Result<Method, Status> {
 
 /// Returns whether `method` can be called without a login. `MemberList` is included because
 /// Patroni, a PostgreSQL failover manager, calls it before logging in.
-fn is_open(method: Method) -> bool {
+fn needs_no_login(method: Method) -> bool {
     use Method::{AuthStatus, Authenticate, HealthCheck, MemberList};
     matches!(method, Authenticate | AuthStatus | MemberList | HealthCheck)
 }
 
 /// Returns the memory account to which a request for `method` is charged.
-fn account<'a>(connection: &'a Connection, share: &'a Share, method: Method) -> &'a Arc<Account> {
+fn account<'a>(
+    connection: &'a Connection,
+    share: &'a UserResources,
+    method: Method,
+) -> &'a Arc<Account> {
     match method {
-        Method::KeepAlive | Method::Revoke | Method::Unlock | Method::Resign => &share.of_holders,
-        _ if is_open(method) => &connection.of_strangers,
+        Method::KeepAlive | Method::Revoke | Method::Unlock | Method::Resign => {
+            &share.lease_requests
+        }
+        _ if needs_no_login(method) => &connection.anonymous,
         _ => &share.requests,
     }
 }
@@ -206,18 +212,18 @@ async fn admit(
     method: Method,
     headers: &HeaderMap,
     needs_leader: bool,
-) -> Result<(Arc<Share>, Option<Arc<Loan>>), Status> {
-    let etcd = match connection.door.guard.as_ref().filter(|_| !is_open(method)) {
+) -> Result<(Arc<UserResources>, Option<Arc<Loan>>), Status> {
+    let etcd = match connection.listener.auth.as_ref().filter(|_| !needs_no_login(method)) {
         Some(guard) => Box::pin(guard.check(connection, headers)).await?,
-        None => Arc::clone(&connection.door.etcd),
+        None => Arc::clone(&connection.listener.etcd),
     };
-    let (share, waits) = (connection.share(etcd), &connection.door.waits);
+    let (share, waits) = (connection.share(etcd), &connection.listener.waits);
     let etcd = &share.etcd;
     if !account(connection, &share, method).has_capacity() {
         return Err(etcd.refuse(Resource::RequestMemory));
     }
     let waiting = account(connection, &share, method).charge(CALL_BYTES);
-    until_served(etcd, method, needs_leader).await?;
+    wait_until_ready(etcd, method, needs_leader).await?;
     drop(waiting);
     let permit = match method {
         Method::Watch | Method::Observe | Method::Lock | Method::Campaign => {
@@ -235,13 +241,13 @@ async fn admit(
 /// Rejects a call if the sidecar is not ready yet, or if the call requires a leader and there is
 /// none. Before a streaming call is rejected, it waits a while for the sidecar to become ready,
 /// because its client would react to the rejection by retrying immediately.
-async fn until_served(etcd: &Etcd, method: Method, needs_leader: bool) -> Result<(), Status> {
+async fn wait_until_ready(etcd: &Etcd, method: Method, needs_leader: bool) -> Result<(), Status> {
     // Serve `Authenticate` even if the sidecar is not ready. etcd's Go client logs in before
     // resuming a stream, and abandons the stream if the login fails.
     let needs_keys =
         !matches!(method, Method::HealthCheck | Method::HealthWatch | Method::Authenticate);
     let mut since = None;
-    while needs_keys && etcd.waits_for().is_some() {
+    while needs_keys && etcd.unready_reason().is_some() {
         if needs_leader || !method.is_stream() {
             return Err(Status::NO_LEADER);
         } else if since.get_or_insert_with(Instant::now).elapsed() >= TIMEOUT
@@ -257,7 +263,7 @@ async fn until_served(etcd: &Etcd, method: Method, needs_leader: bool) -> Result
 /// Replaces etcd's "too many requests" error with `Unavailable` for `Watch`, and for the
 /// `Authenticate` call that precedes a watch. On "too many requests", etcd's Go client would close
 /// its watches permanently, although the overload is temporary. On `Unavailable`, it retries.
-fn passing(status: Status, method: Method, format: Format) -> Status {
+fn make_retryable(status: Status, method: Method, format: Format) -> Status {
     const OVERLOADED: Status = Status::fixed(UNAVAILABLE, "paxos: too many requests");
     let ends_watches =
         format == Format::Grpc && matches!(method, Method::Watch | Method::Authenticate);
@@ -275,14 +281,14 @@ async fn lost(permit: Option<&Loan>) {
 
 async fn stream(
     (call, permit): (InUse, Option<Arc<Loan>>),
-    share: Arc<Share>,
+    share: Arc<UserResources>,
     method: Method,
     needs_leader: bool,
     mut input: Input,
     sink: Sink,
 ) {
     let (connection, etcd) = (Arc::clone(&call.0), &share.etcd);
-    let displaced = connection.closing.child_token();
+    let evicted = connection.closing.child_token();
     // A keep-alive stream can run without a wait permit. In that case its connection counts as idle
     // between renewals, and can be evicted in favour of a new connection.
     let in_use = permit.is_some().then_some(call);
@@ -294,7 +300,7 @@ async fn stream(
         }
     };
     let serving = match method {
-        Method::Watch => watch::serve(etcd, &mut input, &sink, &displaced).boxed(),
+        Method::Watch => watch::serve(etcd, &mut input, &sink, &evicted).boxed(),
         Method::KeepAlive => etcd.keep_alive(&connection, &mut input, &sink).boxed(),
         Method::HealthWatch => etcd.watch_health(&mut input, &sink).boxed(),
         _ => async { etcd.observe(input.next().await?.unwrap_or_default(), &sink).await }.boxed(),
@@ -303,14 +309,15 @@ async fn stream(
     let status = tokio::select! {
         ended = serving => ended.err().unwrap_or(Status::SUCCESS),
         () = sink.closed() => Status::CANCELLED,
-        _ = displaced.run_until_cancelled(losing) => DISPLACED,
+        _ = evicted.run_until_cancelled(losing) => EVICTED,
         () = etcd.stop.cancelled() => Status::STOPPED,
         () = etcd.revoked.cancelled() => USER_CHANGED,
         _ = has_leader.wait_for(|has| !has), if needs_leader => Status::NO_LEADER,
     };
     let is_unexpected = status == Status::NO_LEADER && !needs_leader;
-    let is_passing = is_unexpected || (status == Status::DENIED && etcd.is_cut_off());
-    let status = if is_passing { Status::NOT_SERVED } else { passing(status, method, sink.format) };
+    let is_transient = is_unexpected || (status == Status::DENIED && etcd.is_key_rejected());
+    let status =
+        if is_transient { Status::NOT_SERVED } else { make_retryable(status, method, sink.format) };
     if status == Status::NOT_SERVED {
         // Delay the error, because some clients retry without backoff.
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -342,13 +349,13 @@ fn reply_charged<'a, R: Message, A: Message, F: Future<Output = Result<A, Status
 
 async fn serve_one(
     connection: &Connection,
-    share: &Share,
+    share: &UserResources,
     method: Method,
     headers: &HeaderMap,
     format: Format,
     input: &mut Input,
 ) -> Result<Vec<u8>, Status> {
-    let (door, etcd, memory) = (&connection.door, &share.etcd, &share.responses);
+    let (listener, etcd, memory) = (&connection.listener, &share.etcd, &share.responses);
     let call = (format, input);
     let serving = match method {
         Method::Range => reply(call, |it| etcd.range(it, memory)),
@@ -372,17 +379,17 @@ async fn serve_one(
             reply(call, |it| etcd.wait_for_space(memory).and_then(|()| etcd.leader(it)))
         }
         Method::Resign => reply(call, |it| etcd.resign(it)),
-        Method::Status => reply(call, |it| etcd.status(it, door)),
+        Method::Status => reply(call, |it| etcd.status(it, listener)),
         Method::Alarm => reply(call, |it| etcd.alarm(it)),
         Method::Hash | Method::HashKv => reply(call, |it| etcd.hash(it)),
-        Method::MoveLeader => reply(call, |it| async { etcd.move_leader(it, door) }),
-        Method::Authenticate => reply(call, |it| gate::authenticate(connection, it)),
+        Method::MoveLeader => reply(call, |it| async { etcd.move_leader(it, listener) }),
+        Method::Authenticate => reply(call, |it| auth::authenticate(connection, it)),
         Method::HealthCheck => reply(call, |it| etcd.health(it)),
         Method::MemberList => return Ok(format.encode(&etcd.members(connection, headers))),
         Method::Defragment => return Ok(format.encode(&Done::default())),
         Method::AuthStatus => {
             let status =
-                AuthStatusResponse { header: etcd.header(), enabled: door.guard.is_some() };
+                AuthStatusResponse { header: etcd.header(), enabled: listener.auth.is_some() };
             return Ok(format.encode(&status));
         }
         Method::Watch | Method::KeepAlive | Method::Observe | Method::HealthWatch => {

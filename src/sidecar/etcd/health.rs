@@ -26,7 +26,7 @@ const SERVICE_UNKNOWN: i32 = 3;
 impl Etcd {
     async fn is_ready(&self, consistency: Consistency) -> Result<(), Failure> {
         self.run(Arc::default(), consistency).await?;
-        if let Some(message) = self.waits_for() {
+        if let Some(message) = self.unready_reason() {
             return Err(Failure::new(Code::NoQuorum, message, "ask again"));
         }
         Ok(())
@@ -37,7 +37,7 @@ impl Etcd {
     fn serves(&self) -> bool {
         *self.has_leader.borrow()
             && self.cluster.state().trouble.is_none()
-            && self.waits_for().is_none()
+            && self.unready_reason().is_none()
     }
 
     /// Serves the endpoint at `target`, or returns `None` if the path is unknown. These endpoints
@@ -52,7 +52,7 @@ impl Etcd {
         });
         let consistency = if is_local { Consistency::Local } else { Consistency::Linearizable };
         let is_ready = || self.is_ready(consistency);
-        let (is_well, text) = match target.path() {
+        let (is_healthy, text) = match target.path() {
             "/version" => {
                 (true, json!({"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION}).to_string())
             }
@@ -63,9 +63,9 @@ impl Etcd {
             },
             "/health" => {
                 let reason = Box::pin(is_ready()).await.err().map(|failure| failure.message);
-                let is_well = reason.is_none();
-                let (health, reason) = (is_well.to_string(), reason.unwrap_or_default());
-                (is_well, json!({"health": health, "reason": reason}).to_string())
+                let is_healthy = reason.is_none();
+                let (health, reason) = (is_healthy.to_string(), reason.unwrap_or_default());
+                (is_healthy, json!({"health": health, "reason": reason}).to_string())
             }
             "/metrics" => {
                 let of_etcd = Box::pin(self.series.render(&self.cluster, self.serves())).await;
@@ -78,7 +78,7 @@ impl Etcd {
             }
             _ => return None,
         };
-        let status = if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        let status = if is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         Some(ResponseBody::page(status, text))
     }
 

@@ -14,7 +14,7 @@
 //! * The sidecar polls its port. If etcd is still listening there, every import that is already
 //!   complete is stale.
 
-use super::tcp_port::{Holder, TcpPort};
+use super::tcp_port::{PortOwner, TcpPort};
 use super::{Etcd, TIMEOUT, member};
 use crate::etcd::serving;
 use crate::sidecar::etcd_settings::AwaitedImport;
@@ -139,13 +139,13 @@ impl StaleImports {
     /// ports.
     async fn observe(&mut self, complete: &[String], ports: &[TcpPort]) -> bool {
         let holders = join_all(ports.iter().map(TcpPort::holder)).await;
-        let sees_etcd = holders.contains(&Holder::Etcd);
-        if !sees_etcd && holders.contains(&Holder::ServingSidecar) {
+        let sees_etcd = holders.contains(&PortOwner::Etcd);
+        if !sees_etcd && holders.contains(&PortOwner::ServingSidecar) {
             self.set(Stale::NONE);
         } else {
             self.set(self.stale.after(complete, sees_etcd));
         }
-        holders.iter().all(|holder| *holder == Holder::ThisSidecar)
+        holders.iter().all(|holder| *holder == PortOwner::ThisSidecar)
     }
 }
 

@@ -62,7 +62,7 @@ impl Etcd {
         Contend { name, mut lease, value }: Contend,
         charge: Charge,
     ) -> Result<LeaderKey, Status> {
-        self.begin().await?;
+        self.ensure_first_revision().await?;
         if lease == 0 {
             lease = self.grant(GrantRequest { ttl: OWN_LEASE_SECONDS, id: 0 }).await?.id;
         }

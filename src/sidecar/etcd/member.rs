@@ -2,7 +2,7 @@
 //! etcd member.
 
 use super::requests::{key_value, positive};
-use super::server::{Connection, Door};
+use super::server::{Connection, ListenerState};
 use super::{Etcd, RAFT_TERM, TIMEOUT};
 use crate::etcd::members::member_url;
 use crate::etcd::messages::{
@@ -41,14 +41,15 @@ pub(super) fn id_of(url: &str) -> u64 {
 /// listener has no configured URL to advertise and is bound to a wildcard address such as
 /// `0.0.0.0`, which is useless to clients. Returns `None` for all other listeners.
 fn reached_url(
-    Connection { door, visitor, .. }: &Connection,
+    Connection { listener, client_info, .. }: &Connection,
     headers: &HeaderMap,
 ) -> Option<String> {
-    let (scheme, address) = door.url.split_once("://").filter(|_| door.members.is_empty())?;
+    let (scheme, address) =
+        listener.url.split_once("://").filter(|_| listener.members.is_empty())?;
     address.parse::<SocketAddr>().ok().filter(|it| it.ip().is_unspecified())?;
     // Prefer the HTTP/1.1 `Host` header, which is correct even behind NAT.
     let named = headers.get(HOST).and_then(|it| it.to_str().ok());
-    let (host, port) = visitor.reached.as_ref()?;
+    let (host, port) = client_info.reached.as_ref()?;
     named
         .and_then(|it| member_url(&format!("{scheme}://{it}")))
         .or_else(|| Some(format!("{scheme}://{host}:{port}")))
@@ -56,28 +57,33 @@ fn reached_url(
 
 impl Etcd {
     /// Returns the ids and URLs of the etcd members that are shown to clients of the listener
-    /// `door`. The sidecar presents the first of these members as the leader.
-    fn members_at<'a>(&self, door: &'a Door) -> Vec<(u64, &'a str)> {
-        match &door.members[..] {
-            [] => vec![(self.member_id(), &door.url)],
+    /// `listener`. The sidecar presents the first of these members as the leader.
+    fn members_at<'a>(&self, listener: &'a ListenerState) -> Vec<(u64, &'a str)> {
+        match &listener.members[..] {
+            [] => vec![(self.member_id(), &listener.url)],
             urls => urls.iter().map(|url| (id_of(url), url.as_str())).collect(),
         }
     }
 
     pub(super) fn members(&self, at: &Connection, headers: &HeaderMap) -> MemberListResponse {
-        let (door, reached) = (&*at.door, reached_url(at, headers));
+        let (listener, reached) = (&*at.listener, reached_url(at, headers));
         let member = |(id, url): (u64, &str)| {
-            let host = url.split_once("://").map(|it| it.1).filter(|_| !door.members.is_empty());
+            let host =
+                url.split_once("://").map(|it| it.1).filter(|_| !listener.members.is_empty());
             let url = reached.as_deref().unwrap_or(url);
             let (name, urls) = (host.unwrap_or("paxos").to_owned(), vec![url.to_owned()]);
             // A sidecar has no peer port, but some clients expect every member to have a peer URL.
             Member { id, name, peer_urls: urls.clone(), client_urls: urls }
         };
-        let members = self.members_at(door).into_iter().map(member).collect();
+        let members = self.members_at(listener).into_iter().map(member).collect();
         MemberListResponse { header: self.header(), members }
     }
 
-    pub(super) async fn status(&self, _: Empty, door: &Door) -> Result<StatusResponse, Status> {
+    pub(super) async fn status(
+        &self,
+        _: Empty,
+        listener: &ListenerState,
+    ) -> Result<StatusResponse, Status> {
         let status = self.cluster.query(&self.tenant, Verb::Status, TIMEOUT).await?.json;
         let has_leader = !status["leader"].is_null();
         let (bytes, slot) = (&status["store"]["bytes"], |name: &str| status[name].as_u64());
@@ -87,7 +93,7 @@ impl Etcd {
             version: VERSION.to_owned(),
             db_size: bytes.as_i64().unwrap_or(0),
             db_size_in_use: bytes.as_i64().unwrap_or(0),
-            leader: if has_leader { self.members_at(door)[0].0 } else { 0 },
+            leader: if has_leader { self.members_at(listener)[0].0 } else { 0 },
             raft_index: slot("chosen_slot").unwrap_or(0),
             raft_applied_index: slot("applied_slot").unwrap_or(0),
             raft_term: RAFT_TERM,
@@ -116,7 +122,7 @@ impl Etcd {
     /// differs from the hash that etcd would compute.
     pub(super) async fn hash(&self, request: AtRevision) -> Result<HashResponse, Status> {
         let _permit = self.large_response_permit().await?;
-        self.begin().await?;
+        self.ensure_first_revision().await?;
         let mut pages = Pages::new(KeyRange::prefix(""), positive(request.revision));
         let (cluster, mut hash) = (self.cluster_handle(), crc32c::crc32c(b"keys"));
         while let Some(items) = pages.next(&cluster).await? {
@@ -134,9 +140,9 @@ impl Etcd {
     pub(super) fn move_leader(
         &self,
         request: MoveLeaderRequest,
-        door: &Door,
+        listener: &ListenerState,
     ) -> Result<Done, Status> {
-        if request.target_id != self.members_at(door)[0].0 {
+        if request.target_id != self.members_at(listener)[0].0 {
             return Err(Status::BAD_TRANSFEREE);
         }
         Ok(Done::default())

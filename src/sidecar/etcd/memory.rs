@@ -33,7 +33,7 @@ pub(super) fn reserve_bytes(connections_max: usize) -> usize {
 
 /// Each connection has a separate reserve for requests that renew a lease or release a lock. Its
 /// size is this number times the result of `reserve_bytes`.
-pub(super) const HOLDER_RESERVES: usize = 2;
+pub(super) const LEASE_RESERVES: usize = 2;
 
 /// The limit for the unread responses of one stream. It is enough for a few pages of watch events.
 pub(super) const STREAM_BYTES: usize = 1 << 20;
@@ -45,8 +45,8 @@ pub(super) const WATCH_BYTES: usize = 2 << 10;
 
 /// The limits for unauthenticated calls on a port that requires authentication. They have a
 /// separate account, so they cannot use up the memory of authenticated calls.
-pub(super) const STRANGERS: Limits = Limits { connection: 16 << 20, sidecar: 32 << 20 };
+pub(super) const ANONYMOUS: Limits = Limits { connection: 16 << 20, sidecar: 32 << 20 };
 
 /// The memory guaranteed to each connection for unauthenticated calls. It is enough for a few
 /// calls.
-pub(super) const STRANGER_BYTES: usize = 64 << 10;
+pub(super) const ANONYMOUS_BYTES: usize = 64 << 10;

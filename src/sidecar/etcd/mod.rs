@@ -4,10 +4,11 @@
 //! The cluster's store has the same data model as etcd, so the sidecar only translates requests and
 //! holds no authoritative state.
 //!
-//! * [`doors`] opens the listeners: a Unix socket and each [`tcp_port`]. [`tls`] performs TLS
+//! * [`listeners`] opens the listeners: a Unix socket and each [`tcp_port`]. [`tls`] performs TLS
 //!   handshakes with the certificates loaded by [`tls_files`].
-//! * [`gate`] authenticates clients against a shared token or a list of [`users`], and [`delays`]
-//!   rate-limits failed logins. [`import`] rejects calls until a migration from etcd is complete.
+//! * [`auth`] authenticates clients against a shared token or a list of [`users`], and
+//!   [`login_limit`] rate-limits failed logins. [`import`] rejects calls until a migration from
+//!   etcd is complete.
 //! * [`server`] accepts connections, [`calls`] admits and routes each call, and [`bodies`] reads
 //!   and writes its messages. [`authority`] fixes a header that some clients get wrong.
 //! * [`memory`] defines the memory limits, and [`share`] tracks the resources that one user holds
@@ -17,17 +18,17 @@
 //! * [`watch`], [`leases`], [`locks`], [`member`] and [`health`] implement the other services.
 //!   [`series`] exports metrics under etcd's names.
 
+mod auth;
 mod authority;
 mod bodies;
 mod calls;
-mod delays;
-mod doors;
-mod gate;
 mod health;
 mod import;
 mod kv;
 mod leases;
+mod listeners;
 mod locks;
+mod login_limit;
 mod member;
 mod memory;
 mod pages;
@@ -42,8 +43,8 @@ mod users;
 mod watch;
 mod watcher;
 
-pub(super) use doors::open;
-pub(super) use gate::Token;
+pub(super) use auth::Token;
+pub(super) use listeners::open;
 pub use requests::translates;
 
 use super::cluster::Cluster;
@@ -118,14 +119,14 @@ pub(super) struct Etcd {
     cluster: Arc<Cluster>,
     limiter: Arc<RequestLimiter>,
     metrics: Arc<Metrics>,
-    series: Arc<series::Series>,
+    series: Arc<series::EtcdMetrics>,
     stop: CancellationToken,
     has_leader: tokio::sync::watch::Sender<bool>,
     /// Counts the completed requests that needed a quorum. As long as the count keeps increasing,
     /// the cluster has a quorum.
     served: Arc<AtomicU64>,
     requests: Arc<Account>,
-    strangers: Arc<Account>,
+    anonymous: Arc<Account>,
     responses: Arc<Account>,
     watches: Arc<Loans>,
     large_responses: Arc<Pool>,
@@ -151,7 +152,7 @@ impl Etcd {
             series: Arc::default(),
             served: Arc::default(),
             requests: Account::new(memory::REQUESTS.sidecar),
-            strangers: Account::new(memory::STRANGERS.sidecar),
+            anonymous: Account::new(memory::ANONYMOUS.sidecar),
             responses: Account::new(memory::RESPONSES.sidecar),
             watches: Loans::new(Resource::Watches, WATCHES_MAX),
             large_responses: Pool::new(Resource::LargeMessages, LARGE_RESPONSES_MAX),
@@ -191,7 +192,7 @@ impl Etcd {
     }
 
     /// Monitors whether the cluster has a quorum and updates `has_leader`, until the sidecar stops.
-    pub(super) async fn follow_quorum(self: Arc<Etcd>) {
+    pub(super) async fn monitor_quorum(self: Arc<Etcd>) {
         let (mut logged, mut unserved) = (None, 0);
         let trying = async {
             loop {
@@ -241,7 +242,7 @@ impl Etcd {
         let mut write = matches!(effect, Effect::Write { .. }).then(|| self.series.begin_write());
         let sending = async {
             let _permit = self.limiter.wait(&self.tenant, &request, QUEUE_WAIT_MAX).await?;
-            self.begin().await?;
+            self.ensure_first_revision().await?;
             let left = TIMEOUT.saturating_sub(started.elapsed());
             let result =
                 keys::send_as(&self.cluster, self.user.as_deref(), &mut request.into(), left).await;
@@ -272,7 +273,7 @@ impl Etcd {
 
     /// Advances an empty store to revision 1. An empty etcd starts at revision 1, and Kubernetes
     /// rejects revision 0.
-    async fn begin(&self) -> Result<(), Failure> {
+    async fn ensure_first_revision(&self) -> Result<(), Failure> {
         for request in [Request::txn(Txn::default()), Request::Begin] {
             if self.revision() == 0 {
                 Box::pin(keys::send(&self.cluster, &mut request.into(), TIMEOUT)).await?;
@@ -310,12 +311,12 @@ impl Etcd {
 
     /// Returns whether the nodes reject the sidecar's own credentials. In that case a `denied`
     /// error does not mean that the user lacks a permission.
-    fn is_cut_off(&self) -> bool {
+    fn is_key_rejected(&self) -> bool {
         self.cluster.client_for(self.user.as_deref()).is_refused()
     }
 
     /// Returns the reason why the sidecar cannot serve calls yet, or `None` if it is ready.
-    fn waits_for(&self) -> Option<&'static str> {
+    fn unready_reason(&self) -> Option<&'static str> {
         if self.awaits_import.load(Ordering::Acquire) {
             return Some("this sidecar waits for an import from etcd");
         }

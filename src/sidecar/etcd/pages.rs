@@ -25,7 +25,7 @@ const FURTHER_BYTES_MAX: usize = 128 << 20;
 
 /// A position within a transaction: the revisions before and after the transaction, and the keys
 /// written by the operations so far.
-struct Point {
+struct TxnPosition {
     revisions: (u64, u64),
     written: Vec<KeyRange>,
     /// The bytes fetched for the current operation. This includes items that are later discarded
@@ -33,7 +33,7 @@ struct Point {
     bytes: usize,
 }
 
-impl Point {
+impl TxnPosition {
     /// Filters `items`, which must be sorted by key. If `written` is true, keeps the items that
     /// earlier operations wrote. If it is false, keeps all other items.
     fn retain(&self, items: &mut Vec<Item>, written: bool) {
@@ -86,13 +86,13 @@ impl Etcd {
         revisions: (u64, u64),
     ) -> Result<(), Failure> {
         let (mut path, mut point) =
-            (Vec::new(), Point { revisions, written: Vec::new(), bytes: 0 });
+            (Vec::new(), TxnPosition { revisions, written: Vec::new(), bytes: 0 });
         let (mut largest, mut further) = (0, 0);
         flatten(operations, results, &mut path);
         for pair in path {
             match pair {
                 (Op::Get(read), OpResult::Get(found)) => {
-                    self.read_on(read, found, &mut point).await?
+                    self.read_remainder(read, found, &mut point).await?
                 }
                 (Op::Put { key, previous: is_wanted, .. }, OpResult::Put { previous }) => {
                     let keys = KeyRange::Key(key.clone());
@@ -126,11 +126,11 @@ impl Etcd {
         Ok(())
     }
 
-    async fn read_on(
+    async fn read_remainder(
         &self,
         read: &RangeRead,
         found: &mut Items,
-        point: &mut Point,
+        point: &mut TxnPosition,
     ) -> Result<(), Failure> {
         let limit = read.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
         if !found.more || found.items.len() >= limit {
@@ -158,7 +158,11 @@ impl Etcd {
 
     /// Reads a range in key order, as an operation at `point` saw it. May return more items than
     /// `read.limit`.
-    async fn read_at(&self, read: RangeRead, point: &mut Point) -> Result<Vec<Item>, Failure> {
+    async fn read_at(
+        &self,
+        read: RangeRead,
+        point: &mut TxnPosition,
+    ) -> Result<Vec<Item>, Failure> {
         let (before, after) = point.revisions;
         if read.revision.is_some() || point.written.is_empty() {
             let revision = read.revision.or(Some(before));

@@ -36,7 +36,7 @@ const CODES: [&str; 17] = [
 ];
 
 #[derive(Default)]
-pub(super) struct Series {
+pub(super) struct EtcdMetrics {
     /// The number of completed calls, indexed by method and status code.
     handled: [[AtomicU64; CODES.len()]; Method::ALL.len()],
     failed_writes: AtomicU64,
@@ -58,7 +58,7 @@ struct Seen {
 /// Tracks a write in progress. If this guard is dropped before the outcome is known, for example
 /// because the client cancelled the call, the write is counted as failed.
 pub(super) struct Write<'a> {
-    series: &'a Series,
+    series: &'a EtcdMetrics,
     pub(super) has_outcome: bool,
 }
 
@@ -79,7 +79,7 @@ fn family(name: &str, help: &str) -> String {
     format!("# HELP {name} {help}\n# TYPE {name} {kind}\n")
 }
 
-impl Series {
+impl EtcdMetrics {
     fn seen(&self) -> MutexGuard<'_, Seen> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }

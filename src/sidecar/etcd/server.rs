@@ -1,16 +1,16 @@
 //! Accepts the connections of etcd's clients: HTTP/2 for gRPC, and HTTP/1.1 for the JSON gateway.
 
+use super::auth::{Authenticator, ClientInfo, IdentifyingListener};
 use super::authority::AnyAuthority;
 use super::bodies::ResponseBody;
-use super::gate::{Entrance, Guard, Visitor};
-use super::memory::{Account, CALL_BYTES, Charge, STRANGER_BYTES, STRANGERS};
-use super::share::Share;
+use super::memory::{ANONYMOUS, ANONYMOUS_BYTES, Account, CALL_BYTES, Charge};
+use super::share::UserResources;
 use super::{Etcd, calls};
 use crate::api::connections::{Connections, HttpPermit};
 use crate::api::http::peer::{Filler, Peer};
 use crate::api::http::{Grace, UNBUFFERED, with_header};
 use crate::etcd::status::Status;
-use crate::sidecar::waits::Waits;
+use crate::sidecar::waits::WaitPermits;
 use crate::tenants::Resource;
 use crate::tenants::loans::Loans;
 use futures::future::BoxFuture;
@@ -44,53 +44,53 @@ const HEAD_BYTES_MAX: u32 = 16 << 10;
 
 /// How long calls in progress may take to finish at shutdown. This is longer than the request
 /// timeout.
-const STOP_MAX: Duration = Duration::from_secs(8);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The delay after a failed `accept`. If file descriptors have run out, an immediate retry would
 /// fail too.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The state of one listener, which is a Unix socket or a TCP port.
-pub(super) struct Door {
+pub(super) struct ListenerState {
     pub(super) etcd: Arc<Etcd>,
     /// The URL of this listener.
     pub(super) url: String,
     /// The URLs to report as the etcd member list. If empty, the listener reports only itself.
     pub(super) members: Vec<String>,
     /// Authenticates clients. `None` if the listener requires no login.
-    pub(super) guard: Option<Arc<Guard>>,
-    pub(super) waits: Waits,
+    pub(super) auth: Option<Arc<Authenticator>>,
+    pub(super) waits: WaitPermits,
     pub(super) connections: Arc<Connections>,
     /// Permits that divide the listener's connections fairly among users. A connection beyond its
     /// user's share gets no permit. It is still served, but is closed when a new client has to wait
     /// for a free connection.
-    pub(super) of_users: Arc<Loans>,
+    pub(super) user_permits: Arc<Loans>,
 }
 
-impl Door {
+impl ListenerState {
     pub(super) fn new(
         etcd: Arc<Etcd>,
         url: String,
         members: Vec<String>,
-        guard: Option<Arc<Guard>>,
+        guard: Option<Arc<Authenticator>>,
         connections_max: usize,
-    ) -> Door {
-        let waits = Waits::within(connections_max);
-        let of_users = Loans::new(Resource::Connections, waits.connections_of_users());
+    ) -> ListenerState {
+        let waits = WaitPermits::within(connections_max);
+        let user_permits = Loans::new(Resource::Connections, waits.connections_of_users());
         let connections = Connections::new(waits.connections_max());
-        Door { etcd, url, members, guard, waits, connections, of_users }
+        ListenerState { etcd, url, members, auth: guard, waits, connections, user_permits }
     }
 }
 
 /// The state shared by all calls on one connection.
 pub(super) struct Connection {
-    pub(super) door: Arc<Door>,
-    pub(super) visitor: Visitor,
+    pub(super) listener: Arc<ListenerState>,
+    pub(super) client_info: ClientInfo,
     may_half_close: bool,
-    shares: Mutex<Vec<Arc<Share>>>,
+    shares: Mutex<Vec<Arc<UserResources>>>,
     /// Tracks and limits the memory used by calls that have no login, or whose login has not been
     /// verified yet.
-    pub(super) of_strangers: Arc<Account>,
+    pub(super) anonymous: Arc<Account>,
     permit: HttpPermit,
     calls: Mutex<usize>,
     /// Cancel this token to close the connection gracefully. Streaming calls, such as watches, are
@@ -103,34 +103,34 @@ pub(super) struct Connection {
 impl Connection {
     /// Returns whether the client is authenticated, by a certificate or a valid login. Always true
     /// on a listener that requires no login.
-    fn is_proven(&self) -> bool {
-        let Visitor { has_certificate, login, .. } = &self.visitor;
-        self.door.guard.is_none() || *has_certificate || login.load().is_some()
+    fn is_authenticated(&self) -> bool {
+        let ClientInfo { has_certificate, login, .. } = &self.client_info;
+        self.listener.auth.is_none() || *has_certificate || login.load().is_some()
     }
 
-    /// Counts the memory of an unauthenticated call against `of_strangers`, or fails if the limit
+    /// Counts the memory of an unauthenticated call against `anonymous`, or fails if the limit
     /// has been reached. The amount includes headers of the maximum size, because the call keeps
     /// its headers in memory while it waits for authentication.
-    pub(super) fn charge_stranger(&self) -> Result<Charge, Status> {
-        let charge = || self.of_strangers.charge(CALL_BYTES + HEAD_BYTES_MAX as usize);
-        self.of_strangers.has_capacity().then(charge).ok_or(Status::TOO_MANY_REQUESTS)
+    pub(super) fn charge_anonymous(&self) -> Result<Charge, Status> {
+        let charge = || self.anonymous.charge(CALL_BYTES + HEAD_BYTES_MAX as usize);
+        self.anonymous.has_capacity().then(charge).ok_or(Status::TOO_MANY_REQUESTS)
     }
 
     /// Returns the resources that `user` holds on this connection, creating the entry on first use.
-    pub(super) fn share(&self, user: Arc<Etcd>) -> Arc<Share> {
+    pub(super) fn share(&self, user: Arc<Etcd>) -> Arc<UserResources> {
         let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = shares.iter().find(|share| Arc::ptr_eq(&share.etcd, &user)) {
             return Arc::clone(known);
         }
         shares.retain(|share| !share.etcd.revoked.is_cancelled());
-        let share = Arc::new(Share::new(user, self));
+        let share = Arc::new(UserResources::new(user, self));
         shares.push(Arc::clone(&share));
         share
     }
 
     /// Resolves when the connection must stop accepting calls.
     async fn must_close(&self) {
-        self.door.etcd.stop.run_until_cancelled(self.closing.cancelled()).await;
+        self.listener.etcd.stop.run_until_cancelled(self.closing.cancelled()).await;
     }
 }
 
@@ -144,7 +144,7 @@ pub(super) struct InUse(pub(super) Arc<Connection>, bool);
 impl InUse {
     /// Registers a call. Returns `None` if the connection has just been evicted.
     pub(super) fn of(connection: Arc<Connection>) -> Option<InUse> {
-        if !connection.is_proven() {
+        if !connection.is_authenticated() {
             return Some(InUse(connection, false));
         }
         let mut calls = connection.calls.lock().unwrap_or_else(PoisonError::into_inner);
@@ -177,9 +177,9 @@ impl Drop for InUse {
 }
 
 /// Accepts connections until the sidecar stops, and then waits for the calls in progress.
-pub(super) async fn serve<L: Entrance>(listener: L, door: Door) {
-    let (connections, door) = (Arc::clone(&door.connections), Arc::new(door));
-    let (etcd, stop) = (&door.etcd, &door.etcd.stop);
+pub(super) async fn serve<L: IdentifyingListener>(listener: L, state: ListenerState) {
+    let (connections, state) = (Arc::clone(&state.connections), Arc::new(state));
+    let (etcd, stop) = (&state.etcd, &state.etcd.stop);
     loop {
         let accepting = listener.accept();
         let stream = match stop.run_until_cancelled(accepting).await {
@@ -194,11 +194,11 @@ pub(super) async fn serve<L: Entrance>(listener: L, door: Door) {
         let Some(permit) = stop.run_until_cancelled(connections.enter()).await else { break };
         permit.set_idle_after(Grace::FOR_WRITES.before_first);
         let connection = Connection {
-            door: Arc::clone(&door),
-            visitor: L::visitor(&stream),
+            listener: Arc::clone(&state),
+            client_info: L::client_info(&stream),
             may_half_close: L::MAY_HALF_CLOSE,
             shares: Mutex::default(),
-            of_strangers: etcd.strangers.part(STRANGERS.connection, STRANGER_BYTES),
+            anonymous: etcd.anonymous.part(ANONYMOUS.connection, ANONYMOUS_BYTES),
             permit,
             calls: Mutex::default(),
 
@@ -206,15 +206,23 @@ pub(super) async fn serve<L: Entrance>(listener: L, door: Door) {
             cut: CancellationToken::new(),
         };
         let distrusted = listener.distrusted(&stream);
-        tokio::spawn(attend(Peer::new(stream, L::HIDES_CLOSE), Arc::new(connection), distrusted));
+        tokio::spawn(serve_connection(
+            Peer::new(stream, L::HIDES_CLOSE),
+            Arc::new(connection),
+            distrusted,
+        ));
     }
     drop(listener);
     connections.ended().await;
 }
 
 /// Serves a connection until it closes or is evicted.
-async fn attend(peer: Peer, connection: Arc<Connection>, distrusted: BoxFuture<'static, ()>) {
-    let etcd = &connection.door.etcd;
+async fn serve_connection(
+    peer: Peer,
+    connection: Arc<Connection>,
+    distrusted: BoxFuture<'static, ()>,
+) {
+    let etcd = &connection.listener.etcd;
     let serving = async {
         tokio::select! {
             biased;
@@ -280,7 +288,7 @@ async fn serve_http(peer: &Peer, connection: &Arc<Connection>) {
         ended = &mut serving => ended,
         () = connection.must_close() => {
             serving.as_mut().graceful_shutdown();
-            timeout(STOP_MAX, serving).await.unwrap_or(Ok(()))
+            timeout(SHUTDOWN_TIMEOUT, serving).await.unwrap_or(Ok(()))
         }
     };
     if let Err(error) = ended {

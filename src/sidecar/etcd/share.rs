@@ -8,10 +8,10 @@
 //!   new client).
 
 use super::Etcd;
-use super::memory::{Account, HOLDER_RESERVES, REQUESTS, RESPONSES, reserve_bytes};
-use super::server::{Connection, Door};
+use super::memory::{Account, LEASE_RESERVES, REQUESTS, RESPONSES, reserve_bytes};
+use super::server::{Connection, ListenerState};
 use crate::etcd::status::{Status, UNAVAILABLE};
-use crate::sidecar::waits::Waits;
+use crate::sidecar::waits::WaitPermits;
 use crate::tenants::Resource;
 use crate::tenants::activity::Activity;
 use crate::tenants::loans::Loan;
@@ -27,14 +27,14 @@ const STALL_MAX: Duration = Duration::from_secs(2);
 /// The gRPC status for a stream that is closed to free its permit for another user. Clients retry
 /// after this status. etcd's `no leader` error is not used for this purpose, because it would make
 /// the official etcd client give up.
-pub(super) const DISPLACED: Status =
+pub(super) const EVICTED: Status =
     Status::fixed(UNAVAILABLE, "paxos: the sidecar is full, and this user has its share");
 
-pub(super) struct Share {
+pub(super) struct UserResources {
     pub(super) etcd: Arc<Etcd>,
     pub(super) requests: Arc<Account>,
     /// The part of `requests` that is set aside for lease renewals and lock releases.
-    pub(super) of_holders: Arc<Account>,
+    pub(super) lease_requests: Arc<Account>,
     pub(super) responses: Arc<Account>,
     /// The single wait permit that all of the user's long-lived calls on this connection share.
     waiting: Mutex<Weak<Loan>>,
@@ -44,31 +44,31 @@ pub(super) struct Share {
     _watched: DropGuard,
 }
 
-impl Share {
-    pub(super) fn new(etcd: Arc<Etcd>, connection: &Connection) -> Share {
-        let Connection { door, closing, cut, .. } = connection;
-        let reserve = reserve_bytes(door.waits.connections_max());
+impl UserResources {
+    pub(super) fn new(etcd: Arc<Etcd>, connection: &Connection) -> UserResources {
+        let Connection { listener, closing, cut: abort, .. } = connection;
+        let reserve = reserve_bytes(listener.waits.connections_max());
         let requests = etcd.requests.part(REQUESTS.connection, reserve);
         let responses = etcd.responses.part(RESPONSES.connection, reserve);
         let (watched, protected) = (CancellationToken::new(), CancellationToken::new());
         if etcd.user.is_some() {
-            let keeping = hold_permit(Arc::clone(door), Arc::clone(&etcd), protected.clone());
+            let keeping = hold_permit(Arc::clone(listener), Arc::clone(&etcd), protected.clone());
             let (closing, removed) = (closing.clone(), etcd.removed.clone());
             tokio::spawn(watched.clone().run_until_cancelled_owned(async move {
                 removed.run_until_cancelled(keeping).await;
                 closing.cancel();
             }));
         }
-        let (unread, all) = (Arc::clone(&responses), Arc::clone(&door.etcd.responses));
-        let (tenant, cut) = (etcd.tenant.clone(), cut.clone());
+        let (unread, all) = (Arc::clone(&responses), Arc::clone(&listener.etcd.responses));
+        let (tenant, abort) = (etcd.tenant.clone(), abort.clone());
         tokio::spawn(watched.clone().run_until_cancelled_owned(async move {
             unread.stalled(reserve, STALL_MAX, || !all.has_capacity()).await;
             Activity::of(&tenant).evicted(Resource::Buffers);
-            cut.cancel();
+            abort.cancel();
         }));
-        Share {
+        UserResources {
             etcd,
-            of_holders: requests.part(REQUESTS.connection, HOLDER_RESERVES * reserve),
+            lease_requests: requests.part(REQUESTS.connection, LEASE_RESERVES * reserve),
             requests,
             responses,
             waiting: Mutex::default(),
@@ -78,20 +78,20 @@ impl Share {
     }
 
     /// Returns the existing wait permit, or acquires one if that is possible without waiting.
-    pub(super) fn try_wait(&self, waits: &Waits) -> Option<Arc<Loan>> {
+    pub(super) fn try_wait(&self, waits: &WaitPermits) -> Option<Arc<Loan>> {
         self.own_permit_or(|| waits.take_permit(&self.etcd.tenant))
     }
 
     /// Like `try_wait`, but waits briefly for a permit to become free.
-    pub(super) async fn wait(&self, waits: &Waits) -> Result<Arc<Loan>, Status> {
+    pub(super) async fn wait(&self, waits: &WaitPermits) -> Result<Arc<Loan>, Status> {
         if let Some(permit) = self.try_wait(waits) {
             return Ok(permit);
         }
         let entered = waits.enter(&self.etcd.tenant).await.ok();
         // Choose the error for the case that no permit became free. A logged-in user may be trying
-        // to reopen a stream that the sidecar closed earlier. Such a user gets `DISPLACED`, so that
+        // to reopen a stream that the sidecar closed earlier. Such a user gets `EVICTED`, so that
         // the client keeps retrying.
-        let refusal = if self.etcd.user.is_some() { DISPLACED } else { Status::TOO_MANY_REQUESTS };
+        let refusal = if self.etcd.user.is_some() { EVICTED } else { Status::TOO_MANY_REQUESTS };
         self.own_permit_or(|| entered).ok_or(refusal)
     }
 
@@ -115,8 +115,8 @@ impl Share {
 ///
 /// If the user already has a fair share of the connections, this connection may get no permit. It
 /// is still served in that case, until a new client has to wait because of the connection limit.
-async fn hold_permit(door: Arc<Door>, user: Arc<Etcd>, protected: CancellationToken) {
-    let mut permit = door.of_users.try_take(&user.tenant, CancellationToken::new());
+async fn hold_permit(listener: Arc<ListenerState>, user: Arc<Etcd>, protected: CancellationToken) {
+    let mut permit = listener.user_permits.try_take(&user.tenant, CancellationToken::new());
     loop {
         match &permit {
             Some(permit) => {
@@ -126,8 +126,8 @@ async fn hold_permit(door: Arc<Door>, user: Arc<Etcd>, protected: CancellationTo
             }
             None => Resource::Connections.count_full(),
         }
-        door.connections.contended().await;
-        permit = door.of_users.take(&user.tenant, CancellationToken::new());
+        listener.connections.contended().await;
+        permit = listener.user_permits.take(&user.tenant, CancellationToken::new());
         if permit.is_none() {
             return;
         }

@@ -26,7 +26,7 @@ const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const CONNECTIONS_MAX: u64 = 8192;
 
 /// The file descriptors reserved for handshakes, the other listeners, and connections to nodes.
-const FILES_KEPT: u64 = 768;
+const RESERVED_FILES: u64 = 768;
 
 /// The memory needed per connection. It covers the connection's buffers, and the minimum amount
 /// that every connection may use for requests and responses.
@@ -37,7 +37,7 @@ const CONNECTION_BYTES: u64 = 256 << 10;
 pub(super) fn connections_possible(ports: usize) -> usize {
     let limit = getrlimit(Resource::Nofile);
     let _else_it_stays = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-    let by_files = getrlimit(Resource::Nofile).current.map(|it| it.saturating_sub(FILES_KEPT));
+    let by_files = getrlimit(Resource::Nofile).current.map(|it| it.saturating_sub(RESERVED_FILES));
     let by_memory = crate::config::memory::of_process().map(|it| it / CONNECTION_BYTES);
     by_files
         .into_iter()
@@ -69,7 +69,7 @@ struct Sockets {
 
 /// The process that listens on a port.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Holder {
+pub(super) enum PortOwner {
     ThisSidecar,
     /// Another sidecar, which already serves the data that was imported from etcd.
     ServingSidecar,
@@ -106,7 +106,7 @@ impl TcpPort {
             }
             Err(error) if may_wait && error.kind() == AddrInUse => {
                 warn!(%address, "another process has the port of etcd's API; waiting for it");
-                port.began_with_etcd = port.holder().await == Holder::Etcd;
+                port.began_with_etcd = port.holder().await == PortOwner::Etcd;
             }
             Err(error) => return Err(cannot_listen(address, &error)),
         }
@@ -129,9 +129,9 @@ impl TcpPort {
     }
 
     /// Binds the port if it is free, and returns which process listens on it now.
-    pub(super) async fn holder(&self) -> Holder {
+    pub(super) async fn holder(&self) -> PortOwner {
         let holder = self.probe().await;
-        if holder != Holder::Etcd {
+        if holder != PortOwner::Etcd {
             return holder;
         }
         // Check again. A sidecar that is being killed may close its marker just before its port,
@@ -140,16 +140,16 @@ impl TcpPort {
         self.probe().await
     }
 
-    async fn probe(&self) -> Holder {
+    async fn probe(&self) -> PortOwner {
         let is_marked = self.is_marked();
-        match self.try_take().await {
-            Ok(_) => Holder::ThisSidecar,
-            Err(_) if is_marked => Holder::ServingSidecar,
-            Err(_) => Holder::Etcd,
+        match self.try_bind().await {
+            Ok(_) => PortOwner::ThisSidecar,
+            Err(_) if is_marked => PortOwner::ServingSidecar,
+            Err(_) => PortOwner::Etcd,
         }
     }
 
-    async fn try_take(&self) -> io::Result<&TcpListener> {
+    async fn try_bind(&self) -> io::Result<&TcpListener> {
         let _binding = self.sockets.binding.lock().await;
         if let Some(listener) = self.sockets.listener.get() {
             return Ok(listener);
@@ -159,9 +159,9 @@ impl TcpPort {
         Ok(self.sockets.listener.get_or_init(|| listener))
     }
 
-    async fn take(&self) -> io::Result<&TcpListener> {
+    async fn bind(&self) -> io::Result<&TcpListener> {
         loop {
-            match self.try_take().await {
+            match self.try_bind().await {
                 Err(error) if error.kind() == AddrInUse => {
                     tokio::time::sleep(BIND_RETRY_INTERVAL).await
                 }
@@ -177,7 +177,7 @@ impl Listener for TcpPort {
     const HIDES_CLOSE: bool = TcpListener::HIDES_CLOSE;
 
     async fn accept(&self) -> io::Result<TcpStream> {
-        let listener = self.take().await?;
+        let listener = self.bind().await?;
         loop {
             let stream = Listener::accept(listener).await?;
             let Ok(client) = stream.peer_addr() else { continue };

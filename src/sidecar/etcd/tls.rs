@@ -1,9 +1,9 @@
 //! A TLS listener for the etcd API, with a limit on concurrent handshakes.
 
-use super::gate::{Entrance, Visitor};
+use super::auth::{ClientInfo, IdentifyingListener};
 use super::server::ACCEPT_PAUSE;
 use super::tcp_port::TcpPort;
-use super::tls_files::Trust;
+use super::tls_files::LoadedTls;
 use crate::api::http::Listener;
 use crate::etcd::tls;
 use crate::etcd::x509::CertFields;
@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 /// The time limit for completing a TLS handshake and handing the connection over to the server.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A listener that yields connections after their TLS handshake has completed.
 pub(super) struct TlsListener {
@@ -36,12 +36,12 @@ pub(super) struct TlsListener {
     ///
     /// This receiver never marks an update as seen, and a clone inherits that state. A connection
     /// therefore also notices earlier updates, such as a revocation during its handshake.
-    trust: watch::Receiver<Trust>,
+    trust: watch::Receiver<LoadedTls>,
     _tasks: JoinSet<()>,
 }
 
 impl TlsListener {
-    pub(super) fn start(listener: TcpPort, trust: watch::Receiver<Trust>) -> TlsListener {
+    pub(super) fn start(listener: TcpPort, trust: watch::Receiver<LoadedTls>) -> TlsListener {
         let ((sender, finished), mut tasks) = (mpsc::channel(1), JoinSet::new());
         tasks.spawn(accept(listener, trust.clone(), sender));
         TlsListener { finished: Mutex::new(finished), trust, _tasks: tasks }
@@ -50,7 +50,7 @@ impl TlsListener {
 
 async fn accept(
     listener: TcpPort,
-    trust: watch::Receiver<Trust>,
+    trust: watch::Receiver<LoadedTls>,
     finished: mpsc::Sender<TlsStream<TcpStream>>,
 ) {
     let mut handshakes = Handshakes::default();
@@ -67,14 +67,14 @@ async fn accept(
         let permit = handshakes.enter(source_of(client.ip()));
         let (acceptor, finished) =
             (TlsAcceptor::from(Arc::clone(&trust.borrow().config)), finished.clone());
-        let shaking = async move {
+        let handshake = async move {
             match acceptor.accept(stream).await {
                 Ok(stream) => _ = finished.send(stream).await,
                 Err(error) => report(client, &error),
             }
         };
         tokio::spawn(async move {
-            permit.run_until_cancelled(timeout(HANDSHAKE_MAX, Box::pin(shaking))).await;
+            permit.run_until_cancelled(timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake))).await;
             permit.cancel();
         });
         // `enter` may have cancelled an older handshake to make room. Yield, so that the task of
@@ -101,7 +101,7 @@ impl Listener for TlsListener {
     }
 }
 
-impl Entrance for TlsListener {
+impl IdentifyingListener for TlsListener {
     const MAY_HALF_CLOSE: bool = false;
 
     fn distrusted(&self, stream: &Self::Stream) -> BoxFuture<'static, ()> {
@@ -121,18 +121,18 @@ impl Entrance for TlsListener {
         })
     }
 
-    fn visitor(stream: &Self::Stream) -> Visitor {
+    fn client_info(stream: &Self::Stream) -> ClientInfo {
         let (socket, session) = stream.get_ref();
         let certificate = session.peer_certificates().and_then(<[_]>::first);
         let name = certificate.and_then(|it| CertFields::of(it)?.common_name).map(str::to_owned);
-        let mut plain = TcpPort::visitor(socket);
+        let mut plain = TcpPort::client_info(socket);
         // Record the host that the client connected to, because etcd's `MemberList` call may return
         // it as this server's address. Prefer the SNI name to the IP address, because the server's
         // certificate may be valid only for the name.
         if let Some(((host, _), sni)) = plain.reached.as_mut().zip(session.server_name()) {
             *host = sni.to_owned();
         }
-        Visitor { name, has_certificate: certificate.is_some(), ..plain }
+        ClientInfo { name, has_certificate: certificate.is_some(), ..plain }
     }
 }
 
@@ -142,7 +142,7 @@ const HANDSHAKES_MAX: usize = 256;
 
 /// The maximum number of concurrent handshakes per source address. Kubernetes' API server opens
 /// about 60 connections at once.
-const OF_SOURCE_MAX: usize = 128;
+const PER_SOURCE_MAX: usize = 128;
 
 /// The unfinished TLS handshakes of each source address, oldest first. A handshake's token is
 /// cancelled when the handshake finishes or is evicted.
@@ -161,7 +161,7 @@ impl Handshakes {
         });
         let is_full = self.0.values().map(VecDeque::len).sum::<usize>() >= HANDSHAKES_MAX;
         let crowded = match self.0.get_mut(&source) {
-            Some(own) if own.len() >= OF_SOURCE_MAX => Some(own),
+            Some(own) if own.len() >= PER_SOURCE_MAX => Some(own),
             _ => self.0.values_mut().max_by_key(|permits| permits.len()).filter(|_| is_full),
         };
         if let Some(oldest) = crowded.and_then(VecDeque::pop_front) {
@@ -184,7 +184,7 @@ mod tests {
         let open = |all: &[CancellationToken]| all.iter().filter(|it| !it.is_cancelled()).count();
         let client = enter(0);
         let mut flood: Vec<_> = (0..500).map(|_| enter(1)).collect();
-        assert_eq!(open(&flood), OF_SOURCE_MAX);
+        assert_eq!(open(&flood), PER_SOURCE_MAX);
         flood.extend((0..2000).map(|number| enter((1 + number % 5) as u8)));
         assert_eq!(open(&flood), HANDSHAKES_MAX - 1);
         assert!(!client.is_cancelled());

@@ -23,7 +23,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 const LABELS: [&str; 3] = ["certificate", "client_ca", "client_crl"];
 
 /// The TLS configuration built from the files.
-pub(super) struct Trust {
+pub(super) struct LoadedTls {
     pub(super) config: Arc<ServerConfig>,
     pub(super) clients: Option<Arc<Verifier<dyn ClientCertVerifier>>>,
 }
@@ -79,7 +79,7 @@ impl Contents {
     /// Reloads the files. Returns the new configuration if anything changed. Also returns three
     /// optional errors: for the certificate with its key, for the client CAs, and for the
     /// revocation list.
-    fn read_again(&mut self) -> (Option<Trust>, [Option<String>; 3]) {
+    fn reload(&mut self) -> (Option<LoadedTls>, [Option<String>; 3]) {
         let Contents { files, authorities, revocations, .. } = self;
         let [cas, list] = [&files.client_ca, &files.client_crl].map(|it| optional(it.as_deref()));
         let results = [
@@ -109,7 +109,7 @@ impl Contents {
         }
     }
 
-    fn trust(&self) -> Result<Trust, String> {
+    fn trust(&self) -> Result<LoadedTls, String> {
         let builder = ServerConfig::builder_with_provider(tls::provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(|it| it.to_string())?;
         let clients =
@@ -126,12 +126,15 @@ impl Contents {
         // certificate.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        Ok(Trust { config: Arc::new(config), clients })
+        Ok(LoadedTls { config: Arc::new(config), clients })
     }
 }
 
 /// Loads the files, and spawns a task that reloads them until all receivers are dropped.
-pub(super) fn open(files: TlsFiles, metrics: &Metrics) -> Result<watch::Receiver<Trust>, Failure> {
+pub(super) fn open(
+    files: TlsFiles,
+    metrics: &Metrics,
+) -> Result<watch::Receiver<LoadedTls>, Failure> {
     let unusable = |why| {
         let hint = "give --etcd-cert, --etcd-key and --etcd-client-ca the files that etcd has in \
                     --cert-file, --key-file and --trusted-ca-file";
@@ -144,7 +147,7 @@ pub(super) fn open(files: TlsFiles, metrics: &Metrics) -> Result<watch::Receiver
     let mut reloads = LABELS.map(|file| metrics.reloads(file, "its old content stays in use"));
     tokio::spawn(async move {
         while tokio::time::timeout(RELOAD_INTERVAL, sender.closed()).await.is_err() {
-            let reading = spawn_blocking(move || (contents.read_again(), contents));
+            let reading = spawn_blocking(move || (contents.reload(), contents));
             let Ok(((trust, faults), read)) = reading.await else { return };
             contents = read;
             reloads.iter_mut().zip(faults).for_each(|(report, fault)| report(fault));

@@ -13,7 +13,7 @@
 //! when the sidecar is out of file descriptors or memory: then the previous password stays valid.
 
 use super::Etcd;
-use super::gate::{digest, hex};
+use super::auth::{digest, hex};
 use crate::etcd::members::USERS_MAX;
 use crate::files::encoding;
 use crate::files::yaml::{self, Entry, Value};
@@ -44,19 +44,19 @@ type Entries = BTreeMap<String, (Delegation, Option<PathBuf>, String)>;
 
 /// A user's permissions and credentials, as loaded from the files.
 #[derive(PartialEq, Eq)]
-struct Listed {
+struct UserEntry {
     delegation: Delegation,
     /// The user's login token, or `None` if the user can only authenticate with a certificate.
     login: Option<String>,
 }
 
 /// All users by name, each with the API handle that serves their calls.
-type All = BTreeMap<String, (Listed, Arc<Etcd>)>;
+type UserMap = BTreeMap<String, (UserEntry, Arc<Etcd>)>;
 
 pub(super) struct Users {
     file: PathBuf,
     etcd: Arc<Etcd>,
-    all: ArcSwap<All>,
+    all: ArcSwap<UserMap>,
 }
 
 fn login(name: &str, delegation: Option<&Delegation>, password: &[u8]) -> String {
@@ -121,22 +121,22 @@ async fn read(file: &Path) -> Result<Entries, Failure> {
 /// unusable, also returns the first error.
 async fn with_passwords(
     entries: &Entries,
-    before: &All,
-) -> (BTreeMap<String, Listed>, Option<String>) {
+    before: &UserMap,
+) -> (BTreeMap<String, UserEntry>, Option<String>) {
     let (mut users, mut fault) = (BTreeMap::new(), None);
     for (name, (delegation, password_file, line)) in entries {
-        let mut listed = Listed { delegation: delegation.clone(), login: None };
+        let mut listed = UserEntry { delegation: delegation.clone(), login: None };
         if let Some(path) = password_file {
             match token::read_secret(path).await {
                 Ok(password) => listed.login = Some(login(name, Some(delegation), &password)),
                 Err(why) => {
-                    let is_passing = matches!(
+                    let is_transient = matches!(
                         Errno::from_io_error(&why),
                         Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)
                     );
                     let known = before
                         .get(name)
-                        .filter(|(it, _)| is_passing && it.delegation == *delegation);
+                        .filter(|(it, _)| is_transient && it.delegation == *delegation);
                     listed.login = known.and_then(|(it, _)| it.login.clone());
                     // Do not log the path. An operator may have put the password itself into
                     // `password_file` by mistake.
@@ -156,16 +156,16 @@ impl Users {
         etcd: Arc<Etcd>,
     ) -> Result<(Arc<Users>, impl Future<Output = ()>), Failure> {
         let entries = read(&file).await?;
-        let (listed, fault) = with_passwords(&entries, &All::new()).await;
+        let (listed, fault) = with_passwords(&entries, &UserMap::new()).await;
         if let Some(why) = fault {
             return Err(unusable(&file, &why));
         }
         let users = Arc::new(Users { file, etcd, all: ArcSwap::default() });
-        users.take(listed);
-        Ok((Arc::clone(&users), users.follow(entries)))
+        users.install(listed);
+        Ok((Arc::clone(&users), users.keep_reloading(entries)))
     }
 
-    async fn follow(self: Arc<Users>, mut entries: Entries) {
+    async fn keep_reloading(self: Arc<Users>, mut entries: Entries) {
         let Etcd { metrics, stop, .. } = &*self.etcd;
         let mut of_users = metrics.reloads("users", "the old users stay in force");
         let mut of_passwords = metrics.reloads("passwords", "that user has no password meanwhile");
@@ -176,15 +176,15 @@ impl Users {
                 tokio::time::sleep(REREAD_DELAY).await;
                 (listed, fault) = with_passwords(&entries, &self.all.load_full()).await;
             }
-            self.take(listed);
+            self.install(listed);
             of_passwords(fault.map(|why| one_line(&format!("{}, {why}", self.file.display()))));
         }
     }
 
     /// Installs a new user list. Cancels the calls of users whose entry changed, and closes the
     /// connections of users who were removed.
-    fn take(&self, listed: BTreeMap<String, Listed>) {
-        let (before, mut all) = (self.all.load_full(), All::new());
+    fn install(&self, listed: BTreeMap<String, UserEntry>) {
+        let (before, mut all) = (self.all.load_full(), UserMap::new());
         let is_kept = |name: &String| listed.get(name) == before.get(name).map(|(it, _)| it);
         if before.keys().chain(listed.keys()).all(is_kept) {
             return;

@@ -16,7 +16,7 @@ use super::Etcd;
 use super::bodies::{Input, Sink};
 use super::memory::WATCH_BYTES;
 use super::requests::{key_range, positive};
-use super::share::DISPLACED;
+use super::share::EVICTED;
 use super::watcher::{POLL_WAIT, Polled, Watcher};
 use crate::etcd::frames::Format;
 use crate::etcd::messages::{Header, WatchCreate, WatchRequest, WatchResponse};
@@ -111,7 +111,7 @@ pub(super) async fn serve(
                 }
             }
             () = sink.account.wait_for_capacity(), if may_retry => stream.retry(),
-            _ = timer.tick(), if matches!(stream.progress, Progress::Requested) => stream.aim(),
+            _ = timer.tick(), if matches!(stream.progress, Progress::Requested) => stream.pick_target(),
             next = async { sink.account.wait_for_capacity().await; input.next().await }, if is_open => {
                 match next? {
                     Some(request) => Box::pin(stream.request(request, input)).await?,
@@ -151,7 +151,7 @@ impl Stream<'_> {
             // Refresh the known revision, so that it includes writes made through other sidecars.
             let _the_known_revision_will_do =
                 self.etcd.run(Arc::default(), Consistency::Local).await;
-            self.aim();
+            self.pick_target();
         }
         Ok(())
     }
@@ -172,8 +172,10 @@ impl Stream<'_> {
             Ok(revision) => revision,
             Err(failure) => match Status::from(failure) {
                 status if status.code == UNAVAILABLE => return Err(status),
-                status if status == Status::TOO_MANY_REQUESTS => return Err(DISPLACED),
-                status if status == Status::DENIED && self.etcd.is_cut_off() => return Err(status),
+                status if status == Status::TOO_MANY_REQUESTS => return Err(EVICTED),
+                status if status == Status::DENIED && self.etcd.is_key_rejected() => {
+                    return Err(status);
+                }
                 status if status == Status::DENIED => return Ok(Err(DENIED.to_owned())),
                 status => return Ok(Err(status.message.into())),
             },
@@ -204,7 +206,7 @@ impl Stream<'_> {
         self.watchers.insert(id, Watcher::new(keys, start, origin, plan, (permit, charge)));
         self.poll(id, POLL_WAIT);
         if !matches!(self.progress, Progress::Idle) {
-            self.aim();
+            self.pick_target();
         }
         Ok(Ok((id, revision)))
     }
@@ -237,13 +239,13 @@ impl Stream<'_> {
 
     /// Picks the target revision for a progress notification, unless a watch starts at a future
     /// revision.
-    fn aim(&mut self) {
+    fn pick_target(&mut self) {
         let revision = self.etcd.revision();
-        let (hurried, mut again) = match std::mem::replace(&mut self.progress, Progress::Requested)
-        {
-            Progress::At { behind, held, .. } => (behind, held),
-            Progress::Idle | Progress::Requested => Default::default(),
-        };
+        let (catching_up, mut again) =
+            match std::mem::replace(&mut self.progress, Progress::Requested) {
+                Progress::At { behind, held, .. } => (behind, held),
+                Progress::Idle | Progress::Requested => Default::default(),
+            };
         if self.watchers.values().all(|watcher| watcher.start <= revision + 1) {
             let is_behind = |(_, watcher): &(&i64, &Watcher)| watcher.reached() < revision;
             let behind: BTreeSet<i64> =
@@ -251,7 +253,7 @@ impl Stream<'_> {
             // A watch that is behind the target may be waiting in a long poll, so replace that poll
             // with one that returns at once. Skip the watches for which this was done for an
             // earlier target, because that would discard a response that may be about to arrive.
-            again.extend(behind.difference(&hurried));
+            again.extend(behind.difference(&catching_up));
             self.progress = Progress::At { revision, behind, held: BTreeSet::new() };
         }
         // Watches that are waiting for memory are polled when it becomes available.
@@ -268,7 +270,7 @@ impl Stream<'_> {
             }
             held.into_iter().for_each(|id| self.poll(id, POLL_WAIT));
             if std::mem::take(&mut self.is_requested_again) {
-                self.aim();
+                self.pick_target();
             }
         }
         Ok(())
@@ -310,8 +312,8 @@ impl Stream<'_> {
     async fn polled(&mut self, (id, page, permit): Polled) -> Result<(), Status> {
         self.retrying.remove(&id);
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
-        let is_putting_together = watcher.permit.is_some();
-        let has_space = is_putting_together || self.sink.account.has_capacity();
+        let is_assembling = watcher.permit.is_some();
+        let has_space = is_assembling || self.sink.account.has_capacity();
         let mut page = match page {
             Ok(page) if has_space || page.events.is_empty() => page,
             Err(failure) if has_space => return Box::pin(self.failed(id, failure)).await,
@@ -322,7 +324,9 @@ impl Stream<'_> {
         };
         watcher.permit = watcher.permit.take().or(permit);
         let is_held = match &self.progress {
-            Progress::At { revision, .. } => cut(&mut page, watcher.position(), *revision),
+            Progress::At { revision, .. } => {
+                truncate_page(&mut page, watcher.position(), *revision)
+            }
             Progress::Idle | Progress::Requested => false,
         };
         let is_cut = page.events.last().is_some_and(|last| last.revision == page.next.revision);
@@ -379,7 +383,7 @@ async fn check_permission(etcd: &Etcd, keys: KeyRange) -> Result<u64, Failure> {
 /// etcd's Go client discards the reason when a running watch is cancelled.
 async fn status_after_denial(etcd: &Etcd, ranges: Vec<KeyRange>) -> Status {
     for keys in ranges {
-        let is_denied = !etcd.is_cut_off()
+        let is_denied = !etcd.is_key_rejected()
             && check_permission(etcd, keys).await.is_err_and(|it| it.code == Code::Denied);
         if !is_denied {
             return Status::NOT_SERVED;
@@ -390,7 +394,7 @@ async fn status_after_denial(etcd: &Etcd, ranges: Vec<KeyRange>) -> Status {
 
 /// Removes the events after `revision` from a page that started at `from`. Returns whether any
 /// event was removed.
-fn cut(page: &mut Events, from: Position, revision: u64) -> bool {
+fn truncate_page(page: &mut Events, from: Position, revision: u64) -> bool {
     let within = page.events.partition_point(|event| event.revision <= revision);
     let is_beyond = within < page.events.len();
     if is_beyond {

@@ -286,7 +286,7 @@ impl Source {
             match output.next().await {
                 ChannelEvent::Stdout(bytes) => {
                     buffer.extend_from_slice(&bytes);
-                    self.pass_on(&mut buffer).await?;
+                    self.forward(&mut buffer).await?;
                 }
                 ChannelEvent::Stderr(bytes) if stderr.len() < LINE_BYTES_MAX => {
                     stderr.extend_from_slice(&bytes);
@@ -303,7 +303,7 @@ impl Source {
     }
 
     /// Moves the complete lines in `buffer` to the queue, skipping duplicates.
-    async fn pass_on(&mut self, buffer: &mut Vec<u8>) -> Result<(), String> {
+    async fn forward(&mut self, buffer: &mut Vec<u8>) -> Result<(), String> {
         let Some(end) = buffer.iter().rposition(|&byte| byte == b'\n') else {
             return if buffer.len() > LINE_BYTES_MAX {
                 Err(format!("it sent a line of more than {LINE_BYTES_MAX} bytes"))

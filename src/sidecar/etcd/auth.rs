@@ -6,7 +6,7 @@
 //! client has a valid certificate.
 
 use super::Etcd;
-use super::delays::Delays;
+use super::login_limit::LoginRateLimiter;
 use super::server::Connection;
 use super::tcp_port::TcpPort;
 use super::users::Users;
@@ -34,7 +34,7 @@ use tokio::sync::Mutex;
 
 /// The address and identity of a connected client.
 #[derive(Default)]
-pub(super) struct Visitor {
+pub(super) struct ClientInfo {
     pub(super) source: Option<IpAddr>,
     /// The host (in URL syntax) and port that the client connected to.
     pub(super) reached: Option<(String, u16)>,
@@ -47,7 +47,7 @@ pub(super) struct Visitor {
     pub(super) login: ArcSwapOption<Vec<u8>>,
 }
 
-impl Visitor {
+impl ClientInfo {
     fn log_refusal(&self, tenant: &str, why: &str) {
         let source = self.source.map(|it| format!(" from {it}")).unwrap_or_default();
         Activity::of(&Tenant::named(tenant))
@@ -56,7 +56,7 @@ impl Visitor {
 }
 
 /// A listener that can identify its clients.
-pub(super) trait Entrance: Listener {
+pub(super) trait IdentifyingListener: Listener {
     /// Whether a client may close its sending side and still receive the response.
     const MAY_HALF_CLOSE: bool = true;
 
@@ -66,37 +66,37 @@ pub(super) trait Entrance: Listener {
         Box::pin(std::future::pending())
     }
 
-    fn visitor(_stream: &Self::Stream) -> Visitor {
-        Visitor::default()
+    fn client_info(_stream: &Self::Stream) -> ClientInfo {
+        ClientInfo::default()
     }
 }
 
-impl Entrance for Socket {}
+impl IdentifyingListener for Socket {}
 
-impl Entrance for TcpPort {
-    fn visitor(stream: &TcpStream) -> Visitor {
+impl IdentifyingListener for TcpPort {
+    fn client_info(stream: &TcpStream) -> ClientInfo {
         let source = stream.peer_addr().ok().map(|address| source_of(address.ip()));
         let host = |address: IpAddr| match address.to_canonical() {
             IpAddr::V6(address) => format!("[{address}]"),
             address => address.to_string(),
         };
         let reached = stream.local_addr().ok().map(|it| (host(it.ip()), it.port()));
-        Visitor { source, reached, ..Visitor::default() }
+        ClientInfo { source, reached, ..ClientInfo::default() }
     }
 }
 
 /// The authentication method of a port: one shared secret, or a list of users.
-pub(super) enum Proof {
+pub(super) enum AuthMethod {
     Token(Token),
     Users(Arc<Users>),
 }
 
 /// Authenticates the calls on a port.
-pub(super) struct Guard {
-    proof: Proof,
+pub(super) struct Authenticator {
+    method: AuthMethod,
     /// Whether a client needs no password if the common name in its certificate is a user's name.
     trusts_names: bool,
-    delays: Delays,
+    limiter: LoginRateLimiter,
 }
 
 pub(super) fn digest(parts: &[&[u8]]) -> String {
@@ -108,24 +108,27 @@ pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-impl Guard {
-    pub(super) fn new(proof: Proof, trusts_names: bool) -> Guard {
-        Guard { proof, trusts_names, delays: Delays::default() }
+impl Authenticator {
+    pub(super) fn new(method: AuthMethod, trusts_names: bool) -> Authenticator {
+        Authenticator { method, trusts_names, limiter: LoginRateLimiter::default() }
     }
 
     /// Looks up the user that owns the token `login`. Returns the `Etcd` handle that runs calls
     /// with that user's permissions, or `None` if the token is invalid.
     async fn user(&self, at: &Connection, login: &[u8]) -> Result<Option<Arc<Etcd>>, Status> {
-        let user = match &self.proof {
-            Proof::Token(token) => token.is_login(login).await?.then(|| Arc::clone(&at.door.etcd)),
-            Proof::Users(users) => users.with_login(login),
+        let user = match &self.method {
+            AuthMethod::Token(token) => {
+                token.is_login(login).await?.then(|| Arc::clone(&at.listener.etcd))
+            }
+            AuthMethod::Users(users) => users.with_login(login),
         };
-        let (visitor, is_valid) = (&at.visitor, user.is_some());
-        if !is_valid || !visitor.login.load().as_ref().is_some_and(|it| it.ct_eq(login).into()) {
-            let _waiting = at.charge_stranger()?;
-            self.delays.pass(visitor.source, (!is_valid).then_some(login)).await?;
+        let (client_info, is_valid) = (&at.client_info, user.is_some());
+        if !is_valid || !client_info.login.load().as_ref().is_some_and(|it| it.ct_eq(login).into())
+        {
+            let _waiting = at.charge_anonymous()?;
+            self.limiter.admit(client_info.source, (!is_valid).then_some(login)).await?;
             if is_valid {
-                visitor.login.store(Some(Arc::new(login.to_vec())));
+                client_info.login.store(Some(Arc::new(login.to_vec())));
             }
         }
         Ok(user)
@@ -138,18 +141,18 @@ impl Guard {
         headers: &HeaderMap,
     ) -> Result<Arc<Etcd>, Status> {
         let given = headers.get("token").or_else(|| headers.get("authorization"));
-        match (given.map(|it| it.as_bytes()), &self.proof, &at.visitor.name) {
+        match (given.map(|it| it.as_bytes()), &self.method, &at.client_info.name) {
             (Some(given), ..) => {
                 let login = given.strip_prefix(b"Bearer ").unwrap_or(given);
                 self.user(at, login).await?.ok_or_else(|| {
-                    let source = at.visitor.source;
+                    let source = at.client_info.source;
                     throttled!(warn, ?source, "refused a client: its login is wrong, or has ended");
                     Status::INVALID_TOKEN
                 })
             }
-            (None, Proof::Users(users), Some(name)) if self.trusts_names => {
+            (None, AuthMethod::Users(users), Some(name)) if self.trusts_names => {
                 users.named(name).ok_or_else(|| {
-                    at.visitor
+                    at.client_info
                         .log_refusal(name, "the name in its certificate is not among the users");
                     Status::DENIED
                 })
@@ -163,23 +166,25 @@ pub(super) async fn authenticate(
     at: &Connection,
     AuthenticateRequest { name, password }: AuthenticateRequest,
 ) -> Result<AuthenticateResponse, Status> {
-    let guard = at.door.guard.as_ref().ok_or(Status::NO_AUTHENTICATION)?;
-    let token = match &guard.proof {
-        Proof::Token(_) => digest(&[password.as_bytes()]),
-        Proof::Users(users) => users.login_for(&name, password.as_bytes()),
+    let guard = at.listener.auth.as_ref().ok_or(Status::NO_AUTHENTICATION)?;
+    let token = match &guard.method {
+        AuthMethod::Token(_) => digest(&[password.as_bytes()]),
+        AuthMethod::Users(users) => users.login_for(&name, password.as_bytes()),
     };
     if guard.user(at, token.as_bytes()).await?.is_none() {
         // Log messages are rate-limited per user. Count all unknown names as one user, because a
         // client could otherwise flood the log by inventing names.
-        let (tenant, why) = match &guard.proof {
-            Proof::Users(users) if users.named(&name).is_some() => (&*name, "has another password"),
-            Proof::Users(_) => ("", "is not among the users"),
-            Proof::Token(_) => ("", "gave a password that is not the token"),
+        let (tenant, why) = match &guard.method {
+            AuthMethod::Users(users) if users.named(&name).is_some() => {
+                (&*name, "has another password")
+            }
+            AuthMethod::Users(_) => ("", "is not among the users"),
+            AuthMethod::Token(_) => ("", "gave a password that is not the token"),
         };
-        at.visitor.log_refusal(tenant, &format!("\"{}\" {why}", printable(name.as_bytes())));
+        at.client_info.log_refusal(tenant, &format!("\"{}\" {why}", printable(name.as_bytes())));
         return Err(Status::WRONG_PASSWORD);
     }
-    Ok(AuthenticateResponse { header: at.door.etcd.header(), token })
+    Ok(AuthenticateResponse { header: at.listener.etcd.header(), token })
 }
 
 /// How long the content of the token file is cached.
@@ -203,7 +208,7 @@ impl Token {
     }
 
     /// Clears the cache, so that the next call reads the file again.
-    pub(in crate::sidecar) async fn forget(&self) {
+    pub(in crate::sidecar) async fn clear_cache(&self) {
         *self.known.lock().await = None;
     }
 

@@ -1,14 +1,14 @@
 //! Opens the configured listeners for the etcd API: a Unix socket and TCP ports.
 
-use super::gate::{Guard, Proof, Token};
+use super::auth::{AuthMethod, Authenticator, Token};
 use super::import::StaleImports;
-use super::server::{Door, serve};
+use super::server::{ListenerState, serve};
 use super::tcp_port::TcpPort;
 use super::tls::TlsListener;
 use super::users::Users;
 use super::{Etcd, member};
 use crate::api::socket::Socket;
-use crate::sidecar::etcd_settings::{Login, Port};
+use crate::sidecar::etcd_settings::{AuthSetting, Port};
 use crate::sidecar::settings::SidecarSettings;
 use crate::sidecar::{bind, token};
 use crate::wire::error::Failure;
@@ -38,27 +38,29 @@ pub(in crate::sidecar) async fn open(
         etcd.metrics.awaits_import.set(1);
         serving.spawn(Arc::clone(&etcd).await_import(import, ports, stale));
     }
-    let door = |url: String, members, guard, connections_max: usize| {
+    let state = |url: String, members, guard, connections_max: usize| {
         info!(
             url,
             connections_max,
             "etcd's API {} served",
             if awaits_import { "will be" } else { "is" }
         );
-        Door::new(Arc::clone(&etcd), url, members, guard, connections_max)
+        ListenerState::new(Arc::clone(&etcd), url, members, guard, connections_max)
     };
     if let Some(path) = settings.etcd_socket.clone() {
         let socket = bind(&path, |path| Socket::bind(path, settings.access))?;
         let path = std::path::absolute(&path).unwrap_or(path);
-        let door =
-            door(format!("unix://{}", path.display()), Vec::new(), None, settings.connections_max);
-        serving.spawn(serve(socket, door));
+        let state =
+            state(format!("unix://{}", path.display()), Vec::new(), None, settings.connections_max);
+        serving.spawn(serve(socket, state));
     }
-    serving.spawn(Arc::clone(&etcd).follow_quorum());
+    serving.spawn(Arc::clone(&etcd).monitor_quorum());
     let Some(port) = port else { return Ok(None) };
-    let proof = proof(&port, &etcd, serving).await?;
-    let token = if let Some(Proof::Token(token)) = &proof { Some(token.clone()) } else { None };
-    let guard = proof.map(|proof| Arc::new(Guard::new(proof, port.trusts_names)));
+    let auth_method = auth_method(&port, &etcd, serving).await?;
+    let token =
+        if let Some(AuthMethod::Token(token)) = &auth_method { Some(token.clone()) } else { None };
+    let guard =
+        auth_method.map(|auth_method| Arc::new(Authenticator::new(auth_method, port.trusts_names)));
     let trust =
         port.tls.clone().map(|files| super::tls_files::open(files, &etcd.metrics)).transpose()?;
     let possible =
@@ -71,30 +73,30 @@ pub(in crate::sidecar) async fn open(
             let needs_password = guard.is_some();
             warn!(url, needs_password, "this port is unencrypted, and trusts etcd_trust_network");
         }
-        let door = door(url, port.members_at(listen), guard.clone(), connections_max);
+        let state = state(url, port.members_at(listen), guard.clone(), connections_max);
         match trust.clone().filter(|_| listen.is_tls) {
-            Some(trust) => serving.spawn(serve(TlsListener::start(listener, trust), door)),
-            None => serving.spawn(serve(listener, door)),
+            Some(trust) => serving.spawn(serve(TlsListener::start(listener, trust), state)),
+            None => serving.spawn(serve(listener, state)),
         };
     }
     Ok(token)
 }
 
-async fn proof(
+async fn auth_method(
     port: &Port,
     etcd: &Arc<Etcd>,
     serving: &mut JoinSet<()>,
-) -> Result<Option<Proof>, Failure> {
+) -> Result<Option<AuthMethod>, Failure> {
     Ok(match port.login.clone() {
-        Login::None => None,
-        Login::Token(file) => {
+        AuthSetting::None => None,
+        AuthSetting::Token(file) => {
             token::read(&file).await?;
-            Some(Proof::Token(Token::new(file)))
+            Some(AuthMethod::Token(Token::new(file)))
         }
-        Login::Users(file) => {
+        AuthSetting::Users(file) => {
             let (users, following) = Users::open(file, Arc::clone(etcd)).await?;
             serving.spawn(following);
-            Some(Proof::Users(users))
+            Some(AuthMethod::Users(users))
         }
     })
 }

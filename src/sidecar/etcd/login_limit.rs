@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until};
 const COST: Duration = Duration::from_millis(100);
 
 /// The debt above which a source is delayed. It allows a burst of 60 failed attempts.
-const FREE: Duration = Duration::from_secs(6);
+const DEBT_MAX: Duration = Duration::from_secs(6);
 
 /// An attempt that would have to wait longer than this is rejected, even if its credentials are
 /// correct.
@@ -33,7 +33,7 @@ const SOURCES_MAX: usize = 4096;
 const KNOWN_MAX: usize = 1024;
 
 #[derive(Default)]
-pub(super) struct Delays {
+pub(super) struct LoginRateLimiter {
     /// For each source, the time at which its debt reaches zero.
     debts: Mutex<HashMap<Option<IpAddr>, Instant>>,
     /// The digests of the invalid login tokens seen so far. An attempt that repeats such a token
@@ -42,10 +42,10 @@ pub(super) struct Delays {
     known: Mutex<HashSet<[u8; 32]>>,
 }
 
-impl Delays {
+impl LoginRateLimiter {
     /// Waits until `source` may be told the result of its attempt. `wrong` is the invalid token, or
     /// `None` if the attempt was correct.
-    pub(super) async fn pass(
+    pub(super) async fn admit(
         &self,
         source: Option<IpAddr>,
         wrong: Option<&[u8]>,
@@ -66,7 +66,7 @@ impl Delays {
 
     async fn wait(&self, source: Option<IpAddr>, is_valid: bool) -> Result<(), Status> {
         let deadline = Instant::now() + WAIT_MAX;
-        while let Err(retry_at) = self.try_pass(source, is_valid, Instant::now()) {
+        while let Err(retry_at) = self.try_admit(source, is_valid, Instant::now()) {
             if retry_at > deadline {
                 return Err(Status::TOO_MANY_REQUESTS);
             }
@@ -77,7 +77,7 @@ impl Delays {
 
     /// Admits and records an attempt, or fails with the earliest time at which `source` may try
     /// again.
-    fn try_pass(
+    fn try_admit(
         &self,
         source: Option<IpAddr>,
         is_valid: bool,
@@ -89,8 +89,8 @@ impl Delays {
         }
         let source = source.filter(|_| debts.len() < SOURCES_MAX || debts.contains_key(&source));
         let paid = debts.get(&source).map_or(now, |paid| now.max(*paid));
-        if paid > now + FREE {
-            return Err(paid - FREE);
+        if paid > now + DEBT_MAX {
+            return Err(paid - DEBT_MAX);
         }
         if !is_valid {
             debts.insert(source, paid + COST);
@@ -105,29 +105,29 @@ mod tests {
 
     #[test]
     fn a_source_that_guesses_gets_ten_answers_a_second_and_slows_no_other() {
-        let (delays, now) = (Delays::default(), Instant::now());
+        let (delays, now) = (LoginRateLimiter::default(), Instant::now());
         let [guesser, other] = [1, 2].map(|last| Some(IpAddr::from([10, 0, 0, last])));
         let admitted =
-            |at| (0..1000).filter(|_| delays.try_pass(guesser, false, at).is_ok()).count();
+            |at| (0..1000).filter(|_| delays.try_admit(guesser, false, at).is_ok()).count();
         assert_eq!(admitted(now), 61);
-        assert_eq!(delays.try_pass(guesser, true, now), Err(now + COST));
-        assert_eq!(delays.try_pass(other, true, now), Ok(()));
+        assert_eq!(delays.try_admit(guesser, true, now), Err(now + COST));
+        assert_eq!(delays.try_admit(other, true, now), Ok(()));
         assert_eq!(admitted(now + Duration::from_secs(1)), 10);
     }
 
     #[tokio::test]
     async fn an_old_login_that_is_repeated_counts_once() {
-        let delays = Delays::default();
+        let delays = LoginRateLimiter::default();
         for _ in 0..100 {
-            delays.pass(None, Some(b"old")).await.unwrap();
+            delays.admit(None, Some(b"old")).await.unwrap();
         }
         assert!(delays.debts.lock().unwrap()[&None] <= Instant::now() + COST);
     }
 
     #[test]
     fn many_sources_take_bounded_memory() {
-        let (delays, now) = (Delays::default(), Instant::now());
-        let wrong = |number: u32| delays.try_pass(Some(number.to_be_bytes().into()), false, now);
+        let (delays, now) = (LoginRateLimiter::default(), Instant::now());
+        let wrong = |number: u32| delays.try_admit(Some(number.to_be_bytes().into()), false, now);
         assert_eq!((0..4200).filter(|number| wrong(*number).is_ok()).count(), SOURCES_MAX + 61);
         assert_eq!(delays.debts.lock().unwrap().len(), SOURCES_MAX + 1);
     }

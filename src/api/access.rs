@@ -247,7 +247,7 @@ impl Access {
             | Part::Writes(_)
             | Part::Adds(..)
             | Part::Compares(_)
-            | Part::After(_)
+            | Part::KeySized(_)
             | Part::Revision(_) => Ok(()),
         }
     }

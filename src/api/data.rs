@@ -1,8 +1,8 @@
 //! Runs data requests, such as `get` and `put`, from any client interface: checks permissions,
 //! submits the request to the node, and converts the result into a response.
 //!
-//! The code has no branch per command. It branches on the properties that `Request::facts` returns,
-//! such as whether the request reads or writes.
+//! The code has no branch per command. It branches on the properties that `Request::properties`
+//! returns, such as whether the request reads or writes.
 
 use super::access::Access;
 use super::executor::{Attempt, Executor, failure, with_deadline};
@@ -56,7 +56,7 @@ impl<B: Backend> Executor<B> {
     ) {
         let (node, client, subject) =
             (self.backend(), access.caller(), RequestSummary::of(&request));
-        let facts = request.facts();
+        let facts = request.properties();
         match facts.effect {
             Effect::Write { respond: Some(respond) } => {
                 let reply = move |outcome| {
@@ -107,7 +107,7 @@ impl<B: Backend> Executor<B> {
         request: ClientRequest,
         deadline: Instant,
     ) -> Result<Response, Failure> {
-        if let Some(scan) = request.request.facts().scan() {
+        if let Some(scan) = request.request.properties().scan() {
             let listing = list::open(self, access, scan.clone(), deadline).await?;
             return listing.collect().await.map(Response::Listed);
         }
@@ -163,12 +163,12 @@ impl<B: Backend> Executor<B> {
 /// request for the keys of a lease needs one to remove from the response the keys that the client
 /// may not read.
 pub(super) fn needs_task(access: &Access, request: &ClientRequest) -> bool {
-    request.request.facts().scan().is_some() || access.filters_response(&request.request)
+    request.request.properties().scan().is_some() || access.filters_response(&request.request)
 }
 
 /// Returns the command name that labels the request in the metrics.
 pub(super) fn name(request: &ClientRequest) -> &'static str {
-    data::verb(request.request.facts().kind).spec.name
+    data::verb(request.request.properties().kind).spec.name
 }
 
 /// Returns the error for a request that got no response because the node's thread is stuck or has

@@ -121,7 +121,7 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
         budget: &ConnectionBudget,
     ) -> Result<Response, Failure> {
-        let scan = request.request.facts().scan().expect("only lists come here").clone();
+        let scan = request.request.properties().scan().expect("only lists come here").clone();
         let listing = list::open(self, access, scan, deadline).await?;
         listing.collect_for(budget).await.map(Response::Listed)
     }

@@ -27,7 +27,7 @@ pub(super) struct RequestSummary {
 
 impl RequestSummary {
     pub(super) fn of(request: &Request) -> RequestSummary {
-        let facts = request.facts();
+        let facts = request.properties();
         let (mut lease, mut has_several, mut has_large_value) = (None, false, false);
         if facts.cluster_version >= HISTORY_VERSION {
             request.parts(&mut |part| match part {

@@ -344,7 +344,7 @@ impl<B: Backend> Calls<B> {
         has_more: bool,
         started: Instant,
     ) {
-        let (deadline, facts) = (started + timeout, request.request.facts());
+        let (deadline, facts) = (started + timeout, request.request.properties());
         let overdue = facts.scan().is_none().then(|| deadline + GRACE);
         let role = match facts.effect {
             Effect::Write { .. } => Handling::Plain,
@@ -507,7 +507,7 @@ impl<B: Backend> Calls<B> {
     /// Runs a deferred request on the channel's task, and completes it.
     async fn finish(&self, Deferred { ticket, request, deadline }: Deferred) {
         let (executor, access) = (&self.executor, &self.access);
-        let result = match request.request.facts().scan() {
+        let result = match request.request.properties().scan() {
             Some(_) => executor.run_list(access, &request, deadline, self.output.holder()).await,
             None => executor.finish(access, *request, deadline).await,
         };

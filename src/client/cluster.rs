@@ -485,7 +485,7 @@ impl<N: Opens> Cluster<N> {
 /// request type. Such requests need cluster version 4, which cannot be enabled until that node is
 /// upgraded.
 fn is_too_old(call: &ClientRequest, reason: &str) -> bool {
-    call.request.facts().cluster_version > 1 && rpc::is_unknown_to_node(reason)
+    call.request.properties().cluster_version > 1 && rpc::is_unknown_to_node(reason)
 }
 
 /// Returns the timeout for an attempt on one node, which is a share of the remaining time `left`. A

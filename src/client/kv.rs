@@ -293,7 +293,7 @@ impl Client {
 
     /// Sends a request. A write uses the id from `with_request_id`, if one was set.
     pub(super) async fn call(&self, request: Request) -> Result<Response, Error> {
-        let id = self.request_id.as_deref().filter(|_| request.facts().writes());
+        let id = self.request_id.as_deref().filter(|_| request.properties().writes());
         let request_id = id.map(|id| parse_id(id.as_bytes(), "--request-id")).transpose()?;
         let mut call = ClientRequest { request, request_id };
         let result = self.send(&mut call, self.timeout).await;

@@ -368,7 +368,7 @@ impl RpcClient {
             call.to_mut().request.drop_note();
         }
         let mut unknown = too_new(&call.request).filter(|_| self.dialect == Dialect::First);
-        let version = call.request.facts().cluster_version;
+        let version = call.request.properties().cluster_version;
         if version > rpc::EMPTY_GREETING_VERSION
             && !Box::pin(self.supports_version(version, timeout)).await?
         {

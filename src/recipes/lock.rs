@@ -445,7 +445,7 @@ impl HeldLock {
         at_least: Duration,
     ) -> Result<(), Failure> {
         while let Some(left) = Some(self.since.plus(at_least).left()).filter(|it| !it.is_zero()) {
-            match txn(cluster, self.entry.contender.stay(whole_seconds(left))).await {
+            match txn(cluster, self.entry.contender.hold_for(whole_seconds(left))).await {
                 Ok(_) => break,
                 Err(failure) => {
                     retry_after(cluster, failure, Some(self.lease.expires_at())).await?

@@ -93,7 +93,7 @@ pub(super) async fn serve(
         Option<Charge>,
     )| async move {
         let started = Instant::now();
-        let is_poll = matches!(call.request.facts().effect, Effect::Watch(_));
+        let is_poll = matches!(call.request.properties().effect, Effect::Watch(_));
         let terms = RequestLimits::of_call(timeout.min(TIMEOUT_MAX), AS_BYTES);
         let is_lease_upkeep =
             matches!(call.request, Request::RenewLease(_) | Request::RevokeLease(_));

@@ -11,7 +11,7 @@
 
 use super::cost::{Meter, check_budgets, work_of_row};
 use super::engine::{ReadEngine, Space};
-use super::history::lookback::Present;
+use super::history::lookback::NodeContext;
 use super::history::{KeyChange, check_revision};
 use super::import::ImportStep;
 use super::import::steps;
@@ -51,7 +51,7 @@ pub struct Question {
     pub(crate) visibility: Visibility,
     /// Values that are not part of the store, such as the current time and the free memory. The
     /// responding node fills them in for history and import queries.
-    pub(crate) present: Present,
+    pub(crate) context: NodeContext,
 }
 
 /// Specifies what a query should compute for its request.
@@ -96,7 +96,7 @@ impl Question {
         requester: Requester,
         visibility: Visibility,
     ) -> Question {
-        Question { request, purpose, requester, visibility, present: Present::default() }
+        Question { request, purpose, requester, visibility, context: NodeContext::default() }
     }
 
     fn applied(&self) -> Option<TxnOutcome> {
@@ -144,9 +144,9 @@ impl<S: ReadEngine> View<S> {
             return Ok(());
         }
         holders::check_leases(self.rows(), &query.request, &query.requester)?;
-        let is_repetition = request_id.is_some_and(|id| sessions::was_used(self.rows(), id));
+        let is_retry = request_id.is_some_and(|id| sessions::was_used(self.rows(), id));
         let Request::Txn { txn, .. } = &query.request else { return Ok(()) };
-        if is_repetition { Ok(()) } else { check_budgets(txn, self.rows()) }
+        if is_retry { Ok(()) } else { check_budgets(txn, self.rows()) }
     }
 
     fn respond(&self, query: &Question, meter: &Meter<'_>) -> Result<Response, Refusal> {
@@ -186,14 +186,14 @@ impl<S: ReadEngine> View<S> {
             }
             Request::FindLeases(filter, after) => Ok(self.find_leases(filter, *after, meter)),
             Request::History(lookback) => {
-                let (now, allows) = ((self.revision(), query.present), |it| meter.allows(it));
+                let (now, allows) = ((self.revision(), query.context), |it| meter.allows(it));
                 self.history().read_page(lookback, now, allows).map(Response::Changes)
             }
             Request::CountLeases => Ok(Response::LeaseCounts(tenants::count(self.rows(), meter))),
             Request::Usage(prefix) => {
                 Ok(Response::Usage(Box::new(self.usage(prefix, &query.visibility, meter))))
             }
-            Request::ImportStep(step) => self.import_step(step, query.present),
+            Request::ImportStep(step) => self.import_step(step, query.context),
             // These requests are handled elsewhere. Only a faulty peer sends one here.
             Request::Put { .. }
             | Request::Delete { .. }
@@ -232,12 +232,12 @@ impl<S: ReadEngine> View<S> {
         Response::Leases { leases, count: self.leases().count }
     }
 
-    fn import_step(&self, step: &ImportStep, present: Present) -> Result<Response, Refusal> {
+    fn import_step(&self, step: &ImportStep, context: NodeContext) -> Result<Response, Refusal> {
         let cluster_version = self.cluster_version();
         match step {
             ImportStep::Check(size) => {
                 let (needed_bytes, free_bytes) =
-                    (size.memory(present.row_overhead), present.free_bytes);
+                    (size.memory(context.row_overhead), context.free_bytes);
                 Ok(Response::ImportRoom { needed_bytes, free_bytes, cluster_version })
             }
             _ if cluster_version < step.cluster_version() => Err(Refusal::Version(cluster_version)),
@@ -262,7 +262,7 @@ impl<S: ReadEngine> View<S> {
     }
 
     pub(crate) fn holder(&self, id: LeaseId, visibility: &Visibility) -> Option<LeaseHolder> {
-        holders::shown(self.rows(), id, self.time(), visibility)
+        holders::visible_holder(self.rows(), id, self.time(), visibility)
     }
 
     /// Returns whether this lease was created by `paxos lock --at-least`, which keeps a lock held
@@ -288,7 +288,7 @@ impl<S: ReadEngine> View<S> {
     /// version.
     pub(crate) fn page(&self, prefix: &[u8], after: Option<bytes::Bytes>) -> Items {
         let (read, mut budget) = (RangeRead::new(KeyRange::prefix(prefix)), RESPONSE_BYTES_MAX);
-        Past::at(self, self.revision(), &Meter::endless())
+        Past::at(self, self.revision(), &Meter::unlimited())
             .read(&RangeRead { after, ..read }, &mut budget)
     }
 

@@ -102,7 +102,7 @@ impl<E: Engine> Writer<'_, E> {
     }
 
     /// Writes the in-memory bundles to rows when the cluster version reaches [`BUNDLES_VERSION`].
-    pub(super) fn begin_to_keep_bundles(&mut self) {
+    pub(super) fn store_early_bundles(&mut self) {
         for (slot, row) in std::mem::take(&mut self.early_bundles.0) {
             self.put(Space::Bundles, &number_key(slot.0), &row);
         }

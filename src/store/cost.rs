@@ -208,7 +208,7 @@ impl<'a> Meter<'a> {
     }
 
     /// Returns a meter that counts work but never cancels.
-    pub(crate) fn endless() -> Meter<'static> {
+    pub(crate) fn unlimited() -> Meter<'static> {
         Meter::new(&|_| false)
     }
 

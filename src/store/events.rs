@@ -25,7 +25,7 @@ const PAGE_BYTES_MAX: usize = 2 << 20;
 
 /// The maximum number of work units spent on one page. This much work takes a fraction of a
 /// millisecond. A change with a long key costs several units.
-const PAGE_CHANGES_MAX: usize = 16 * 1024;
+const PAGE_WORK_MAX: usize = 16 * 1024;
 
 /// Comparing or sending this many bytes costs one work unit.
 const BYTES_PER_UNIT: usize = 256;
@@ -142,7 +142,7 @@ impl SortedRuns {
 }
 
 /// The parameters for reading a page of events.
-pub(crate) struct Reading<'a> {
+pub(crate) struct EventQuery<'a> {
     pub(crate) keys: &'a KeyRange,
     pub(crate) previous: bool,
     pub(crate) from: Position,
@@ -172,11 +172,11 @@ impl History {
     /// Returns one page of events, and the work units spent on it.
     pub(crate) fn events(
         &self,
-        reading: &Reading<'_>,
+        query: &EventQuery<'_>,
         SortedRuns { runs, .. }: &SortedRuns,
         order: &mut KeyOrder,
     ) -> Result<(Events, usize), Refusal> {
-        let Reading { keys, previous, from, last } = *reading;
+        let EventQuery { keys, previous, from, last } = *query;
         if from.revision < self.first() && !planted!(WatchSkipsCompacted) {
             return Err(Refusal::Compacted { oldest: self.first() });
         }
@@ -192,7 +192,7 @@ impl History {
             let is_next = change.revision > at.revision;
             at = if is_next { Position::at(change.revision) } else { at };
             let is_full = events.len() >= PAGE_EVENTS || bytes >= PAGE_BYTES;
-            if (is_full && is_next) || bytes >= PAGE_BYTES_MAX || spent >= PAGE_CHANGES_MAX {
+            if (is_full && is_next) || bytes >= PAGE_BYTES_MAX || spent >= PAGE_WORK_MAX {
                 break at;
             }
             while runs.next_if(|run| run.end <= at).is_some() {}

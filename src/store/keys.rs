@@ -96,7 +96,7 @@ impl<E: Engine> Writer<'_, E> {
         if matches!(request, Request::Txn { .. }) || restricted.is_some() {
             request.parts(&mut |part| {
                 if let Part::UsesLease(id) = part {
-                    self.lives(id);
+                    self.exists_after_expiry(id);
                 }
             });
             self.read_work += request.part_count();
@@ -168,7 +168,8 @@ impl<E: Engine> Writer<'_, E> {
         // The name of the client's lock key contains the lease ID. If that key already exists, it
         // is left over from an earlier lease with the same ID. Refuse the ID in that case too,
         // because the client would otherwise inherit the old key's position in the lock's queue.
-        if self.lives(id) || self.peek(Space::Keys, contender.key(), |_| ()).is_some() {
+        if self.exists_after_expiry(id) || self.peek(Space::Keys, contender.key(), |_| ()).is_some()
+        {
             return Err(Refusal::LeaseExists);
         }
         self.grant(Some(id), ttl_seconds)?;
@@ -207,7 +208,7 @@ impl<E: Engine> Writer<'_, E> {
     }
 
     fn put_key(&mut self, key: &Bytes, value: &[u8], when: &Condition, lease: Attach) -> Outcome {
-        if matches!(lease, Attach::Lease(id) if !self.lives(id)) {
+        if matches!(lease, Attach::Lease(id) if !self.exists_after_expiry(id)) {
             return Refusal::NoLease.into();
         }
         if *when != Condition::Always || lease == Attach::Keep {
@@ -282,7 +283,7 @@ impl<E: Engine> Writer<'_, E> {
     /// Executes a transaction: evaluates all comparisons, validates the selected operations, and
     /// writes.
     fn txn(&mut self, txn: &Txn) -> Result<TxnOutcome, Refusal> {
-        let (meter, mut path) = (Meter::endless(), Vec::new());
+        let (meter, mut path) = (Meter::unlimited(), Vec::new());
         let taken = txn.evaluate(self, &meter);
         self.read_work += meter.work();
         add_operations(txn, &taken, &mut path);
@@ -312,7 +313,9 @@ impl<E: Engine> Writer<'_, E> {
 
     fn check_operation(&mut self, operation: &Op) -> Result<(), Refusal> {
         match operation {
-            Op::Put { lease: Attach::Lease(id), .. } if !self.lives(*id) => Err(Refusal::NoLease),
+            Op::Put { lease: Attach::Lease(id), .. } if !self.exists_after_expiry(*id) => {
+                Err(Refusal::NoLease)
+            }
             Op::Put { key, value, lease, .. } if value.is_none() || *lease == Attach::Keep => {
                 self.peek(Space::Keys, key, |_| ()).ok_or(Refusal::NoKey)
             }
@@ -357,5 +360,5 @@ pub(super) fn would_succeed(rows: &impl ReadEngine, request: &Request) -> bool {
         return rows.peek(Space::Keys, key, |row| holds(condition, Some(split_key_value(row))))
             == Some(true);
     }
-    matches!(request, Request::Txn { txn, .. } if txn.evaluate(rows, &Meter::endless()).succeeded)
+    matches!(request, Request::Txn { txn, .. } if txn.evaluate(rows, &Meter::unlimited()).succeeded)
 }

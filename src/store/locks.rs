@@ -166,7 +166,7 @@ impl Contender {
     /// Builds a transaction that attaches the contender's key to a new lease with a TTL of
     /// `seconds`. The key keeps its position in the queue until that lease expires, even if the
     /// client exits.
-    pub(crate) fn stay(&self, seconds: u64) -> Txn {
+    pub(crate) fn hold_for(&self, seconds: u64) -> Txn {
         let put = Op::put_with(&self.key, &self.value, Attach::Ttl(seconds));
         let is_own = Compare::create_revision(&self.key, self.token.unwrap_or(u64::MAX));
         Txn { compares: vec![is_own], ..Txn::of(vec![put]) }

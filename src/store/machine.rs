@@ -6,12 +6,12 @@ use super::cost::LARGE_WORK;
 use super::engine::{Batch, Change, Engine, Space};
 use super::events::Event;
 use super::history::{CHUNKS_FREED_MAX, History, HistoryLoader, KeyChange};
-use super::leases::holders::{self, Use};
+use super::leases::holders::{self, LeaseAction};
 use super::leases::scope::Requester;
 use super::leases::shares::LeaseShares;
 use super::leases::{self, LeaseInfo, LeaseTotals, Renewal};
 use super::operation::{Command, Operation};
-use super::order::{EntryValidity, Order};
+use super::order::{EntryValidity, TermTracker};
 use super::outcome::Outcome;
 use super::outcome::code::OutcomeCode;
 use super::prefixes::{self, PrefixTotals, Prefixes};
@@ -36,7 +36,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// The tables (spaces) of sessions, request IDs and trust bundles. `begin_anew` clears them.
-const OF_ONE_CLUSTER: [Space; 7] = [
+const PER_CLUSTER_SPACES: [Space; 7] = [
     Space::Sessions,
     Space::Outcomes,
     Space::Nonces,
@@ -68,7 +68,7 @@ pub struct Store<E> {
     meta: Meta,
     leases: LeaseTotals,
     history: History,
-    order: Order,
+    order: TermTracker,
     early_bundles: EarlyBundles,
     /// A buffer for the keys that the current slot changes. It is empty between slots.
     changed_keys: Vec<ChangedKey>,
@@ -95,7 +95,7 @@ impl<E: Engine> Store<E> {
             "the engine and its data are at different slots"
         );
         let (sessions, lease_shares) = (SessionCounts::of(&engine), holders::shares(&engine));
-        let order = Order::of(engine.peek(Space::Meta, &LEADERSHIP_KEY, decode_leadership));
+        let order = TermTracker::of(engine.peek(Space::Meta, &LEADERSHIP_KEY, decode_leadership));
         let (leases, history) = (LeaseTotals::of(&engine), History::after(meta.revision));
         let (early_bundles, changed_keys) = Default::default();
         let history_limit = history_limit(&engine);
@@ -149,7 +149,7 @@ impl<E: Engine> Store<E> {
         let mut changes = Vec::new();
         let mut change =
             |space: Space, key: Bytes, value| changes.push(Change { space, key, value });
-        for space in OF_ONE_CLUSTER {
+        for space in PER_CLUSTER_SPACES {
             engine.range(space, Bound::Unbounded).for_each(|(key, _)| change(space, key, None));
         }
         (meta.sessions, meta.requests) = (0, 0);
@@ -243,7 +243,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// Returns the combined size of a key and its value, and the key's create revision.
-    pub(crate) fn size_and_origin(&self, key: &[u8]) -> Option<(u64, u64)> {
+    pub(crate) fn size_and_create_revision(&self, key: &[u8]) -> Option<(u64, u64)> {
         self.engine.peek(Space::Keys, key, |row| {
             (prefixes::size(key, row), split_key_value(row).0.create_revision)
         })
@@ -252,7 +252,7 @@ impl<E: Engine> Store<E> {
     /// Sets the prefixes whose sizes are tracked. The existing keys under a new prefix are counted
     /// in steps, one step per call.
     pub(crate) fn count_prefixes(&mut self, prefixes: &Arc<Prefixes>) {
-        self.totals.follow(prefixes, &self.engine);
+        self.totals.track(prefixes, &self.engine);
     }
 
     pub(crate) fn totals(&self) -> &PrefixTotals {
@@ -312,7 +312,7 @@ impl<E: Engine> Store<E> {
     /// Returns whether the client may renew the lease, or `None` if the lease does not exist.
     pub(crate) fn may_renew(&self, id: LeaseId, client: &Requester) -> Option<bool> {
         leases::lease(&self.engine, id)
-            .map(|_| holders::may_use(&self.engine, id, client, Use::Renew))
+            .map(|_| holders::may_use(&self.engine, id, client, LeaseAction::Renew))
     }
 
     /// Returns the history's memory limit, if a log entry has set one.
@@ -407,7 +407,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// Returns the tracker of the latest leader term in the applied log.
-    pub(crate) fn order(&self) -> Order {
+    pub(crate) fn order(&self) -> TermTracker {
         self.order
     }
 
@@ -491,9 +491,9 @@ impl<E: Engine> Store<E> {
         );
         writer.requester = command.and_then(|command| command.requester.as_ref());
         let before = self.order.latest();
-        let counts = self.order.observe(mark, upkeep) == EntryValidity::Counts;
+        let counts = self.order.observe(mark, upkeep) == EntryValidity::Valid;
         if counts {
-            writer.pass_time(stamp);
+            writer.advance_time(stamp);
         }
         writer.begin(slot);
         match self.order.latest() {
@@ -510,7 +510,7 @@ impl<E: Engine> Store<E> {
         // Apply maintenance even from a stale entry. A forced recovery writes its entry without a
         // leader's term, so that entry always looks stale. Other maintenance is safe to apply late.
         if let Some(upkeep) = upkeep {
-            writer.keep_up(upkeep);
+            writer.apply_upkeep(upkeep);
         }
         writer.expire_leases();
         if let Some(renewal) = contents.renewal.as_ref().filter(|_| counts) {
@@ -539,7 +539,7 @@ impl<E: Engine> Store<E> {
 
     fn add_to_history(&mut self, edits: &HistoryEdits, client: Option<&Requester>) {
         let Store { history, meta, changed_keys, .. } = self;
-        let mut own = &edits.own_revisions[..];
+        let mut own = &edits.expiry_revisions[..];
         for (changed, (key, [before, after])) in changed_keys.drain(..).enumerate() {
             own = &own[own.partition_point(|(end, _)| *end <= changed)..];
             let (revision, client) = match own.first() {
@@ -587,10 +587,10 @@ impl<E: Engine> Writer<'_, E> {
         if self.meta.cluster_version.checked_add(1) == Some(to) {
             self.meta.cluster_version = to;
             if to == TIMED_IDS_VERSION {
-                self.begin_to_time_ids();
+                self.start_timing_ids();
             }
             if to == BUNDLES_VERSION {
-                self.begin_to_keep_bundles();
+                self.store_early_bundles();
             }
         }
         Outcome::ClusterVersion(self.meta.cluster_version)

@@ -7,7 +7,7 @@ use super::leases::scope::Requester;
 use super::locks::lock_of;
 use super::parts::limit;
 use super::range::KeyRange;
-use super::request::{Facts, Request};
+use super::request::{Properties, Request};
 use super::tenant::Tenant;
 use super::txn::{Compare, Op, Target};
 use bytes::Bytes;
@@ -71,8 +71,8 @@ pub enum Operation {
 impl Operation {
     /// Returns the properties of a client request, such as whether it writes. Returns `None` for
     /// all other operations, because load and space limits do not apply to them.
-    pub(crate) fn facts(&self) -> Option<Facts<'_>> {
-        self.request().map(Request::facts)
+    pub(crate) fn properties(&self) -> Option<Properties<'_>> {
+        self.request().map(Request::properties)
     }
 
     /// Returns the total size of the operation's keys and values.

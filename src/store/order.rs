@@ -22,7 +22,7 @@ use crate::paxos::proposer::mark::{Leadership, Mark};
 /// Whether an entry takes effect, given the entries before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EntryValidity {
-    Counts,
+    Valid,
     Void,
     /// The result depends on slots that this node has not seen.
     Unknown,
@@ -30,17 +30,17 @@ pub(crate) enum EntryValidity {
 
 /// Tracks the latest leader term that has appeared in the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Order {
+pub(crate) struct TermTracker {
     latest: Option<Leadership>,
     /// Set if this node skipped the log up to this slot. The skipped entries may have a higher term
     /// than `latest`.
     unseen: Option<Slot>,
 }
 
-impl Order {
+impl TermTracker {
     /// Restores the tracker from the term saved in the store.
-    pub(super) fn of(latest: Option<Leadership>) -> Order {
-        Order { latest, unseen: None }
+    pub(super) fn of(latest: Option<Leadership>) -> TermTracker {
+        TermTracker { latest, unseen: None }
     }
 
     /// Creates the tracker for a node that skipped the log up to `slot` without receiving the
@@ -49,8 +49,8 @@ impl Order {
     /// Each mark also states a slot that its leader had applied. A leader that had applied `slot`
     /// has a term at least as high as any skipped entry. The first entry from such a leader
     /// therefore tells this node the latest term.
-    pub(crate) fn after_unseen(slot: Slot) -> Order {
-        Order { latest: None, unseen: Some(slot) }
+    pub(crate) fn after_unseen(slot: Slot) -> TermTracker {
+        TermTracker { latest: None, unseen: Some(slot) }
     }
 
     /// Returns the latest term, or `None` before the first marked entry.
@@ -61,7 +61,7 @@ impl Order {
     /// Records the next entry, and returns whether it takes effect.
     pub(crate) fn observe(&mut self, mark: Option<Mark>, upkeep: Option<Upkeep>) -> EntryValidity {
         if matches!(upkeep, Some(Upkeep::RevisionJump(_))) {
-            *self = Order::default();
+            *self = TermTracker::default();
         }
         let leadership = mark.map(|mark| mark.leadership);
         if leadership < self.latest && !planted!(OldEntriesCount) {
@@ -69,7 +69,7 @@ impl Order {
         }
         self.latest = self.latest.max(leadership);
         self.unseen.take_if(|unseen| mark.is_some_and(|mark| mark.applied >= *unseen));
-        if self.unseen.is_some() { EntryValidity::Unknown } else { EntryValidity::Counts }
+        if self.unseen.is_some() { EntryValidity::Unknown } else { EntryValidity::Valid }
     }
 }
 
@@ -88,39 +88,39 @@ mod tests {
 
     #[test]
     fn entries_of_earlier_leaders_are_void_behind_a_later_one() {
-        use EntryValidity::{Counts, Void};
-        let mut order = Order::default();
+        use EntryValidity::{Valid, Void};
+        let mut order = TermTracker::default();
         let marks =
             [None, mark(1, 101, 0), mark(1, 202, 0), mark(1, 101, 0), None, mark(1, 202, 0)];
         assert_eq!(
             marks.map(|mark| order.observe(mark, None)),
-            [Counts, Counts, Counts, Void, Void, Counts]
+            [Valid, Valid, Valid, Void, Void, Valid]
         );
     }
 
     #[test]
     fn the_next_configuration_may_begin_with_a_lower_ballot() {
-        let mut order = Order::default();
+        let mut order = TermTracker::default();
         let results = [mark(1, 901, 0), mark(2, 4, 0)].map(|mark| order.observe(mark, None));
-        assert_eq!(results, [EntryValidity::Counts; 2]);
+        assert_eq!(results, [EntryValidity::Valid; 2]);
     }
 
     #[test]
     fn a_recovery_may_continue_in_a_lower_configuration_than_a_vote_named() {
-        let mut order = Order::default();
+        let mut order = TermTracker::default();
         order.observe(mark(3, 901, 0), None);
         order.observe(None, Some(Upkeep::RevisionJump(7)));
-        assert_eq!(order.observe(mark(2, 4, 0), None), EntryValidity::Counts);
+        assert_eq!(order.observe(mark(2, 4, 0), None), EntryValidity::Valid);
     }
 
     #[test]
     fn validity_is_unknown_until_a_leader_has_applied_the_snapshot() {
-        use EntryValidity::{Counts, Unknown, Void};
-        let mut order = Order::after_unseen(Slot(50));
+        use EntryValidity::{Unknown, Valid, Void};
+        let mut order = TermTracker::after_unseen(Slot(50));
         let marks = [mark(1, 101, 49), None, mark(1, 202, 0), mark(1, 202, 50), mark(1, 202, 0)];
         assert_eq!(
             marks.map(|mark| order.observe(mark, None)),
-            [Unknown, Void, Unknown, Counts, Counts]
+            [Unknown, Void, Unknown, Valid, Valid]
         );
     }
 }

@@ -58,7 +58,7 @@ pub(super) fn txn_parts<'a>(txn: &'a Txn, visit: &mut impl FnMut(Part<'a>)) {
             Op::Get(read) => {
                 let at = read.revision.map_or(At::Newest, At::Revision);
                 read_parts(read.keys.borrowed(), at, visit);
-                read.after.iter().for_each(|after| visit(Part::After(after)));
+                read.after.iter().for_each(|after| visit(Part::KeySized(after)));
             }
             Op::Txn(nested) => txn_parts(nested, visit),
         }
@@ -76,7 +76,7 @@ pub(crate) enum Part<'a> {
     Compares(&'a [u8]),
     /// A string that only needs to be checked against the key length limit, such as a pagination
     /// cursor or a user name.
-    After(&'a [u8]),
+    KeySized(&'a [u8]),
     /// The store must have reached this revision.
     Revision(u64),
     /// Creates a lease with this TTL in seconds.
@@ -99,7 +99,7 @@ impl Part<'_> {
         };
         match self {
             Part::Reads(keys) | Part::Writes(keys) => PART_BYTES + of_range(keys),
-            Part::Adds(_, bytes) | Part::After(bytes) => bytes.len(),
+            Part::Adds(_, bytes) | Part::KeySized(bytes) => bytes.len(),
             Part::Compares(value) => PART_BYTES + value.len(),
             Part::Revision(_)
             | Part::Grants(_)
@@ -121,7 +121,7 @@ impl Part<'_> {
                     key(start)
                 }
             },
-            Part::After(after) => key(after),
+            Part::KeySized(after) => key(after),
             Part::Adds(_, value) => limit("value", value.len(), value_bytes_max),
             Part::Compares(value) => limit("value of the condition", value.len(), value_bytes_max),
             Part::Revision(_)

@@ -76,12 +76,12 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         let mut selection = Selection::new(read, *budget);
         let mut end = None;
         self.view.rows().scan(Space::Keys, start(read), |key, row| {
-            let goes_on = read.keys.contains(key) && self.meter.allows(selection.work_of(key, row));
-            if goes_on && self.has(key, row) {
+            let proceed = read.keys.contains(key) && self.meter.allows(selection.work_of(key, row));
+            if proceed && self.has(key, row) {
                 selection.offer(key, row);
             }
             end = selection.is_complete().then(|| key.to_vec());
-            goes_on && end.is_none()
+            proceed && end.is_none()
         });
         for change in self.later(read).filter(|_| !planted!(PastShowsOnlyUnchanged)) {
             let is_before_end = end.as_ref().is_none_or(|end| *change.key < **end);
@@ -102,7 +102,7 @@ impl<'a, S: ReadEngine> Past<'a, S> {
     }
 
     /// Returns the changes that come after this state.
-    fn changes_to_come(&self) -> impl Iterator<Item = &'a KeyChange> {
+    fn later_changes(&self) -> impl Iterator<Item = &'a KeyChange> {
         let changes = self.view.history().from(self.index);
         changes.take_while(|change| self.meter.allows(work_of_row(change.key.len())))
     }
@@ -111,7 +111,7 @@ impl<'a, S: ReadEngine> Past<'a, S> {
     fn later(&self, read: &RangeRead) -> impl Iterator<Item = &'a KeyChange> {
         let is_after = |key: &[u8]| read.after.as_ref().is_none_or(|after| *key > **after);
         let is_read = move |key: &[u8]| read.keys.contains(key) && is_after(key);
-        self.changes_to_come().filter(move |change| is_read(&change.key))
+        self.later_changes().filter(move |change| is_read(&change.key))
     }
 
     fn count(&self, read: &RangeRead) -> u64 {
@@ -132,7 +132,7 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         let mut replaced = Vec::new();
         if ranges.len() > 0 && self.index < self.view.history().len() {
             let scope = Scope::of(ranges);
-            let changes = self.changes_to_come().filter(|change| scope.contains(&change.key));
+            let changes = self.later_changes().filter(|change| scope.contains(&change.key));
             replaced.extend(changes.filter_map(|it| Some((&*it.key, &**self.replaced(it)?))));
             replaced.sort_unstable_by_key(|(key, _)| *key);
         }
@@ -158,15 +158,15 @@ impl<S: ReadEngine> Keys for PastKeys<'_, S> {
 
     fn rows_from(&self, start: &[u8], mut visit: impl FnMut(&[u8], Option<&[u8]>) -> bool) {
         let first = self.replaced.partition_point(|(key, _)| *key < start);
-        let (mut replaced, mut goes_on) = (self.replaced[first..].iter().peekable(), true);
+        let (mut replaced, mut proceed) = (self.replaced[first..].iter().peekable(), true);
         self.past.view.rows().scan(Space::Keys, Bound::Included(start), |key, row| {
-            while let Some((earlier, row)) = replaced.next_if(|(it, _)| goes_on && *it <= key) {
-                goes_on = visit(earlier, Some(row));
+            while let Some((earlier, row)) = replaced.next_if(|(it, _)| proceed && *it <= key) {
+                proceed = visit(earlier, Some(row));
             }
-            goes_on = goes_on && visit(key, Some(&**row).filter(|row| self.past.has(key, row)));
-            goes_on
+            proceed = proceed && visit(key, Some(&**row).filter(|row| self.past.has(key, row)));
+            proceed
         });
-        replaced.all(|(key, row)| goes_on && visit(key, Some(row)));
+        replaced.all(|(key, row)| proceed && visit(key, Some(row)));
     }
 }
 
@@ -180,7 +180,7 @@ struct Selection<'a> {
     items: Vec<Item>,
     /// The size of `items` in a response.
     bytes: usize,
-    /// The number of items that the last call to `cut` kept. `new_key_bytes` is the total size of
+    /// The number of items that the last call to `trim` kept. `new_key_bytes` is the total size of
     /// the keys added since that call.
     kept: usize,
     new_key_bytes: usize,
@@ -224,12 +224,12 @@ impl<'a> Selection<'a> {
         let is_large = self.items.len() >= 2 * self.kept + SPARE_ITEMS
             || self.new_key_bytes >= SPARE_KEY_BYTES;
         if is_full && (is_large || self.kept == 0) {
-            self.cut();
+            self.trim();
         }
     }
 
     /// Sorts the items, and drops those that do not fit.
-    fn cut(&mut self) {
+    fn trim(&mut self) {
         let read = self.read;
         self.items
             .sort_by(|one, other| order_in(read, one, other).then_with(|| one.key.cmp(&other.key)));
@@ -244,7 +244,7 @@ impl<'a> Selection<'a> {
 
     /// Returns the items and whether any were left out. Subtracts their size from `budget`.
     fn finish(mut self, budget: &mut usize) -> (Vec<Item>, bool) {
-        self.cut();
+        self.trim();
         *budget = budget.saturating_sub(self.bytes);
         if self.read.detail == Detail::Keys {
             self.items.iter_mut().for_each(|item| item.value = Bytes::new());

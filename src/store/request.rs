@@ -1,8 +1,8 @@
 //! Client requests and their responses. Command-line arguments, binary frames and HTTP requests are
 //! all converted to a [`Request`], which the store executes.
 //!
-//! Other code inspects requests only through [`Request::facts`] and [`Request::parts`]. Both match
-//! exhaustively, so a new variant does not compile until both handle it.
+//! Other code inspects requests only through [`Request::properties`] and [`Request::parts`]. Both
+//! match exhaustively, so a new variant does not compile until both handle it.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -315,7 +315,7 @@ impl Request {
     }
 
     /// Returns the command that the request belongs to, and how the request is executed.
-    pub(crate) fn facts(&self) -> Facts<'_> {
+    pub(crate) fn properties(&self) -> Properties<'_> {
         const NEW: u16 = HISTORY_VERSION;
         let written = Effect::Write { respond: Some(|revision| Response::Written { revision }) };
         let (computed, fresh) = (Effect::Write { respond: None }, Consistency::Linearizable);
@@ -369,7 +369,7 @@ impl Request {
                 (Kind::Import, step.cluster_version(), &NO_KEY, effect)
             }
         };
-        Facts { kind, cluster_version, key, effect }
+        Properties { kind, cluster_version, key, effect }
     }
 
     /// Calls `visit` with everything that the request may access, in both branches of a
@@ -390,7 +390,7 @@ impl Request {
             Request::Get { key, at, .. } => read_parts(KeyRange::Key(key), *at, visit),
             Request::List(scan) => {
                 read_parts(KeyRange::Prefix(&scan.prefix), scan.at, visit);
-                scan.after.iter().for_each(|after| visit(Part::After(after)));
+                scan.after.iter().for_each(|after| visit(Part::KeySized(after)));
             }
             Request::DeleteRange(keys) => visit(Part::Writes(keys.borrowed())),
             Request::Txn { txn, .. } => txn_parts(txn, visit),
@@ -402,7 +402,7 @@ impl Request {
             Request::FindEmptyLeases { .. } | Request::CountLeases => visit(Part::PrunesLeases),
             Request::FindLeases(filter, _) => {
                 visit(Part::PrunesLeases);
-                filter.user.iter().for_each(|user| visit(Part::After(user.as_bytes())));
+                filter.user.iter().for_each(|user| visit(Part::KeySized(user.as_bytes())));
             }
             Request::History(query) => {
                 read_parts(
@@ -410,10 +410,10 @@ impl Request {
                     query.last.map_or(At::Newest, At::AtLeast),
                     visit,
                 );
-                query.user.iter().for_each(|user| visit(Part::After(user.as_bytes())));
+                query.user.iter().for_each(|user| visit(Part::KeySized(user.as_bytes())));
             }
             // No read permission is needed, because the store omits the unreadable keys.
-            Request::Usage(prefix) => visit(Part::After(prefix)),
+            Request::Usage(prefix) => visit(Part::KeySized(prefix)),
             Request::Compact(_) => visit(Part::Compacts),
             Request::Begin => {}
             Request::ImportStep(step) => step.parts(visit),
@@ -467,14 +467,14 @@ impl Request {
         });
         checked?;
         limit("note", self.note().len(), NOTE_BYTES_MAX)?;
-        let most = if self.facts().kind == Kind::Txn { TXN_BYTES_MAX } else { PUT_BYTES_MAX };
+        let most = if self.properties().kind == Kind::Txn { TXN_BYTES_MAX } else { PUT_BYTES_MAX };
         limit("request", bytes, most)
     }
 }
 
-/// The properties of a request. See [`Request::facts`].
+/// The properties of a request. See [`Request::properties`].
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Facts<'a> {
+pub(crate) struct Properties<'a> {
     pub(crate) kind: Kind,
     /// The first cluster version at which all nodes support the request.
     pub(crate) cluster_version: u16,
@@ -503,7 +503,7 @@ pub(crate) enum Effect<'a> {
     Renew(LeaseId),
 }
 
-impl<'a> Facts<'a> {
+impl<'a> Properties<'a> {
     pub(crate) fn writes(&self) -> bool {
         matches!(self.effect, Effect::Write { .. })
     }

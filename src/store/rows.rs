@@ -63,7 +63,7 @@ const OUTCOME_BYTES: usize = 1 + 8;
 
 /// A buffer for a row or key that contains the name of a *principal*: the node or user that owns a
 /// session. Typical names fit without a heap allocation.
-pub(super) type Named = SmallVec<[u8; 96]>;
+pub(super) type NameBuffer = SmallVec<[u8; 96]>;
 
 const DAMAGED: &str = "the engine returned a row that the store did not write";
 
@@ -287,8 +287,8 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn encode(&self, principal: &str) -> Named {
-        let mut row = Named::from_slice(&pair(self.expires.0, self.acknowledged_below));
+    pub(super) fn encode(&self, principal: &str) -> NameBuffer {
+        let mut row = NameBuffer::from_slice(&pair(self.expires.0, self.acknowledged_below));
         row.extend_from_slice(&self.nonce.to_be_bytes());
         row.extend_from_slice(principal.as_bytes());
         row
@@ -331,8 +331,8 @@ pub(super) fn decode_pair(key: &[u8]) -> (u64, u64) {
     (key.u64(), key.u64())
 }
 
-pub(super) fn nonce_key(nonce: u128, principal: impl AsRef<[u8]>) -> Named {
-    let mut key = Named::from_slice(&nonce.to_be_bytes());
+pub(super) fn nonce_key(nonce: u128, principal: impl AsRef<[u8]>) -> NameBuffer {
+    let mut key = NameBuffer::from_slice(&nonce.to_be_bytes());
     key.extend_from_slice(principal.as_ref());
     key
 }
@@ -366,13 +366,13 @@ pub(super) fn decode_outcome(row: &[u8]) -> OutcomeCode {
 
 /// The operation and the outcome that are stored for a request ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct NamedRequest {
+pub(super) struct StoredRequest {
     /// The digest of the operation.
     pub operation: u64,
     pub outcome: OutcomeCode,
 }
 
-impl NamedRequest {
+impl StoredRequest {
     pub(super) fn encode(&self) -> [u8; OUTCOME_BYTES + 8] {
         let mut whole = [0; OUTCOME_BYTES + 8];
         let mut row = &mut whole[..];
@@ -381,10 +381,10 @@ impl NamedRequest {
         whole
     }
 
-    pub(super) fn decode(row: &[u8]) -> NamedRequest {
+    pub(super) fn decode(row: &[u8]) -> StoredRequest {
         let mut row = Row(row);
         let outcome = row.outcome();
-        NamedRequest { operation: row.u64(), outcome }
+        StoredRequest { operation: row.u64(), outcome }
     }
 }
 

@@ -39,11 +39,11 @@ use super::outcome::Outcome;
 use super::outcome::Refusal;
 use super::outcome::code::OutcomeCode;
 use super::rows::{
-    IDS_TIMED_KEY, NamedRequest, Session, decode_number, decode_outcome, decode_pair,
+    IDS_TIMED_KEY, Session, StoredRequest, decode_number, decode_outcome, decode_pair,
     decode_request_time, encode_outcome, nonce_key, number_key, pair, request_key, session_key,
 };
 use super::rows::{Meta, SessionCounts};
-use super::tenant::Stake;
+use super::tenant::TableUsage;
 use super::versions::HISTORY_VERSION;
 use super::versions::TENANTS_VERSION;
 pub use super::versions::TIMED_IDS_VERSION;
@@ -155,7 +155,7 @@ pub(super) fn was_used(rows: &impl ReadEngine, scoped_id: &str) -> bool {
 /// open sessions.
 pub(super) fn is_short_of_sessions(meta: &Meta) -> bool {
     let free = CLIENT_SESSIONS_MAX.saturating_sub(meta.sessions);
-    !Stake::alone(meta.sessions).is_below(Stake::USUAL_TIMES, free)
+    !TableUsage::alone(meta.sessions).is_below(TableUsage::USUAL_FACTOR, free)
 }
 
 /// Returns whether the client that owns this request ID may open another session. If it may not,
@@ -164,7 +164,7 @@ pub(super) fn may_open_session(counts: &SessionCounts, meta: &Meta, scoped_id: &
     let is_shared = meta.cluster_version >= TENANTS_VERSION;
     let held = if is_shared { counts.held_by(client_of(scoped_id)) } else { 0 };
     let free = CLIENT_SESSIONS_MAX.saturating_sub(meta.sessions);
-    Stake::alone(held).is_below(Stake::USUAL_TIMES, free)
+    TableUsage::alone(held).is_below(TableUsage::USUAL_FACTOR, free)
 }
 
 /// Returns the *principal* (the owner's name) of a client session: the user's name followed by a
@@ -277,7 +277,7 @@ impl<E: Engine> Writer<'_, E> {
         // A command that closed its session stores no outcome.
         if outcome != Outcome::SessionClosed && !planted!(OutcomeNotKept) {
             let outcome = OutcomeCode::of(outcome, self.meta.cluster_version);
-            match digest.map(|operation| NamedRequest { operation, outcome }) {
+            match digest.map(|operation| StoredRequest { operation, outcome }) {
                 Some(named) => self.put(Space::Outcomes, &key, &named.encode()),
                 None => self.put(Space::Outcomes, &key, &encode_outcome(outcome)),
             }
@@ -307,7 +307,7 @@ impl<E: Engine> Writer<'_, E> {
         let Some(id) = self.peek(Space::Nonces, &nonce_key(nonce, client), decode_number) else {
             // There is no session, but this may be a retry of a write from before cluster version
             // 4. Its ID would have been stored as an ordinary request ID.
-            let first = self.peek(Space::Requests, request_id.as_bytes(), NamedRequest::decode);
+            let first = self.peek(Space::Requests, request_id.as_bytes(), StoredRequest::decode);
             return match first {
                 Some(first) if first.operation == digest => {
                     first.outcome.read(command.operation.request())
@@ -335,7 +335,7 @@ impl<E: Engine> Writer<'_, E> {
         let key = request_key(request_id);
         let digest = operation_digest(operation);
         if let Some(row) = self.get(Space::Requests, key) {
-            let first = NamedRequest::decode(&row);
+            let first = StoredRequest::decode(&row);
             let same = first.operation == digest;
             return if same {
                 first.outcome.read(operation.request())
@@ -360,7 +360,7 @@ impl<E: Engine> Writer<'_, E> {
             self.put(Space::RequestAges, &number_key(slot.0), key);
         }
         let code = OutcomeCode::of(outcome, self.meta.cluster_version);
-        let named = NamedRequest { operation: digest, outcome: code };
+        let named = StoredRequest { operation: digest, outcome: code };
         self.put(Space::Requests, key, &named.encode());
         self.meta.requests += 1;
         outcome
@@ -411,7 +411,7 @@ impl<E: Engine> Writer<'_, E> {
     }
 
     /// Records the time at which the cluster version reached [`TIMED_IDS_VERSION`].
-    pub(super) fn begin_to_time_ids(&mut self) {
+    pub(super) fn start_timing_ids(&mut self) {
         self.put(Space::Meta, &IDS_TIMED_KEY, &number_key(self.meta.time.0));
     }
 

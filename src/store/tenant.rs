@@ -62,7 +62,7 @@ impl Tenant {
 
     /// Like `is_covered_by`, but also matches the bare name of a sidecar's user. Used for search
     /// filters.
-    pub(crate) fn is_found_by(&self, name: &str) -> bool {
+    pub(crate) fn matches_search(&self, name: &str) -> bool {
         self.is_covered_by(name) || self.user.as_ref().is_some_and(|it| it.as_str() == name)
     }
 }
@@ -92,21 +92,21 @@ impl Tenant {
 
 /// A tenant's usage of a replicated table with limited capacity, such as the sessions.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Stake {
+pub(crate) struct TableUsage {
     pub(crate) own: u64,
     /// The combined usage of all tenants with the same certificate, including this tenant.
     pub(crate) of_certificate: u64,
 }
 
-impl Stake {
+impl TableUsage {
     /// The usual value for the `times` parameter of `is_below`. A tenant's usage may then grow to
     /// eight times the table's remaining free capacity. For example, a single tenant can fill 8/9
     /// of the table, which leaves 1/9 free. Two equally busy tenants can fill 8/17 each, which
     /// leaves 1/17 free.
-    pub(crate) const USUAL_TIMES: u64 = 8;
+    pub(crate) const USUAL_FACTOR: u64 = 8;
 
-    pub(crate) fn alone(own: u64) -> Stake {
-        Stake { own, of_certificate: own }
+    pub(crate) fn alone(own: u64) -> TableUsage {
+        TableUsage { own, of_certificate: own }
     }
 
     /// Returns whether the tenant may use more of the table, whose remaining capacity is `free`.

@@ -39,7 +39,7 @@ pub struct HistoryLimit {
 }
 
 impl<E: Engine> Writer<'_, E> {
-    pub(super) fn keep_up(&mut self, upkeep: Upkeep) {
+    pub(super) fn apply_upkeep(&mut self, upkeep: Upkeep) {
         match upkeep {
             Upkeep::Version(_) | Upkeep::EndLeases => {}
             Upkeep::Compact(keep_from) => self.compact(keep_from),

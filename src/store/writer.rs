@@ -39,7 +39,7 @@ pub(super) struct Writer<'a, E> {
     /// The client that sent the slot's command.
     pub requester: Option<&'a Requester>,
     /// The leases from which the command has detached keys.
-    pub left_leases: BTreeSet<LeaseId>,
+    pub detached_leases: BTreeSet<LeaseId>,
     changed_keys: &'a mut Vec<ChangedKey>,
     /// The store's metadata, including the changes made so far.
     pub meta: Meta,
@@ -62,7 +62,7 @@ pub(super) struct HistoryEdits {
     /// An `(end, revision)` pair for each lease that expired in this slot. The expiry deleted the
     /// lease's keys at `revision`, and `end` is the length of `changed_keys` after those deletions.
     /// The entries of `changed_keys` from the last `end` on were made by the client's command.
-    pub own_revisions: Vec<(usize, u64)>,
+    pub expiry_revisions: Vec<(usize, u64)>,
     /// The changes before this revision are dropped.
     pub keep_from: u64,
 }
@@ -87,7 +87,7 @@ impl<'a, E: Engine> Writer<'a, E> {
             changed_bytes: 0,
             read_work: 0,
             requester: None,
-            left_leases: BTreeSet::new(),
+            detached_leases: BTreeSet::new(),
             changed_keys,
             meta,
             leases,
@@ -145,8 +145,8 @@ impl<'a, E: Engine> Writer<'a, E> {
 
     /// Call this after deleting the keys of an expired lease. The history then attributes those
     /// deletions to the expiry, rather than to the client that sent the slot's command.
-    pub(super) fn end_own_revision(&mut self) {
-        self.edits.own_revisions.push((self.changed_keys.len(), self.meta.revision));
+    pub(super) fn end_expiry_revision(&mut self) {
+        self.edits.expiry_revisions.push((self.changed_keys.len(), self.meta.revision));
     }
 
     /// Drops the history before revision `keep_from`. A value above the current revision drops all

@@ -53,7 +53,7 @@ impl From<Request> for ClientRequest {
 
 impl ClientRequest {
     pub(crate) fn writes(&self) -> bool {
-        self.request.facts().writes()
+        self.request.properties().writes()
     }
 
     /// Returns whether the request can be retried, even on another node, without being applied
@@ -65,7 +65,7 @@ impl ClientRequest {
     /// Validates the request against the limits. Fails with the error code `usage` or `too_large`.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         self.request.check_lengths(LARGE_VALUE_BYTES_MAX).map_err(too_long)?;
-        if self.request.facts().cluster_version > 1 {
+        if self.request.properties().cluster_version > 1 {
             check_newer(&self.request)?;
         }
         let id = self.request_id.as_deref();

@@ -97,7 +97,7 @@ impl<B: Backend> Batch<B> {
         executor.admit_counted(&self.access, request)?;
         let _permit = self.lists.acquire().await;
         let (started, deadline) = (Instant::now(), Instant::now() + timeout);
-        if request.request.facts().scan().is_none() {
+        if request.request.properties().scan().is_none() {
             return executor.run_admitted(&self.access, args, deadline).await;
         }
         let listed = executor.run_list(&self.access, request, deadline, self.output.holder()).await;

@@ -47,8 +47,9 @@ pub(in crate::api) fn is_large(body: &[u8]) -> bool {
 }
 
 pub(in crate::api) fn is_renewal(body: &Bytes) -> bool {
-    let renews =
-        |framed: Framed| matches!(framed.client_request.request.facts().effect, Effect::Renew(_));
+    let renews = |framed: Framed| {
+        matches!(framed.client_request.request.properties().effect, Effect::Renew(_))
+    };
     body.len() <= RENEWAL_BYTES_MAX
         && rpc_size::may_have_parts(body)
         && rpc::decode_framed(body).is_ok_and(renews)

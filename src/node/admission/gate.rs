@@ -121,7 +121,7 @@ impl Gate {
         request.parts(&mut |part| {
             if let (Part::Writes(KeyRange::Key(key)), true) = (part, is_release) {
                 let earlier = self.held.range((connection, 0)..=(connection, u64::MAX));
-                let mut earlier = earlier.filter_map(|(_, held)| held.write.operation.facts());
+                let mut earlier = earlier.filter_map(|(_, held)| held.write.operation.properties());
                 is_release = store
                     .is_none_or(|store| store.has_lease(key) && store.would_succeed(request))
                     && earlier.all(|it| **it.key != *key);

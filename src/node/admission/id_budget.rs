@@ -16,7 +16,7 @@
 //!
 //! A *tenant* is a client certificate, or one of several users who share a certificate. The ids are
 //! limited both in bytes and in number. As they approach either limit, writes are refused in this
-//! order (see [`Stake`]):
+//! order (see [`TableUsage`]):
 //!
 //! 1. Ordinary writes of the tenants that hold the most ids.
 //! 2. Writes with which those tenants release locks.
@@ -35,7 +35,7 @@ use crate::store::Store;
 use crate::store::request::Request;
 use crate::store::sessions::REQUEST_IDS_FULL;
 use crate::store::sessions::{ClientSequence, REQUEST_IDS_MAX};
-use crate::store::tenant::Stake;
+use crate::store::tenant::TableUsage;
 use crate::store::versions::COORDINATION_VERSION;
 use crate::tenants::{Resource, Tenant};
 use crate::wire::show::report::mebibytes;
@@ -136,8 +136,8 @@ impl<'a> IdBudget<'a> {
     /// Returns whether the budget is so tight that [`IdBudget::exhausted`] might refuse some
     /// tenant.
     pub(super) fn is_short(&self, pending: usize) -> bool {
-        let all = Stake::alone(self.store.request_ids().0);
-        !all.is_below(Stake::USUAL_TIMES, self.free(pending)) || self.has_too_many_outcomes()
+        let all = TableUsage::alone(self.store.request_ids().0);
+        !all.is_below(TableUsage::USUAL_FACTOR, self.free(pending)) || self.has_too_many_outcomes()
     }
 
     /// Returns the exhausted resource that prevents this write, if any. `pending` is the number
@@ -164,7 +164,7 @@ impl<'a> IdBudget<'a> {
                 let factor = match usage.own {
                     ..LIGHT_USER_IDS => LIGHT_USER_FACTOR,
                     _ if request.is_release() => RELEASE_FACTOR,
-                    _ => Stake::USUAL_TIMES,
+                    _ => TableUsage::USUAL_FACTOR,
                 };
                 usage.is_below(factor, self.free(pending.unwrap_or(0)))
             }

@@ -20,7 +20,7 @@ use crate::store::Store;
 use crate::store::leases::scope::Requester;
 use crate::store::leases::{LEASE_MEMORY, holders};
 use crate::store::request::{Part, Request};
-use crate::store::tenant::Stake;
+use crate::store::tenant::TableUsage;
 use crate::tenants::Tenant;
 use crate::wire::show::escape::visible;
 use crate::wire::show::usage::size;
@@ -57,7 +57,7 @@ pub(super) fn is_certificate_at_limit(
     store: &Store<MemoryEngine>,
     memory: (u64, u64),
 ) -> bool {
-    let held = store.lease_shares.stake(&client.tenant()).of_certificate;
+    let held = store.lease_shares.usage_of(&client.tenant()).of_certificate;
     exceeds(held, 0, CERTIFICATE_FACTOR, memory)
 }
 
@@ -116,7 +116,8 @@ impl Admission {
         // of the others counted as already used.
         let earlier = earlier * (LEASE_MEMORY + holders::memory_of(client));
         let (tenant, memory) = (client.tenant(), (fullest.bytes, fullest.bytes_max));
-        let usage = store.map_or(Stake::alone(0), |store| store.lease_shares.stake(&tenant));
+        let usage =
+            store.map_or(TableUsage::alone(0), |store| store.lease_shares.usage_of(&tenant));
         let over_limit = |pending: u64| {
             if exceeds(usage.own, earlier + pending, TENANT_FACTOR, memory) {
                 return Some(tenant.clone());

@@ -16,7 +16,7 @@ use crate::disk::engine::MemoryEngine;
 use crate::store::Store;
 use crate::store::range::LeaseId;
 use crate::store::sessions::{ClientSequence, REQUEST_ID_KEPT_MIN, SESSION_TTL};
-use crate::store::tenant::Stake;
+use crate::store::tenant::TableUsage;
 use crate::tenants::Tenant;
 use crate::tenants::shares::Shares;
 use std::collections::BTreeMap;
@@ -87,9 +87,9 @@ impl<K: Ord + Clone> UsageTable<K> {
         }
     }
 
-    fn usage(&self, tenant: &Tenant) -> Stake {
+    fn usage(&self, tenant: &Tenant) -> TableUsage {
         let of_certificate = self.shares.of_certificate(tenant) as u64;
-        Stake { own: self.shares.of(tenant) as u64, of_certificate }
+        TableUsage { own: self.shares.of(tenant) as u64, of_certificate }
     }
 }
 
@@ -136,20 +136,20 @@ impl Ledger {
         self.outcomes.sweep(|_, entry| age(entry) > SESSION_TTL);
         self.locks.sweep(|row, _| match row {
             LockRow::Lease(id) => store.lease(*id).is_none(),
-            LockRow::Key(key) => store.size_and_origin(key).is_none(),
+            LockRow::Key(key) => store.size_and_create_revision(key).is_none(),
         });
     }
 
     /// Returns how many of the store's request ids belong to the tenant, and how many to its
     /// certificate as a whole. For a tenant that is a certificate, its own ids are those that the
     /// ledger does not attribute to any of the certificate's users.
-    pub(crate) fn ids(&self, tenant: &Tenant, store: &Store<MemoryEngine>) -> Stake {
+    pub(crate) fn ids(&self, tenant: &Tenant, store: &Store<MemoryEngine>) -> TableUsage {
         let (recorded, all) = (self.ids.usage(tenant), store.request_ids_of(&tenant.certificate));
         let own = match tenant.user {
             Some(_) => recorded.own.min(all),
             None => all.saturating_sub(recorded.of_certificate),
         };
-        Stake { own, of_certificate: all }
+        TableUsage { own, of_certificate: all }
     }
 
     pub(crate) fn outcomes(&self, tenant: &Tenant) -> u64 {
@@ -157,7 +157,7 @@ impl Ledger {
     }
 
     /// Returns the tenant's usage of a lock reserve of `reserve` bytes, and the bytes still free.
-    pub(crate) fn locks(&self, tenant: &Tenant, reserve: u64) -> (Stake, u64) {
+    pub(crate) fn locks(&self, tenant: &Tenant, reserve: u64) -> (TableUsage, u64) {
         /// The minimum size of a lease or a leased key. The reserve is capped at `ENTRIES_MAX` rows
         /// of this size, so that it never holds more rows than the ledger can track.
         const ROW_BYTES_MIN: u64 = 300;

@@ -59,7 +59,7 @@ impl Quota {
 }
 
 fn stored(store: &Store<MemoryEngine>, key: &[u8]) -> u64 {
-    store.size_and_origin(key).map_or(0, |(size, _)| size)
+    store.size_and_create_revision(key).map_or(0, |(size, _)| size)
 }
 
 #[derive(Default)]

@@ -131,7 +131,7 @@ impl Admission {
             // key rarely grows, because a put to an existing key may not use the reserve. But two
             // puts can both be admitted before the key exists, and the second can be larger.
             let takes_space = |key: &&[u8]| {
-                store.size_and_origin(key).is_some_and(|(_, created)| {
+                store.size_and_create_revision(key).is_some_and(|(_, created)| {
                     match self.ledger.lock_bytes(key) {
                         Some(charged) => charged < bytes,
                         None => created == store.revision(),
@@ -159,7 +159,7 @@ impl Admission {
     ) -> bool {
         let (usage, free) = self.ledger.locks(&client.tenant(), fullest.bytes_max / LOCKS_DIVISOR);
         is_for_lock(request)
-            && contender(request).and_then(|key| store?.size_and_origin(key)).is_none()
+            && contender(request).and_then(|key| store?.size_and_create_revision(key)).is_none()
             && usage.is_below(1, free.saturating_sub(bytes))
             && fullest.bytes + bytes <= fullest.bytes_max + fullest.bytes_max / EXCESS_DIVISOR
     }

@@ -22,7 +22,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     pub(super) fn on_request(&mut self, call: Asked, now: Duration) {
-        if call.request.facts().writes() {
+        if call.request.properties().writes() {
             return self.on_write(self.queries.write_of(call), now);
         }
         let has_store = self.store().is_some();
@@ -41,7 +41,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if let Request::History(_) | Request::ImportStep(_) = job.query.request
             && let Some(budget) = self.history_budget()
         {
-            job.query.present = budget.present(self.node.time());
+            job.query.context = budget.present(self.node.time());
         }
         self.queries.route(job, &self.node, &mut self.proposals.requests, &mut self.upstream);
     }

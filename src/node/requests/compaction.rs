@@ -15,8 +15,8 @@ use crate::node::state::world::World;
 use crate::paxos::ballot::ClusterTime;
 use crate::store::Store;
 use crate::store::engine::Engine;
-use crate::store::history::FREED_PART;
-use crate::store::history::lookback::Present;
+use crate::store::history::FREED_DIVISOR;
+use crate::store::history::lookback::NodeContext;
 use crate::store::upkeep::{HistoryLimit, Upkeep};
 use crate::store::versions::BUDGET_VERSION;
 use crate::tenants::Tenant;
@@ -96,9 +96,9 @@ impl<'a> HistoryBudget<'a> {
     /// Collects the values that requests about the history need, but that are not part of the
     /// store: the current time and the memory limits. The reported history limit is the lower of
     /// this node's budget and the replicated limit.
-    pub(crate) fn present(&self, time: ClusterTime) -> Present {
+    pub(crate) fn present(&self, time: ClusterTime) -> NodeContext {
         let logged = self.store.history_limit().map_or(u64::MAX, |logged| logged.bytes);
-        Present {
+        NodeContext {
             time,
             bytes_max: self.bytes_max.min(logged),
             free_bytes: self.free_bytes,
@@ -118,7 +118,7 @@ impl<'a> HistoryBudget<'a> {
     }
 
     fn is_full(&self) -> bool {
-        self.bytes() >= self.bytes_max - 2 * (self.bytes_max / FREED_PART)
+        self.bytes() >= self.bytes_max - 2 * (self.bytes_max / FREED_DIVISOR)
     }
 
     /// Returns the tenant that wrote the most history, if the history is full and covers less than

@@ -107,7 +107,7 @@ impl Pools {
     /// Counts the request in the usage statistics of the calling user, and acquires the permits
     /// that the request needs. Returns `busy` if they are not available.
     pub(crate) fn take(&self, caller: &Caller, request: &Request) -> Result<Permits, RequestError> {
-        let (effect, bytes) = (request.facts().effect, request.bytes());
+        let (effect, bytes) = (request.properties().effect, request.bytes());
         caller.activity().requested(bytes);
         if request.is_release()
             && let Some(permit) = self.releases.try_take(caller.tenant(), 1)

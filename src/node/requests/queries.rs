@@ -334,7 +334,7 @@ impl Queries {
         upstream: &mut Upstream,
     ) {
         let Some(store) = node.applied.store() else { return self.forward(job, node, upstream) };
-        let is_linearizable = match job.query.request.facts().effect {
+        let is_linearizable = match job.query.request.properties().effect {
             // If the local store permits the renewal, accept that result even though the store may
             // be stale, as the `renewals` module does. Waiting for a read index could delay the
             // renewal until an expensive write has been applied.
@@ -365,7 +365,7 @@ impl Queries {
     pub(crate) fn serve(&mut self, job: Job, node: &Node<impl World>, upstream: &mut Upstream) {
         let Some(store) = node.applied.store() else { return self.forward(job, node, upstream) };
         let version = store.cluster_version();
-        match (job.query.request.facts().effect, &job.query.purpose) {
+        match (job.query.request.properties().effect, &job.query.purpose) {
             _ if version < HISTORY_VERSION => {
                 (job.reply)(Ok(Answer::Refused(Refusal::Version(version))))
             }

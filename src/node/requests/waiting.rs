@@ -189,7 +189,7 @@ pub(crate) fn overloaded(caller: &Caller) -> RequestError {
 /// Returns whether the window applies to this write. Administrative operations bypass it, because
 /// an operator must be able to revoke an SSH key during an overload.
 fn is_limited(write: &Write) -> bool {
-    write.operation.facts().is_some()
+    write.operation.properties().is_some()
 }
 
 impl Requests {

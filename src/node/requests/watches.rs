@@ -17,7 +17,7 @@ use crate::disk::engine::MemoryEngine;
 use crate::node::state::events::{CallResult, Reply, RequestError};
 use crate::paxos::depths::Depth;
 use crate::store::Store;
-use crate::store::events::{Events, Poll, Position, Reading, key_work};
+use crate::store::events::{EventQuery, Events, Poll, Position, key_work};
 use crate::store::history::History;
 use crate::store::request::Response;
 use crate::tenants::fair_queue::FairQueue;
@@ -198,7 +198,7 @@ impl Cursor {
         let end = Position::at(last + 1);
         let (mut page, mut work) = (Events { events: Vec::new(), next: self.given.max(end) }, 0);
         if let Some(from) = self.behind() {
-            let reading = Reading { keys, previous: self.previous, from, last };
+            let reading = EventQuery { keys, previous: self.previous, from, last };
             (page, work) = match history.events(&reading, &matcher.runs, &mut matcher.order) {
                 Ok(read) => read,
                 Err(refusal) => {

@@ -29,7 +29,7 @@ use crate::store::Store;
 use crate::store::engine::Engine;
 use crate::store::machine::Contents;
 use crate::store::operation::Operation;
-use crate::store::order::{EntryValidity, Order};
+use crate::store::order::{EntryValidity, TermTracker};
 use crate::store::outcome::Outcome;
 use crate::store::prefixes::Prefixes;
 use crate::store::upkeep::Upkeep;
@@ -100,7 +100,7 @@ pub(crate) struct Applied {
     /// The highest stamp of any entry that was not void.
     time: ClusterTime,
     clock: ClusterClock,
-    order: Order,
+    order: TermTracker,
     /// The known cluster version. A node without a store can detect only versions 4 and later.
     cluster_version: u16,
     validator: Judge,
@@ -130,7 +130,7 @@ impl Applied {
             slot: Slot(0),
             time: ClusterTime(0),
             clock: ClusterClock::new(ClusterTime(0), Duration::ZERO),
-            order: Order::default(),
+            order: TermTracker::default(),
             cluster_version: 1,
             validator,
             views: Arc::default(),
@@ -196,8 +196,8 @@ impl Applied {
         self.cluster_version = self.cluster_version.max(head.cluster_version);
         self.order = match &self.store {
             Some(store) => store.order(),
-            None if self.has_marks() => Order::after_unseen(self.slot),
-            None => Order::default(),
+            None if self.has_marks() => TermTracker::after_unseen(self.slot),
+            None => TermTracker::default(),
         };
         if let Some(snapshots) = &mut self.snapshots {
             snapshots.resume_from(head);
@@ -354,7 +354,7 @@ impl Applied {
         self.slot = slot;
         let effect = self.order.observe(contents.mark, contents.upkeep);
         let command = contents.command.as_ref().filter(|_| effect != EntryValidity::Void);
-        let renewal = contents.renewal.as_ref().filter(|_| effect == EntryValidity::Counts);
+        let renewal = contents.renewal.as_ref().filter(|_| effect == EntryValidity::Valid);
         self.renewed = renewal.map(|renewal| renewal.batch);
         let operation = command.map(|command| &command.operation);
         if let Some(Operation::PublishBundle { epoch, signed }) = operation {
@@ -385,7 +385,7 @@ impl Applied {
             self.reported_version = self.reported_version.max(version);
         }
 
-        if effect == EntryValidity::Counts {
+        if effect == EntryValidity::Valid {
             self.time = self.time.max(entry.stamp);
         }
         let shown = match (&self.store, contents.upkeep) {

@@ -237,7 +237,7 @@ impl Etcd {
 
     /// Waits for a concurrency permit, and then sends one request to the cluster.
     async fn send(&self, request: Request) -> Result<Response, Failure> {
-        let (started, effect) = (Instant::now(), request.facts().effect);
+        let (started, effect) = (Instant::now(), request.properties().effect);
         let needs_quorum = !matches!(effect, Effect::Query(Consistency::Local));
         let mut write = matches!(effect, Effect::Write { .. }).then(|| self.series.begin_write());
         let sending = async {

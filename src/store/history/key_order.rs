@@ -54,7 +54,7 @@ struct Block {
 
 impl KeyOrder {
     /// Drops the compacted blocks, and returns the sequence number of the oldest change.
-    fn follow(&mut self, history: &History) -> usize {
+    fn sync_with(&mut self, history: &History) -> usize {
         let (revision, number) = self.anchor;
         let oldest = number.checked_sub(history.index_of(revision));
         let oldest = oldest.filter(|_| revision >= history.first()).unwrap_or_else(|| {
@@ -145,7 +145,7 @@ impl<'a> Search<'a> {
     /// units spent.
     fn search(&mut self, index: usize) -> usize {
         let (history, keys) = (self.history, self.keys);
-        let oldest = *self.oldest.get_or_insert_with(|| self.order.follow(history));
+        let oldest = *self.oldest.get_or_insert_with(|| self.order.sync_with(history));
         let offset = (oldest + index) % BLOCK_CHANGES;
         let start = oldest + index - offset;
         let key_at = |offset: u16| Some(&*history.get(start + usize::from(offset) - oldest)?.key);

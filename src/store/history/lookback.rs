@@ -100,7 +100,7 @@ pub struct Changes {
 /// The inputs to a history query that are not part of the replicated store. The node that serves
 /// the query supplies them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Present {
+pub(crate) struct NodeContext {
     /// The current cluster time: the latest timestamp in the log, plus the time that has passed
     /// since then on this node's clock.
     pub(crate) time: ClusterTime,

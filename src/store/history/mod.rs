@@ -41,7 +41,7 @@ const FREED_AFTER_BYTES: u64 = 64 << 10;
 const HAS_LOGIN: u8 = 2;
 
 /// When the history exceeds its memory limit, compaction frees `1 / FREED_PART` of the limit.
-pub(crate) const FREED_PART: u64 = 8;
+pub(crate) const FREED_DIVISOR: u64 = 8;
 
 /// Checks that `revision` is within the readable range `oldest..=newest`.
 pub(super) fn check_revision(revision: u64, oldest: u64, newest: u64) -> Result<(), Refusal> {
@@ -88,9 +88,9 @@ pub(crate) struct History {
     freed: usize,
     /// The number of changes in `chunks`, including compacted changes.
     length: usize,
-    bytes_taken_in: u64,
+    bytes_appended: u64,
     /// The memory added since `push` last freed compacted changes.
-    unpaid: u64,
+    bytes_since_free: u64,
     /// The oldest revision that can be read.
     oldest: u64,
     /// The first revision whose changes are retained. This is `oldest`, or `oldest + 1` if the
@@ -106,8 +106,8 @@ impl History {
             compacted: 0,
             freed: 0,
             length: 0,
-            bytes_taken_in: 0,
-            unpaid: 0,
+            bytes_appended: 0,
+            bytes_since_free: 0,
             oldest: revision,
             first: revision.saturating_add(1),
         }
@@ -161,7 +161,7 @@ impl History {
 
     /// Returns the total size of the keys and replaced rows from `index` onwards.
     pub(crate) fn bytes_from(&self, index: usize) -> u64 {
-        self.counted(index).map_or(0, |(before, _)| self.bytes_taken_in - before)
+        self.counted(index).map_or(0, |(before, _)| self.bytes_appended - before)
     }
 
     /// Returns the memory used by the changes from `index` onwards. All nodes compute the same
@@ -182,13 +182,14 @@ impl History {
                 change.login.clone_from(&before.login);
             }
         }
-        let taken_in = self.bytes_taken_in;
-        self.bytes_taken_in += change.bytes();
-        self.unpaid += change.bytes() + CHANGE_OVERHEAD;
+        let appended = self.bytes_appended;
+        self.bytes_appended += change.bytes();
+        self.bytes_since_free += change.bytes() + CHANGE_OVERHEAD;
         self.length += 1;
-        last.push((taken_in, change));
-        if self.unpaid >= FREED_AFTER_BYTES {
-            let goal = self.garbage().saturating_sub(2 * std::mem::take(&mut self.unpaid));
+        last.push((appended, change));
+        if self.bytes_since_free >= FREED_AFTER_BYTES {
+            let goal =
+                self.garbage().saturating_sub(2 * std::mem::take(&mut self.bytes_since_free));
             while self.garbage() > goal {
                 self.free(1);
             }
@@ -211,7 +212,7 @@ impl History {
         }
         let newest = self.index_of(self.get(self.len() - 1)?.revision);
         let fits = self.memory_from(newest) <= bytes_max;
-        let goal = bytes_max - bytes_max / FREED_PART;
+        let goal = bytes_max - bytes_max / FREED_DIVISOR;
         let over = self.partition(|index, _| self.memory_from(index) > goal);
         // Keep the newest revision, unless it exceeds the limit on its own.
         let last_dropped = self.get(over.checked_sub(1)?)?.revision;
@@ -234,12 +235,12 @@ impl History {
 
     /// Returns the memory that compacted changes still hold.
     pub(crate) fn garbage(&self) -> u64 {
-        let taken_in_before = |at: usize| {
+        let appended_before = |at: usize| {
             let counted =
                 self.chunks.get(at / CHUNK_CHANGES).and_then(|it| it.get(at % CHUNK_CHANGES));
-            counted.map_or(self.bytes_taken_in, |(before, _)| *before)
+            counted.map_or(self.bytes_appended, |(before, _)| *before)
         };
-        let bytes = taken_in_before(self.compacted) - taken_in_before(self.freed);
+        let bytes = appended_before(self.compacted) - appended_before(self.freed);
         bytes + (self.compacted - self.freed) as u64 * CHANGE_OVERHEAD
     }
 
@@ -360,17 +361,17 @@ impl HistoryLoader {
         keys: &impl ReadEngine,
         revision: u64,
     ) -> Result<History, &'static str> {
-        const MISFIT: &str = "the history does not fit the keys";
+        const MISMATCH: &str = "the history does not fit the keys";
         let Some((oldest, first)) = self.bounds else { return Ok(History::after(revision)) };
         if oldest > revision || self.changes.last().is_some_and(|last| last.revision > revision) {
-            return Err(MISFIT);
+            return Err(MISMATCH);
         }
         let mut later: BTreeMap<&[u8], &Option<Row>> = BTreeMap::new();
         for KeyChange { key, before, after, .. } in self.changes.iter_mut().rev() {
             let written = later.insert(key, before).cloned();
             let written = written.unwrap_or_else(|| keys.shared(Space::Keys, key));
             if written.is_some() != after.is_some() {
-                return Err(MISFIT);
+                return Err(MISMATCH);
             }
             *after = written;
         }

@@ -1,7 +1,7 @@
 //! Reads one page of past changes for the `history` command.
 
-use super::lookback::{Change, Changes, Lookback, Present};
-use super::{FREED_PART, History, KeyChange};
+use super::lookback::{Change, Changes, Lookback, NodeContext};
+use super::{FREED_DIVISOR, History, KeyChange};
 use crate::paxos::ballot::ClusterTime;
 use crate::store::events::key_work;
 use crate::store::outcome::Refusal;
@@ -58,11 +58,11 @@ impl History {
     pub(crate) fn read_page(
         &self,
         query: &Lookback,
-        (revision, present): (u64, Present),
+        (revision, context): (u64, NodeContext),
         allows: impl Fn(u64) -> bool,
     ) -> Result<Changes, Refusal> {
         let from = query.from.unwrap_or(Position::at(self.first));
-        let (last, now) = (query.last.unwrap_or(revision), present.time);
+        let (last, now) = (query.last.unwrap_or(revision), context.time);
         if from.revision < self.first {
             return Err(Refusal::Compacted { oldest: self.first });
         } else if last > revision || from.revision > revision.saturating_add(1) {
@@ -82,7 +82,7 @@ impl History {
             }
             let is_wanted = query.keys.contains(&change.key)
                 && query.user.as_deref().is_none_or(|user| {
-                    Tenant::of(&change.user, change.login.as_ref()).is_found_by(user)
+                    Tenant::of(&change.user, change.login.as_ref()).matches_search(user)
                 });
             if !allows((key_cost + CHANGE_WORK * usize::from(is_wanted)) as u64) {
                 break;
@@ -94,8 +94,8 @@ impl History {
             }
         }
         let first_age_millis = self.get(0).map_or(0, |oldest| age(oldest, now));
-        let step = (present.bytes_max / FREE_SPACE_STEPS).max(1);
-        let [room, store_room] = [present.bytes_max, present.free_bytes]
+        let step = (context.bytes_max / FREE_SPACE_STEPS).max(1);
+        let [room, store_room] = [context.bytes_max, context.free_bytes]
             .map(|bytes_max| self.headroom_from(start, bytes_max) / step * step);
         Ok(Changes { changes, next, last, first: self.first, first_age_millis, room, store_room })
     }
@@ -104,7 +104,7 @@ impl History {
     /// Compaction starts when the history reaches `bytes_max`, and drops the oldest changes until
     /// `bytes_max / FREED_PART` bytes are free.
     fn headroom_from(&self, index: usize, bytes_max: u64) -> u64 {
-        let goal = bytes_max - bytes_max / FREED_PART;
+        let goal = bytes_max - bytes_max / FREED_DIVISOR;
         let until_one_begins = bytes_max.saturating_sub(self.memory_from(0));
         until_one_begins.max(goal.saturating_sub(self.memory_from(index)))
     }

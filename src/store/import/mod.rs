@@ -125,10 +125,10 @@ impl ImportStep {
             ImportStep::CompleteFrom { prefix, source } => {
                 visit(Part::Imports);
                 visit(Part::Reads(KeyRange::Prefix(prefix)));
-                visit(Part::After(source));
+                visit(Part::KeySized(source));
             }
             ImportStep::Find(prefix) | ImportStep::FindSources(prefix) => {
-                prefix.iter().for_each(|it| visit(Part::After(it)))
+                prefix.iter().for_each(|it| visit(Part::KeySized(it)))
             }
         }
     }

@@ -85,7 +85,7 @@ impl<E: Engine> Writer<'_, E> {
                 if *revision >= NUMBER_MAX || leases.iter().any(|(id, _)| id.0 == 0) {
                     return Outcome::ConditionFailed { revision: None };
                 }
-                if leases.iter().any(|(id, _)| self.lives(*id)) {
+                if leases.iter().any(|(id, _)| self.exists_after_expiry(*id)) {
                     return Refusal::LeaseExists.into();
                 }
                 for (id, seconds) in leases {

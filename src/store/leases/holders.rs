@@ -228,7 +228,7 @@ pub(super) fn granted_to(rows: &impl ReadEngine, id: LeaseId, user: &str) -> Opt
 }
 
 /// Returns the lease's holder, with only the details that `visibility` allows the client to see.
-pub(in crate::store) fn shown(
+pub(in crate::store) fn visible_holder(
     rows: &impl ReadEngine,
     id: LeaseId,
     now: ClusterTime,
@@ -255,16 +255,24 @@ pub(in crate::store) fn shown(
 
 /// The action that a client wants to perform on a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Use {
+pub(crate) enum LeaseAction {
     /// Renew the lease, or attach a key to it.
     Renew,
     Revoke,
 }
 
 /// Returns whether the client has permission for the action `to`. The lease must exist.
-pub(crate) fn may_use(rows: &impl ReadEngine, id: LeaseId, client: &Requester, to: Use) -> bool {
+pub(crate) fn may_use(
+    rows: &impl ReadEngine,
+    id: LeaseId,
+    client: &Requester,
+    to: LeaseAction,
+) -> bool {
     let Some(scope) = &client.scope else { return true };
-    if planted!(LargeLeaseNotRenewed) && to == Use::Renew && key_count(rows, id) > LARGE_WORK {
+    if planted!(LargeLeaseNotRenewed)
+        && to == LeaseAction::Renew
+        && key_count(rows, id) > LARGE_WORK
+    {
         return false;
     }
     // All users of a sidecar have the same `user`, so that name alone does not identify the holder.
@@ -273,7 +281,7 @@ pub(crate) fn may_use(rows: &impl ReadEngine, id: LeaseId, client: &Requester, t
     let is_holder = with_holder(rows, id, |holder| {
         holder.user == client.user.as_bytes() && (client.login.is_none() || holder.is_within(scope))
     }) == Some(true);
-    if is_holder && to == Use::Renew {
+    if is_holder && to == LeaseAction::Renew {
         return true;
     }
     let keys = key_count(rows, id);
@@ -314,7 +322,11 @@ pub(in crate::store) fn check_leases(
     if client.scope.is_none() {
         return Ok(());
     }
-    let to = if matches!(request, Request::RevokeLease(_)) { Use::Revoke } else { Use::Renew };
+    let to = if matches!(request, Request::RevokeLease(_)) {
+        LeaseAction::Revoke
+    } else {
+        LeaseAction::Renew
+    };
     let is_foreign = |id: &LeaseId| lease(rows, *id).is_some() && !may_use(rows, *id, client, to);
     used_by(request)
         .into_iter()

@@ -281,7 +281,7 @@ pub(super) fn work_due(engine: &impl ReadEngine, now: u64) -> u64 {
 
 impl<E: Engine> Writer<'_, E> {
     /// Advances replicated time to `stamp`.
-    pub(super) fn pass_time(&mut self, stamp: ClusterTime) {
+    pub(super) fn advance_time(&mut self, stamp: ClusterTime) {
         let gap = stamp.0.saturating_sub(self.meta.time.0);
         if self.leases.count > 0 && !planted!(OutageUsesLeases) {
             self.leases.skipped += gap.saturating_sub(GAP_MAX);
@@ -310,20 +310,20 @@ impl<E: Engine> Writer<'_, E> {
             if self.changed_rows() >= EXPIRED_ROWS_MAX || planted!(LeasesNeverEnd) {
                 return;
             }
-            self.lives(id);
+            self.exists_after_expiry(id);
         }
     }
 
     /// Returns whether the lease exists. An overdue lease is expired first, so that a lease is
     /// never reported as gone while its keys are still readable.
-    pub(super) fn lives(&mut self, id: LeaseId) -> bool {
+    pub(super) fn exists_after_expiry(&mut self, id: LeaseId) -> bool {
         let Some((_, due)) = self.lease(id) else { return false };
         if due > self.lease_time() {
             return true;
         }
         self.remove_lease(id, due);
         self.leases.expired += 1;
-        self.end_own_revision();
+        self.end_expiry_revision();
         false
     }
 
@@ -364,7 +364,7 @@ impl<E: Engine> Writer<'_, E> {
     /// Creates a lease with the given ID, or allocates an ID if `id` is `None`.
     pub(super) fn grant(&mut self, id: Option<LeaseId>, seconds: u64) -> Result<LeaseId, Refusal> {
         let id = match id {
-            Some(id) if self.lives(id) => return Err(Refusal::LeaseExists),
+            Some(id) if self.exists_after_expiry(id) => return Err(Refusal::LeaseExists),
             Some(id) => id,
             None => {
                 let key = |id: u64| row_key(LEASE, LeaseId(id.cast_signed()), &[]);
@@ -420,7 +420,7 @@ impl<E: Engine> Writer<'_, E> {
     /// Removes each lease that was created implicitly by a put with a TTL, once no key is attached
     /// to it. Runs after each command.
     pub(super) fn remove_emptied_leases(&mut self) {
-        while let Some(id) = self.left_leases.pop_first() {
+        while let Some(id) = self.detached_leases.pop_first() {
             if holders::ends_when_empty(self, id)
                 && key_count(self, id) == 0
                 && let Some((_, due)) = self.lease(id)
@@ -431,7 +431,11 @@ impl<E: Engine> Writer<'_, E> {
     }
 
     pub(super) fn revoke(&mut self, id: LeaseId) -> Result<u64, Refusal> {
-        let (_, due) = self.lives(id).then(|| self.lease(id)).flatten().ok_or(Refusal::NoLease)?;
+        let (_, due) = self
+            .exists_after_expiry(id)
+            .then(|| self.lease(id))
+            .flatten()
+            .ok_or(Refusal::NoLease)?;
         self.remove_lease(id, due);
         Ok(self.meta.revision)
     }
@@ -439,7 +443,7 @@ impl<E: Engine> Writer<'_, E> {
     /// Resets each lease to its full TTL, unless it has already expired.
     pub(super) fn renew(&mut self, leases: &[LeaseId]) {
         for id in leases {
-            if self.lives(*id) && !planted!(RenewalIgnored) {
+            if self.exists_after_expiry(*id) && !planted!(RenewalIgnored) {
                 self.restart_lease(*id);
             }
         }
@@ -470,7 +474,7 @@ impl<E: Engine> Writer<'_, E> {
         if let Some(id) = from.filter(|_| !planted!(KeyStaysAttached)) {
             self.delete(Space::Meta, &row_key(ATTACHED, id, key));
             if self.meta.cluster_version >= BUDGET_VERSION {
-                self.left_leases.insert(id);
+                self.detached_leases.insert(id);
             }
         }
         if let Some(id) = to {

@@ -8,7 +8,7 @@
 //! affect the outcome of a log entry.
 
 use super::scope::LoginName;
-use crate::store::tenant::{Stake, Tenant};
+use crate::store::tenant::{TableUsage, Tenant};
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -61,10 +61,10 @@ impl LeaseShares {
         }
     }
 
-    pub(crate) fn stake(&self, tenant: &Tenant) -> Stake {
+    pub(crate) fn usage_of(&self, tenant: &Tenant) -> TableUsage {
         let user = tenant.user.as_ref().map(LoginName::as_str);
         let [own, of_certificate] = accounts(tenant.certificate.as_bytes(), user)
             .map(|account| self.0.get(&account).copied().unwrap_or(0));
-        Stake { own, of_certificate }
+        TableUsage { own, of_certificate }
     }
 }

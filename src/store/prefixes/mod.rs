@@ -79,7 +79,7 @@ impl PrefixTotals {
         self.totals.get(self.prefixes.0.binary_search_by(|(it, _)| it[..].cmp(prefix)).ok()?)
     }
 
-    pub(super) fn follow(&mut self, prefixes: &Arc<Prefixes>, rows: &impl ReadEngine) {
+    pub(super) fn track(&mut self, prefixes: &Arc<Prefixes>, rows: &impl ReadEngine) {
         if !Arc::ptr_eq(prefixes, &self.prefixes) {
             let totals = prefixes.0.iter().map(|(prefix, _)| {
                 self.find(prefix)

@@ -69,38 +69,38 @@ fn nested(branch: &[Op]) -> impl Iterator<Item = &Txn> {
 
 /// An operand of a comparison: the target value, or the corresponding field of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Measure<'a> {
+enum Operand<'a> {
     Number(i128),
     Bytes(&'a [u8]),
 }
 
 impl Target {
-    fn measure(&self) -> Measure<'_> {
+    fn operand(&self) -> Operand<'_> {
         match self {
             Target::Revision(number) | Target::CreateRevision(number) | Target::Version(number) => {
-                Measure::Number((*number).into())
+                Operand::Number((*number).into())
             }
-            Target::Lease(id) => Measure::Number(id.0.into()),
-            Target::Value(value) => Measure::Bytes(value),
+            Target::Lease(id) => Operand::Number(id.0.into()),
+            Target::Value(value) => Operand::Bytes(value),
         }
     }
 
     /// Returns the field of `row` that this target is compared with.
-    fn field_of<'r>(&self, row: &'r [u8]) -> Measure<'r> {
+    fn field_of<'r>(&self, row: &'r [u8]) -> Operand<'r> {
         let (numbers, value) = split_key_value(row);
-        Measure::Number(match self {
+        Operand::Number(match self {
             Target::Revision(_) => numbers.mod_revision.into(),
             Target::CreateRevision(_) => numbers.create_revision.into(),
             Target::Version(_) => numbers.version.into(),
             Target::Lease(_) => numbers.lease.map_or(0, |id| id.0).into(),
-            Target::Value(_) => return Measure::Bytes(value),
+            Target::Value(_) => return Operand::Bytes(value),
         })
     }
 }
 
 impl Compare {
-    fn holds_of(&self, field: Measure<'_>) -> bool {
-        let order = field.cmp(&self.target.measure());
+    fn holds_of(&self, field: Operand<'_>) -> bool {
+        let order = field.cmp(&self.target.operand());
         match self.relation {
             Relation::Equal => order == Ordering::Equal,
             Relation::NotEqual => order != Ordering::Equal,
@@ -110,7 +110,7 @@ impl Compare {
     }
 
     fn holds_of_no_key(&self) -> bool {
-        !matches!(self.target, Target::Value(_)) && self.holds_of(Measure::Number(0))
+        !matches!(self.target, Target::Value(_)) && self.holds_of(Operand::Number(0))
     }
 
     /// Returns the comparison's group. Comparisons in a group have the same field and relation.
@@ -128,7 +128,7 @@ impl Compare {
 
 /// Returns the result of each comparison.
 fn results(compares: &[&Compare], keys: &impl Keys, meter: &Meter<'_>) -> Vec<bool> {
-    let mut pass = Pass {
+    let mut pass = RangeScan {
         compares,
         results: compares.iter().map(|compare| compare.holds_of_no_key()).collect(),
         ahead: Vec::new(),
@@ -154,9 +154,9 @@ fn results(compares: &[&Compare], keys: &impl Keys, meter: &Meter<'_>) -> Vec<bo
         keys.rows_from(first, |key, row| {
             let compared = row.map_or(0, <[u8]>::len).min(pass.value_bytes);
             is_at_end = !meter.allows(work_of_row(key.len() + compared));
-            let goes_on = !is_at_end && pass.visit(key, row);
-            is_at_end |= goes_on;
-            goes_on
+            let proceed = !is_at_end && pass.visit(key, row);
+            is_at_end |= proceed;
+            proceed
         });
         if is_at_end {
             break;
@@ -166,21 +166,21 @@ fn results(compares: &[&Compare], keys: &impl Keys, meter: &Meter<'_>) -> Vec<bo
 }
 
 /// The state of the scan that evaluates range compares. Each `usize` is an index into `compares`.
-struct Pass<'a> {
+struct RangeScan<'a> {
     compares: &'a [&'a Compare],
     results: Vec<bool>,
     /// The comparisons that the scan has not reached yet, in descending order of their start keys.
     ahead: Vec<usize>,
     /// The comparisons that cover the current key and have not failed. There is one set for each
     /// `Compare::group`, sorted by target. Empty sets are removed.
-    open: BTreeMap<(u8, u8), BTreeSet<(Measure<'a>, usize)>>,
+    open: BTreeMap<(u8, u8), BTreeSet<(Operand<'a>, usize)>>,
     /// The end keys of the comparisons that the scan has reached, smallest first.
     ends: BinaryHeap<Reverse<(Vec<u8>, usize)>>,
     /// The length of the longest target value seen so far.
     value_bytes: usize,
 }
 
-impl Pass<'_> {
+impl RangeScan<'_> {
     /// Evaluates the open comparisons for the next key. Returns false if the scan can skip ahead,
     /// because all remaining comparisons start after this key.
     fn visit(&mut self, key: &[u8], row: Option<&[u8]>) -> bool {
@@ -216,14 +216,14 @@ impl Pass<'_> {
             self.value_bytes = self.value_bytes.max(value.len());
         }
         self.results[at] = true;
-        self.open.entry(compare.group()).or_default().insert((compare.target.measure(), at));
+        self.open.entry(compare.group()).or_default().insert((compare.target.operand(), at));
         self.ends.extend(compare.keys.end().map(|end| Reverse((end, at))));
     }
 
     fn close(&mut self, at: usize) {
         let compare = self.compares[at];
         let Some(group) = self.open.get_mut(&compare.group()) else { return };
-        group.remove(&(compare.target.measure(), at));
+        group.remove(&(compare.target.operand(), at));
         if group.is_empty() {
             self.open.remove(&compare.group());
         }
@@ -232,7 +232,7 @@ impl Pass<'_> {
     /// Returns a comparison in `group` that fails for `row`, if there is one. Only those that would
     /// fail first are checked: the lowest target for `<`, the highest target for `>`, both of these
     /// for `=`, and a target equal to the row's field for `!=`.
-    fn failing(&self, group: &BTreeSet<(Measure<'_>, usize)>, row: &[u8]) -> Option<usize> {
+    fn failing(&self, group: &BTreeSet<(Operand<'_>, usize)>, row: &[u8]) -> Option<usize> {
         let any = self.compares[group.first()?.1];
         let field = any.target.field_of(row);
         let suspects = match any.relation {
@@ -315,7 +315,7 @@ mod tests {
                 let each = rows.map(|row| compare.holds_of(compare.target.field_of(row)));
                 each.reduce(|all, next| all && next).unwrap_or(compare.holds_of_no_key())
             };
-            let together = results(&all.iter().collect::<Vec<_>>(), &model, &Meter::endless());
+            let together = results(&all.iter().collect::<Vec<_>>(), &model, &Meter::unlimited());
             assert_eq!(together, all.iter().map(alone).collect::<Vec<_>>(), "seed {seed}");
         }
     }
@@ -330,7 +330,7 @@ mod tests {
             relation: Relation::NotEqual,
             target: Target::Revision(number),
         };
-        let (all, meter): (Vec<_>, _) = ((0..5_000).map(differs).collect(), Meter::endless());
+        let (all, meter): (Vec<_>, _) = ((0..5_000).map(differs).collect(), Meter::unlimited());
         let found = results(&all.iter().collect::<Vec<_>>(), &model, &meter);
         assert_eq!(found.iter().position(|holds| !holds), Some(2));
         assert_eq!((found.iter().filter(|holds| **holds).count(), meter.work()), (4_999, 8_000));

@@ -205,7 +205,7 @@ fn encode_request(
 ) {
     // The dedicated put and delete formats still enforce the size limits of cluster version 1. A
     // request that needs a newer version, such as a put with a larger value, uses `ANY_REQUEST`.
-    let is_plain = request.facts().cluster_version == 1;
+    let is_plain = request.properties().cluster_version == 1;
     match request {
         Request::Put { key, value, condition, .. } if is_plain && is_new_cluster => {
             let fields = WriteBy(envelope, key, value, condition.into(), user);
@@ -350,7 +350,9 @@ pub(crate) fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
 
 fn check_write(request: &Request) -> Result<(), DecodeError> {
     match request {
-        _ if !request.facts().writes() => Err(DecodeError::invalid(COMMAND, "it holds a read")),
+        _ if !request.properties().writes() => {
+            Err(DecodeError::invalid(COMMAND, "it holds a read"))
+        }
         Request::Txn { txn, .. } if txn.check().is_err() => {
             Err(DecodeError::invalid(COMMAND, "its transaction breaks a rule"))
         }

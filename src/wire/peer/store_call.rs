@@ -301,7 +301,7 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
             if protocol < QUERIES_PROTOCOL
                 || (protocol < TENANTS_PROTOCOL
                     && (question.request.is_about_tenants()
-                        || question.request.facts().cluster_version >= TENANTS_VERSION)) =>
+                        || question.request.properties().cluster_version >= TENANTS_VERSION)) =>
         {
             let (token, patience, query) = (*token, *patience, store_question::as_list(question));
             let call = StoreCall::Read { token, page: 0, linearizable: true, patience, query };

@@ -85,7 +85,7 @@ impl Seeds {
 fn generated() -> BTreeMap<PathBuf, Vec<u8>> {
     let mut seeds = Seeds::default();
     seeds.add(COMMAND, "command", |(command, left): (Command, _)| {
-        let is_valid = command.operation.facts().is_none_or(|facts| facts.writes());
+        let is_valid = command.operation.properties().is_none_or(|facts| facts.writes());
         is_valid.then(|| encode_command(&command, left))
     });
     seeds.add(COMMAND, "upkeep", |(mark, upkeep)| Some(marked(mark, &encode_upkeep(upkeep))));

@@ -7,7 +7,7 @@ use crate::paxos::ballot::Slot;
 use crate::paxos::members::change::{MemberChange, RoleSet};
 use crate::paxos::rollback::HighestPledge;
 use crate::store::answer::{Answer, Purpose, Question};
-use crate::store::history::lookback::Present;
+use crate::store::history::lookback::NodeContext;
 use crate::store::leases::holders::Visibility;
 use crate::store::outcome::code::OutcomeCode;
 use crate::store::outcome::{Budget, Outcome, Refusal, TxnOutcome};
@@ -67,7 +67,7 @@ generators! {
         Leave { token },
     }
     enum Query { Get { key }, List { prefix, after, limit, keys_only } }
-    struct Question { request, purpose, requester, visibility, present = set_by_receiver }
+    struct Question { request, purpose, requester, visibility, context = set_by_receiver }
     enum Purpose { Respond, Results(outcome), Check { request_id } }
     enum Visibility { Nothing, Reader(scope), Admin }
 
@@ -170,8 +170,8 @@ fn padding(source: &mut Source) -> usize {
     source.below(300) as usize
 }
 
-fn set_by_receiver(_: &mut Source) -> Present {
-    Present::default()
+fn set_by_receiver(_: &mut Source) -> NodeContext {
+    NodeContext::default()
 }
 
 fn packed(source: &mut Source) -> u64 {

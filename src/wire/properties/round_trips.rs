@@ -75,7 +75,8 @@ fn check_request(mut framed: Framed) {
     assert_eq!(rpc_size::refusal(&bytes), Ok(None));
     // Reads that existed in the first release still use that release's encoding. It has no request
     // id, and an empty `after` is decoded as `None`.
-    if framed.client_request.request.facts().cluster_version == 1 && !framed.client_request.writes()
+    if framed.client_request.request.properties().cluster_version == 1
+        && !framed.client_request.writes()
     {
         framed.client_request.request_id = None;
         if let Request::List(scan) = &mut framed.client_request.request {
@@ -113,7 +114,7 @@ fn check_command(mut command: Command, left: Option<Duration>, mark: Option<Mark
     assert_eq!(decoded_left, left);
     let logged = mark.map_or_else(|| forwarded.slice_ref(bare), |mark| marked(mark, bare));
     assert_eq!(split_mark(&logged), (mark, bare));
-    let facts = command.operation.facts();
+    let facts = command.operation.properties();
     if facts.is_some_and(|facts| !facts.writes()) {
         assert!(decode_command(&logged).is_err(), "a read is accepted: {command:?}");
         return;
@@ -155,7 +156,7 @@ fn as_received(mut message: PeerMessage, protocol: u16) -> Option<PeerMessage> {
             requester.login = None;
             let is_sent_as_list = protocol < QUERIES_PROTOCOL
                 || request.is_about_tenants()
-                || request.facts().cluster_version >= TENANTS_VERSION;
+                || request.properties().cluster_version >= TENANTS_VERSION;
             if is_sent_as_list {
                 (*requester, *insight) = Default::default();
                 if matches!(purpose, Purpose::Check { .. }) {

@@ -121,7 +121,7 @@ pub enum LineId {
 impl CommandResult {
     /// Converts a response from the store. If `raw` is set, a value is printed without a newline.
     pub(crate) fn of(request: Request, response: Response, raw: bool) -> CommandResult {
-        let key = request.facts().key.clone();
+        let key = request.properties().key.clone();
         match response {
             Response::Written { revision } if !key.is_empty() => {
                 CommandResult::Written { key, revision }

@@ -39,7 +39,7 @@ impl DataCommand {
     }
 
     fn kind(&self) -> Kind {
-        self.client_request.request.facts().kind
+        self.client_request.request.properties().kind
     }
 
     fn value_mut(&mut self) -> Option<&mut Vec<u8>> {

@@ -87,7 +87,7 @@ fn settings(args: Vec<OsString>) -> Result<Option<SidecarSettings>, Failure> {
 fn serve(settings: SidecarSettings) -> Result<(), Failure> {
     logging::init(LogFormat::Text, "info")
         .map_err(|error| Failure::of(Code::BadSettings, &error))?;
-    log_lines::rotate(log_file::OF_SIDECAR.as_ref(), log_file::SIDECAR_BYTES_MAX);
+    log_lines::rotate(log_file::SIDECAR_LOG.as_ref(), log_file::SIDECAR_BYTES_MAX);
     super::daemon::disable_huge_pages();
     let internal = |error: std::io::Error| {
         let hint = "check the limits of threads and open files (ulimit -a)";

@@ -23,7 +23,7 @@ pub struct ApiMetrics {
 #[derive(Debug, Clone)]
 pub struct VerbMetrics {
     verb: &'static str,
-    granted: Counter,
+    succeeded: Counter,
     seconds: Histogram,
     requests: Family<RequestLabels, Counter>,
 }
@@ -68,7 +68,7 @@ impl ApiMetrics {
         }
         VerbMetrics {
             verb,
-            granted: self.requests.get_or_create_owned(&RequestLabels { verb, code: "ok" }),
+            succeeded: self.requests.get_or_create_owned(&RequestLabels { verb, code: "ok" }),
             seconds: self.seconds.get_or_create_owned(&VerbLabels { verb }),
             requests: self.requests.clone(),
         }
@@ -80,7 +80,7 @@ impl VerbMetrics {
     pub fn answered(&self, code: Result<(), &'static str>, took: Duration) {
         self.seconds.observe(took);
         match code {
-            Ok(()) => self.granted.inc(),
+            Ok(()) => self.succeeded.inc(),
             Err(code) => {
                 let labels = RequestLabels { verb: self.verb, code };
                 self.requests.get_or_create_owned(&labels).inc()

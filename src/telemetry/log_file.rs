@@ -13,11 +13,11 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// The log file in a node's data directory.
-pub(crate) const OF_NODE: &str = "paxos.log";
+pub(crate) const NODE_LOG: &str = "paxos.log";
 
 /// The log file in the working directory of a sidecar (a proxy that runs next to an application).
 /// The file is not used under systemd.
-pub(crate) const OF_SIDECAR: &str = "sidecar.log";
+pub(crate) const SIDECAR_LOG: &str = "sidecar.log";
 
 /// The size at which a sidecar's log file is rotated (about 40,000 lines). The limit is small
 /// because the file may be on a memory-backed file system.
@@ -94,7 +94,7 @@ impl LogFile {
 
     /// Reopens the path if another process has renamed or removed the file. If reopening fails,
     /// output continues to go to the old file.
-    pub(crate) fn follow(&mut self) {
+    pub(crate) fn reopen_if_moved(&mut self) {
         let both = self.path.metadata().ok().zip(self.file.metadata().ok());
         if !both.is_some_and(|(named, open)| is_same(&named, &open)) {
             let _tried_again_later = self.reopen();
@@ -103,7 +103,7 @@ impl LogFile {
 
     /// Rotates the file if appending `bytes` bytes would make it larger than `bytes_max`.
     pub(crate) fn rotate_if_needed(&mut self, bytes: u64, bytes_max: u64) {
-        self.follow();
+        self.reopen_if_moved();
         // Query the size every time, because other writers append to the file and logrotate may
         // truncate it.
         let length = self.file.metadata().map_or(0, |open| open.len());
@@ -152,7 +152,7 @@ mod tests {
     impl Log {
         fn new() -> Log {
             let folder = tempfile::tempdir().unwrap();
-            let path = folder.path().join(OF_NODE);
+            let path = folder.path().join(NODE_LOG);
             let file = File::options().append(true).create(true).open(&path).unwrap();
             Log(LogFile { path, file, redirect: |_| Ok(()) }, folder)
         }
@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn a_file_that_cannot_be_rotated_is_still_bounded() {
         let mut log = Log::new();
-        for name in rotated_names(OF_NODE) {
+        for name in rotated_names(NODE_LOG) {
             fs::create_dir_all(log.1.path().join(name).join("inside")).unwrap();
         }
         log.write("abcde");

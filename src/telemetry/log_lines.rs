@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 enum Item {
     Line(Vec<u8>),
     /// A flush marker. The writer thread signals the channel once all earlier lines are written.
-    Mark(SyncSender<()>),
+    Flush(SyncSender<()>),
 }
 
 /// A non-blocking writer that queues log lines. Clones write to the same queue.
@@ -91,7 +91,7 @@ impl LogLines {
         let (written, done) = sync_channel(1);
         // If the queue is full, the flush marker cannot be added. Return without waiting, because
         // writing a full queue would take too long anyway.
-        if self.queue.try_send(Item::Mark(written)).is_ok() {
+        if self.queue.try_send(Item::Flush(written)).is_ok() {
             let _too_slow = done.recv_timeout(limit);
         }
     }
@@ -122,7 +122,7 @@ fn write_all(items: &Receiver<Item>, dropped: &AtomicU64, mut to: impl Write) {
                 rotate_if_needed(line.len());
                 let _closed = to.write_all(&line);
             }
-            Ok(Item::Mark(written)) => {
+            Ok(Item::Flush(written)) => {
                 let _given_up = written.try_send(());
             }
         }

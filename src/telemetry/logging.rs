@@ -71,7 +71,7 @@ impl LogFilter {
     /// # Errors
     /// Fails if the filter is invalid.
     pub fn set(&self, filter: &str) -> Result<(), LoggingError> {
-        if filter_of_process().is_some() {
+        if filter_from_env().is_some() {
             return Ok(());
         }
         let filter = parse_filter(filter)?;
@@ -84,7 +84,7 @@ impl LogFilter {
 
 /// Returns the value of `PAXOS_LOG`. As with the other settings variables, an empty value counts as
 /// unset.
-fn filter_of_process() -> Option<String> {
+fn filter_from_env() -> Option<String> {
     std::env::var(FILTER_VARIABLE).ok().filter(|filter| !filter.trim().is_empty())
 }
 
@@ -94,7 +94,7 @@ fn filter_of_process() -> Option<String> {
 /// Fails if the filter is invalid, if the writer thread cannot be started, or if logging is already
 /// set up.
 pub fn init(format: LogFormat, default_filter: &str) -> Result<LogFilter, LoggingError> {
-    let filter = parse_filter(filter_of_process().as_deref().unwrap_or(default_filter))?;
+    let filter = parse_filter(filter_from_env().as_deref().unwrap_or(default_filter))?;
     let lines = LogLines::of_process().map_err(LoggingError::Thread)?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -132,16 +132,16 @@ pub fn check(filter: &str) -> Result<(), String> {
             "{word:?} is no level; write off, error, warn, info, debug or trace, or TARGET=LEVEL"
         ));
     }
-    EnvFilter::try_new(closed_up(filter)).map(|_| ()).map_err(|error| error.to_string())
+    EnvFilter::try_new(without_spaces(filter)).map(|_| ()).map_err(|error| error.to_string())
 }
 
 /// Removes the spaces around the commas in a filter.
-fn closed_up(filter: &str) -> String {
+fn without_spaces(filter: &str) -> String {
     filter.split(',').map(str::trim).collect::<Vec<_>>().join(",")
 }
 
 fn parse_filter(filter: &str) -> Result<EnvFilter, LoggingError> {
-    EnvFilter::try_new(closed_up(filter)).map_err(|error| LoggingError::Filter {
+    EnvFilter::try_new(without_spaces(filter)).map_err(|error| LoggingError::Filter {
         filter: filter.to_owned(),
         reason: error.to_string(),
     })

@@ -28,7 +28,7 @@ impl LoopMetrics {
 
     /// Creates the stall counter for the loop called `name`, so that the counter is exported with
     /// the value 0 even before the loop's first stall.
-    pub(super) fn know(&self, name: &str) {
+    pub(super) fn init_series(&self, name: &str) {
         self.stalls(name);
     }
 

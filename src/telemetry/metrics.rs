@@ -71,7 +71,7 @@ impl Metrics {
             version: env!("CARGO_PKG_VERSION"),
         };
         registry.register("build", "which program this is", Info::new(build));
-        registry.register_collector(Box::new(Process::starts()));
+        registry.register_collector(Box::new(Process::new()));
         let metrics = Metrics {
             consensus: ConsensusMetrics::default(),
             peers: PeerMetrics::default(),
@@ -162,7 +162,7 @@ mod tests {
         metrics.consensus.chosen_slot.set(7);
         metrics.log.sync_seconds.observe(Duration::from_micros(120));
         metrics.log.sync_seconds.observe(Duration::from_secs(60));
-        metrics.loops.know("runtime");
+        metrics.loops.init_series("runtime");
         metrics.loops.stalls("node").inc();
         metrics.loops.stalled.set(1);
         let put = metrics.api.verb("put", ["busy", "denied"]);

@@ -20,7 +20,7 @@ pub(super) struct Process {
 
 impl Process {
     /// Creates the collector, using the current time as the start time of the process.
-    pub(super) fn starts() -> Process {
+    pub(super) fn new() -> Process {
         // Report 0 if the system clock is set before 1970.
         Process { started: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() }
     }

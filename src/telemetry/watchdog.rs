@@ -195,7 +195,7 @@ struct StalledLoop {
 
 /// An event that a check detected.
 #[derive(Debug, PartialEq, Eq)]
-enum Change {
+enum StallEvent {
     /// The whole process was paused for the given duration.
     Paused(Duration),
     /// A loop has stalled.
@@ -260,7 +260,7 @@ impl Watchdog {
     /// Registers a loop, initially idle. The loop is monitored until the returned `Beat` is
     /// dropped.
     pub fn watch(&self, watched: Watched) -> Beat {
-        self.shared.metrics.know(&watched.name);
+        self.shared.metrics.init_series(&watched.name);
         let looped = Arc::new(Loop { watched, iteration: AtomicU64::new(0) });
         looped.set(self.now(), Work::Idle);
         self.state().loops.push(Arc::clone(&looped));
@@ -313,7 +313,7 @@ impl Watchdog {
         }
     }
 
-    fn changes(&self) -> Vec<Change> {
+    fn changes(&self) -> Vec<StallEvent> {
         let now = self.now();
         let mut state = self.state();
         let mut changes = Vec::new();
@@ -322,7 +322,7 @@ impl Watchdog {
         state.last_check = Some(now);
         if slept >= LOOK_EVERY + PAUSE_MIN {
             state.awake_since = now;
-            changes.push(Change::Paused(slept));
+            changes.push(StallEvent::Paused(slept));
         }
         state.stalled.retain_mut(|stalled| {
             let (since, work) = stalled.looped.iteration();
@@ -331,7 +331,7 @@ impl Watchdog {
                 return true;
             }
             let name = stalled.looped.watched.name.clone();
-            changes.push(Change::Recovered { name, stood: now.saturating_sub(stalled.since) });
+            changes.push(StallEvent::Recovered { name, stood: now.saturating_sub(stalled.since) });
             false
         });
         let WatchdogState { loops, stalled, awake_since, .. } = &mut *state;
@@ -349,7 +349,7 @@ impl Watchdog {
                 work,
                 last_logged: Duration::ZERO,
             };
-            changes.push(Change::Stalled(found.stall(now)));
+            changes.push(StallEvent::Stalled(found.stall(now)));
             self.shared.metrics.stalls(&looped.watched.name).inc();
             stalled.push(found);
         }
@@ -357,7 +357,7 @@ impl Watchdog {
             let stall = stalled.stall(now);
             if stall.lasts >= stalled.last_logged + STUCK_LONG {
                 stalled.last_logged = stall.lasts;
-                changes.push(Change::Stuck(stall));
+                changes.push(StallEvent::Stuck(stall));
             }
         }
         stalled.sort_by_key(|stalled| stalled.since);
@@ -375,25 +375,25 @@ impl StalledLoop {
     }
 }
 
-fn log(change: &Change) {
+fn log(change: &StallEvent) {
     match change {
-        Change::Paused(slept) => warn!(
+        StallEvent::Paused(slept) => warn!(
             ?slept,
             "the whole process stood still: it was stopped or suspended, or the machine is \
              overloaded; look at the machine's load"
         ),
-        Change::Stalled(Stall { name, lasts, work, next }) => {
+        StallEvent::Stalled(Stall { name, lasts, work, next }) => {
             let doing = work.describe();
             warn!(loop_name = name, since = ?lasts, doing, next, "a loop is blocked");
         }
-        Change::Stuck(Stall { name, lasts, work, next }) => {
+        StallEvent::Stuck(Stall { name, lasts, work, next }) => {
             let doing = work.describe();
             error!(
                 loop_name = name, since = ?lasts, doing, next,
                 "a loop is still blocked; the process keeps running in case it recovers"
             );
         }
-        Change::Recovered { name, stood } => {
+        StallEvent::Recovered { name, stood } => {
             warn!(loop_name = name, ?stood, "a loop that stood still turns again");
         }
     }
@@ -503,7 +503,7 @@ mod tests {
     impl Fixture {
         /// Advances the clock to `to_millis`, checking every 250 ms, and returns the detected
         /// events.
-        fn run(&self, to_millis: u64) -> Vec<Change> {
+        fn run(&self, to_millis: u64) -> Vec<StallEvent> {
             let mut changes = Vec::new();
             let mut now = self.clock.load(Ordering::SeqCst);
             while now < to_millis {
@@ -529,13 +529,13 @@ mod tests {
         let f = fixture();
         f.beat.busy(Work::Syncing);
         assert_eq!(f.run(2_000), [], "the limit is not over yet");
-        assert_eq!(f.run(2_250), [Change::Stalled(stall(2_250, Work::Syncing))]);
+        assert_eq!(f.run(2_250), [StallEvent::Stalled(stall(2_250, Work::Syncing))]);
         assert_eq!(f.run(5_000), [], "it was said already");
         assert_eq!(f.watchdog.stalls(), [stall(5_000, Work::Syncing)]);
         assert_eq!(f.counted("disk"), (1, 1));
         f.beat.busy(Work::Writing);
         let stood = Duration::from_millis(5_250);
-        assert_eq!(f.run(5_250), [Change::Recovered { name: "disk".into(), stood }]);
+        assert_eq!(f.run(5_250), [StallEvent::Recovered { name: "disk".into(), stood }]);
         assert_eq!(f.watchdog.stalls(), []);
         assert_eq!(f.counted("disk"), (1, 0));
         f.run(9_000);
@@ -555,7 +555,7 @@ mod tests {
         assert_eq!(f.run(602_000), [], "what counts is the turn, not the wait before it");
         assert_eq!(f.run(602_250).len(), 1, "but it took work and does not come back");
         f.beat.idle();
-        assert!(matches!(f.run(602_500)[..], [Change::Recovered { .. }]));
+        assert!(matches!(f.run(602_500)[..], [StallEvent::Recovered { .. }]));
     }
 
     #[test]
@@ -564,7 +564,7 @@ mod tests {
         f.beat.busy(Work::Message);
         f.run(1_500);
         f.beat.goes_on(Work::Ticking);
-        assert_eq!(f.run(2_250), [Change::Stalled(stall(2_250, Work::Ticking))]);
+        assert_eq!(f.run(2_250), [StallEvent::Stalled(stall(2_250, Work::Ticking))]);
         f.beat.goes_on(Work::Answering);
         assert_eq!(f.run(2_500), []);
         assert_eq!(f.watchdog.stalls(), [stall(2_500, Work::Answering)]);
@@ -582,11 +582,13 @@ mod tests {
         let names: Vec<String> = f.watchdog.stalls().into_iter().map(|stall| stall.name).collect();
         assert_eq!(names, ["disk", "other"]);
         drop(other);
-        assert!(matches!(&f.run(5_250)[..], [Change::Recovered { name, .. }] if name == "other"));
+        assert!(
+            matches!(&f.run(5_250)[..], [StallEvent::Recovered { name, .. }] if name == "other")
+        );
         assert_eq!(f.run(60_750), []);
-        assert_eq!(f.run(61_000), [Change::Stuck(stall(60_000, Work::Syncing))]);
+        assert_eq!(f.run(61_000), [StallEvent::Stuck(stall(60_000, Work::Syncing))]);
         assert_eq!(f.run(120_750), []);
-        assert_eq!(f.run(121_000), [Change::Stuck(stall(120_000, Work::Syncing))]);
+        assert_eq!(f.run(121_000), [StallEvent::Stuck(stall(120_000, Work::Syncing))]);
     }
 
     #[test]
@@ -595,16 +597,16 @@ mod tests {
         f.beat.busy(Work::Waiting);
         f.run(1_000);
         f.clock.store(31_000, Ordering::SeqCst);
-        assert_eq!(f.watchdog.changes(), [Change::Paused(Duration::from_secs(30))]);
+        assert_eq!(f.watchdog.changes(), [StallEvent::Paused(Duration::from_secs(30))]);
         assert_eq!(f.watchdog.stalls(), []);
         assert_eq!(f.run(33_000), [], "it has its whole limit from then on");
-        assert!(matches!(f.run(33_250)[..], [Change::Stalled(_)]));
+        assert!(matches!(f.run(33_250)[..], [StallEvent::Stalled(_)]));
 
         let fresh = fixture();
         fresh.beat.busy(Work::Waiting);
         fresh.watchdog.begin();
         fresh.clock.store(30_000, Ordering::SeqCst);
-        assert_eq!(fresh.watchdog.changes(), [Change::Paused(Duration::from_secs(30))]);
+        assert_eq!(fresh.watchdog.changes(), [StallEvent::Paused(Duration::from_secs(30))]);
     }
 
     #[test]

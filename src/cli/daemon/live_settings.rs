@@ -32,7 +32,7 @@ impl SettingsReloader {
         let current = file.standing();
         let settings = &current.loaded.settings;
         set_log_level(&log, settings);
-        let path = settings.data_dir.join(log_file::OF_NODE);
+        let path = settings.data_dir.join(log_file::NODE_LOG);
         log_lines::rotate(&path, settings.log_file_bytes_max as u64);
         Ok(SettingsReloader { file, log })
     }

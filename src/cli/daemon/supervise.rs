@@ -60,9 +60,9 @@ async fn watch(program: &OsString, args: &[OsString]) -> std::io::Result<u8> {
     // The supervisor's standard output and error go to the same log file as the child's. When the
     // child rotates that file, the supervisor must switch to the new file too. Otherwise a
     // restarted child would inherit descriptors for the old file.
-    let names = [log_file::OF_NODE, log_file::OF_SIDECAR];
+    let names = [log_file::NODE_LOG, log_file::SIDECAR_LOG];
     let mut log = names.into_iter().find_map(|name| LogFile::at(name.as_ref()));
-    let mut follow_log = || log.iter_mut().for_each(LogFile::follow);
+    let mut follow_log = || log.iter_mut().for_each(LogFile::reopen_if_moved);
     loop {
         follow_log();
         let started = Instant::now();

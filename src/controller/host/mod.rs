@@ -96,7 +96,7 @@ pub mod names {
     /// The directory of the write-ahead log.
     pub const LOG: &str = "log";
     /// The log file that receives the node's standard output and standard error.
-    pub const OUTPUT: &str = crate::telemetry::log_file::OF_NODE;
+    pub const OUTPUT: &str = crate::telemetry::log_file::NODE_LOG;
     /// The node's pid file.
     pub const PID: &str = "paxos.pid";
     /// Checksums of the files that the node was last started with. See [`started`](super::started).

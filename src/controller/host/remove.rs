@@ -2,7 +2,7 @@
 //! files are kept.
 
 use super::unless_missing;
-use crate::telemetry::log_file::{OF_NODE, OF_SIDECAR, rotated_names};
+use crate::telemetry::log_file::{NODE_LOG, SIDECAR_LOG, rotated_names};
 use crate::transport::pki::no_follow::Confined;
 use std::fs::{self, DirEntry};
 use std::io;
@@ -29,7 +29,7 @@ pub(crate) fn remove_known(
             name.strip_prefix('.').is_some_and(|base| base.starts_with(&format!("{known}.")))
         };
         let is_rotated = |known: &str| {
-            [OF_NODE, OF_SIDECAR].contains(&known)
+            [NODE_LOG, SIDECAR_LOG].contains(&known)
                 && rotated_names(known).iter().any(|n| *n == name)
         };
         match names

@@ -34,7 +34,7 @@ pub(crate) const SOCKET: &str = "paxos.sock";
 pub(crate) const HTTP_SOCKET: &str = "http.sock";
 pub(crate) const ETCD_SOCKET: &str = "etcd.sock";
 /// The log file of a sidecar that does not run under systemd.
-pub(crate) const LOG: &str = crate::telemetry::log_file::OF_SIDECAR;
+pub(crate) const LOG: &str = crate::telemetry::log_file::SIDECAR_LOG;
 pub(crate) const PID: &str = "sidecar.pid";
 
 /// The sidecar's files, in the order in which they are deleted when the sidecar is removed. The

@@ -9,8 +9,8 @@ use super::recipes::RecipeClient;
 use super::{batch, data, finish, list, logs, recipes, rpc, send, send_stderr, snapshot, top};
 use super::{fail, send_failure, status};
 use crate::recipes::key_leases;
-use crate::tenants::holdings::{ConnectionBudget, Reservation};
-use crate::tenants::memory::{Account, Charge, Intake};
+use crate::tenants::buffers::{ConnectionBudget, Reservation};
+use crate::tenants::memory::{Account, Charge, RequestBuffer};
 use crate::transport::pki::delegation::Delegation;
 use crate::transport::pki::identity::Principal;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Pty, Stdin};
@@ -57,7 +57,7 @@ pub(super) async fn serve<B: Backend>(
         && let Some(user) = Delegation::of_subsystem(name)
     {
         let access = Access::for_user(&session.principal, user);
-        output.holder().count_for(access.tenant());
+        output.holder().charge_to(access.tenant());
         return rpc::serve(Arc::clone(executor), access, Dialect::Second, stdin, output).await;
     }
     let frames = match &request {
@@ -342,7 +342,7 @@ pub(crate) async fn read_value(
     if !args.reads_stdin() {
         return Ok(None);
     }
-    let mut value = Intake::new(memory, args.stdin_bytes_max());
+    let mut value = RequestBuffer::new(memory, args.stdin_bytes_max());
     while !value.is_too_large() {
         let since = Instant::now();
         match tokio::time::timeout(STDIN_STALL_MAX, value.unless_stalled(stdin.next())).await {

@@ -20,7 +20,7 @@ use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
 use crate::store::request::Response;
 use crate::telemetry::metrics;
-use crate::tenants::holdings::ConnectionBudget;
+use crate::tenants::buffers::ConnectionBudget;
 use crate::transport::pki::keyring::SignedBundle;
 use crate::wire::build::Build;
 use crate::wire::client_request::ClientRequest;

@@ -14,8 +14,8 @@ use crate::node::state::events::RequestError;
 use crate::telemetry::coordination_metrics::CoordinationMetrics;
 use crate::telemetry::metrics::{Metrics, VerbMetrics};
 use crate::tenants::Resource;
-use crate::tenants::loans::Loans;
 use crate::tenants::pool::Pool;
+use crate::tenants::revocable::RevocablePool;
 use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use crate::wire::words::request::Consistency;
 use std::path::PathBuf;
@@ -47,7 +47,7 @@ pub(super) struct Executor<B> {
     /// Ensures that only one request reads the settings file at a time.
     pub(super) settings_lock: Arc<Mutex<()>>,
     /// The permits for backups in progress.
-    pub(super) backups: Arc<Loans>,
+    pub(super) backups: Arc<RevocablePool>,
     /// The threads that parse large requests and encode large responses.
     pub(super) workers: Workers,
     /// The permits for large imports, which are held entirely in memory.
@@ -68,7 +68,8 @@ impl<B: Backend> Executor<B> {
     ) -> Executor<B> {
         let (verbs, coordination) =
             (register_verb_metrics(&metrics.api), metrics.coordination.clone());
-        let (settings_lock, backups) = (Arc::default(), Loans::new(Resource::Copies, BACKUPS_MAX));
+        let (settings_lock, backups) =
+            (Arc::default(), RevocablePool::new(Resource::Copies, BACKUPS_MAX));
         let data_dir = log_path.parent().unwrap_or(&log_path);
         let last_backup = LastBackup::load(data_dir, metrics.api.last_backup.clone());
         let (samples, views) = (Arc::new(samples), Views::default());

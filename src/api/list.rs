@@ -14,7 +14,7 @@ use crate::recipes::KvClient;
 use crate::recipes::key_leases::{self, KeyLeases};
 use crate::store::range::Detail;
 use crate::store::request::{At, Consistency, Request, Response, Scan};
-use crate::tenants::holdings::{ConnectionBudget, Reservation};
+use crate::tenants::buffers::{ConnectionBudget, Reservation};
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::error::{Code, Failure};
 use crate::wire::peer::store_call::{Found, LISTED_MAX};

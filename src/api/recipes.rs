@@ -11,7 +11,7 @@ use crate::recipes::KvClient;
 use crate::recipes::command::{self, Console, Style};
 use crate::store::request::{Request, Response};
 use crate::tenants::Tenant;
-use crate::tenants::holdings::Reservation;
+use crate::tenants::buffers::Reservation;
 use crate::tenants::pool::{Permit, Pool};
 use crate::transport::server::session::{Output, Stdin};
 use crate::wire::error::{Code, Failure};

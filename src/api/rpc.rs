@@ -23,7 +23,7 @@ use super::{data, fail, finish, send};
 use crate::store::events::{Events, Position};
 use crate::store::request::{Effect, Response};
 use crate::tenants::Resource;
-use crate::tenants::holdings::Reservation;
+use crate::tenants::buffers::Reservation;
 use crate::transport::client_threads::Mailbox;
 use crate::transport::server::session::{Output, Stdin};
 use crate::transport::shortcut::SHORTCUT_BYTES_MAX;
@@ -230,7 +230,8 @@ impl<B: Backend> Calls<B> {
             let may_start = {
                 let mut state = self.lock();
                 state.is_paused = state.has_queue() || !state.has_space(&self.output);
-                let most = || if self.output.holder().is_tight() { 1 } else { WAITING_BYTES_MAX };
+                let most =
+                    || if self.output.holder().has_backpressure() { 1 } else { WAITING_BYTES_MAX };
                 if (state.is_paused && state.waiting_bytes >= most()) || state.corrupt.is_some() {
                     break;
                 }

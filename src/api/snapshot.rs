@@ -10,7 +10,7 @@ use super::{send, status};
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::runtime::handle::{OldView, SnapshotStream, VIEW_REVOKED};
 use crate::node::state::events::RequestError;
-use crate::tenants::loans::Loan;
+use crate::tenants::revocable::RevocablePermit;
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::CommandResult;
@@ -112,7 +112,7 @@ async fn begin<B: Backend>(
     access: &Access,
     consistency: Consistency,
     deadline: Instant,
-) -> Result<(OldView<SnapshotStream>, Loan), Failure> {
+) -> Result<(OldView<SnapshotStream>, RevocablePermit), Failure> {
     access.check_backup()?;
     let permit =
         executor.backups.take(access.tenant(), CancellationToken::new()).ok_or_else(|| {

@@ -11,7 +11,7 @@ use crate::api::http::Accounts;
 use crate::recipes::KvClient;
 use crate::store::answer::RESPONSE_BYTES_MAX;
 use crate::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
-use crate::tenants::memory::{Account, Charge, Outflow, SMALL_BYTES};
+use crate::tenants::memory::{Account, Charge, ResponseBuffer, SMALL_BYTES};
 use crate::wire::client_request::{ClientRequest, Detail, KeyRange, Op, Request, Response, Txn};
 use crate::wire::error::Failure;
 use crate::wire::show::answer::{CommandResult, write_line};
@@ -92,10 +92,10 @@ impl Default for Budget {
     fn default() -> Budget {
         let whole = Account::new(MEMORY_BYTES_MAX);
         Budget {
-            requests: whole.part(REQUESTS_BYTES_MAX, RESERVE_BYTES),
-            responses: whole.part(RESPONSES_BYTES_MAX, RESERVE_BYTES),
-            results: whole.part(RESULTS_BYTES_MAX, RESERVE_BYTES),
-            relayed: whole.part(RELAYED_BYTES_MAX, RESERVE_BYTES),
+            requests: whole.child(REQUESTS_BYTES_MAX, RESERVE_BYTES),
+            responses: whole.child(RESPONSES_BYTES_MAX, RESERVE_BYTES),
+            results: whole.child(RESULTS_BYTES_MAX, RESERVE_BYTES),
+            relayed: whole.child(RELAYED_BYTES_MAX, RESERVE_BYTES),
         }
     }
 }
@@ -233,7 +233,7 @@ pub(super) fn render(answer: &CommandResult, format: Format, client: &Arc<Accoun
     match format {
         Format::Table => client.hold_in_chunks(&answer.render(format)),
         Format::Json => {
-            let mut out = Outflow::new(client);
+            let mut out = ResponseBuffer::new(client);
             write_line(&mut out, None, Ok(answer));
             out.finish()
         }

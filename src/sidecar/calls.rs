@@ -13,8 +13,8 @@ use super::limiter::RequestLimiter;
 use super::metrics::{Interface, Metrics};
 use crate::api::send_all;
 use crate::client::TIMEOUT_MAX;
-use crate::tenants::loans::Loan;
-use crate::tenants::memory::{Account, Charge, INTAKE_WAIT_MAX, SMALL_BYTES};
+use crate::tenants::memory::{Account, BODY_WAIT_MAX, Charge, SMALL_BYTES};
+use crate::tenants::revocable::RevocablePermit;
 use crate::transport::server::session::{Output, Stdin};
 use crate::wire::client_request::{Effect, Request};
 use crate::wire::error::{Code, Failure};
@@ -54,7 +54,7 @@ impl Requests<'_> {
             }
             let bytes = self.decoder.awaited();
             if charge.is_none() && bytes > SMALL_BYTES {
-                let reserved = self.memory.reserve(bytes, INTAKE_WAIT_MAX).await;
+                let reserved = self.memory.reserve(bytes, BODY_WAIT_MAX).await;
                 charge = Some(reserved.map_err(|busy| busy.code.exit())?);
             }
             self.unread = match &charge {
@@ -72,7 +72,7 @@ impl Requests<'_> {
 /// counts against the memory account `unread` until the client has read it.
 pub(super) async fn serve(
     (cluster, limiter, metrics): (&Cluster, &RequestLimiter, &Metrics),
-    permit: Result<Loan, Failure>,
+    permit: Result<RevocablePermit, Failure>,
     dialect: Dialect,
     stdin: Stdin,
     output: &Output,

@@ -10,7 +10,7 @@ use super::cluster::Cluster;
 use crate::api::send_all;
 use crate::api::send_failure;
 use crate::recipes::key_leases::{self, KeyLeases};
-use crate::tenants::memory::{Account, Outflow};
+use crate::tenants::memory::{Account, ResponseBuffer};
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::client_request::{At, Consistency, Request, Response, Scan};
 use crate::wire::error::Failure;
@@ -92,7 +92,7 @@ impl Listing<'_> {
         self.scan.after = items.last().map(|last| Bytes::copy_from_slice(&last.key));
         self.scan.limit = self.scan.limit.map(|left| left.saturating_sub(items.len() as u64));
         let is_last = !more || items.is_empty() || self.scan.limit == Some(0);
-        let (mut out, mut row) = (Outflow::new(self.unread), Vec::new());
+        let (mut out, mut row) = (ResponseBuffer::new(self.unread), Vec::new());
         if is_json && is_first {
             out.push(format!("{{\"ok\":true,\"revision\":{revision},\"items\":[").as_bytes());
         }

@@ -8,8 +8,8 @@ use super::limiter::RequestLimiter;
 use crate::api::http::{self, EVENT_STREAM, Response};
 use crate::recipes::KvClient;
 use crate::recipes::command::{self, Console, Style};
-use crate::tenants::loans::Loan;
 use crate::tenants::memory::{Account, Charge};
+use crate::tenants::revocable::RevocablePermit;
 use crate::wire::client_request::{self, Request};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
@@ -34,7 +34,7 @@ pub(super) struct Context {
     pub(super) timeout: Duration,
     /// The permit for a long-lived request. It is held until the recipe finishes, which can be
     /// after the client has disconnected.
-    pub(super) _permit: Option<Loan>,
+    pub(super) _permit: Option<RevocablePermit>,
 }
 
 /// Connects a running recipe to the cluster, the HTTP request body and the HTTP response body.

@@ -27,8 +27,8 @@ use crate::client::command::Command;
 use crate::client::endpoint::{AskError, ChannelEvent};
 use crate::recipes::key_leases;
 use crate::tenants::Tenant;
-use crate::tenants::loans::Loan;
 use crate::tenants::memory::{Account, CHUNK_OVERHEAD_BYTES, SMALL_BYTES};
+use crate::tenants::revocable::RevocablePermit;
 use crate::transport::client::{ChannelGone, ChannelReceiver, ChannelSender};
 use crate::transport::server::Sessions;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
@@ -95,7 +95,7 @@ impl Verbs {
 
     /// Acquires a request permit. A long-running command also gets one of the permits for
     /// long-lived connections.
-    fn enter(&self, verb: &Verb) -> Result<(RequestPermit<'_>, Option<Loan>), Failure> {
+    fn enter(&self, verb: &Verb) -> Result<(RequestPermit<'_>, Option<RevocablePermit>), Failure> {
         if let Verb::Data(args) = verb {
             return Ok((self.limiter.enter_for(&args.client_request.request)?, None));
         }
@@ -338,7 +338,7 @@ async fn relay(
     memory: &Arc<Account>,
 ) -> Option<u8> {
     let (backlog, (queue, mut queued)) =
-        (memory.part(usize::MAX, SMALL_BYTES), mpsc::channel(RELAYED_CHUNKS_MAX));
+        (memory.child(usize::MAX, SMALL_BYTES), mpsc::channel(RELAYED_CHUNKS_MAX));
     let receiving = async {
         loop {
             let held = |bytes: Bytes| backlog.has_capacity().then(|| backlog.hold(bytes.into()));

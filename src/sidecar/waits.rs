@@ -4,7 +4,7 @@
 //! There are fewer permits than the listener has connections. Otherwise the clients waiting for a
 //! lock could use up all connections, and the lock's holder could not renew or release it.
 
-use crate::tenants::loans::{Loan, Loans};
+use crate::tenants::revocable::{RevocablePermit, RevocablePool};
 use crate::tenants::{Resource, Tenant};
 use crate::wire::error::{Code, Failure};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The wait permits of one listener.
 #[derive(Debug)]
 pub(super) struct WaitPermits {
-    permits: Arc<Loans>,
+    permits: Arc<RevocablePool>,
     count: usize,
     reserved: usize,
     /// Ensures that only one request waits for a permit at a time, because waiting also occupies a
@@ -41,7 +41,7 @@ impl WaitPermits {
         let reserved = (connections_max / RESERVED_ONE_IN).max(RESERVED_MIN);
         let count = connections_max.saturating_sub(reserved).max(1);
         WaitPermits {
-            permits: Loans::new(Resource::Waits, count),
+            permits: RevocablePool::new(Resource::Waits, count),
             count,
             reserved,
             waiter: Mutex::new(()),
@@ -64,17 +64,17 @@ impl WaitPermits {
     }
 
     /// Takes a free permit, or reclaims one from a tenant that holds more than its fair share.
-    pub(super) fn take_permit(&self, tenant: &Tenant) -> Option<Loan> {
+    pub(super) fn take_permit(&self, tenant: &Tenant) -> Option<RevocablePermit> {
         self.permits.try_take(tenant, CancellationToken::new())
     }
 
     /// Takes a permit, or fails immediately with `busy`.
-    pub(super) fn try_enter(&self, tenant: &Tenant) -> Result<Loan, Failure> {
+    pub(super) fn try_enter(&self, tenant: &Tenant) -> Result<RevocablePermit, Failure> {
         self.permits.take(tenant, CancellationToken::new()).ok_or_else(|| self.busy())
     }
 
     /// Takes a permit, waiting briefly if necessary. Fails with `busy` if none becomes free.
-    pub(super) async fn enter(&self, tenant: &Tenant) -> Result<Loan, Failure> {
+    pub(super) async fn enter(&self, tenant: &Tenant) -> Result<RevocablePermit, Failure> {
         if let Ok(_alone) = self.waiter.try_lock()
             && let Ok(permit) =
                 tokio::time::timeout(PERMIT_TIMEOUT, self.permits.wait(tenant)).await

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 const PERIOD: Duration = Duration::from_secs(5);
 
 /// The record of a tenant that has no connections is removed after this much inactivity.
-const KEPT_FOR: Duration = Duration::from_secs(600);
+const RETENTION: Duration = Duration::from_secs(600);
 
 /// The maximum number of tenant records, which take about 500 bytes each. Once this limit is
 /// reached, a new user of a sidecar gets no record. That user's activity is counted in the record
@@ -27,7 +27,7 @@ const TENANTS_MAX: usize = 32 * 1024;
 
 /// The maximum number of records per certificate. It prevents one certificate from filling the
 /// table with made-up user names.
-const OF_CERTIFICATE_MAX: usize = TENANTS_MAX / 2;
+const PER_CERTIFICATE_MAX: usize = TENANTS_MAX / 2;
 
 /// The minimum interval between log lines for the same tenant and cause of rejection.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -74,7 +74,7 @@ struct Records {
 #[derive(Debug)]
 pub(crate) struct Activity {
     tenant: Tenant,
-    /// The numbers of open connections and watches, indexed by [`Held`].
+    /// The numbers of open connections and watches, indexed by [`UsageKind`].
     held: [AtomicU64; 2],
     recent: Mutex<Recent>,
 }
@@ -103,18 +103,18 @@ struct Counts {
 
 /// A kind of long-lived resource that is counted per tenant.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Held {
+pub(crate) enum UsageKind {
     Connection,
     Watch,
 }
 
 /// A guard that counts one connection or watch until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Holding(Arc<Activity>, Held);
+pub(crate) struct UsageGuard(Arc<Activity>, UsageKind);
 
 /// A tenant's current resource usage, and its rates over the last five to ten seconds.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Figures {
+pub(crate) struct TenantStats {
     pub(crate) tenant: Tenant,
     pub(crate) connections: u64,
     pub(crate) watches: u64,
@@ -132,10 +132,10 @@ pub(crate) struct Figures {
 }
 
 /// Returns the statistics of all tenants, sorted by name.
-pub(crate) fn figures() -> Vec<Figures> {
+pub(crate) fn stats() -> Vec<TenantStats> {
     let all: Vec<_> = lock(&RECORDS).pruned().tenants.values().cloned().collect();
     let (now, named) = (Instant::now(), all.iter().filter(|it| !it.tenant.certificate.is_empty()));
-    named.map(|activity| activity.figures(now)).collect()
+    named.map(|activity| activity.stats(now)).collect()
 }
 
 impl Records {
@@ -143,7 +143,7 @@ impl Records {
         if self.pruned.is_none_or(|when| when.elapsed() >= LOG_INTERVAL) {
             self.pruned = Some(Instant::now());
             let is_gone = |_: &Tenant, it: &mut Arc<Activity>| {
-                Arc::strong_count(it) == 1 && lock(&it.recent).began.elapsed() >= KEPT_FOR
+                Arc::strong_count(it) == 1 && lock(&it.recent).began.elapsed() >= RETENTION
             };
             self.tenants.extract_if(.., is_gone).for_each(|(it, _)| self.counts.remove(&it, 1));
         }
@@ -156,7 +156,7 @@ impl Records {
         }
         let has_capacity = self.pruned().tenants.len() < TENANTS_MAX;
         if tenant.user.is_some()
-            && (!has_capacity || self.counts.of_certificate(tenant) >= OF_CERTIFICATE_MAX)
+            && (!has_capacity || self.counts.of_certificate(tenant) >= PER_CERTIFICATE_MAX)
         {
             return self.of(&Tenant { user: None, ..tenant.clone() });
         }
@@ -217,9 +217,9 @@ impl Activity {
         lock(&RECORDS).of(tenant)
     }
 
-    pub(crate) fn hold(self: &Arc<Activity>, what: Held) -> Holding {
+    pub(crate) fn hold(self: &Arc<Activity>, what: UsageKind) -> UsageGuard {
         self.held[what as usize].fetch_add(1, Relaxed);
-        Holding(Arc::clone(self), what)
+        UsageGuard(Arc::clone(self), what)
     }
 
     pub(crate) fn requested(&self, bytes: usize) {
@@ -262,7 +262,7 @@ impl Activity {
         tracing::warn!(tenant, cause, count, "{why}");
     }
 
-    fn figures(&self, now: Instant) -> Figures {
+    fn stats(&self, now: Instant) -> TenantStats {
         let recent = lock(&self.recent);
         let (began, current, previous) = recent.seen_at(now);
         let time = now.saturating_duration_since(began) + PERIOD * u32::from(previous.is_some());
@@ -270,7 +270,7 @@ impl Activity {
             (of(current) + previous.map_or(0, of)) as f64 / time.as_secs_f64().max(1.0)
         };
         let [connections, watches] = self.held.each_ref().map(|count| count.load(Relaxed));
-        Figures {
+        TenantStats {
             tenant: self.tenant.clone(),
             connections,
             watches,
@@ -284,7 +284,7 @@ impl Activity {
     }
 }
 
-impl Drop for Holding {
+impl Drop for UsageGuard {
     fn drop(&mut self) {
         self.0.held[self.1 as usize].fetch_sub(1, Relaxed);
     }
@@ -300,7 +300,7 @@ mod tests {
         let began = lock(&activity.recent).began;
         let at = |seconds| began + Duration::from_secs(seconds);
         (0..8).for_each(|second| lock(&activity.recent).at(at(second)).requests += 100);
-        let rates = [8, 11, 16].map(|second| activity.figures(at(second)).requests_per_second);
+        let rates = [8, 11, 16].map(|second| activity.stats(at(second)).requests_per_second);
         assert_eq!(rates, [100.0, 50.0, 0.0]);
     }
 

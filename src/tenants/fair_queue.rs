@@ -9,7 +9,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 /// Identifies a connection by its tenant (certificate and user) and its connection number.
-pub(crate) type Lane<'a> = (&'a Tenant, u64);
+pub(crate) type ConnectionKey<'a> = (&'a Tenant, u64);
 
 /// A map whose members are served round-robin, in key order.
 #[derive(Debug)]
@@ -55,13 +55,13 @@ impl<K: Ord + Clone, V: Default> Ring<K, V> {
 }
 
 /// One user's requests, keyed by connection number and then by request number.
-type OfUser<T> = Ring<u64, BTreeMap<u64, T>>;
+type UserQueue<T> = Ring<u64, BTreeMap<u64, T>>;
 
 /// The fair queue. A certificate, user or connection has an entry only while it has queued
 /// requests.
 #[derive(Debug)]
 pub(crate) struct FairQueue<T> {
-    certificates: Ring<Arc<str>, Ring<Option<LoginName>, OfUser<T>>>,
+    certificates: Ring<Arc<str>, Ring<Option<LoginName>, UserQueue<T>>>,
     length: usize,
 }
 
@@ -81,18 +81,27 @@ impl<T> FairQueue<T> {
     }
 
     /// Queues a request. `number` must increase with each request on a connection.
-    pub(crate) fn push(&mut self, (tenant, connection): Lane<'_>, number: u64, request: T) {
+    pub(crate) fn push(
+        &mut self,
+        (tenant, connection): ConnectionKey<'_>,
+        number: u64,
+        request: T,
+    ) {
         let user = self.certificates.member(&tenant.certificate).member(&tenant.user);
         self.length += usize::from(user.member(&connection).insert(number, request).is_none());
     }
 
     /// Returns the connection's oldest queued request.
-    pub(crate) fn first_of(&self, (tenant, connection): Lane<'_>) -> Option<&T> {
+    pub(crate) fn first_of(&self, (tenant, connection): ConnectionKey<'_>) -> Option<&T> {
         let user = self.certificates.members.get(&tenant.certificate)?.members.get(&tenant.user)?;
         user.members.get(&connection)?.values().next()
     }
 
-    pub(crate) fn remove(&mut self, (tenant, connection): Lane<'_>, number: u64) -> Option<T> {
+    pub(crate) fn remove(
+        &mut self,
+        (tenant, connection): ConnectionKey<'_>,
+        number: u64,
+    ) -> Option<T> {
         let users = self.certificates.members.get_mut(&tenant.certificate)?;
         let connections = users.members.get_mut(&tenant.user)?;
         let requests = connections.members.get_mut(&connection)?;
@@ -104,14 +113,14 @@ impl<T> FairQueue<T> {
         Some(request)
     }
 
-    /// Removes and returns the next request, in round-robin order, for which `may_go` returns true.
-    /// Only the oldest request of each connection is considered. If `may_go` rejects it, the search
-    /// continues with the next connection.
-    pub(crate) fn pop_if(&mut self, mut may_go: impl FnMut(&T) -> bool) -> Option<T> {
-        let mut first_of = |connections: &OfUser<T>| {
+    /// Removes and returns the next request, in round-robin order, for which `is_ready` returns
+    /// true. Only the oldest request of each connection is considered. If `is_ready` rejects it,
+    /// the search continues with the next connection.
+    pub(crate) fn pop_if(&mut self, mut is_ready: impl FnMut(&T) -> bool) -> Option<T> {
+        let mut first_of = |connections: &UserQueue<T>| {
             connections.round_robin().find_map(|(connection, requests)| {
                 let (number, request) = requests.first_key_value()?;
-                may_go(request).then_some((*connection, *number))
+                is_ready(request).then_some((*connection, *number))
             })
         };
         let (tenant, (connection, number)) =
@@ -146,7 +155,7 @@ mod tests {
         let [hog, other] = ["hog", "other"].map(Tenant::named);
         let (a, b, c, mut queue) = ((&hog, 1), (&hog, 2), (&other, 3), FairQueue::default());
         let all = [(a, "a1"), (a, "a2"), (a, "a3"), (b, "b1"), (c, "c1"), (c, "c2")];
-        (0..).zip(all).for_each(|(number, (lane, name))| queue.push(lane, number, name));
+        (0..).zip(all).for_each(|(number, (key, name))| queue.push(key, number, name));
         assert_eq!(queue.first_of(c), Some(&"c1"));
         assert_eq!(queue.remove(a, 1), Some("a2"));
         assert_eq!(queue.pop_if(|name| *name == "a3"), None, "a connection keeps its order");

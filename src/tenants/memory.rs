@@ -27,14 +27,14 @@ pub(crate) const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// A client counts as stalled if it reads fewer response bytes than this during the `period` given
 /// to `Account::stalled`.
-const TAKEN_BYTES_MIN: usize = 1 << 20;
+const PROGRESS_BYTES_MIN: usize = 1 << 20;
 
 /// How often to check whether other requests need a stalled client's memory.
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long a request may wait for memory to hold its body. This exceeds `STALL_MAX`, so stalled
 /// clients are disconnected, and their memory is freed, before the wait times out.
-pub(crate) const INTAKE_WAIT_MAX: Duration = Duration::from_secs(30);
+pub(crate) const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Responses are written in chunks of this size, so that a client's read progress can be tracked.
 const OUTPUT_CHUNK_BYTES: usize = 64 << 10;
@@ -100,7 +100,7 @@ impl Account {
     }
 
     /// Creates a child account.
-    pub(crate) fn part(self: &Arc<Account>, limit: usize, reserve: usize) -> Arc<Account> {
+    pub(crate) fn child(self: &Arc<Account>, limit: usize, reserve: usize) -> Arc<Account> {
         Arc::new(Account { parent: Some(Arc::clone(self)), limit, reserve, ..Account::default() })
     }
 
@@ -181,7 +181,7 @@ impl Account {
             let (held, released) = (self.used(), self.released());
             sleep(period).await;
             while held.min(self.used()) >= held_min
-                && self.released().wrapping_sub(released) < TAKEN_BYTES_MIN
+                && self.released().wrapping_sub(released) < PROGRESS_BYTES_MIN
             {
                 if is_needed() {
                     return;
@@ -194,7 +194,7 @@ impl Account {
     /// Creates a child account for one client's unread responses. The account is full once they
     /// reach `SMALL_BYTES`.
     pub(crate) fn client(self: &Arc<Account>) -> Arc<Account> {
-        self.part(SMALL_BYTES, SMALL_BYTES)
+        self.child(SMALL_BYTES, SMALL_BYTES)
     }
 
     /// Waits until the client must be disconnected because it is stalled and other requests need
@@ -272,7 +272,7 @@ impl Drop for Charge {
 /// Buffers a request body. Once the body exceeds `SMALL_BYTES`, memory is reserved for its maximum
 /// size in one step. If memory were reserved gradually, several half-read bodies could use all of
 /// it, and none could finish.
-pub(crate) struct Intake<'a> {
+pub(crate) struct RequestBuffer<'a> {
     /// The account to charge, or `None` if no memory limit applies.
     account: Option<&'a Arc<Account>>,
     bytes_max: usize,
@@ -280,9 +280,9 @@ pub(crate) struct Intake<'a> {
     reserved: Option<Charge>,
 }
 
-impl Intake<'_> {
-    pub(crate) fn new(account: Option<&Arc<Account>>, bytes_max: usize) -> Intake<'_> {
-        Intake { account, bytes_max, bytes: Vec::new(), reserved: None }
+impl RequestBuffer<'_> {
+    pub(crate) fn new(account: Option<&Arc<Account>>, bytes_max: usize) -> RequestBuffer<'_> {
+        RequestBuffer { account, bytes_max, bytes: Vec::new(), reserved: None }
     }
 
     pub(crate) fn is_too_large(&self) -> bool {
@@ -302,7 +302,7 @@ impl Intake<'_> {
         if let (Some(account), None) = (self.account, &self.reserved)
             && self.bytes.len() + chunk.len() > SMALL_BYTES
         {
-            self.reserved = Some(account.reserve(self.bytes_max, INTAKE_WAIT_MAX).await?);
+            self.reserved = Some(account.reserve(self.bytes_max, BODY_WAIT_MAX).await?);
             self.bytes.reserve_exact(self.bytes_max.saturating_sub(self.bytes.len()));
         }
         self.bytes.extend_from_slice(chunk);
@@ -320,15 +320,15 @@ impl Intake<'_> {
 }
 
 /// Buffers a response in chunks. Each chunk stays charged until it is written and dropped.
-pub(crate) struct Outflow<'a> {
+pub(crate) struct ResponseBuffer<'a> {
     account: &'a Arc<Account>,
     full: Vec<Bytes>,
     open: Vec<u8>,
 }
 
-impl Outflow<'_> {
-    pub(crate) fn new(account: &Arc<Account>) -> Outflow<'_> {
-        Outflow { account, full: Vec::new(), open: Vec::new() }
+impl ResponseBuffer<'_> {
+    pub(crate) fn new(account: &Arc<Account>) -> ResponseBuffer<'_> {
+        ResponseBuffer { account, full: Vec::new(), open: Vec::new() }
     }
 
     pub(crate) fn push(&mut self, mut bytes: &[u8]) {
@@ -350,7 +350,7 @@ impl Outflow<'_> {
     }
 }
 
-impl io::Write for Outflow<'_> {
+impl io::Write for ResponseBuffer<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.push(bytes);
         Ok(bytes.len())
@@ -367,9 +367,9 @@ mod tests {
     use futures::FutureExt;
 
     #[test]
-    fn a_full_part_stops_only_itself_and_a_full_whole_only_parts_beyond_their_reserve() {
+    fn a_full_parent_blocks_only_children_beyond_their_reserve() {
         let whole = Account::new(2000);
-        let (slow, other) = (whole.part(1000, 10), whole.part(1000, 10));
+        let (slow, other) = (whole.child(1000, 10), whole.child(1000, 10));
         let unread = slow.hold(vec![0; 1000]);
         assert!(!slow.has_capacity() && other.has_capacity());
         let more = slow.charge(1000);
@@ -387,10 +387,10 @@ mod tests {
     async fn reservations_wait_in_order_and_small_bodies_do_not_wait() {
         let account = Account::new(100);
         let first = account.try_reserve(150).unwrap();
-        let mut second = Box::pin(account.reserve(10, INTAKE_WAIT_MAX));
+        let mut second = Box::pin(account.reserve(10, BODY_WAIT_MAX));
         assert!((&mut second).now_or_never().is_none() && account.is_waited_for());
         assert_eq!(account.reserve(1, Duration::ZERO).await.unwrap_err().code, Code::Busy);
-        let mut body = Intake::new(Some(&account), 2 * SMALL_BYTES);
+        let mut body = RequestBuffer::new(Some(&account), 2 * SMALL_BYTES);
         body.push(&[0; SMALL_BYTES]).await.unwrap();
         assert!(body.push(b"x").now_or_never().is_none());
         drop(first);
@@ -406,7 +406,7 @@ mod tests {
     fn a_response_is_freed_chunk_by_chunk() {
         let account = Account::new(100);
         let response: Vec<u8> = (0..=250).cycle().take(3 * OUTPUT_CHUNK_BYTES).collect();
-        let mut out = Outflow::new(&account);
+        let mut out = ResponseBuffer::new(&account);
         response.chunks(70_001).for_each(|part| out.push(part));
         let mut chunks = out.finish();
         assert_eq!((chunks.len(), chunks.concat()), (3, response));

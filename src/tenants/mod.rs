@@ -10,20 +10,20 @@
 //! * [`fair_queue`] is a queue that serves tenants in round-robin order.
 //! * [`pool`] provides permits that cannot be revoked, for example for requests. A single tenant
 //!   can never take all of them.
-//! * [`loans`] provides permits for long-lived resources, such as streams. A permit can be revoked
-//!   if another tenant needs it.
+//! * [`revocable`] provides permits for long-lived resources, such as streams. A permit can be
+//!   revoked if another tenant needs it.
 //! * [`memory`] implements memory limits.
-//! * [`holdings`] applies those limits to the buffers of a node's connections.
+//! * [`buffers`] applies those limits to the buffers of a node's connections.
 //! * [`activity`] records each tenant's statistics, and logs its rejected requests.
 //!
 //! Invariant: no tenant can use so much of a resource that another tenant is starved.
 
 pub(crate) mod activity;
+pub(crate) mod buffers;
 pub(crate) mod fair_queue;
-pub(crate) mod holdings;
-pub(crate) mod loans;
 pub(crate) mod memory;
 pub(crate) mod pool;
+pub(crate) mod revocable;
 pub(crate) mod shares;
 
 pub(crate) use crate::store::tenant::{Tenant, person_name};

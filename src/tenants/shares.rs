@@ -89,7 +89,7 @@ impl Shares {
 
     /// Returns the tenant that must give up one unit to `wanting`, or `None` if `wanting` already
     /// has its fair share.
-    pub(crate) fn yielding_to(&self, wanting: &Tenant) -> Option<Tenant> {
+    pub(crate) fn victim_for(&self, wanting: &Tenant) -> Option<Tenant> {
         if self.certificates.above(&wanting.certificate).is_some() {
             return self.largest();
         }

@@ -22,7 +22,7 @@
 //! buffer, which a connection borrows until russh has consumed the data in it.
 
 use super::counters::Traffic;
-use crate::tenants::holdings::{ConnectionBudget, Holdings, Reservation};
+use crate::tenants::buffers::{BufferBudget, ConnectionBudget, Reservation};
 use std::cell::Cell;
 use std::io;
 use std::pin::Pin;
@@ -100,8 +100,8 @@ impl SocketControl {
     }
 
     /// Starts charging the connection's memory to `user`.
-    pub(super) fn hold_for(&self, user: &str, holdings: &Arc<Holdings>) {
-        self.holder.get_or_init(|| holdings.enter(user, self.cut.clone()));
+    pub(super) fn hold_for(&self, user: &str, holdings: &Arc<BufferBudget>) {
+        self.holder.get_or_init(|| holdings.register(user, self.cut.clone()));
     }
 
     pub(super) fn holder(&self) -> ConnectionBudget {

@@ -8,7 +8,7 @@ use super::lines::{InputLine, Lines};
 use super::window::Batch;
 use crate::api::load::size::INLINE_REQUEST_BYTES_MAX;
 use crate::api::node::Backend;
-use crate::tenants::holdings::Reservation;
+use crate::tenants::buffers::Reservation;
 use crate::transport::server::session::Stdin;
 use crate::wire::words::line::ParsedCommand;
 use crate::wire::words::request::{LINE_BYTES_MAX, Verb};

@@ -13,7 +13,7 @@ use crate::api::executor::{Executor, GRACE};
 use crate::api::load::size::Size;
 use crate::api::load::{self, LISTS_MAX};
 use crate::api::node::Backend;
-use crate::tenants::holdings::Reservation;
+use crate::tenants::buffers::Reservation;
 use crate::transport::client_threads::Mailbox;
 use crate::transport::server::session::Output;
 use crate::transport::shortcut::SHORTCUT_BYTES_MAX;

@@ -2,7 +2,7 @@
 
 use super::framing;
 use crate::api::connections::HttpPermit;
-use crate::tenants::memory::{Account, Intake, STALL_MAX};
+use crate::tenants::memory::{Account, RequestBuffer, STALL_MAX};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::StatusCode;
@@ -47,7 +47,7 @@ pub(super) async fn read(
     }
     let announced = body.size_hint().exact().unwrap_or(bytes_max as u64);
     let length = usize::try_from(announced).ok().filter(|length| *length <= bytes_max);
-    let mut intake = Intake::new(Some(memory), length.ok_or_else(too_large)?);
+    let mut intake = RequestBuffer::new(Some(memory), length.ok_or_else(too_large)?);
     let mut deadline = Instant::now() + BODY_WAIT_MAX;
     while !body.is_end_stream() {
         permit.set_idle_after(grace);

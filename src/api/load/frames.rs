@@ -4,7 +4,7 @@
 
 use super::size::INLINE_REQUEST_BYTES_MAX;
 use crate::store::request::Effect;
-use crate::tenants::holdings::{ConnectionBudget, Reservation};
+use crate::tenants::buffers::{ConnectionBudget, Reservation};
 use crate::wire::error::{Code, Failure};
 use crate::wire::frame::{Frame, FrameDecoder, FrameKind};
 use crate::wire::rpc::{self, Framed};

@@ -2,7 +2,7 @@
 //!
 //! The thread that serves a connection may also run the node's event loop, so [`workers`] moves
 //! long computations to other threads. [`size`] and [`frames`] decide which messages count as
-//! large. The total memory of all clients is limited by [`crate::tenants::holdings`].
+//! large. The total memory of all clients is limited by [`crate::tenants::buffers`].
 
 pub(super) mod frames;
 pub(super) mod size;
@@ -10,7 +10,7 @@ pub(super) mod size;
 mod tests;
 pub(super) mod workers;
 
-use crate::tenants::holdings::ConnectionBudget;
+use crate::tenants::buffers::ConnectionBudget;
 
 /// A client channel stops accepting requests when its running requests and unsent responses total
 /// this many bytes.
@@ -26,5 +26,5 @@ pub(super) const LISTS_MAX: usize = 32;
 /// Returns whether a channel must stop accepting requests until it has sent some responses. `bytes`
 /// is the total size of the channel's running requests and unsent responses.
 pub(super) fn is_full(bytes: usize, budget: &ConnectionBudget) -> bool {
-    bytes >= TIGHT_CHANNEL_BYTES_MAX && (bytes >= CHANNEL_BYTES_MAX || budget.is_tight())
+    bytes >= TIGHT_CHANNEL_BYTES_MAX && (bytes >= CHANNEL_BYTES_MAX || budget.has_backpressure())
 }

@@ -15,7 +15,7 @@ use crate::api::http::Listener;
 use crate::api::node::Backend;
 use crate::api::server::Api;
 use crate::api::socket::{self, Socket, SocketError};
-use crate::tenants::holdings::{ConnectionBudget, Holdings};
+use crate::tenants::buffers::{BufferBudget, ConnectionBudget};
 use crate::transport::pki::identity::{Principal, Trust};
 use crate::transport::pki::live::{LiveTrust, Login};
 use crate::transport::pki::logins::{Allowance, account_user};
@@ -62,7 +62,7 @@ pub(crate) struct Host {
     pub(crate) node: String,
     pub(crate) trust: Arc<LiveTrust>,
     /// The node's memory budget for clients, which local accounts share with SSH clients.
-    pub(crate) holdings: Arc<Holdings>,
+    pub(crate) holdings: Arc<BufferBudget>,
 }
 
 /// A connected account, with the permissions that it had when it connected.
@@ -147,7 +147,7 @@ impl Host {
         } else {
             let allowance = self.trust.load().accounts().allowance(peer.user, &peer.groups);
             let principal = person(name.clone(), &allowance);
-            (allowance, (principal, self.holdings.enter(&name, cut.clone())))
+            (allowance, (principal, self.holdings.register(&name, cut.clone())))
         };
         let account = (!is_owner).then(|| (peer.user, allowance.clone()));
         let start = |session: ExecSession, login| {

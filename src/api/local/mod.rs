@@ -16,7 +16,7 @@ use super::http::Listener;
 use super::socket::{Access, Socket, SocketError};
 use crate::store::leases::scope::LoginName;
 use crate::telemetry::watchdog::{Beat, Watched, Work};
-use crate::tenants::holdings::ConnectionBudget;
+use crate::tenants::buffers::ConnectionBudget;
 use crate::transport::pki::identity::Principal;
 use crate::transport::server::Sessions;
 use crate::transport::server::session::{ExecRequest, ExecSession, OutputEvent};

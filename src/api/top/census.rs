@@ -10,7 +10,7 @@ use crate::config::tenant_name;
 use crate::config::tenants::Rate;
 use crate::store::leases::filter::LeaseCount;
 use crate::tenants::Tenant;
-use crate::tenants::activity::Figures;
+use crate::tenants::activity::TenantStats;
 use crate::wire::show::users::{RateLimit, UserRow, UsersReport};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -85,8 +85,8 @@ fn load(row: &UserRow) -> u64 {
 
 impl NodeTenants {
     /// Selects the busiest tenants that fit into a sample.
-    pub(super) fn new(figures: Vec<Figures>) -> NodeTenants {
-        let entry = |it: Figures| {
+    pub(super) fn new(figures: Vec<TenantStats>) -> NodeTenants {
+        let entry = |it: TenantStats| {
             let rates = [
                 it.requests_per_second,
                 it.bytes_per_second,
@@ -195,8 +195,8 @@ impl Census {
 mod tests {
     use super::*;
 
-    fn figures(user: &str, requests_per_second: f64, work_per_second: f64) -> Figures {
-        Figures {
+    fn figures(user: &str, requests_per_second: f64, work_per_second: f64) -> TenantStats {
+        TenantStats {
             tenant: Tenant::via("sidecar", user),
             connections: 1,
             watches: 0,
@@ -214,7 +214,7 @@ mod tests {
         let old = r#"{"tenants":[["sidecar","a",[0,0,0,0,0,0,5],"rate"]],"more_tenants":false}"#;
         let new = || {
             let refused =
-                Figures { refusals: BTreeMap::from([("quota", 2)]), ..figures("a", 9.0, 0.0) };
+                TenantStats { refusals: BTreeMap::from([("quota", 2)]), ..figures("a", 9.0, 0.0) };
             NodeTenants::new(vec![figures("b", 0.0, 0.0), refused])
         };
         let nodes = [new(), new(), serde_json::from_str::<NodeTenants>(old).unwrap()];
@@ -234,7 +234,7 @@ mod tests {
         ] {
             let limits = BTreeMap::from([(name.to_owned(), Rate { writes: Some(1), bytes: None })]);
             let tenant = Tenant::via(certificate, user);
-            for active in [Vec::new(), vec![Figures { tenant, ..figures(user, 1.0, 0.0) }]] {
+            for active in [Vec::new(), vec![TenantStats { tenant, ..figures(user, 1.0, 0.0) }]] {
                 let nodes = std::iter::once((String::new(), Some(NodeTenants::new(active))));
                 let users = Census::new(nodes, None, &limits).report(None, usize::MAX).users;
                 assert_eq!(users.len(), 1, "{name}");

@@ -13,7 +13,7 @@ use crate::node::state::caller::Caller;
 use crate::store::leases::filter::LeaseCount;
 use crate::store::leases::holders::Visibility;
 use crate::store::request::{Request, Response};
-use crate::tenants::activity::figures;
+use crate::tenants::activity::stats;
 use crate::top::report::{ROWS_MAX, Sample};
 use crate::transport::pki::identity::Principal;
 use crate::wire::error::{Code, Failure};
@@ -63,8 +63,7 @@ impl<B: Backend> Executor<B> {
         if !matches!(requester, Principal::Node { .. }) {
             return serde_json::to_vec(&sample).unwrap_or_default();
         }
-        let encode =
-            || serde_json::to_vec(&ForPeer { sample, tenants: NodeTenants::new(figures()) });
+        let encode = || serde_json::to_vec(&ForPeer { sample, tenants: NodeTenants::new(stats()) });
         spawn_blocking(encode).await.ok().and_then(Result::ok).unwrap_or_default()
     }
 }
@@ -83,7 +82,7 @@ async fn shared_census(samples: &Samples, backend: &impl Backend) -> Option<Arc<
         let peers =
             peers.into_iter().map(|(name, text)| (name, serde_json::from_slice(&text).ok()));
         Census::new(
-            peers.chain([(own, Some(NodeTenants::new(figures())))]),
+            peers.chain([(own, Some(NodeTenants::new(stats())))]),
             leases,
             &rates.unwrap_or_default(),
         )

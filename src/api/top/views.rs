@@ -2,7 +2,7 @@
 //! number of views is limited, and one low-priority thread renders all of them.
 
 use crate::tenants::Resource;
-use crate::tenants::loans::Loans;
+use crate::tenants::revocable::RevocablePool;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -17,7 +17,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 /// The open views of a node.
 #[derive(Debug)]
 pub(in crate::api) struct Views {
-    pub(super) permits: Arc<Loans>,
+    pub(super) permits: Arc<RevocablePool>,
     /// Held by a view while it scans the store to list the clients' distributed locks, so that only
     /// one such scan runs at a time.
     pub(super) scan: Arc<Mutex<()>>,
@@ -27,7 +27,7 @@ pub(in crate::api) struct Views {
 impl Default for Views {
     fn default() -> Views {
         Views {
-            permits: Loans::new(Resource::Views, VIEWS_MAX),
+            permits: RevocablePool::new(Resource::Views, VIEWS_MAX),
             scan: Arc::default(),
             stopping: CancellationToken::new(),
         }

@@ -5,7 +5,7 @@ use crate::node::state::caller::Caller;
 use crate::node::state::events::RequestError;
 use crate::store::request::{Effect, Request};
 use crate::tenants::Resource;
-use crate::tenants::activity::{Held, Holding};
+use crate::tenants::activity::{UsageGuard, UsageKind};
 use crate::tenants::pool::{Permit, Pool};
 use crate::wire::show::report::mebibytes;
 use std::sync::atomic::Ordering::Relaxed;
@@ -74,7 +74,7 @@ pub(crate) struct Permits {
     _count: Option<Permit>,
     _bytes: Option<Permit>,
     _own: Option<OwnRenewal>,
-    _watch: Option<Holding>,
+    _watch: Option<UsageGuard>,
 }
 
 /// The pools of a node.
@@ -125,7 +125,7 @@ impl Pools {
         };
         let memory = bytes + request.part_count() as usize * PART_MEMORY;
         let _watch =
-            matches!(effect, Effect::Watch(_)).then(|| caller.activity().hold(Held::Watch));
+            matches!(effect, Effect::Watch(_)).then(|| caller.activity().hold(UsageKind::Watch));
         Ok(Permits { _watch, ..self.take_of(pool, what, caller, memory)? })
     }
 

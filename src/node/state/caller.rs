@@ -7,7 +7,7 @@ use crate::store::leases::scope::{LoginName, Requester, Scope};
 use crate::store::range::KeyRange;
 use crate::tenants::Tenant;
 use crate::tenants::activity::Activity;
-use crate::tenants::fair_queue::Lane;
+use crate::tenants::fair_queue::ConnectionKey;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -77,7 +77,7 @@ impl Caller {
 
     /// Returns the tenant and connection under which this caller's requests are queued for fair
     /// scheduling.
-    pub(crate) fn lane(&self) -> Lane<'_> {
+    pub(crate) fn lane(&self) -> ConnectionKey<'_> {
         (self.tenant(), self.0.connection)
     }
 

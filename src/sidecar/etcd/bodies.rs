@@ -163,7 +163,7 @@ impl Sink {
         is_urgent: bool,
     ) -> (Sink, mpsc::Receiver<Queued>) {
         let (queue, queued) = mpsc::channel(QUEUED_MAX);
-        let account = within.part(STREAM_BYTES, if is_urgent { URGENT_BYTES } else { 0 });
+        let account = within.child(STREAM_BYTES, if is_urgent { URGENT_BYTES } else { 0 });
         (Sink { format, account, queue }, queued)
     }
 

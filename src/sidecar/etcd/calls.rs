@@ -19,7 +19,7 @@ use crate::etcd::status::{
     DEADLINE_EXCEEDED, INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, Status, UNIMPLEMENTED,
 };
 use crate::tenants::Resource;
-use crate::tenants::loans::Loan;
+use crate::tenants::revocable::RevocablePermit;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, ORIGIN};
@@ -111,7 +111,7 @@ async fn while_admitted(
     serving: impl Future<Output = Result<Vec<u8>, Status>>,
     connection: &Connection,
     share: &UserResources,
-    permit: Option<&Loan>,
+    permit: Option<&RevocablePermit>,
 ) -> Result<Vec<u8>, Status> {
     let Some(permit) = permit else { return serving.await };
     tokio::select! {
@@ -212,7 +212,7 @@ async fn admit(
     method: Method,
     headers: &HeaderMap,
     needs_leader: bool,
-) -> Result<(Arc<UserResources>, Option<Arc<Loan>>), Status> {
+) -> Result<(Arc<UserResources>, Option<Arc<RevocablePermit>>), Status> {
     let etcd = match connection.listener.auth.as_ref().filter(|_| !needs_no_login(method)) {
         Some(guard) => Box::pin(guard.check(connection, headers)).await?,
         None => Arc::clone(&connection.listener.etcd),
@@ -272,7 +272,7 @@ fn make_retryable(status: Status, method: Method, format: Format) -> Status {
 
 /// Resolves when the wait permit is reassigned to another user. Never resolves if `permit` is
 /// `None`.
-async fn lost(permit: Option<&Loan>) {
+async fn lost(permit: Option<&RevocablePermit>) {
     match permit {
         Some(permit) => permit.lost.cancelled().await,
         None => std::future::pending().await,
@@ -280,7 +280,7 @@ async fn lost(permit: Option<&Loan>) {
 }
 
 async fn stream(
-    (call, permit): (InUse, Option<Arc<Loan>>),
+    (call, permit): (InUse, Option<Arc<RevocablePermit>>),
     share: Arc<UserResources>,
     method: Method,
     needs_leader: bool,

@@ -55,8 +55,8 @@ use super::metrics::{Interface, Metrics};
 use crate::etcd::messages::Header;
 use crate::etcd::status::{FAILED_PRECONDITION, INTERNAL, INVALID_ARGUMENT, Status};
 use crate::tenants::activity::Activity;
-use crate::tenants::loans::Loans;
 use crate::tenants::pool::Pool;
+use crate::tenants::revocable::RevocablePool;
 use crate::tenants::{Resource, Tenant};
 use crate::transport::pki::delegation::Delegation;
 use crate::wire::client_request::{Consistency, Effect, Request, Response, Txn, TxnResult};
@@ -128,7 +128,7 @@ pub(super) struct Etcd {
     requests: Arc<Account>,
     anonymous: Arc<Account>,
     responses: Arc<Account>,
-    watches: Arc<Loans>,
+    watches: Arc<RevocablePool>,
     large_responses: Arc<Pool>,
 }
 
@@ -154,14 +154,14 @@ impl Etcd {
             requests: Account::new(memory::REQUESTS.sidecar),
             anonymous: Account::new(memory::ANONYMOUS.sidecar),
             responses: Account::new(memory::RESPONSES.sidecar),
-            watches: Loans::new(Resource::Watches, WATCHES_MAX),
+            watches: RevocablePool::new(Resource::Watches, WATCHES_MAX),
             large_responses: Pool::new(Resource::LargeMessages, LARGE_RESPONSES_MAX),
         }
     }
 
     /// Creates the API handle for a user.
     fn for_user(&self, delegation: &Delegation, removed: CancellationToken) -> Etcd {
-        let part = |of: &Arc<Account>| of.part(usize::MAX, memory::USER_RESERVE_BYTES);
+        let part = |of: &Arc<Account>| of.child(usize::MAX, memory::USER_RESERVE_BYTES);
         Etcd {
             user: Some(Arc::new(Delegate::new(delegation))),
             tenant: Tenant::named(delegation.user.as_str()),

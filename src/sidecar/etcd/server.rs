@@ -12,7 +12,7 @@ use crate::api::http::{Grace, UNBUFFERED, with_header};
 use crate::etcd::status::Status;
 use crate::sidecar::waits::WaitPermits;
 use crate::tenants::Resource;
-use crate::tenants::loans::Loans;
+use crate::tenants::revocable::RevocablePool;
 use futures::future::BoxFuture;
 use hyper::body::{Body, Incoming};
 use hyper::header::CONNECTION;
@@ -64,7 +64,7 @@ pub(super) struct ListenerState {
     /// Permits that divide the listener's connections fairly among users. A connection beyond its
     /// user's share gets no permit. It is still served, but is closed when a new client has to wait
     /// for a free connection.
-    pub(super) user_permits: Arc<Loans>,
+    pub(super) user_permits: Arc<RevocablePool>,
 }
 
 impl ListenerState {
@@ -76,7 +76,7 @@ impl ListenerState {
         connections_max: usize,
     ) -> ListenerState {
         let waits = WaitPermits::within(connections_max);
-        let user_permits = Loans::new(Resource::Connections, waits.connections_of_users());
+        let user_permits = RevocablePool::new(Resource::Connections, waits.connections_of_users());
         let connections = Connections::new(waits.connections_max());
         ListenerState { etcd, url, members, auth: guard, waits, connections, user_permits }
     }
@@ -198,7 +198,7 @@ pub(super) async fn serve<L: IdentifyingListener>(listener: L, state: ListenerSt
             client_info: L::client_info(&stream),
             may_half_close: L::MAY_HALF_CLOSE,
             shares: Mutex::default(),
-            anonymous: etcd.anonymous.part(ANONYMOUS.connection, ANONYMOUS_BYTES),
+            anonymous: etcd.anonymous.child(ANONYMOUS.connection, ANONYMOUS_BYTES),
             permit,
             calls: Mutex::default(),
 

@@ -14,7 +14,7 @@ use crate::etcd::status::{Status, UNAVAILABLE};
 use crate::sidecar::waits::WaitPermits;
 use crate::tenants::Resource;
 use crate::tenants::activity::Activity;
-use crate::tenants::loans::Loan;
+use crate::tenants::revocable::RevocablePermit;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -37,7 +37,7 @@ pub(super) struct UserResources {
     pub(super) lease_requests: Arc<Account>,
     pub(super) responses: Arc<Account>,
     /// The single wait permit that all of the user's long-lived calls on this connection share.
-    waiting: Mutex<Weak<Loan>>,
+    waiting: Mutex<Weak<RevocablePermit>>,
     /// A flag that tasks can wait for. The token is cancelled to signal that the user has renewed a
     /// lease or requested a lock on this connection. The cancellation does not abort anything.
     protected: CancellationToken,
@@ -48,8 +48,8 @@ impl UserResources {
     pub(super) fn new(etcd: Arc<Etcd>, connection: &Connection) -> UserResources {
         let Connection { listener, closing, cut: abort, .. } = connection;
         let reserve = reserve_bytes(listener.waits.connections_max());
-        let requests = etcd.requests.part(REQUESTS.connection, reserve);
-        let responses = etcd.responses.part(RESPONSES.connection, reserve);
+        let requests = etcd.requests.child(REQUESTS.connection, reserve);
+        let responses = etcd.responses.child(RESPONSES.connection, reserve);
         let (watched, protected) = (CancellationToken::new(), CancellationToken::new());
         if etcd.user.is_some() {
             let keeping = hold_permit(Arc::clone(listener), Arc::clone(&etcd), protected.clone());
@@ -68,7 +68,7 @@ impl UserResources {
         }));
         UserResources {
             etcd,
-            lease_requests: requests.part(REQUESTS.connection, LEASE_RESERVES * reserve),
+            lease_requests: requests.child(REQUESTS.connection, LEASE_RESERVES * reserve),
             requests,
             responses,
             waiting: Mutex::default(),
@@ -78,12 +78,12 @@ impl UserResources {
     }
 
     /// Returns the existing wait permit, or acquires one if that is possible without waiting.
-    pub(super) fn try_wait(&self, waits: &WaitPermits) -> Option<Arc<Loan>> {
+    pub(super) fn try_wait(&self, waits: &WaitPermits) -> Option<Arc<RevocablePermit>> {
         self.own_permit_or(|| waits.take_permit(&self.etcd.tenant))
     }
 
     /// Like `try_wait`, but waits briefly for a permit to become free.
-    pub(super) async fn wait(&self, waits: &WaitPermits) -> Result<Arc<Loan>, Status> {
+    pub(super) async fn wait(&self, waits: &WaitPermits) -> Result<Arc<RevocablePermit>, Status> {
         if let Some(permit) = self.try_wait(waits) {
             return Ok(permit);
         }
@@ -95,7 +95,10 @@ impl UserResources {
         self.own_permit_or(|| entered).ok_or(refusal)
     }
 
-    fn own_permit_or(&self, enter: impl FnOnce() -> Option<Loan>) -> Option<Arc<Loan>> {
+    fn own_permit_or(
+        &self,
+        enter: impl FnOnce() -> Option<RevocablePermit>,
+    ) -> Option<Arc<RevocablePermit>> {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let kept = waiting.upgrade().filter(|permit| !permit.lost.is_cancelled());
         let permit = kept.or_else(|| enter().map(Arc::new))?;
@@ -105,9 +108,9 @@ impl UserResources {
 
     /// Marks this connection as used for a lease or a lock, so that the user's other connections
     /// are evicted first.
-    pub(super) fn protect(&self, waiting: Option<&Loan>) {
+    pub(super) fn protect(&self, waiting: Option<&RevocablePermit>) {
         self.protected.cancel();
-        waiting.into_iter().for_each(Loan::protect);
+        waiting.into_iter().for_each(RevocablePermit::protect);
     }
 }
 

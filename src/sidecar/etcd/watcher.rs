@@ -14,8 +14,8 @@ use crate::sidecar::keys::ClusterHandle;
 use crate::store::events::{Event, Events, Poll, Position};
 use crate::store::range::KeyRange;
 use crate::store::request::{Request, Response};
-use crate::tenants::loans::Loan;
 use crate::tenants::pool::{Permit, Pool};
+use crate::tenants::revocable::RevocablePermit;
 use crate::wire::error::Failure;
 use crate::wire::rpc::mismatch;
 use futures::future::{AbortHandle, Abortable, BoxFuture};
@@ -62,7 +62,7 @@ pub(super) struct Watcher {
     pub(super) needs_permit: bool,
     polling: Option<AbortHandle>,
     last_message: Instant,
-    _resources: (Loan, Charge),
+    _resources: (RevocablePermit, Charge),
 }
 
 impl Drop for Watcher {
@@ -77,7 +77,7 @@ impl Watcher {
         start: u64,
         origin: Origin,
         mut plan: WatchCreate,
-        resources: (Loan, Charge),
+        resources: (RevocablePermit, Charge),
     ) -> Watcher {
         // Remove duplicate and unknown filters. The list stays in memory for the life of the watch,
         // and a client could send a very long one.

@@ -59,7 +59,7 @@ impl GuestChannel {
     pub(super) fn pause(&self) -> Duration {
         match &self.purpose {
             Purpose::Session { stdin, life, .. } if stdin.is_clogged() => {
-                if life.holder.is_tight() { TIGHT_BRAKE_PAUSE } else { BRAKE_PAUSE }
+                if life.holder.has_backpressure() { TIGHT_BRAKE_PAUSE } else { BRAKE_PAUSE }
             }
             Purpose::Link(link) => link.pause(),
             Purpose::Session { .. } | Purpose::Idle => Duration::ZERO,

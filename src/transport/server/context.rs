@@ -1,7 +1,7 @@
 //! The state shared by all accepted connections of a node.
 
 use super::{PeerEvents, Sessions};
-use crate::tenants::holdings::Holdings;
+use crate::tenants::buffers::BufferBudget;
 use crate::transport::LocalNode;
 use crate::transport::call_backs::CallBacks;
 use crate::transport::counters::Counters;
@@ -18,7 +18,7 @@ pub(crate) struct GuestContext {
     pub(crate) peers: Arc<dyn PeerEvents>,
     pub(crate) sessions: Arc<dyn Sessions>,
     pub(crate) counters: Arc<Counters>,
-    pub(crate) holdings: Arc<Holdings>,
+    pub(crate) holdings: Arc<BufferBudget>,
     /// The state for call-backs. If this node cannot dial a peer, it can ask the peer to open the
     /// connection instead. If this field is not set, a peer's offer to call back is ignored.
     pub(in crate::transport) call_backs: OnceLock<Arc<CallBacks>>,

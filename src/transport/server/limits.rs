@@ -13,7 +13,7 @@
 //! has the most.
 
 use crate::tenants::activity::Activity;
-use crate::tenants::loans::{Loan, Loans};
+use crate::tenants::revocable::{RevocablePermit, RevocablePool};
 use crate::tenants::{Resource, Tenant};
 use crate::transport::settings::Settings;
 use crate::transport::socket::SocketControl;
@@ -54,7 +54,7 @@ pub(crate) struct Admission {
     state: Mutex<AdmissionState>,
     /// The connections of each user. This pool has no limit of its own. `Admission` enforces the
     /// total, which also includes peers and unauthenticated connections.
-    users: Arc<Loans>,
+    users: Arc<RevocablePool>,
 }
 
 #[derive(Debug, Default)]
@@ -80,7 +80,7 @@ pub(crate) struct ConnectionPermit {
     cut: CancellationToken,
     /// Whether the connection was admitted beyond the limit.
     is_spare: bool,
-    loan: Option<Loan>,
+    loan: Option<RevocablePermit>,
 }
 
 /// The admission decision for a new connection.
@@ -95,7 +95,7 @@ pub(crate) enum Entry {
 
 impl Admission {
     pub(crate) fn new(settings: Arc<ArcSwap<Settings>>, possible: usize) -> Arc<Admission> {
-        let users = Loans::new(Resource::Connections, usize::MAX);
+        let users = RevocablePool::new(Resource::Connections, usize::MAX);
         Arc::new(Admission { settings, possible, state: Mutex::default(), users })
     }
 

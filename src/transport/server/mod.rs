@@ -35,7 +35,7 @@ use crate::advice::Advise;
 use crate::paxos::ballot::NodeId;
 use crate::telemetry::throttle::throttled;
 use crate::telemetry::watchdog::{Beat, Watchdog, Watched, Work};
-use crate::tenants::holdings::Holdings;
+use crate::tenants::buffers::BufferBudget;
 use crate::transport::peers::gossip::GossipArrival;
 use crate::transport::pki::identity::NodeKeys;
 use crate::transport::pki::live::{Changes, LiveTrust, Visitor};
@@ -268,7 +268,7 @@ impl Server {
     }
 
     /// Returns the tracker of the memory that the node uses for its clients.
-    pub(crate) fn holdings(&self) -> Arc<Holdings> {
+    pub(crate) fn holdings(&self) -> Arc<BufferBudget> {
         Arc::clone(&self.shared.context.holdings)
     }
 

@@ -2,7 +2,7 @@
 
 use super::session::{EXIT_UNFINISHED, Life, OutputEvent};
 use super::window_reserve::WindowReserve;
-use crate::tenants::holdings::ConnectionBudget;
+use crate::tenants::buffers::ConnectionBudget;
 use crate::transport::shortcut::{Shortcut, next_queued};
 use bytes::{Bytes, BytesMut};
 use russh::ChannelWriteHalf;

@@ -14,7 +14,7 @@
 
 use super::probe::Probe;
 use super::stdin::{STDIN_HIGH_WATER_BYTES, StdinFeed, stdin};
-use crate::tenants::holdings::ConnectionBudget;
+use crate::tenants::buffers::ConnectionBudget;
 use crate::transport::pki::identity::Principal;
 use crate::transport::shortcut::Shortcut;
 use bytes::Bytes;

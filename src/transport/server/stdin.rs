@@ -1,7 +1,7 @@
 //! A session's standard input: a bounded buffer that applies backpressure to the client.
 
 use super::session::Life;
-use crate::tenants::holdings::{ConnectionBudget, Reservation};
+use crate::tenants::buffers::{ConnectionBudget, Reservation};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};

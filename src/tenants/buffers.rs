@@ -1,16 +1,16 @@
 //! Limits the total memory that a node uses to buffer its clients' unread input and unsent
 //! responses.
 //!
-//! Above [`TIGHT_BYTES`], the node applies backpressure: large requests wait, and channels accept
-//! less input. This is sufficient for clients that read their responses. It is not a hard limit,
-//! however, because a client can still send as much data as its SSH flow-control window already
-//! allows. Therefore, above [`HELD_BYTES_MAX`], the node closes a connection of the tenant that
-//! uses the most memory.
+//! Above [`BACKPRESSURE_BYTES`], the node applies backpressure: large requests wait, and channels
+//! accept less input. This is sufficient for clients that read their responses. It is not a hard
+//! limit, however, because a client can still send as much data as its SSH flow-control window
+//! already allows. Therefore, above [`HELD_BYTES_MAX`], the node closes a connection of the tenant
+//! that uses the most memory.
 //!
 //! A *tenant* is a client identity: either a certificate, or one of several users that share a
 //! certificate through a proxy (a *sidecar*).
 
-use super::activity::{Activity, Held, Holding};
+use super::activity::{Activity, UsageGuard, UsageKind};
 use super::memory::{Account, Charge};
 use super::shares::Shares;
 use super::{Resource, Tenant, lock};
@@ -27,22 +27,22 @@ pub(crate) const HELD_BYTES_MAX: usize = 128 << 20;
 
 /// The usage at which backpressure starts. It leaves headroom for requests that are already in
 /// flight.
-pub(crate) const TIGHT_BYTES: usize = 48 << 20;
+pub(crate) const BACKPRESSURE_BYTES: usize = 48 << 20;
 
 /// A tenant that uses less than this is exempt from backpressure, unless the node's total exceeds
-/// twice [`TIGHT_BYTES`].
+/// twice [`BACKPRESSURE_BYTES`].
 const USER_RESERVE_BYTES: usize = 8 << 20;
 
 /// If the users of one certificate together use more than this, none of them is exempt from
 /// backpressure.
-const CERTIFICATE_RESERVE_BYTES: usize = TIGHT_BYTES + TIGHT_BYTES / 2;
+const CERTIFICATE_RESERVE_BYTES: usize = BACKPRESSURE_BYTES + BACKPRESSURE_BYTES / 2;
 
 /// Under backpressure, each tenant may still start one large request per interval of this length.
 ///
 /// This deliberately lets the usage of a client that never reads its responses keep growing, until
 /// the hard limit is reached and the client's connection is closed. If its requests were blocked
 /// completely, that client could keep the node under backpressure forever.
-const TIGHT_PACE: Duration = Duration::from_millis(250);
+const BACKPRESSURE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The initial and maximum polling intervals of a request that waits for memory.
 const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
@@ -61,7 +61,7 @@ const UNCOUNTED_BYTES_MAX: usize = 1024;
 
 /// The buffer usage of all clients of a node.
 #[derive(Debug, Default)]
-pub(crate) struct Holdings {
+pub(crate) struct BufferBudget {
     all: Arc<Account>,
     clients: Mutex<Clients>,
 }
@@ -87,11 +87,11 @@ struct User {
 
 #[derive(Debug)]
 struct Connection {
-    node: Arc<Holdings>,
+    node: Arc<BufferBudget>,
     /// `None` once the connection has been evicted. Its memory is about to be freed, and is
     /// excluded from the totals.
     open: Mutex<Option<Open>>,
-    cut: CancellationToken,
+    close: CancellationToken,
 }
 
 #[derive(Debug)]
@@ -101,11 +101,11 @@ struct Open {
     /// Whether the connection has freed any memory since it was last considered for eviction. If
     /// not, it counts as stalled.
     has_moved: bool,
-    _counted: Holding,
+    _counted: UsageGuard,
 }
 
-/// A handle that charges one connection's buffers to the [`Holdings`]. The default handle counts
-/// nothing and is used for the local socket.
+/// A handle that charges one connection's buffers to the [`BufferBudget`]. The default handle
+/// counts nothing and is used for the local socket.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ConnectionBudget(Option<Arc<Connection>>);
 
@@ -123,7 +123,7 @@ impl Clients {
         }
         let whole = Tenant { user: None, ..tenant.clone() };
         let certificate = tenant.user.is_some().then(|| self.user(&whole, all));
-        let account = certificate.as_ref().map_or(all, |it| &it.account).part(usize::MAX, 0);
+        let account = certificate.as_ref().map_or(all, |it| &it.account).child(usize::MAX, 0);
         let began = Mutex::new(Instant::now());
         let user = Arc::new(User { tenant: tenant.clone(), account, certificate, began });
         self.users.insert(tenant.clone(), Arc::downgrade(&user));
@@ -141,15 +141,15 @@ impl Clients {
     }
 }
 
-impl Holdings {
-    /// Registers a connection of the user `name`. Cancelling `cut` must close the connection.
-    pub(crate) fn enter(
-        self: &Arc<Holdings>,
+impl BufferBudget {
+    /// Registers a connection of the user `name`. Cancelling `close` must close the connection.
+    pub(crate) fn register(
+        self: &Arc<BufferBudget>,
         name: &str,
-        cut: CancellationToken,
+        close: CancellationToken,
     ) -> ConnectionBudget {
         let open = Mutex::new(Some(self.open(&Tenant::named(name))));
-        let connection = Arc::new(Connection { node: Arc::clone(self), open, cut });
+        let connection = Arc::new(Connection { node: Arc::clone(self), open, close });
         lock(&self.clients).connections.push(Arc::downgrade(&connection));
         ConnectionBudget(Some(connection))
     }
@@ -158,7 +158,7 @@ impl Holdings {
         let mut clients = lock(&self.clients);
         clients.prune();
         let user = clients.user(tenant, &self.all);
-        let _counted = Activity::of(tenant).hold(Held::Connection);
+        let _counted = Activity::of(tenant).hold(UsageKind::Connection);
         Open { charge: user.account.charge(0), user, has_moved: true, _counted }
     }
 
@@ -178,9 +178,11 @@ impl Holdings {
                 }
             }
             let Some(tenant) = shares.largest() else { return };
-            let Some(heaviest) = connections.max_by_key(|it| it.weigh(&tenant)) else { return };
+            let Some(heaviest) = connections.max_by_key(|it| it.eviction_score(&tenant)) else {
+                return;
+            };
             *lock(&heaviest.open) = None;
-            heaviest.cut.cancel();
+            heaviest.close.cancel();
             Activity::of(&tenant).evicted(Resource::Buffers);
         }
     }
@@ -203,7 +205,7 @@ impl Connection {
 
     /// Returns this connection's eviction score, or `None` if it is not an open connection of
     /// `tenant`. The connection with the highest score is closed.
-    fn weigh(&self, tenant: &Tenant) -> Option<usize> {
+    fn eviction_score(&self, tenant: &Tenant) -> Option<usize> {
         let mut open = lock(&self.open);
         let open = open.as_mut().filter(|open| open.user.tenant == *tenant)?;
         let times = if std::mem::take(&mut open.has_moved) { 1 } else { STALLED_WEIGHT };
@@ -218,7 +220,7 @@ impl Connection {
 impl ConnectionBudget {
     /// Moves the connection's current and future usage to `tenant`. Called when a sidecar reports
     /// which of its users the connection serves.
-    pub(crate) fn count_for(&self, tenant: &Tenant) {
+    pub(crate) fn charge_to(&self, tenant: &Tenant) {
         let Some(own) = &self.0 else { return };
         let moved = own.node.open(tenant);
         if let Some(open) = &mut *lock(&own.open) {
@@ -228,14 +230,15 @@ impl ConnectionBudget {
     }
 
     /// Returns whether backpressure currently applies to this connection's tenant.
-    pub(crate) fn is_tight(&self) -> bool {
+    pub(crate) fn has_backpressure(&self) -> bool {
         let holds_much = |user: Arc<User>| {
             let of_certificate = user.certificate.as_ref().map_or(0, |it| it.account.used());
             user.account.used() > USER_RESERVE_BYTES || of_certificate > CERTIFICATE_RESERVE_BYTES
         };
         self.0.as_ref().is_some_and(|own| {
             let all = own.node.bytes();
-            all > TIGHT_BYTES && (all > 2 * TIGHT_BYTES || own.user().is_some_and(holds_much))
+            all > BACKPRESSURE_BYTES
+                && (all > 2 * BACKPRESSURE_BYTES || own.user().is_some_and(holds_much))
         })
     }
 
@@ -251,11 +254,11 @@ impl ConnectionBudget {
     pub(crate) async fn reserve(&self, bytes: usize) -> Reservation {
         if let Some(user) = self.0.as_ref().and_then(|own| own.user()) {
             let (since, (mut pause, longest)) = (Instant::now(), POLL_INTERVAL);
-            let is_due = || lock(&user.began).elapsed() >= TIGHT_PACE;
-            if self.is_tight() {
+            let is_due = || lock(&user.began).elapsed() >= BACKPRESSURE_INTERVAL;
+            if self.has_backpressure() {
                 Resource::Buffers.count_full();
             }
-            while self.is_tight() && !is_due() && since.elapsed() < WAIT_MAX {
+            while self.has_backpressure() && !is_due() && since.elapsed() < WAIT_MAX {
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(longest);
             }
@@ -314,23 +317,23 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    fn connect(node: &Arc<Holdings>, user: &str) -> (ConnectionBudget, CancellationToken) {
-        let cut = CancellationToken::new();
-        (node.enter(user, cut.clone()), cut)
+    fn connect(node: &Arc<BufferBudget>, user: &str) -> (ConnectionBudget, CancellationToken) {
+        let close = CancellationToken::new();
+        (node.register(user, close.clone()), close)
     }
 
     #[test]
     fn the_user_that_holds_most_loses_connections_until_the_rest_fits() {
         let node = Arc::default();
-        let (modest, modest_cut) = connect(&node, "modest");
+        let (modest, modest_close) = connect(&node, "modest");
         let mut held = vec![modest.hold(30 * MIB)];
         let many: Vec<_> = (0..100).map(|_| connect(&node, "greedy")).collect();
         for (holder, _) in &many {
             held.push(holder.hold(8 * MIB));
             assert!(node.bytes() <= HELD_BYTES_MAX);
         }
-        assert_eq!(many.iter().filter(|(_, cut)| !cut.is_cancelled()).count(), 12);
-        assert!(!modest_cut.is_cancelled());
+        assert_eq!(many.iter().filter(|(_, close)| !close.is_cancelled()).count(), 12);
+        assert!(!modest_close.is_cancelled());
         drop(held);
         assert_eq!(node.bytes(), 0);
     }
@@ -339,10 +342,10 @@ mod tests {
     async fn large_work_waits_for_memory_but_not_for_that_of_another_user() {
         let (node, since) = (Arc::default(), Instant::now());
         let [(greedy, _), (other, _)] = ["greedy", "other"].map(|user| connect(&node, user));
-        let unread = greedy.count(vec![0; TIGHT_BYTES + 1].into()).slice(..1);
+        let unread = greedy.count(vec![0; BACKPRESSURE_BYTES + 1].into()).slice(..1);
         assert!(other.reserve(MIB).now_or_never().is_some());
         drop(greedy.reserve(MIB).await);
-        assert!(since.elapsed() >= TIGHT_PACE);
+        assert!(since.elapsed() >= BACKPRESSURE_INTERVAL);
         drop(unread);
         assert!(greedy.reserve(MIB).now_or_never().is_some());
     }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The pool of revocable permits for one resource.
 #[derive(Debug)]
-pub(crate) struct Loans {
+pub(crate) struct RevocablePool {
     resource: Resource,
     limit: usize,
     state: Mutex<State>,
@@ -38,17 +38,22 @@ enum Rank {
 
 /// A permit, which is held until it is dropped or revoked.
 #[derive(Debug)]
-pub(crate) struct Loan {
-    loans: Arc<Loans>,
+pub(crate) struct RevocablePermit {
+    pool: Arc<RevocablePool>,
     tenant: Tenant,
     number: u64,
     /// Cancelled when the permit is revoked. The holder must then stop using the resource.
     pub(crate) lost: CancellationToken,
 }
 
-impl Loans {
-    pub(crate) fn new(resource: Resource, limit: usize) -> Arc<Loans> {
-        Arc::new(Loans { resource, limit, state: Mutex::default(), returned: Notify::new() })
+impl RevocablePool {
+    pub(crate) fn new(resource: Resource, limit: usize) -> Arc<RevocablePool> {
+        Arc::new(RevocablePool {
+            resource,
+            limit,
+            state: Mutex::default(),
+            returned: Notify::new(),
+        })
     }
 
     pub(crate) fn is_unused(&self) -> bool {
@@ -58,17 +63,17 @@ impl Loans {
     /// Returns whether some tenant holds more than one permit, so that a permit could be revoked in
     /// favour of a new tenant.
     pub(crate) fn is_uneven(&self) -> bool {
-        lock(&self.state).shares.yielding_to(&Tenant::default()).is_some()
+        lock(&self.state).shares.victim_for(&Tenant::default()).is_some()
     }
 
     /// Revokes a permit from a tenant that holds a larger share than `wanting`. Returns false if
     /// there is no such tenant.
     pub(crate) fn evict_for(&self, wanting: &Tenant) -> bool {
-        self.displace(&mut lock(&self.state), wanting).is_some()
+        self.evict(&mut lock(&self.state), wanting).is_some()
     }
 
-    fn displace(&self, state: &mut State, wanting: &Tenant) -> Option<()> {
-        let last = (state.shares.yielding_to(wanting)?, Rank::Ordinary, u64::MAX);
+    fn evict(&self, state: &mut State, wanting: &Tenant) -> Option<()> {
+        let last = (state.shares.victim_for(wanting)?, Rank::Ordinary, u64::MAX);
         let newest = state.permits.range(..=last).next_back()?.0.clone();
         state.permits.remove(&newest)?.cancel();
         state.shares.remove(&newest.0, 1);
@@ -79,68 +84,68 @@ impl Loans {
     /// Acquires a permit. If the pool later revokes the permit, it cancels the token `lost`.
     /// Returns `None` if the pool is full and the tenant already has its fair share.
     pub(crate) fn try_take(
-        self: &Arc<Loans>,
+        self: &Arc<RevocablePool>,
         tenant: &Tenant,
         lost: CancellationToken,
-    ) -> Option<Loan> {
+    ) -> Option<RevocablePermit> {
         let state = &mut *lock(&self.state);
         if state.permits.len() >= self.limit {
-            self.displace(state, tenant)?;
+            self.evict(state, tenant)?;
         }
         state.last_number += 1;
         let number = state.last_number;
         state.shares.add(tenant, 1);
         state.permits.insert((tenant.clone(), Rank::Ordinary, number), lost.clone());
-        Some(Loan { loans: Arc::clone(self), tenant: tenant.clone(), number, lost })
+        Some(RevocablePermit { pool: Arc::clone(self), tenant: tenant.clone(), number, lost })
     }
 
     /// Like `try_take`, but if no permit is available, also counts a rejected request in the
     /// tenant's statistics.
     pub(crate) fn take(
-        self: &Arc<Loans>,
+        self: &Arc<RevocablePool>,
         tenant: &Tenant,
         lost: CancellationToken,
-    ) -> Option<Loan> {
-        let loan = self.try_take(tenant, lost);
-        if loan.is_none() {
+    ) -> Option<RevocablePermit> {
+        let permit = self.try_take(tenant, lost);
+        if permit.is_none() {
             Activity::of(tenant).refused(self.resource);
         }
-        loan
+        permit
     }
 
     /// Waits until a permit can be acquired. The caller must apply a timeout.
-    pub(crate) async fn wait(self: &Arc<Loans>, tenant: &Tenant) -> Loan {
+    pub(crate) async fn wait(self: &Arc<RevocablePool>, tenant: &Tenant) -> RevocablePermit {
         loop {
             let returned = self.returned.notified();
-            if let Some(loan) = self.try_take(tenant, CancellationToken::new()) {
-                return loan;
+            if let Some(permit) = self.try_take(tenant, CancellationToken::new()) {
+                return permit;
             }
             returned.await;
         }
     }
 }
 
-impl Loan {
+impl RevocablePermit {
     fn key(&self, rank: Rank) -> (Tenant, Rank, u64) {
         (self.tenant.clone(), rank, self.number)
     }
 
     /// Protects this permit, so that the tenant's unprotected permits are revoked first.
     pub(crate) fn protect(&self) {
-        let permits = &mut lock(&self.loans.state).permits;
+        let permits = &mut lock(&self.pool.state).permits;
         if let Some(lost) = permits.remove(&self.key(Rank::Ordinary)) {
             permits.insert(self.key(Rank::Protected), lost);
         }
     }
 }
 
-impl Drop for Loan {
+impl Drop for RevocablePermit {
     fn drop(&mut self) {
-        let State { shares, permits, .. } = &mut *lock(&self.loans.state);
+        let State { shares, permits, .. } = &mut *lock(&self.pool.state);
         let mut remove = |rank| permits.remove(&self.key(rank)).is_some();
         if remove(Rank::Ordinary) || remove(Rank::Protected) {
             shares.remove(&self.tenant, 1);
-            self.loans.returned.notify_waiters();
+            self.pool.returned.notify_waiters();
         }
     }
 }
@@ -149,37 +154,37 @@ impl Drop for Loan {
 mod tests {
     use super::*;
 
-    fn all_for(loans: &Arc<Loans>, tenant: &Tenant) -> Vec<Loan> {
-        std::iter::from_fn(|| loans.try_take(tenant, CancellationToken::new())).collect()
+    fn all_for(pool: &Arc<RevocablePool>, tenant: &Tenant) -> Vec<RevocablePermit> {
+        std::iter::from_fn(|| pool.try_take(tenant, CancellationToken::new())).collect()
     }
 
-    fn kept(held: &[Loan]) -> Vec<usize> {
+    fn kept(held: &[RevocablePermit]) -> Vec<usize> {
         (0..held.len()).filter(|at| !held[*at].lost.is_cancelled()).collect()
     }
 
     #[test]
     fn one_tenant_has_all_permits_until_others_want_their_share() {
-        let loans = Loans::new(Resource::Waits, 6);
-        let greedy = all_for(&loans, &Tenant::named("greedy"));
+        let pool = RevocablePool::new(Resource::Waits, 6);
+        let greedy = all_for(&pool, &Tenant::named("greedy"));
         greedy[5].protect();
-        let other = all_for(&loans, &Tenant::named("other"));
+        let other = all_for(&pool, &Tenant::named("other"));
         assert_eq!((kept(&greedy), other.len()), (vec![0, 1, 5], 3));
-        let third = all_for(&loans, &Tenant::named("third"));
+        let third = all_for(&pool, &Tenant::named("third"));
         assert_eq!((kept(&greedy), kept(&other), third.len()), (vec![0, 5], vec![0, 1], 2));
         drop((greedy, other, third));
-        assert!(loans.is_unused() && !loans.is_uneven());
+        assert!(pool.is_unused() && !pool.is_uneven());
     }
 
     #[test]
     fn the_users_of_a_certificate_share_its_half() {
-        let loans = Loans::new(Resource::Waits, 12);
+        let pool = RevocablePool::new(Resource::Waits, 12);
         let [other, a, b, c] = [
             Tenant::named("other"),
             Tenant::via("sidecar", "a"),
             Tenant::via("sidecar", "b"),
             Tenant::via("sidecar", "c"),
         ]
-        .map(|tenant| all_for(&loans, &tenant));
+        .map(|tenant| all_for(&pool, &tenant));
         assert_eq!([&other, &a, &b, &c].map(|held| kept(held).len()), [6, 2, 2, 2]);
     }
 }

@@ -14,7 +14,7 @@ use ratatui::style::{Color, Stylize};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, Clear, Padding, Paragraph, Widget, Wrap};
 
-const KEYS: [(&str, &str); 7] = [
+const SHORTCUTS: [(&str, &str); 7] = [
     ("q", "quit"),
     ("?", "help"),
     ("1-5", "tab"),
@@ -24,10 +24,10 @@ const KEYS: [(&str, &str); 7] = [
     ("↑↓", "scroll"),
 ];
 
-/// The shortcuts that replace the last entry of `KEYS` on tabs with selectable rows.
-const LIST_KEYS: [(&str, &str); 2] = [("↑↓", "select"), ("Enter", "open")];
+/// The shortcuts that replace the last entry of `SHORTCUTS` on tabs with selectable rows.
+const LIST_SHORTCUTS: [(&str, &str); 2] = [("↑↓", "select"), ("Enter", "open")];
 
-const DETAIL_KEYS: [(&str, &str); 5] =
+const DETAIL_SHORTCUTS: [(&str, &str); 5] =
     [("q", "quit"), ("?", "help"), ("Esc", "back"), ("f", "freeze"), ("↑↓", "scroll")];
 
 const HELP: &str = "\
@@ -69,9 +69,9 @@ pub(super) fn draw(view: &mut View, area: Rect, is_live: bool) -> Buffer {
     }
     let key = |(key, what)| [Span::raw(key).bold(), Span::raw(format!(" {what}  ")).dim()];
     let offered = match view.query.tab {
-        _ if view.opened.is_some() => DETAIL_KEYS.to_vec(),
-        Tab::Keys | Tab::Locks => [&KEYS[..KEYS.len() - 1], &LIST_KEYS].concat(),
-        Tab::Overview | Tab::Protocol | Tab::Users => KEYS.to_vec(),
+        _ if view.opened.is_some() => DETAIL_SHORTCUTS.to_vec(),
+        Tab::Keys | Tab::Locks => [&SHORTCUTS[..SHORTCUTS.len() - 1], &LIST_SHORTCUTS].concat(),
+        Tab::Overview | Tab::Protocol | Tab::Users => SHORTCUTS.to_vec(),
     };
     let usual = || offered.into_iter().flat_map(key).collect();
     view.typed.as_deref().map_or_else(usual, prompt).render(keys, &mut buffer);
@@ -102,7 +102,7 @@ pub(super) fn stacked<const N: usize>(mut area: Rect, heights: [u16; N]) -> [Rec
 pub(super) fn rows_to_print(view: &View, columns: u16) -> u16 {
     const OTHER_ROWS: usize = 24;
     let Report { protocol, keys, locks, users, .. } = &view.report;
-    let rows = view.report.best_informed().status.members.len()
+    let rows = view.report.leader_or_self().status.members.len()
         + detail::lines(view, columns).len()
         + protocol.as_ref().map_or(0, Vec::len)
         + keys.as_ref().map_or(0, |keys| keys.rows.len())
@@ -133,9 +133,9 @@ fn draw_title(view: &View, area: Rect, buffer: &mut Buffer) {
 
 /// Returns the status to show in the health line. If the connected node reports that it is healthy,
 /// the leader's status is used instead, because the leader may know of other problems.
-pub(super) fn deciding(report: &Report) -> &StatusReport {
+pub(super) fn headline_status(report: &Report) -> &StatusReport {
     let own = &report.node.status;
-    if own.health == "healthy" { &report.best_informed().status } else { own }
+    if own.health == "healthy" { &report.leader_or_self().status } else { own }
 }
 
 fn health_line(view: &View) -> Line<'static> {
@@ -147,7 +147,7 @@ fn health_line(view: &View) -> Line<'static> {
             format!(" since {since}: {why}").into(),
         ]);
     }
-    let status = deciding(&view.report);
+    let status = headline_status(&view.report);
     let health = one_line(&status.health).to_uppercase().replace('_', " ");
     let mut spans = vec![label(&health, health_colour(&status.health))];
     spans.extend(view.is_frozen.then(|| label("FROZEN", Color::Cyan)));

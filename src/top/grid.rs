@@ -1,6 +1,6 @@
 //! Lays out and draws the tables of `paxos top`.
 
-use super::shorten::{cut, distinct};
+use super::shorten::{distinct, truncate};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Style, Stylize};
@@ -77,7 +77,7 @@ impl Grid<'_> {
             let mut x = line.x;
             for (text, width) in cells.into_iter().zip(&widths) {
                 let cell_area = Rect { x, width: *width as u16, ..line };
-                Span::styled(cut(&text.content, *width), text.style)
+                Span::styled(truncate(&text.content, *width), text.style)
                     .render(cell_area.intersection(line), buffer);
                 x += cell_area.width + GAP;
             }

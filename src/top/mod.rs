@@ -93,12 +93,12 @@ pub(crate) async fn show<S: Screen>(
 ) -> Result<u8, Failure> {
     let view = View::new(source.report(&query).await?, query);
     screen.write(Bytes::from_static(ENTER)).await;
-    let ended = follow(source, view, screen).await;
+    let ended = event_loop(source, view, screen).await;
     screen.write(Bytes::from_static(LEAVE)).await;
     ended
 }
 
-async fn follow<S: Screen>(
+async fn event_loop<S: Screen>(
     source: &impl Source,
     mut view: View,
     screen: &mut S,
@@ -130,7 +130,7 @@ async fn follow<S: Screen>(
                         let message = format!("{what}: {}", failure.message);
                         return Err(Failure { message, ..failure });
                     }
-                    report => view.take(report),
+                    report => view.update(report),
                 }
                 next = fetch(requested.clone(), REFRESH_INTERVAL);
             }
@@ -174,7 +174,7 @@ fn cannot_draw() -> Failure {
 }
 
 /// Fetches a report, and fails if the node refused to provide the data for the requested tab.
-async fn granted(source: &impl Source, query: &TopQuery) -> Result<Report, Failure> {
+async fn report_or_error(source: &impl Source, query: &TopQuery) -> Result<Report, Failure> {
     let mut report = source.report(query).await?;
     report.refused.take().map_or(Ok(report), Err)
 }
@@ -182,10 +182,10 @@ async fn granted(source: &impl Source, query: &TopQuery) -> Result<Report, Failu
 /// Renders one frame as plain text. For the overview tab this takes a second, because request rates
 /// are computed from two reports that are fetched a second apart.
 pub(crate) async fn one_frame(source: &impl Source, query: TopQuery) -> Result<String, Failure> {
-    let mut view = View::new(granted(source, &query).await?, query);
+    let mut view = View::new(report_or_error(source, &query).await?, query);
     if view.query.tab == Tab::Overview {
         tokio::time::sleep(REFRESH_INTERVAL).await;
-        view.take(Ok(granted(source, &view.query).await?));
+        view.update(Ok(report_or_error(source, &view.query).await?));
     }
     Ok(paint::printed(&mut view))
 }

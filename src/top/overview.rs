@@ -1,7 +1,7 @@
 //! Draws the overview tab of `paxos top`: health problems, members, load graphs, store usage and
 //! recent events.
 
-use super::frame::{cell, deciding, grouped, health_colour, stacked, time_of_day};
+use super::frame::{cell, grouped, headline_status, health_colour, stacked, time_of_day};
 use super::grid::Grid;
 use super::load::Point;
 use super::report::{Report, Sample};
@@ -42,7 +42,7 @@ pub(super) fn draw(view: &mut View, area: Rect, buffer: &mut Buffer) {
     let table = (members.rows.len() as u16 + 1).min(free / 2);
     let heights = [problems.len() as u16 + 1, table, 1, (free / 4 + 1).min(12), 1, u16::MAX];
     let [above, table, below, graphs, store, events] = stacked(area, heights);
-    let count = view.report.best_informed().member_count;
+    let count = view.report.leader_or_self().member_count;
     if count >= table.height.into() {
         format!("{} members; ↑↓ scroll", grouped(count as u64)).dim().render(below, buffer);
     }
@@ -65,7 +65,7 @@ pub(super) fn draw(view: &mut View, area: Rect, buffer: &mut Buffer) {
 /// Returns the warning lines: the cluster's health problem, its suggested fix, and any certificate
 /// that expires soon.
 fn problems(report: &Report, width: u16) -> Vec<Line<'static>> {
-    let status = deciding(report);
+    let status = headline_status(report);
     let mut all = std::iter::once(status).chain(report.samples().map(|sample| &sample.status));
     let mut rows = Vec::new();
     if let Some(StatusReport { node, why, next, .. }) = all.find(|it| !it.why.is_empty()) {
@@ -109,12 +109,12 @@ fn expiry_text(seconds: i64) -> String {
     if seconds > 0 { span(seconds as f64) } else { "ended".to_owned() }
 }
 
-fn share(store: StoreReport) -> f64 {
+fn used_fraction(store: StoreReport) -> f64 {
     store.bytes as f64 / store.bytes_max.max(1) as f64
 }
 
 fn store_colour(store: StoreReport) -> Color {
-    match share(store) {
+    match used_fraction(store) {
         1.0.. => Color::Red,
         STORE_WARNING.. => Color::Yellow,
         _ => Color::Reset,
@@ -132,7 +132,7 @@ struct Member<'a> {
 
 fn members(view: &View) -> Grid<'static> {
     let (report, by) = (&view.report, view.sorted_by(&SORTS));
-    let status = &report.best_informed().status;
+    let status = &report.leader_or_self().status;
     let newest = match status.leader {
         Some(_) => status.chosen_slot,
         None => report.samples().map(|it| it.status.chosen_slot).max().unwrap_or(0),
@@ -195,7 +195,7 @@ fn row(Member { listed, sample, lag, sync, rate }: &Member<'_>) -> Vec<Span<'sta
         known(listed.rtt_seconds.filter(|_| listed.state != "down").map(span)),
         known(sync.map(span)),
         known(rate.map(|rate| grouped(rate.round() as u64))),
-        known(store.map(|store| format!("{:.0}%", 100.0 * share(store))))
+        known(store.map(|store| format!("{:.0}%", 100.0 * used_fraction(store))))
             .fg(store.map_or(Color::Reset, store_colour)),
         known(seconds.map(expiry_text)).fg(if expires_soon { Color::Yellow } else { Color::Reset }),
         known(health.cloned()).fg(health.map_or(Color::Reset, |health| health_colour(health))),
@@ -247,10 +247,12 @@ fn draw_graphs(view: &View, area: Rect, buffer: &mut Buffer) {
 /// most: once any store is full, the whole cluster rejects writes that add data.
 fn store_line(report: &Report) -> Line<'static> {
     let stores = report.samples().filter_map(|it| Some((it.status.store?, &it.status)));
-    let Some((store, status)) = stores.max_by(|a, b| share(a.0).total_cmp(&share(b.0))) else {
+    let Some((store, status)) =
+        stores.max_by(|a, b| used_fraction(a.0).total_cmp(&used_fraction(b.0)))
+    else {
         return Line::raw("store: no node with a store answers");
     };
-    let filled = ((share(store) * BAR_COLUMNS as f64).ceil() as usize).min(BAR_COLUMNS);
+    let filled = ((used_fraction(store) * BAR_COLUMNS as f64).ceil() as usize).min(BAR_COLUMNS);
     let revision = status.revision.map(|revision| format!("  revision {}", grouped(revision)));
     Line::from(vec![
         "store ".bold(),

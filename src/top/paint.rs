@@ -12,7 +12,7 @@ use ratatui::text::Span;
 use std::fmt::Write;
 
 /// The default size for a terminal that does not report its size.
-const USUAL_SIZE: (u16, u16) = (80, 24);
+const DEFAULT_SIZE: (u16, u16) = (80, 24);
 
 /// The maximum size of a frame. It bounds memory usage, because a client can claim any terminal
 /// size.
@@ -34,8 +34,8 @@ impl Painter {
             0 => usual,
             _ => u16::try_from(given).unwrap_or(most).min(most),
         };
-        let columns = within(columns, USUAL_SIZE.0, SIZE_MAX.0);
-        let rows = within(rows, USUAL_SIZE.1, SIZE_MAX.1);
+        let columns = within(columns, DEFAULT_SIZE.0, SIZE_MAX.0);
+        let rows = within(rows, DEFAULT_SIZE.1, SIZE_MAX.1);
         let buffer = frame::draw(view, Rect::new(0, 0, columns, rows), true);
         let styled = |cells| styled_line(cells, !view.query.no_color);
         let lines: Vec<String> = buffer.content.chunks(columns.into()).map(styled).collect();
@@ -87,7 +87,7 @@ fn styled_line(cells: &[Cell], has_colours: bool) -> String {
     for cell in shown(&cells[..used]) {
         let style = (if has_colours { cell.fg } else { Color::Reset }, cell.modifier);
         if style != current {
-            line.push_str(&select(style));
+            line.push_str(&sgr_sequence(style));
             current = style;
         }
         line.extend(cell.symbol().chars().filter(|character| !character.is_control()));
@@ -100,7 +100,7 @@ fn styled_line(cells: &[Cell], has_colours: bool) -> String {
 }
 
 /// Returns the Select Graphic Rendition sequence for a style (ECMA-48, 8.3.117).
-fn select((colour, modifier): (Color, Modifier)) -> String {
+fn sgr_sequence((colour, modifier): (Color, Modifier)) -> String {
     let codes = [
         (modifier.contains(Modifier::BOLD), ";1"),
         (modifier.contains(Modifier::DIM), ";2"),

@@ -185,7 +185,7 @@ impl Report {
 
     /// Returns the leader's sample, because only the leader knows the lag and the round-trip time
     /// of every member. Falls back to the responding node's sample.
-    pub(super) fn best_informed(&self) -> &Sample {
+    pub(super) fn leader_or_self(&self) -> &Sample {
         let leader = self.node.status.leader.as_deref();
         leader.and_then(|name| self.sample_of(name)).unwrap_or(&self.node)
     }

@@ -26,7 +26,7 @@ fn tail(text: &str, columns: usize) -> &str {
 }
 
 /// Truncates text that is wider than `columns`, and marks the cut with an ellipsis.
-pub(super) fn cut(text: &str, columns: usize) -> String {
+pub(super) fn truncate(text: &str, columns: usize) -> String {
     if width(text) <= columns {
         return text.to_owned();
     }
@@ -72,7 +72,7 @@ pub(super) fn distinct(names: &[&str], columns: usize) -> Vec<String> {
             let from = shared - tail(&first[..shared], front).len();
             let mark = if from > 0 { "…" } else { "" };
             for at in group {
-                short[at] = cut(&format!("{mark}{}", &names[at][from..]), columns);
+                short[at] = truncate(&format!("{mark}{}", &names[at][from..]), columns);
             }
         }
     }

@@ -79,7 +79,7 @@ fn report(second: u64) -> Report {
 /// Returns a view that has recorded ten seconds of rising load.
 fn view() -> View {
     let mut view = View::new(report(0), TopQuery::default());
-    (1..=10).for_each(|second| view.take(Ok(report(second))));
+    (1..=10).for_each(|second| view.update(Ok(report(second))));
     view
 }
 
@@ -161,7 +161,7 @@ fn a_cluster_without_a_quorum_says_why_and_what_to_do() {
     status.next = "start node2 and node3".into();
     status.members[1..].iter_mut().for_each(|member| member.state = "down".into());
     status.certificates.as_mut().unwrap().peer.remaining_seconds = 3 * 86_400;
-    view.take(Ok(alone));
+    view.update(Ok(alone));
     assert_frame("no-quorum", &mut view, (80, 24));
 }
 
@@ -182,7 +182,7 @@ fn enter_opens_the_selected_lock_or_lease_and_escape_goes_back() {
         let mut view = with_lists(view(), "web");
         view.press_all(keys.as_bytes());
         assert_frame(name, &mut view, (80, 24));
-        view.take(Ok(report(11)));
+        view.update(Ok(report(11)));
         assert!(shown(&mut view, (80, 24)).contains("no longer among"), "{name}");
         view.press_all(b"\x1b");
         assert_eq!(view.opened, None);
@@ -229,7 +229,7 @@ fn the_selection_stays_with_its_key_and_in_sight() {
     let rows = &mut newer.keys.as_mut().unwrap().rows;
     let before = (0..50).map(|n| KeyRow { key: format!("services/a{n:02}"), ..rows[0].clone() });
     rows.splice(..0, before.collect::<Vec<_>>());
-    view.take(Ok(newer));
+    view.update(Ok(newer));
     assert_eq!(view.selected(), Some(51));
     assert!(shown(&mut view, (80, 24)).contains("services/web/2"));
 }
@@ -254,7 +254,7 @@ fn a_problem_that_only_the_leader_knows_is_shown() {
 #[test]
 fn old_data_is_never_shown_as_healthy() {
     let mut view = view();
-    view.take(Err(Failure::new(Code::NoQuorum, "node1: refused", "start it")));
+    view.update(Err(Failure::new(Code::NoQuorum, "node1: refused", "start it")));
     let frame = shown(&mut view, (80, 24));
     assert!(frame.contains("NO ANSWER  since 12:00:10: node1: refused"), "{frame}");
     assert!(!frame.contains("HEALTHY"), "{frame}");
@@ -265,12 +265,12 @@ fn a_frozen_view_keeps_its_data_and_shows_that_answers_stop() {
     let mut view = view();
     view.press_all(b"f");
     let before = shown(&mut view, (80, 24));
-    view.take(Ok(report(11)));
+    view.update(Ok(report(11)));
     assert!(before.contains("FROZEN") && before == shown(&mut view, (80, 24)));
-    view.take(Err(Failure::new(Code::NoQuorum, "connection refused", "start it")));
+    view.update(Err(Failure::new(Code::NoQuorum, "connection refused", "start it")));
     let frame = shown(&mut view, (80, 24));
     assert!(frame.contains("NO ANSWER  since 12:00:11"), "{frame}");
-    view.take(Ok(report(12)));
+    view.update(Ok(report(12)));
     assert_eq!(before, shown(&mut view, (80, 24)));
 }
 
@@ -283,7 +283,7 @@ fn rates_and_percentiles_come_from_the_last_interval_and_survive_a_restart() {
     // position 0.99 × 660 = 653.4, which is 53.4 reads into that bucket. Linear interpolation gives
     // 5 ms + 5 ms × 53.4 / 60 = 9.45 ms.
     assert!((newest.read_p99.unwrap() - 0.009_45).abs() < 1e-9, "{newest:?}");
-    view.take(Ok(Report { peers: vec![sample(2, 1), sample(3, 10)], ..report(11) }));
+    view.update(Ok(Report { peers: vec![sample(2, 1), sample(3, 10)], ..report(11) }));
     assert!(view.load.of("node2").is_none());
     assert_eq!(view.load.of("node3").unwrap().requests_per_second, 330.0 + 209.0);
 }
@@ -336,14 +336,14 @@ proptest! {
 
 /// A fake client that stops reading its output while the second report is being fetched.
 #[derive(Default)]
-struct Stalling {
+struct StalledClient {
     was_called: std::cell::Cell<bool>,
     gathers: CancellationToken,
     is_blocked: CancellationToken,
     has_gathered: CancellationToken,
 }
 
-impl Source for Stalling {
+impl Source for StalledClient {
     async fn report(&self, _query: &TopQuery) -> Result<Report, Failure> {
         if self.was_called.replace(true) {
             self.gathers.cancel();
@@ -354,7 +354,7 @@ impl Source for Stalling {
     }
 }
 
-impl Screen for &Stalling {
+impl Screen for &StalledClient {
     fn size(&self) -> (u32, u32) {
         (80, 24)
     }
@@ -382,7 +382,7 @@ impl Screen for &Stalling {
 /// other sessions would hang.
 #[tokio::test]
 async fn a_report_is_finished_while_the_client_does_not_read() {
-    let client = Stalling::default();
+    let client = StalledClient::default();
     let screen = &mut &client;
     let shown = client.has_gathered.run_until_cancelled(show(&client, TopQuery::default(), screen));
     assert_eq!(tokio::time::timeout(Duration::from_secs(20), shown).await, Ok(None));

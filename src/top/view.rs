@@ -87,7 +87,7 @@ impl View {
         }
     }
 
-    pub(super) fn take(&mut self, report: Result<Report, Failure>) {
+    pub(super) fn update(&mut self, report: Result<Report, Failure>) {
         match report {
             Ok(report) => {
                 (self.refreshed_at, self.failure) = (report.at, None);

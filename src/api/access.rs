@@ -13,7 +13,7 @@ use crate::store::request::{Part, Request};
 use crate::store::tenant::{LOCAL, Tenant, person_name};
 use crate::transport::pki::delegation::Delegation;
 use crate::transport::pki::identity::{Principal, is_person_name};
-use crate::transport::pki::logins::Allowance;
+use crate::transport::pki::logins::AccountAccess;
 use crate::transport::pki::rights::Rights;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::printable;
@@ -29,7 +29,7 @@ pub struct Access {
     grant: Grant,
     guard: Arc<DisconnectGuard>,
     /// For a local Unix account: its UID, and the permissions that the inventory grants it.
-    account: Option<Arc<(u32, Allowance)>>,
+    account: Option<Arc<(u32, AccountAccess)>>,
 }
 
 /// The identity of a client on a local socket.
@@ -38,7 +38,7 @@ pub(crate) struct LocalClient {
     pub(crate) login: Option<LoginName>,
     /// The UID and its permissions. `None` for root and the node's own account, which are
     /// unrestricted.
-    pub(crate) account: Option<(u32, Allowance)>,
+    pub(crate) account: Option<(u32, AccountAccess)>,
 }
 
 #[derive(Debug)]
@@ -118,9 +118,9 @@ impl Access {
             // the input has been read. Until then, an unauthorized import could occupy one of the
             // node's few permits for large imports.
             (_, Verb::Recipe(Recipe::Import { .. }, _)) if !may_write => "write",
-            (Allowance::Rights(_), _)
-            | (Allowance::Status, Status | Health | Probe(_) | Members | Leader)
-            | (Allowance::Status, Version | Help(_))
+            (AccountAccess::Rights(_), _)
+            | (AccountAccess::Status, Status | Health | Probe(_) | Members | Leader)
+            | (AccountAccess::Status, Version | Help(_))
             // Let these commands through. Each of their requests is authorized later, and that
             // check can report exactly which permission is missing.
             | (_, Data(_) | Verb::Recipe(..)) => return Ok(()),
@@ -151,7 +151,7 @@ impl Access {
             return login.map_or(with_key, for_user);
         };
         let name = login.filter(|it| is_person_name(it)).map_or(number.to_string(), str::to_owned);
-        let has_entry = matches!(allowance, Allowance::Rights(_));
+        let has_entry = matches!(allowance, AccountAccess::Rights(_));
         let addition = if has_entry { ", beside the rights that it has there" } else { "" };
         format!(
             "use sudo, or add this under all: vars: of the inventory{addition}, and deploy: \

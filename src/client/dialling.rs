@@ -70,7 +70,7 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
     let keys =
         DialKeys { identity: &node.identity, others: &node.others, revoked: Some(&node.revoked) };
     let mut stderr = StderrTail::default();
-    let dialled = dial_with(Dialler::Person, &node.endpoint, keys, settings, &mut stderr);
+    let dialled = dial_with(Dialler::Client, &node.endpoint, keys, settings, &mut stderr);
     let error = match dialled.await {
         Ok(connection) => {
             HAS_LOGGED_IN.store(true, Ordering::Relaxed);

@@ -145,7 +145,7 @@ struct Shared {
     alarm_moved: Notify,
     /// The newest cluster version that the server supports, once its greeting has arrived.
     greeted: watch::Sender<Option<u16>>,
-    over: CancellationToken,
+    closed: CancellationToken,
 }
 
 impl Shared {
@@ -228,7 +228,7 @@ impl Shared {
         for waiting in state.waiting.values_mut() {
             waiting.reply(Err(RpcError::Lost(reason.to_owned())));
         }
-        self.over.cancel();
+        self.closed.cancel();
     }
 }
 
@@ -325,7 +325,7 @@ impl RpcClient {
         }
         let mut greeted = self.shared.greeted.subscribe();
         let waiting = async { *greeted.wait_for(Option::is_some).await.ok()? };
-        match tokio::time::timeout(limit, self.shared.over.run_until_cancelled(waiting)).await {
+        match tokio::time::timeout(limit, self.shared.closed.run_until_cancelled(waiting)).await {
             Ok(Some(Some(newest))) => Ok(version <= newest),
             _ => Err(RpcError::NotSent("the node sent no greeting".to_owned())),
         }
@@ -334,7 +334,7 @@ impl RpcClient {
     fn unconnected(shortcut: Option<Shortcut>) -> (RpcClient, mpsc::Receiver<Framed>) {
         let shared = Arc::new(Shared { shortcut, ..Shared::default() });
         let (queue, requests) = mpsc::channel(QUEUED_CALLS_MAX);
-        let open = shared.over.clone().drop_guard();
+        let open = shared.closed.clone().drop_guard();
         (
             RpcClient {
                 shared,
@@ -354,7 +354,7 @@ impl RpcClient {
 
     /// Returns whether the channel can still be used.
     pub fn is_open(&self) -> bool {
-        !self.shared.over.is_cancelled()
+        !self.shared.closed.is_cancelled()
     }
 
     /// Sends a request and waits for the response.
@@ -463,7 +463,7 @@ async fn write(
         }
     };
     tokio::select! {
-        () = shared.over.cancelled() => {}
+        () = shared.closed.cancelled() => {}
         () = writing => {}
     }
     // Close the queue, but do not fail the pending calls here. The reader task detects the broken
@@ -495,7 +495,7 @@ async fn read_to_end(mut receiver: impl Receives, shared: &Shared) {
     let reason = loop {
         let event = tokio::select! {
             biased;
-            () = shared.over.cancelled() => break "the client was closed".to_owned(),
+            () = shared.closed.cancelled() => break "the client was closed".to_owned(),
             event = receiver.next() => event,
         };
         match event {

@@ -34,7 +34,7 @@ pub(super) type Replies = mpsc::Sender<Bytes>;
 
 /// A TCP connection that this node opened as a call-back. The peer logs in over it as the SSH
 /// client.
-pub(super) struct Call {
+pub(super) struct OutgoingCallBack {
     pub(super) stream: tokio::net::TcpStream,
     pub(super) peer: SocketAddr,
     /// The runtime that polls `stream`, which is the runtime of the links.
@@ -54,7 +54,7 @@ pub(super) struct CallBacks {
     /// Whether this node offers call-backs (the `dials_out` setting).
     pub(super) dials_out: watch::Sender<bool>,
     /// Passes the connections that this node opens as call-backs to its SSH server.
-    pub(super) server: OnceLock<mpsc::Sender<Call>>,
+    pub(super) server: OnceLock<mpsc::Sender<OutgoingCallBack>>,
 }
 
 impl CallBacks {
@@ -107,30 +107,30 @@ impl Drop for OpenTicket<'_> {
 }
 
 /// Records the offers that arrive on one incoming link. Dropping it removes that link's offer.
-pub(super) struct OfferIntake {
+pub(super) struct OfferRecorder {
     pub(super) call_backs: Arc<CallBacks>,
     pub(super) peer: NodeId,
     pub(super) replies: Replies,
 }
 
-impl OfferIntake {
+impl OfferRecorder {
     /// Records this link's offer again if it has been overwritten or removed. That can happen when
     /// a clone of the peer's machine connects with the same node ID. The real peer would not send
     /// its offer again, because it does so only when the offer changes.
     pub(super) fn restore(&self, offer: &Offer) {
         let is_held = |queue: Replies| queue.same_channel(&self.replies);
         if offer.calls_back && !self.call_backs.ticket_queue(self.peer).is_some_and(is_held) {
-            self.take(offer.clone());
+            self.record(offer.clone());
         }
     }
 
-    pub(super) fn take(&self, offer: Offer) {
+    pub(super) fn record(&self, offer: Offer) {
         let entry = (offer, self.replies.clone());
         self.call_backs.offers.send_modify(|offers| _ = offers.insert(self.peer, entry));
     }
 }
 
-impl Drop for OfferIntake {
+impl Drop for OfferRecorder {
     fn drop(&mut self) {
         // Remove the offer only if it came from this link, because the peer may already have sent
         // an offer on a newer link. For example, after a NAT drops its mapping, the old link may

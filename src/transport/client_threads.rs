@@ -84,7 +84,7 @@ impl ClientThreads {
 /// This thread's deferred wake-ups, and the waker of the task that performs them.
 struct DeferredWakes {
     wakers: Vec<Waker>,
-    ender: Waker,
+    flusher: Waker,
 }
 
 /// Defers waking `waker` until all tasks that are ready on this thread have run. Returns `false` if
@@ -94,7 +94,7 @@ pub(crate) fn defer_wake(waker: &Waker) -> bool {
         let Some(deferred) = deferred else { return false };
         if !deferred.wakers.iter().any(|known| known.will_wake(waker)) {
             deferred.wakers.push(waker.clone());
-            deferred.ender.wake_by_ref();
+            deferred.flusher.wake_by_ref();
         }
         true
     })
@@ -118,7 +118,7 @@ async fn flush_wakes() {
     }
     let _last = Last;
     poll_fn(|context| {
-        replace(Some(DeferredWakes { wakers: Vec::new(), ender: context.waker().clone() }));
+        replace(Some(DeferredWakes { wakers: Vec::new(), flusher: context.waker().clone() }));
         Poll::Pending
     })
     .await

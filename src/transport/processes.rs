@@ -85,7 +85,7 @@ struct Peer {
 }
 
 impl Peer {
-    fn heard(&mut self, presence: Presence, location: Option<Location>, now: Duration) {
+    fn record(&mut self, presence: Presence, location: Option<Location>, now: Duration) {
         self.expire(now);
         let known =
             self.processes.iter().position(|it| it.latest.incarnation == presence.incarnation);
@@ -198,9 +198,13 @@ impl Processes {
     }
 
     /// Records a presence from a peer.
-    pub(super) fn heard(&self, from: NodeId, presence: Presence, location: Option<Location>) {
+    pub(super) fn record(&self, from: NodeId, presence: Presence, location: Option<Location>) {
         if presence.incarnation.is_some() {
-            self.peers().entry(from).or_default().heard(presence, location, self.started.elapsed());
+            self.peers().entry(from).or_default().record(
+                presence,
+                location,
+                self.started.elapsed(),
+            );
         }
     }
 
@@ -290,7 +294,7 @@ mod tests {
                 let sent = now - delays[index];
                 if life.contains(&sent) {
                     let presence = presence(index as u8 + 1, sent);
-                    peer.heard(presence, Some(location(hosts[index])), SECOND * now);
+                    peer.record(presence, Some(location(hosts[index])), SECOND * now);
                 }
             }
             is_reported |= peer.duplicate().is_some();
@@ -313,7 +317,7 @@ mod tests {
     fn one_process_with_many_addresses_is_no_duplicate() {
         let mut peer = Peer::default();
         for now in 1..20 {
-            peer.heard(presence(1, now), Some(location(now as u8)), SECOND * now);
+            peer.record(presence(1, now), Some(location(now as u8)), SECOND * now);
             assert_eq!(peer.findings(), LinkFindings::default());
         }
     }
@@ -326,7 +330,7 @@ mod tests {
             let mut peer = Peer { outgoing: Some(outgoing), ..Peer::default() };
             let one_way = |peer: &Peer| peer.findings().outgoing.xor(peer.findings().incoming);
             let found = [60, 62, 64].map(|now| {
-                peer.heard(
+                peer.record(
                     Presence { dial_fault: Some(fault), ..presence(1, now) },
                     None,
                     SECOND * now,

@@ -25,7 +25,7 @@ pub(crate) struct Shortcut {
     write: Box<dyn Fn(Bytes) -> Writing + Send + Sync>,
     has_window: Box<dyn Fn() -> bool + Send + Sync>,
     state: Mutex<State>,
-    was_left: Notify,
+    has_unfinished: Notify,
 }
 
 #[derive(Default)]
@@ -33,7 +33,7 @@ struct State {
     /// The shortcut is disabled while this count is above zero.
     holds: usize,
     /// An incomplete write that the writer task must finish.
-    left: Option<Writing>,
+    unfinished: Option<Writing>,
 }
 
 impl std::fmt::Debug for Shortcut {
@@ -75,7 +75,7 @@ impl Shortcut {
             write: Box::new(write),
             has_window: Box::new(|| true),
             state: Mutex::default(),
-            was_left: Notify::new(),
+            has_unfinished: Notify::new(),
         }
     }
 
@@ -92,8 +92,8 @@ impl Shortcut {
         }
         let mut writing = (self.write)(bytes);
         if unconstrained(&mut writing).now_or_never().is_none() {
-            *state = State { holds: 1, left: Some(writing) };
-            self.was_left.notify_one();
+            *state = State { holds: 1, unfinished: Some(writing) };
+            self.has_unfinished.notify_one();
         }
         true
     }
@@ -112,7 +112,7 @@ impl Shortcut {
     /// Finishes the incomplete write, if there is one. The writer task must call this before each
     /// of its own writes.
     pub(crate) async fn finish(&self) {
-        let Some(writing) = self.lock().left.take() else { return };
+        let Some(writing) = self.lock().unfinished.take() else { return };
         writing.await;
         self.release(1);
     }
@@ -129,7 +129,7 @@ pub(crate) async fn next_queued<T>(
         tokio::select! {
             biased;
             item = queue.recv() => return item,
-            () = shortcut.was_left.notified() => shortcut.finish().await,
+            () = shortcut.has_unfinished.notified() => shortcut.finish().await,
         }
     }
 }
@@ -148,7 +148,7 @@ mod tests {
         assert!(shortcut.try_write("a".into()) && shortcut.try_write("b".into()));
         assert!(!shortcut.try_write("c".into()));
         assert_eq!(written.recv().await.unwrap(), "a");
-        shortcut.was_left.notified().await;
+        shortcut.has_unfinished.notified().await;
         shortcut.finish().await;
         assert_eq!(written.recv().await.unwrap(), "b");
         shortcut.hold(2);

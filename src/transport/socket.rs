@@ -14,7 +14,7 @@
 //! space for one window per channel therefore never fills up. Only one end of the connection needs
 //! such a buffer: that end always keeps reading, so the other end's writes complete too.
 //!
-//! A [`SocketControl`] can throttle reads for backpressure (see [`BRAKE_PAUSE`] and
+//! A [`SocketControl`] can throttle reads for backpressure (see [`THROTTLE_PAUSE`] and
 //! `server/channel.rs`). It can also abort the connection by making the stream fail, which is the
 //! only way to stop russh's tasks from outside.
 //!
@@ -48,11 +48,11 @@ const HANG_UP: Duration = Duration::from_secs(2);
 
 /// The pause between reads during backpressure. It is long enough to keep the CPU cost low, and
 /// short enough that the connection's other channels are barely affected.
-pub(super) const BRAKE_PAUSE: Duration = Duration::from_millis(2);
+pub(super) const THROTTLE_PAUSE: Duration = Duration::from_millis(2);
 
 /// The pause between reads during backpressure if the node is low on memory. With a longer pause,
 /// more of the client's data waits in the kernel's buffers instead of in this process's memory.
-pub(super) const TIGHT_BRAKE_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const LOW_MEMORY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A write buffer that has grown beyond this capacity is freed once it is empty.
 const KEPT_CAPACITY_BYTES: usize = 64 << 10;
@@ -66,32 +66,32 @@ thread_local! {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SocketControl {
     /// The pause between reads, in milliseconds.
-    brake: Arc<AtomicU32>,
-    cut: CancellationToken,
+    throttle: Arc<AtomicU32>,
+    abort: CancellationToken,
     traffic: Arc<OnceLock<Traffic>>,
     holder: Arc<OnceLock<ConnectionBudget>>,
 }
 
 impl SocketControl {
     /// Sets the pause after each read. Zero turns throttling off.
-    pub(super) fn brake(&self, pause: Duration) {
+    pub(super) fn throttle(&self, pause: Duration) {
         let millis = u32::try_from(pause.as_millis()).unwrap_or(u32::MAX);
-        self.brake.store(millis, Ordering::Relaxed);
+        self.throttle.store(millis, Ordering::Relaxed);
     }
 
     /// Aborts the connection immediately, without an SSH disconnect message.
-    pub(super) fn cut(&self) {
-        self.cut.cancel();
+    pub(super) fn abort(&self) {
+        self.abort.cancel();
     }
 
     /// Returns a token that aborts the connection when cancelled.
-    pub(super) fn cutter(&self) -> CancellationToken {
-        self.cut.clone()
+    pub(super) fn abort_token(&self) -> CancellationToken {
+        self.abort.clone()
     }
 
     /// Returns a guard that aborts the connection when dropped, unless it is disarmed first.
-    pub(super) fn cut_on_drop(&self) -> DropGuard {
-        self.cut.clone().drop_guard()
+    pub(super) fn abort_on_drop(&self) -> DropGuard {
+        self.abort.clone().drop_guard()
     }
 
     /// Starts counting the connection's sent and received bytes in `traffic`.
@@ -101,7 +101,7 @@ impl SocketControl {
 
     /// Starts charging the connection's memory to `user`.
     pub(super) fn hold_for(&self, user: &str, holdings: &Arc<BufferBudget>) {
-        self.holder.get_or_init(|| holdings.register(user, self.cut.clone()));
+        self.holder.get_or_init(|| holdings.register(user, self.abort.clone()));
     }
 
     pub(super) fn holder(&self) -> ConnectionBudget {
@@ -121,7 +121,7 @@ impl SocketControl {
     }
 
     fn pause(&self) -> Option<Duration> {
-        let millis = self.brake.load(Ordering::Relaxed);
+        let millis = self.throttle.load(Ordering::Relaxed);
         (millis > 0).then(|| Duration::from_millis(millis.into()))
     }
 }
@@ -133,14 +133,14 @@ pub(super) struct Socket<S> {
     read_ahead: Vec<u8>,
     read_from: usize,
     read_to: usize,
-    behind: Vec<u8>,
-    behind_from: usize,
-    behind_max: usize,
-    /// Charges the write buffer (`behind`) to the connection's memory budget while it holds data.
+    unsent: Vec<u8>,
+    unsent_from: usize,
+    unsent_max: usize,
+    /// Charges the write buffer (`unsent`) to the connection's memory budget while it holds data.
     held: Option<Reservation>,
     control: SocketControl,
-    cut: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// The task that `cut` will wake.
+    abort: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// The task that `abort` will wake.
     waiter: Option<Waker>,
     pause: Option<Pin<Box<Sleep>>>,
     closing: Option<Pin<Box<Sleep>>>,
@@ -149,21 +149,21 @@ pub(super) struct Socket<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
-    /// Wraps `stream`. `behind_max` is the size limit of the write buffer, and 0 disables that
+    /// Wraps `stream`. `unsent_max` is the size limit of the write buffer, and 0 disables that
     /// buffer.
-    pub(super) fn new(stream: S, behind_max: usize, control: SocketControl) -> Socket<S> {
-        let cut = Box::pin(control.cut.clone().cancelled_owned());
+    pub(super) fn new(stream: S, unsent_max: usize, control: SocketControl) -> Socket<S> {
+        let abort = Box::pin(control.abort.clone().cancelled_owned());
         Socket {
             stream,
             read_ahead: Vec::new(),
             read_from: 0,
             read_to: 0,
-            behind: Vec::new(),
-            behind_from: 0,
-            behind_max,
+            unsent: Vec::new(),
+            unsent_from: 0,
+            unsent_max,
             held: None,
             control,
-            cut,
+            abort,
             waiter: None,
             pause: None,
             closing: None,
@@ -171,41 +171,41 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         }
     }
 
-    fn behind_bytes(&self) -> usize {
-        self.behind.len() - self.behind_from
+    fn unsent_bytes(&self) -> usize {
+        self.unsent.len() - self.unsent_from
     }
 
     /// Writes buffered data to the stream, and returns `Ready` once the buffer is empty. On
     /// `Pending`, the stream has registered the waker.
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.behind_bytes() > 0 {
-            let rest = &self.behind[self.behind_from..];
+        while self.unsent_bytes() > 0 {
+            let rest = &self.unsent[self.unsent_from..];
             let written = ready!(Pin::new(&mut self.stream).poll_write(context, rest))?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.control.sent(written);
-            self.behind_from += written;
+            self.unsent_from += written;
         }
-        (self.behind_from, self.held) = (0, None);
-        if self.behind.capacity() > KEPT_CAPACITY_BYTES {
-            self.behind = Vec::new();
+        (self.unsent_from, self.held) = (0, None);
+        if self.unsent.capacity() > KEPT_CAPACITY_BYTES {
+            self.unsent = Vec::new();
         } else {
-            self.behind.clear();
+            self.unsent.clear();
         }
         Poll::Ready(Ok(()))
     }
 
     /// Copies as much of `bytes` as fits into the write buffer, which must not be full. Returns the
     /// number of bytes copied.
-    fn keep(&mut self, bytes: &[u8]) -> usize {
-        if self.behind_from > 0 && self.behind.len() + bytes.len() > self.behind.capacity() {
-            self.behind.drain(..self.behind_from);
-            self.behind_from = 0;
+    fn buffer(&mut self, bytes: &[u8]) -> usize {
+        if self.unsent_from > 0 && self.unsent.len() + bytes.len() > self.unsent.capacity() {
+            self.unsent.drain(..self.unsent_from);
+            self.unsent_from = 0;
         }
-        let taken = bytes.len().min(self.behind_max - self.behind_bytes());
-        self.behind.extend_from_slice(&bytes[..taken]);
-        self.held.get_or_insert_with(|| self.control.holder().hold(0)).set(self.behind.len());
+        let taken = bytes.len().min(self.unsent_max - self.unsent_bytes());
+        self.unsent.extend_from_slice(&bytes[..taken]);
+        self.held.get_or_insert_with(|| self.control.holder().hold(0)).set(self.unsent.len());
         taken
     }
 
@@ -214,12 +214,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// If `work` is pending, the task must also be woken by a later abort. Registering a waker for
     /// that is expensive, so it is skipped if `work` is ready or the same waker is already
     /// registered.
-    fn unless_cut<T>(
+    fn unless_aborted<T>(
         &mut self,
         context: &mut Context<'_>,
         work: impl FnOnce(&mut Self, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
-        if !self.control.cut.is_cancelled() {
+        if !self.control.abort.is_cancelled() {
             if let Poll::Ready(result) = work(self, context) {
                 return Poll::Ready(result);
             }
@@ -227,13 +227,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 return Poll::Pending;
             }
             self.waiter = Some(context.waker().clone());
-            ready!(self.cut.as_mut().poll(context));
+            ready!(self.abort.as_mut().poll(context));
         }
         Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()))
     }
 
     /// Returns `Pending` until the current throttling pause has elapsed.
-    fn poll_brake(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    fn poll_throttle(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if let Some(pause) = &mut self.pause {
             ready!(pause.as_mut().poll(context));
             self.pause = None;
@@ -257,13 +257,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         let mut ahead = ReadBuf::new(&mut self.read_ahead);
         let read = Pin::new(&mut self.stream).poll_read(context, &mut ahead);
         (self.read_from, self.read_to) = (0, ahead.filled().len());
-        self.give(out);
+        self.copy_out(out);
         ready!(read)?;
         self.control.received(self.read_to);
         Poll::Ready(Ok(()))
     }
 
-    fn give(&mut self, out: &mut ReadBuf<'_>) {
+    fn copy_out(&mut self, out: &mut ReadBuf<'_>) {
         let given = out.remaining().min(self.read_to - self.read_from);
         out.put_slice(&self.read_ahead[self.read_from..][..given]);
         self.read_from += given;
@@ -282,16 +282,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         {
             return Poll::Ready(Ok(()));
         }
-        if self.behind_bytes() > 0
+        if self.unsent_bytes() > 0
             && let Poll::Ready(Err(error)) = self.poll_drain(context)
         {
             return Poll::Ready(Err(error));
         }
         if self.read_from < self.read_to {
-            self.give(out);
+            self.copy_out(out);
             return Poll::Ready(Ok(()));
         }
-        ready!(self.poll_brake(context));
+        ready!(self.poll_throttle(context));
         ready!(self.poll_stream(context, out))?;
         if let Some(pause) = self.control.pause() {
             self.pause = Some(Box::pin(tokio::time::sleep(pause)));
@@ -306,8 +306,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             Poll::Pending => Poll::Pending,
         };
         match stuck {
-            Poll::Pending if self.behind_bytes() < self.behind_max => {
-                return Poll::Ready(Ok(self.keep(bytes)));
+            Poll::Pending if self.unsent_bytes() < self.unsent_max => {
+                return Poll::Ready(Ok(self.buffer(bytes)));
             }
             Poll::Ready(Ok(written)) => self.control.sent(written),
             _ => {}
@@ -322,7 +322,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Socket<S> {
         context: &mut Context<'_>,
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.unless_cut(context, |this, context| this.poll_input(context, out))
+        self.unless_aborted(context, |this, context| this.poll_input(context, out))
     }
 }
 
@@ -332,7 +332,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.unless_cut(context, |this, context| this.poll_output(context, bytes))
+        self.unless_aborted(context, |this, context| this.poll_output(context, bytes))
     }
 
     /// Treats buffered data as flushed, so that russh keeps reading while the network is congested.
@@ -430,7 +430,7 @@ mod tests {
     async fn the_brake_spaces_reads_out() {
         let (near, mut far) = tokio::io::duplex(64);
         let control = SocketControl::default();
-        control.brake(BRAKE_PAUSE);
+        control.throttle(THROTTLE_PAUSE);
         let mut socket = Socket::new(near, 0, control);
         let started = std::time::Instant::now();
         for n in 0..5 {
@@ -439,7 +439,7 @@ mod tests {
             socket.read_exact(&mut byte).await.unwrap();
             assert_eq!(byte, [n]);
         }
-        assert!(started.elapsed() >= BRAKE_PAUSE * 4, "read without pause");
+        assert!(started.elapsed() >= THROTTLE_PAUSE * 4, "read without pause");
     }
 
     #[tokio::test]
@@ -449,7 +449,7 @@ mod tests {
         let mut socket = Socket::new(near, 0, control.clone());
         let reading = tokio::spawn(async move { socket.read_u8().await });
         tokio::task::yield_now().await;
-        control.cut();
+        control.abort();
         let error = reading.await.unwrap().unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
     }

@@ -18,7 +18,7 @@ use crate::api::socket::{self, Socket, SocketError};
 use crate::tenants::buffers::{BufferBudget, ConnectionBudget};
 use crate::transport::pki::identity::{Principal, Trust};
 use crate::transport::pki::live::{LiveTrust, Login};
-use crate::transport::pki::logins::{Allowance, account_user};
+use crate::transport::pki::logins::{AccountAccess, account_user};
 use crate::transport::pki::rights::Rights;
 use crate::transport::server::session::{ExecRequest, ExecSession};
 use crate::wire::error::{Code, Failure};
@@ -68,7 +68,7 @@ pub(crate) struct Host {
 /// A connected account, with the permissions that it had when it connected.
 struct ConnectedAccount {
     credentials: Credentials,
-    allowance: Allowance,
+    allowance: AccountAccess,
 }
 
 impl Login for ConnectedAccount {
@@ -77,7 +77,7 @@ impl Login for ConnectedAccount {
     }
 
     fn verify(&self, trust: &Trust, _: SystemTime) -> Result<(), String> {
-        let now = trust.accounts().allowance(self.credentials.user, &self.credentials.groups);
+        let now = trust.accounts().access(self.credentials.user, &self.credentials.groups);
         if now.covers(&self.allowance) { Ok(()) } else { Err("it has lost a right".to_owned()) }
     }
 }
@@ -143,9 +143,9 @@ impl Host {
         let (changes, cut) = (self.trust.changes(), CancellationToken::new());
         let (name, is_owner) = (account_user(peer.user, &self.node), socket::is_owner(peer.user));
         let (allowance, client) = if is_owner {
-            (Allowance::Nothing, (Principal::Local, ConnectionBudget::default()))
+            (AccountAccess::Nothing, (Principal::Local, ConnectionBudget::default()))
         } else {
-            let allowance = self.trust.load().accounts().allowance(peer.user, &peer.groups);
+            let allowance = self.trust.load().accounts().access(peer.user, &peer.groups);
             let principal = person(name.clone(), &allowance);
             (allowance, (principal, self.holdings.register(&name, cut.clone())))
         };
@@ -158,15 +158,16 @@ impl Host {
         tokio::select! {
             _ended = serve_connection(stream, client, start, READ_AHEAD_BYTES) => {}
             () = cut.cancelled() => {}
-            why = self.trust.until_disowned(changes, &connected) => {
+            why = self.trust.until_untrusted(changes, &connected) => {
                 tracing::info!(principal = name, "the connection is closed: {why}");
             }
         }
     }
 }
 
-fn person(name: String, allowance: &Allowance) -> Principal {
-    let rights = if let Allowance::Rights(it) = allowance { it.clone() } else { Rights::default() };
+fn person(name: String, allowance: &AccountAccess) -> Principal {
+    let rights =
+        if let AccountAccess::Rights(it) = allowance { it.clone() } else { Rights::default() };
     Principal::Person { name, serial: None, rights, force_command: None }
 }
 
@@ -181,6 +182,6 @@ async fn refuse(stream: UnixStream) {
         let format = parsed.map_or_else(|(_, format)| format, |it| it.format.unwrap_or_default());
         tokio::spawn(async move { fail(session.output, &failure, format).await });
     };
-    let anonymous = (person(String::new(), &Allowance::Nothing), ConnectionBudget::default());
+    let anonymous = (person(String::new(), &AccountAccess::Nothing), ConnectionBudget::default());
     let _gone = serve_connection(stream, anonymous, start, READ_AHEAD_BYTES).await;
 }

@@ -170,7 +170,7 @@ async fn serve_connection(
             // The end of the stream means that the client has exited and needs no response.
             let Some((kind, mut left)) = read_header(&mut from).await? else { return Ok(()) };
             while left > 0 {
-                input.taken_but(read_ahead).await;
+                input.drained_to(read_ahead).await;
                 let mut bytes = vec![0; left.min(read_ahead)];
                 left -= from.read_exact(&mut bytes).await?;
                 if kind == PieceKind::Stdin {

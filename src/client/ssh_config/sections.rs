@@ -1,6 +1,6 @@
 //! Splits the text of an ssh_config into sections and options.
 
-use crate::transport::client::config_text::{ANY_NODE, arguments, is_chosen, split_line};
+use crate::transport::client::config_text::{ANY_NODE, arguments, matches_patterns, split_line};
 
 /// A line number and an error message.
 pub(super) type Fault = (usize, String);
@@ -75,6 +75,6 @@ pub(super) fn options_of<'a>(
     name: &'a str,
     sections: &'a [Section<'a>],
 ) -> impl Iterator<Item = &'a (usize, String, &'a str)> {
-    let chosen = sections.iter().filter(move |section| is_chosen(&section.patterns, name));
+    let chosen = sections.iter().filter(move |section| matches_patterns(&section.patterns, name));
     chosen.flat_map(|section| &section.options)
 }

@@ -6,7 +6,7 @@
 
 use super::sections::{Section, Value, options_of};
 use super::{HostBlock, NODE_ALIAS};
-use crate::transport::client::config_text::is_chosen;
+use crate::transport::client::config_text::matches_patterns;
 use crate::wire::show::escape::one_line;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -111,7 +111,7 @@ fn unknown_keywords(text: &str, sections: &[Section<'_>]) -> Warnings {
         if keyword == "ignoreunknown" {
             tolerated.extend(Value::of(rest).one.split(',').map(str::to_ascii_lowercase));
         }
-        let is_accepted = known.contains(keyword.as_str()) || is_chosen(&tolerated, keyword);
+        let is_accepted = known.contains(keyword.as_str()) || matches_patterns(&tolerated, keyword);
         if is_accepted || warnings.len() == WARNINGS_MAX {
             continue;
         }

@@ -97,7 +97,7 @@ pub(super) struct Connection {
     /// aborted, and other calls run to completion.
     pub(super) closing: CancellationToken,
     /// Cancel this token to close the connection immediately.
-    pub(super) cut: CancellationToken,
+    pub(super) abort: CancellationToken,
 }
 
 impl Connection {
@@ -203,7 +203,7 @@ pub(super) async fn serve<L: IdentifyingListener>(listener: L, state: ListenerSt
             calls: Mutex::default(),
 
             closing: CancellationToken::new(),
-            cut: CancellationToken::new(),
+            abort: CancellationToken::new(),
         };
         let distrusted = listener.distrusted(&stream);
         tokio::spawn(serve_connection(
@@ -236,7 +236,7 @@ async fn serve_connection(
         () = distrusted => {}
         () = serving => {}
         () = connection.permit.lost() => {}
-        () = connection.cut.cancelled() => {}
+        () = connection.abort.cancelled() => {}
     }
 }
 

@@ -46,7 +46,7 @@ pub(super) struct UserResources {
 
 impl UserResources {
     pub(super) fn new(etcd: Arc<Etcd>, connection: &Connection) -> UserResources {
-        let Connection { listener, closing, cut: abort, .. } = connection;
+        let Connection { listener, closing, abort, .. } = connection;
         let reserve = reserve_bytes(listener.waits.connections_max());
         let requests = etcd.requests.child(REQUESTS.connection, reserve);
         let responses = etcd.responses.child(RESPONSES.connection, reserve);

@@ -70,13 +70,13 @@ pub(crate) async fn authenticate(
     may_force_command: bool,
     target: &str,
 ) -> Result<(), DialError> {
-    let trouble = |reason: String| {
+    let failed = |reason: String| {
         let socket = socket.display().to_string();
         DialError::Agent { socket, reason }
     };
-    let client = AgentClient::connect_uds(socket).await.map_err(|e| trouble(e.to_string()))?;
+    let client = AgentClient::connect_uds(socket).await.map_err(|e| failed(e.to_string()))?;
     let mut agent = Agent { client, held: Vec::new() };
-    agent.held = agent.client.request_identities().await.map_err(|e| trouble(e.to_string()))?;
+    agent.held = agent.client.request_identities().await.map_err(|e| failed(e.to_string()))?;
     // Skip RSA keys: nodes do not accept them, and each offered key uses up an authentication
     // attempt.
     let usable = || agent.held.iter().filter(|held| !key_of(held).algorithm().is_rsa());
@@ -108,11 +108,11 @@ pub(crate) async fn authenticate(
                 (handle.authenticate_publickey_with(USER, key, None, &mut agent).await, presented)
             }
         };
-        let outcome = outcome.map_err(|e| trouble(e.to_string()));
+        let outcome = outcome.map_err(|e| failed(e.to_string()));
         match outcome.and_then(|outcome| auth_result(outcome, target, presented)) {
             Ok(()) => return Ok(()),
             Err(error) => _ = first.get_or_insert(error),
         }
     }
-    Err(first.unwrap_or_else(|| trouble("it does not hold the key (Ed25519 or ECDSA)".to_string())))
+    Err(first.unwrap_or_else(|| failed("it does not hold the key (Ed25519 or ECDSA)".to_string())))
 }

@@ -31,14 +31,14 @@ pub(crate) struct Shared {
     /// of the check.
     pub(crate) host: OnceLock<DialledHost>,
     /// Why the host was refused.
-    distrust: Mutex<Option<String>>,
+    host_rejection: Mutex<Option<String>>,
     /// The text of the host's SSH disconnect message.
     disconnect_message: OnceLock<String>,
     /// The transport's counters, which the handler uses to count SSH key re-exchanges.
     pub(crate) counters: OnceLock<Arc<Counters>>,
-    /// Why the connection closed. It is set before `over` is cancelled.
+    /// Why the connection closed. It is set before `closed` is cancelled.
     close_reason: Mutex<Option<String>>,
-    pub(crate) over: CancellationToken,
+    pub(crate) closed: CancellationToken,
 }
 
 impl Shared {
@@ -51,21 +51,21 @@ impl Shared {
         let mut inboxes = self.inboxes.lock().expect("no holder of this lock panics");
         inboxes.insert(id, inbox.clone());
         drop(inboxes);
-        if self.over.is_cancelled() {
+        if self.closed.is_cancelled() {
             inbox.close(&self.reason());
         }
         inbox
     }
 
     /// Takes the reason why the host failed verification. Returns `None` if it did not fail.
-    pub(super) fn distrust(&self) -> Option<String> {
-        self.distrust.lock().expect("no holder of this lock panics").take()
+    pub(super) fn host_rejection(&self) -> Option<String> {
+        self.host_rejection.lock().expect("no holder of this lock panics").take()
     }
 
     /// Returns the host's disconnect message, if it sent one. Waits briefly, because russh reports
     /// the closed connection before it delivers the message.
     pub(super) async fn disconnect_message(&self) -> Option<String> {
-        let _silent = tokio::time::timeout(DISCONNECT_WAIT, self.over.cancelled()).await;
+        let _silent = tokio::time::timeout(DISCONNECT_WAIT, self.closed.cancelled()).await;
         self.disconnect_message.get().cloned()
     }
 
@@ -82,7 +82,7 @@ impl Shared {
         if let Some(reason) = reason {
             self.close_reason.lock().expect("no holder of this lock panics").get_or_insert(reason);
         }
-        self.over.cancel();
+        self.closed.cancel();
         let reason = self.reason();
         let mut inboxes = self.inboxes.lock().expect("no holder of this lock panics");
         for (_, inbox) in inboxes.drain() {
@@ -155,7 +155,7 @@ impl Handler for Callbacks {
         proof: &PublicKeyOrCertificate,
     ) -> Result<bool, russh::Error> {
         let Err(reason) = self.verify_host(proof) else { return Ok(true) };
-        *self.shared.distrust.lock().expect("no holder of this lock panics") = Some(reason);
+        *self.shared.host_rejection.lock().expect("no holder of this lock panics") = Some(reason);
         Ok(false)
     }
 

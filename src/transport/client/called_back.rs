@@ -3,7 +3,7 @@
 //! it acts as the SSH client on it.
 
 use super::proxy::Stream;
-use super::{ClientIdentity, Connection, DialError, Dialler, Endpoint, secure};
+use super::{ClientIdentity, Connection, DialError, Dialler, Endpoint, handshake};
 use crate::transport::settings::Settings;
 use crate::transport::socket::SocketControl;
 use tokio::net::TcpStream;
@@ -17,8 +17,8 @@ pub(in crate::transport) async fn log_in_on(
     settings: &Settings,
 ) -> Result<Connection, DialError> {
     let (stream, control) = (Stream::Dialled(stream), SocketControl::default());
-    let unfinished = control.cut_on_drop();
-    let secured = secure(Dialler::Peer, stream, endpoint, identity.into(), settings, &control);
+    let unfinished = control.abort_on_drop();
+    let secured = handshake(Dialler::Peer, stream, endpoint, identity.into(), settings, &control);
     let mut connection = secured.await?;
     unfinished.disarm();
     // `address` is meant to hold the address on which the peer listens. On a call-back, the socket

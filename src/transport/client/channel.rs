@@ -55,7 +55,7 @@ pub(crate) struct Inbox {
     state: Mutex<InboxState>,
     arrived: Notify,
     taken: Notify,
-    over: CancellationToken,
+    on_close: CancellationToken,
 }
 
 #[derive(Default)]
@@ -106,7 +106,7 @@ impl Inbox {
 
     pub(crate) fn close(&self, reason: &str) {
         self.lock().closed.get_or_insert_with(|| reason.to_string());
-        self.over.cancel();
+        self.on_close.cancel();
         self.arrived.notify_one();
     }
 
@@ -324,7 +324,7 @@ async fn write_input(
     // write. So also wait for the inbox to report that the channel has closed.
     tokio::select! {
         _ended = async { let _ended = writing.await; std::future::pending::<()>().await } => {}
-        () = inbox.over.cancelled() => {}
+        () = inbox.on_close.cancelled() => {}
         () = unread.cancelled() => {}
     }
     let _gone = write.close().await;

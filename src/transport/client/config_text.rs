@@ -228,7 +228,7 @@ pub fn expand_variables(
 }
 
 /// Returns whether `name` matches at least one pattern and no negated (`!`) pattern.
-pub(crate) fn is_chosen(patterns: &[impl AsRef<str>], name: &str) -> bool {
+pub(crate) fn matches_patterns(patterns: &[impl AsRef<str>], name: &str) -> bool {
     let patterns = || patterns.iter().map(AsRef::<str>::as_ref);
     patterns().any(|pattern| matches_host(pattern, name))
         && !patterns().filter_map(|it| it.strip_prefix('!')).any(|it| matches_host(it, name))

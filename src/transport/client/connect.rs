@@ -41,7 +41,7 @@ tokio::task_local! {
 }
 
 /// Opens a TCP connection to the endpoint, or starts its proxy command if it has one.
-pub(super) async fn reach(
+pub(super) async fn open_stream(
     endpoint: &Endpoint,
     target: &str,
     limit: Duration,

@@ -6,7 +6,7 @@
 //! through plain host keys. If no such line matches the host, loading fails without prompting the
 //! user.
 
-use super::config_text::is_chosen;
+use super::config_text::matches_patterns;
 use super::{ClientIdentity, HostCheck};
 use crate::advice::Advise;
 use crate::transport::pki::checks::FORCE_COMMAND;
@@ -108,10 +108,10 @@ pub fn load_identity(
     certificate: Option<&Path>,
     agent: Option<&Path>,
 ) -> Result<ClientIdentity, CredentialsError> {
-    let beside = || load_certificate(&with_suffix(key?, "-cert.pub")).ok();
+    let adjacent = || load_certificate(&with_suffix(key?, "-cert.pub")).ok();
     let certificate = match certificate {
         Some(path) => Some(load_certificate(path)?),
-        None => beside(),
+        None => adjacent(),
     };
     let certificate = certificate.map(Box::new);
     let Some(path) = key else {
@@ -285,7 +285,7 @@ fn read_known_hosts(
             _ => continue,
         };
         let patterns = fields.next().unwrap_or_default();
-        if !is_chosen(&patterns.split(',').collect::<Vec<_>>(), host) {
+        if !matches_patterns(&patterns.split(',').collect::<Vec<_>>(), host) {
             continue;
         }
         let key = fields.collect::<Vec<_>>().join(" ");

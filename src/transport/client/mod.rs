@@ -28,7 +28,7 @@ use crate::transport::pki::live::{DialledHost, LiveTrust};
 use crate::wire::show::escape::printable;
 use callbacks::{Callbacks, Shared};
 use channel::{RawChannel, STREAMED_BYTES_MAX, UNREAD_BYTES_MAX};
-use connect::reach;
+use connect::open_stream;
 use proxy::Stream;
 use revoked_hosts::RevokedHosts;
 use russh::Disconnect;
@@ -179,7 +179,7 @@ pub struct Connection {
 /// Whether a connection is dialled by a client program or by a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialler {
-    Person,
+    Client,
     Peer,
 }
 
@@ -189,7 +189,7 @@ pub async fn dial(
     identity: &ClientIdentity,
     settings: &Settings,
 ) -> Result<Connection, DialError> {
-    dial_as(Dialler::Person, endpoint, identity, settings).await
+    dial_as(Dialler::Client, endpoint, identity, settings).await
 }
 
 pub(super) async fn dial_as(
@@ -229,7 +229,7 @@ pub(crate) async fn dial_with(
     let control = SocketControl::default();
     let deadline = tokio::time::Instant::now() + limit;
     let timeout = |stage| DialError::Timeout { target: target.clone(), stage, limit };
-    let connecting = reach(endpoint, &target, limit);
+    let connecting = open_stream(endpoint, &target, limit);
     let mut stream = tokio::time::timeout_at(deadline, connecting)
         .await
         .map_err(|_| timeout("connecting"))??;
@@ -238,15 +238,15 @@ pub(crate) async fn dial_with(
     }
     // russh's connection task keeps running until its stream fails, even if this future is dropped.
     // The guard makes the stream fail.
-    let unfinished = control.cut_on_drop();
-    let secured = secure(dialler, stream, endpoint, keys, settings, &control);
+    let unfinished = control.abort_on_drop();
+    let secured = handshake(dialler, stream, endpoint, keys, settings, &control);
     let outcome = tokio::time::timeout_at(deadline, secured).await;
     let connection = outcome.map_err(|_| timeout("the ssh handshake"))??;
     unfinished.disarm();
     Ok(connection)
 }
 
-async fn secure(
+async fn handshake(
     dialler: Dialler,
     stream: Stream,
     endpoint: &Endpoint,
@@ -265,7 +265,7 @@ async fn secure(
         Stream::Proxy(_) => None,
     };
     let (config, behind) = match dialler {
-        Dialler::Person => (settings.client(), CLIENT_WRITE_BEHIND_BYTES),
+        Dialler::Client => (settings.client(), CLIENT_WRITE_BEHIND_BYTES),
         Dialler::Peer => (settings.peer(), PEER_WRITE_BEHIND_BYTES),
     };
     let shared = Arc::new(Shared::default());
@@ -277,7 +277,7 @@ async fn secure(
     let mut handle = match connected {
         Ok(handle) => handle,
         Err(source) => {
-            return Err(match (shared.distrust(), shared.disconnect_message().await) {
+            return Err(match (shared.host_rejection(), shared.disconnect_message().await) {
                 (Some(reason), _) => DialError::Host { target, reason },
                 (None, Some(reason)) => DialError::TurnedAway { target, reason },
                 (None, None) => broken("the ssh handshake")(source),
@@ -299,7 +299,7 @@ async fn secure(
             }
             _ => offer(dialler, &mut handle, other, &target).await,
         };
-        outcome = next.map_err(|error| both(before, error));
+        outcome = next.map_err(|error| combine_errors(before, error));
     }
     outcome?;
     Ok(Connection { handle, shared, target, control: control.clone(), address })
@@ -308,7 +308,7 @@ async fn secure(
 /// Combines the errors from attempts to log in with two identities. If the host rejected one
 /// identity and the other was missing from the ssh-agent, the rejection is returned, because it is
 /// more informative.
-fn both(first: DialError, second: DialError) -> DialError {
+fn combine_errors(first: DialError, second: DialError) -> DialError {
     match (first, second) {
         (DialError::Denied { target, presented }, DialError::Denied { presented: next, .. })
             if next != presented =>
@@ -441,12 +441,12 @@ impl Connection {
 
     /// Aborts the connection immediately.
     pub fn cut(&self) {
-        self.control.cut();
+        self.control.abort();
     }
 
     /// Waits until the connection has closed, and returns the reason.
     pub async fn closed(&self) -> String {
-        self.shared.over.cancelled().await;
+        self.shared.closed.cancelled().await;
         self.shared.reason()
     }
 

@@ -10,7 +10,7 @@
 
 use super::presence::Exchange;
 use crate::paxos::ballot::NodeId;
-use crate::transport::call_backs::{Call, CallBacks, PER_PEER_MAX, Replies};
+use crate::transport::call_backs::{CallBacks, OutgoingCallBack, PER_PEER_MAX, Replies};
 use crate::transport::client::ChannelEvent;
 use crate::transport::client::channel::RawChannel;
 use crate::wire::frame::{FrameDecoder, FrameKind};
@@ -63,11 +63,11 @@ pub(super) async fn race<T, A, B>(
     }
 }
 
-/// If `stands` is true, waits until `peer` offers call-backs. If it is false, waits until `peer`
-/// does not offer them.
-pub(super) async fn until_offer(call_backs: &CallBacks, peer: NodeId, stands: bool) {
+/// If `is_offered` is true, waits until `peer` offers call-backs. If it is false, waits until
+/// `peer` does not offer them.
+pub(super) async fn until_offer(call_backs: &CallBacks, peer: NodeId, is_offered: bool) {
     let mut offers = call_backs.offers.subscribe();
-    while call_backs.ticket_queue(peer).is_some() != stands && offers.changed().await.is_ok() {}
+    while call_backs.ticket_queue(peer).is_some() != is_offered && offers.changed().await.is_ok() {}
 }
 
 /// Sends a ticket to `peer` and waits for its call-back. The caller must apply a timeout.
@@ -142,7 +142,7 @@ impl Caller {
             let mut stream = tokio::time::timeout(limit, TcpStream::connect(peer)).await??;
             // This write needs no timeout, because the ticket fits into the empty socket buffer.
             stream.write_all(ticket.line().as_bytes()).await?;
-            let call = Call { stream, peer, runtime: Handle::current(), unfinished };
+            let call = OutgoingCallBack { stream, peer, runtime: Handle::current(), unfinished };
             let taken = call_backs.server.get().and_then(|server| server.try_send(call).ok());
             taken.ok_or_else(|| io::Error::other("the server takes no connection"))
         };

@@ -77,19 +77,19 @@ impl OpenLink {
 }
 
 /// Why a link could not be opened.
-pub(crate) struct Failure {
+pub(crate) struct LinkFailure {
     /// The addresses that were tried, if all of them refused the TCP connection. Otherwise empty.
     refused_at: Vec<SocketAddr>,
     pub(super) fault: DialFault,
     pub(crate) text: String,
 }
 
-impl Failure {
-    pub(super) fn other(text: String) -> Failure {
-        Failure { refused_at: Vec::new(), fault: DialFault::LoginFailed, text }
+impl LinkFailure {
+    pub(super) fn other(text: String) -> LinkFailure {
+        LinkFailure { refused_at: Vec::new(), fault: DialFault::LoginFailed, text }
     }
 
-    fn of_dial(error: &DialError) -> Failure {
+    fn of_dial(error: &DialError) -> LinkFailure {
         let attempts = match error {
             DialError::Connect { attempts, .. } if error.is_refused() => &attempts[..],
             _ => &[],
@@ -100,7 +100,7 @@ impl Failure {
             | DialError::Timeout { stage: "connecting", .. } => DialFault::Unreachable,
             _ => DialFault::LoginFailed,
         };
-        Failure {
+        LinkFailure {
             fault,
             refused_at: attempts.iter().map(|(at, _)| *at).collect(),
             text: error.to_string(),
@@ -124,9 +124,9 @@ impl LinkContext {
         address: &PeerAddress,
         mode: DialMode,
         settings: &Settings,
-    ) -> Result<(Connection, Endpoint), Failure> {
-        let (host, port) =
-            client::parse_address(&address.address).map_err(|e| Failure::other(e.to_string()))?;
+    ) -> Result<(Connection, Endpoint), LinkFailure> {
+        let (host, port) = client::parse_address(&address.address)
+            .map_err(|e| LinkFailure::other(e.to_string()))?;
         let endpoint = Endpoint {
             host,
             port,
@@ -168,7 +168,7 @@ impl LinkContext {
         endpoint: &Endpoint,
         identity: &ClientIdentity,
         settings: &Settings,
-    ) -> Result<Connection, Failure> {
+    ) -> Result<Connection, LinkFailure> {
         let (call_backs, has_failed) = (&*self.call_backs, CancellationToken::new());
         let direct =
             async { dial(endpoint, identity, settings).await.inspect_err(|_| has_failed.cancel()) };
@@ -202,7 +202,7 @@ impl LinkContext {
         let connection = outcome.map_err(|(failure, why)| match why {
             Some(why) => {
                 let text = format!("{}; its call-back failed: {why}", failure.text);
-                Failure { fault: failure.fault, ..Failure::other(text) }
+                LinkFailure { fault: failure.fault, ..LinkFailure::other(text) }
             }
             None => failure,
         })?;
@@ -226,7 +226,7 @@ impl LinkContext {
         mode: DialMode,
         subsystem: &'static str,
         settings: &Settings,
-    ) -> Result<OpenLink, Failure> {
+    ) -> Result<OpenLink, LinkFailure> {
         let changes = self.trust.changes();
         let (connection, endpoint) = self.log_in(address, mode, settings).await?;
         connection.count(&self.counters, &address.name);
@@ -238,13 +238,13 @@ impl LinkContext {
             }
             Ok(Err(text)) => {
                 connection.cut();
-                Err(Failure::other(format!("{endpoint}: {text}")))
+                Err(LinkFailure::other(format!("{endpoint}: {text}")))
             }
             Err(_) => {
                 connection.cut();
                 let text =
                     "it let us in, but did not greet us in time; it is overloaded or stopped";
-                Err(Failure::other(format!("{endpoint}: {text}")))
+                Err(LinkFailure::other(format!("{endpoint}: {text}")))
             }
         }
     }
@@ -308,20 +308,20 @@ async fn dial(
     endpoint: &Endpoint,
     identity: &ClientIdentity,
     settings: &Settings,
-) -> Result<Connection, Failure> {
+) -> Result<Connection, LinkFailure> {
     let dialled = Box::pin(client::dial_as(Dialler::Peer, endpoint, identity, settings));
-    dialled.await.map_err(|error| Failure::of_dial(&error))
+    dialled.await.map_err(|error| LinkFailure::of_dial(&error))
 }
 
 /// Waits until this node stops trusting the peer's host certificate, and returns the reason.
-pub(crate) async fn disowned(
+pub(crate) async fn until_untrusted(
     context: &LinkContext,
     connection: &Connection,
     changes: Changes,
 ) -> String {
     // The host is always set, because the handshake only succeeds with a verified host key.
     let Some(host) = connection.host() else { return std::future::pending().await };
-    let why = context.trust.until_disowned(changes, host).await;
+    let why = context.trust.until_untrusted(changes, host).await;
     context.counters.disowned.increment();
     format!("the peer is no longer trusted: {why}")
 }
@@ -336,7 +336,8 @@ mod tests {
         let (of_link, other) = ("10.0.0.1:7022".parse().unwrap(), "10.0.0.2:7022".parse().unwrap());
         let shows_death = |address, kind: std::io::ErrorKind| {
             let (target, attempts) = (String::new(), vec![(address, kind.into())]);
-            Failure::of_dial(&DialError::Connect { target, attempts }).shows_death(Some(of_link))
+            LinkFailure::of_dial(&DialError::Connect { target, attempts })
+                .shows_death(Some(of_link))
         };
         assert!(shows_death(of_link, ConnectionRefused));
         assert!(!shows_death(other, ConnectionRefused) && !shows_death(of_link, TimedOut));

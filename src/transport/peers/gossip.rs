@@ -9,11 +9,11 @@
 
 use super::PeerAddress;
 use super::call_back::DialMode;
-use super::dial::{LinkContext, OpenLink, disowned};
+use super::dial::{LinkContext, OpenLink, until_untrusted};
 use crate::paxos::ballot::NodeId;
 use crate::transport::client::ChannelEvent;
 use crate::transport::client::channel::RawChannel;
-use crate::transport::server::context::GuestContext;
+use crate::transport::server::context::ServerContext;
 use crate::transport::settings::Settings;
 use crate::wire::frame::{self, FrameDecoder, FrameKind};
 use crate::wire::peer::gossip::GOSSIP_BYTES_MAX;
@@ -68,20 +68,20 @@ pub struct GossipArrival {
 
 /// Counts the messages of one peer in each second.
 #[derive(Debug)]
-struct Pace {
+struct GossipLimiter {
     since: Instant,
     messages: u32,
 }
 
-impl Pace {
-    fn new() -> Pace {
-        Pace { since: Instant::now(), messages: 0 }
+impl GossipLimiter {
+    fn new() -> GossipLimiter {
+        GossipLimiter { since: Instant::now(), messages: 0 }
     }
 
     /// Counts a message. Returns whether it exceeds the limit.
     fn is_too_fast(&mut self) -> bool {
         if self.since.elapsed() >= Duration::from_secs(1) {
-            *self = Pace::new();
+            *self = GossipLimiter::new();
         }
         self.messages = self.messages.saturating_add(1);
         self.messages > MESSAGES_PER_SECOND_MAX
@@ -89,30 +89,30 @@ impl Pace {
 }
 
 /// Returns an error message if the partly received frame exceeds the size limit for gossip.
-pub(super) fn objection(decoder: &FrameDecoder) -> Option<String> {
+pub(super) fn size_error(decoder: &FrameDecoder) -> Option<String> {
     let bytes = decoder.awaited();
     let text = format!("a message of gossip has {bytes} bytes; {GOSSIP_BYTES_MAX} are allowed");
     (bytes > GOSSIP_BYTES_MAX).then_some(text)
 }
 
 /// The listening end of a gossip connection, after the peer's hello frame has been accepted.
-pub(crate) struct GossipIntake {
+pub(crate) struct GossipReceiver {
     replies: mpsc::Sender<Bytes>,
-    pace: Pace,
+    limiter: GossipLimiter,
     is_flooded: bool,
     _open: DropGuard,
 }
 
-impl GossipIntake {
+impl GossipReceiver {
     /// Starts a task that sends the hello frame `greeting` and then the queued replies.
-    pub(crate) fn start(write: ChannelWriteHalf<Msg>, greeting: Bytes) -> GossipIntake {
+    pub(crate) fn start(write: ChannelWriteHalf<Msg>, greeting: Bytes) -> GossipReceiver {
         let (replies, open) = start_replies(write, greeting, QUEUE_MAX);
-        GossipIntake { replies, pace: Pace::new(), is_flooded: false, _open: open }
+        GossipReceiver { replies, limiter: GossipLimiter::new(), is_flooded: false, _open: open }
     }
 
     /// Passes a message to the node, or drops it if the peer exceeds the rate limit.
-    pub(crate) fn take(&mut self, from: NodeId, body: Bytes, context: &GuestContext) {
-        self.is_flooded = self.pace.is_too_fast();
+    pub(crate) fn receive(&mut self, from: NodeId, body: Bytes, context: &ServerContext) {
+        self.is_flooded = self.limiter.is_too_fast();
         if self.is_flooded {
             context.counters.gossip_refused.increment();
         } else {
@@ -134,11 +134,11 @@ pub(super) fn start_replies(
     queue_max: usize,
 ) -> (mpsc::Sender<Bytes>, DropGuard) {
     let (replies, mut queue) = mpsc::channel::<Bytes>(queue_max);
-    let over = CancellationToken::new();
-    let open = over.clone().drop_guard();
+    let closed = CancellationToken::new();
+    let open = closed.clone().drop_guard();
     let writing = async move {
         write.data_bytes(greeting).await?;
-        // When the channel closes, `over` cancels this loop.
+        // When the channel closes, `closed` cancels this loop.
         while let Some(body) = queue.recv().await {
             write.data_bytes(framed(&body)).await?;
         }
@@ -149,7 +149,7 @@ pub(super) fn start_replies(
         // wakes such a write, so the cancellation token is needed to end this task.
         tokio::select! {
             _ended = writing => {}
-            () = over.cancelled() => {}
+            () = closed.cancelled() => {}
         }
     });
     (replies, open)
@@ -221,7 +221,7 @@ impl GossipLink {
         };
         let why = tokio::select! {
             why = self.exchange(&channel, settings.send_timeout) => why,
-            why = disowned(&context, &connection, changes) => why,
+            why = until_untrusted(&context, &connection, changes) => why,
         };
         debug!(peer, why, "connection for gossip closed");
         connection.cut();
@@ -231,7 +231,7 @@ impl GossipLink {
     /// ended.
     async fn exchange(&mut self, channel: &RawChannel, limit: Duration) -> String {
         let mut decoder = FrameDecoder::new();
-        let mut pace = Pace::new();
+        let mut limiter = GossipLimiter::new();
         loop {
             let next = async {
                 tokio::select! {
@@ -254,7 +254,7 @@ impl GossipLink {
                 }
                 Ok(Err(ChannelEvent::Closed(reason))) => return reason,
                 Ok(Err(ChannelEvent::Stdout(bytes))) => {
-                    if let Err(why) = self.take(&bytes, &mut decoder, &mut pace) {
+                    if let Err(why) = self.receive(&bytes, &mut decoder, &mut limiter) {
                         return why;
                     }
                 }
@@ -265,15 +265,15 @@ impl GossipLink {
 
     /// Decodes the peer's responses and passes them to the node. On an error, the connection must
     /// be closed.
-    fn take(
+    fn receive(
         &self,
         mut bytes: &[u8],
         decoder: &mut FrameDecoder,
-        pace: &mut Pace,
+        limiter: &mut GossipLimiter,
     ) -> Result<(), String> {
         self.context.counters.bytes_received.add(bytes.len() as u64);
         while let Some(frame) = decoder.next(&mut bytes).map_err(|error| error.to_string())? {
-            if frame.kind != FrameKind::Message || pace.is_too_fast() {
+            if frame.kind != FrameKind::Message || limiter.is_too_fast() {
                 return Err("the peer sends what was not asked for".to_owned());
             }
             self.context.counters.frames_received.increment();
@@ -282,7 +282,7 @@ impl GossipLink {
                 self.context.events.gossip(GossipArrival { from, body, replies });
             }
         }
-        objection(decoder).map_or(Ok(()), Err)
+        size_error(decoder).map_or(Ok(()), Err)
     }
 }
 
@@ -292,10 +292,10 @@ mod tests {
 
     #[test]
     fn messages_of_a_peer_are_rate_limited() {
-        let mut pace = Pace::new();
-        let refused = (0..100).filter(|_| pace.is_too_fast()).count();
+        let mut limiter = GossipLimiter::new();
+        let refused = (0..100).filter(|_| limiter.is_too_fast()).count();
         assert!(refused >= 100 - 2 * MESSAGES_PER_SECOND_MAX as usize, "{refused}");
-        pace.since -= Duration::from_secs(1);
-        assert!(!pace.is_too_fast(), "a new second begins");
+        limiter.since -= Duration::from_secs(1);
+        assert!(!limiter.is_too_fast(), "a new second begins");
     }
 }

@@ -12,10 +12,10 @@
 //!   peer offers to open a connection whenever this node requests one. Such a connection is a
 //!   *call-back*.
 
-use super::gossip::{GOSSIP_SUBSYSTEM, GossipIntake, objection, start_replies};
+use super::gossip::{GOSSIP_SUBSYSTEM, GossipReceiver, size_error, start_replies};
 use crate::paxos::ballot::NodeId;
-use crate::transport::call_backs::{OfferIntake, PER_PEER_MAX};
-use crate::transport::server::context::GuestContext;
+use crate::transport::call_backs::{OfferRecorder, PER_PEER_MAX};
+use crate::transport::server::context::ServerContext;
 use crate::transport::{Lane, LocalNode};
 use crate::wire::frame::{self, FrameDecoder, FrameKind, HEALTH_PROTOCOL, Hello};
 use crate::wire::peer::call_back::{Offer, decode_offer, is_offer};
@@ -37,7 +37,7 @@ const LOGGED_CHARS_MAX: usize = 64;
 const REPLIES_MAX: usize = PER_PEER_MAX + 1;
 
 /// Truncates and escapes client-supplied text for logging.
-pub(crate) fn shown(text: &str) -> String {
+pub(crate) fn loggable(text: &str) -> String {
     text.chars().take(LOGGED_CHARS_MAX).flat_map(char::escape_default).collect()
 }
 
@@ -59,10 +59,10 @@ pub(crate) struct Link {
     greeted: bool,
     /// The channel's write half, which is kept here until this node sends its hello frame.
     write: Option<ChannelWriteHalf<Msg>>,
-    gossip: Option<GossipIntake>,
+    gossip: Option<GossipReceiver>,
     /// The receiver of the peer's call-back offers, and a guard whose drop stops the task that
     /// sends messages back to the peer. Set only on the link that carries consensus traffic.
-    offers: Option<(OfferIntake, DropGuard)>,
+    offers: Option<(OfferRecorder, DropGuard)>,
     last_offer: Option<Offer>,
 }
 
@@ -95,11 +95,15 @@ impl Link {
 
     /// Returns how long to pause after each read, to throttle a peer that sends too much gossip.
     pub(crate) fn pause(&self) -> Duration {
-        self.gossip.as_ref().map_or(Duration::ZERO, GossipIntake::pause)
+        self.gossip.as_ref().map_or(Duration::ZERO, GossipReceiver::pause)
     }
 
     /// Processes received bytes. On an error, the link must be closed.
-    pub(crate) fn take(&mut self, mut data: &[u8], context: &GuestContext) -> Result<(), String> {
+    pub(crate) fn receive(
+        &mut self,
+        mut data: &[u8],
+        context: &ServerContext,
+    ) -> Result<(), String> {
         context.counters.bytes_received.add(data.len() as u64);
         if let Some(lane @ (Lane::Bulk | Lane::Snapshots)) = self.lane.filter(|_| self.greeted) {
             context.peers.bulk_arrived(self.from, lane, data.len());
@@ -113,7 +117,7 @@ impl Link {
                 FrameKind::Message if self.offers.is_some() && is_offer(&frame.body) => {
                     let offer = decode_offer(&frame.body).map_err(|e| e.to_string())?;
                     if let Some((offers, _)) = &self.offers {
-                        offers.take(self.last_offer.insert(offer).clone());
+                        offers.record(self.last_offer.insert(offer).clone());
                     }
                     // Trigger a redial: a dial that failed earlier can now succeed through a
                     // call-back.
@@ -124,7 +128,7 @@ impl Link {
                     context.counters.frames_received.increment();
                     match (self.lane, &mut self.gossip) {
                         (Some(lane), _) => context.peers.frame(self.from, lane, frame.body),
-                        (None, Some(gossip)) => gossip.take(self.from, frame.body, context),
+                        (None, Some(gossip)) => gossip.receive(self.from, frame.body, context),
                         (None, None) => {}
                     }
                 }
@@ -137,17 +141,17 @@ impl Link {
         }
         // Reject an oversized gossip frame as soon as its length is known. The decoder would
         // otherwise buffer the whole frame first.
-        let is_too_long = if self.lane.is_none() { objection(&self.decoder) } else { None };
+        let is_too_long = if self.lane.is_none() { size_error(&self.decoder) } else { None };
         is_too_long.map_or(Ok(()), Err)
     }
 
     /// Records the sender's presence, and responds with the presence of this process.
-    fn on_presence(&mut self, presence: Presence, context: &GuestContext) {
+    fn on_presence(&mut self, presence: Presence, context: &ServerContext) {
         let Some((processes, (intake, _))) = context.processes.get().zip(self.offers.as_ref())
         else {
             return;
         };
-        processes.heard(self.from, presence, Some(Location::Source(self.source.to_canonical())));
+        processes.record(self.from, presence, Some(Location::Source(self.source.to_canonical())));
         self.is_ignored =
             presence.is_fenced && processes.is_linked_to_other(self.from, presence.incarnation);
         if let Some(offer) = self.last_offer.as_ref().filter(|_| !presence.is_fenced) {
@@ -157,7 +161,7 @@ impl Link {
         let _full_or_closed = intake.replies.try_send(response);
     }
 
-    fn greet(&mut self, theirs: &Hello, context: &GuestContext) -> Result<(), String> {
+    fn greet(&mut self, theirs: &Hello, context: &ServerContext) -> Result<(), String> {
         let ours = our_hello(&context.local);
         check_hello(&ours, theirs, self.from)?;
         let mut out = BytesMut::new();
@@ -175,7 +179,7 @@ impl Link {
                     (Some(write), Some(call_backs)) if lane == Lane::Consensus => {
                         let (replies, open) = start_replies(write, greeting, REPLIES_MAX);
                         let peer = self.from;
-                        self.offers = Some((OfferIntake { call_backs, peer, replies }, open));
+                        self.offers = Some((OfferRecorder { call_backs, peer, replies }, open));
                     }
                     (Some(write), _) => {
                         tokio::spawn(async move { write.data_bytes(greeting).await });
@@ -184,7 +188,7 @@ impl Link {
                 }
                 context.peers.greeted(self.from, lane);
             }
-            (None, Some(write)) => self.gossip = Some(GossipIntake::start(write, greeting)),
+            (None, Some(write)) => self.gossip = Some(GossipReceiver::start(write, greeting)),
             (None, None) => {}
         }
         Ok(())
@@ -209,7 +213,7 @@ pub(super) fn check_hello(ours: &Hello, theirs: &Hello, certified: NodeId) -> Re
         return Err(format!("it claims to be {claimed}, but its certificate says {certified}"));
     }
     if !ours.cluster.is_empty() && !theirs.cluster.is_empty() && ours.cluster != theirs.cluster {
-        let (here, there) = (&ours.cluster, shown(&theirs.cluster));
+        let (here, there) = (&ours.cluster, loggable(&theirs.cluster));
         return Err(format!("it belongs to the cluster {there}, not to {here}"));
     }
     if ours.common_protocol(theirs).is_none() {

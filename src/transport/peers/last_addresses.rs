@@ -57,7 +57,7 @@ impl LastAddresses {
     /// Caches the IP addresses to which each `HOST:PORT` in `at` last resolved. If `node` is a
     /// peer, `at` is where the peer was reached. If `node` is this node, `at` holds its listen
     /// addresses. The file is written in the background.
-    pub(super) fn found(self: &Arc<Self>, node: NodeId, at: &[&str]) {
+    pub(super) fn record(self: &Arc<Self>, node: NodeId, at: &[&str]) {
         let resolved = |address: &&str| {
             let (host, _) = parse_address(address).ok()?;
             let mut addresses = names::cached_addresses(&host);
@@ -130,9 +130,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sound_lines_are_read_and_written_alike_and_others_are_left_out() {
-        let sound = "2 node2.example 192.0.2.2:0 [fe80::1%2]:0\n";
-        let known = parse(&format!("\n1\nx y 192.0.2.1:0\n{sound}3 node3 192.0."));
-        assert_eq!(text(&known), sound);
+    fn valid_lines_round_trip_and_others_are_skipped() {
+        let valid = "2 node2.example 192.0.2.2:0 [fe80::1%2]:0\n";
+        let known = parse(&format!("\n1\nx y 192.0.2.1:0\n{valid}3 node3 192.0."));
+        assert_eq!(text(&known), valid);
     }
 }

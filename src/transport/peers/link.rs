@@ -19,7 +19,7 @@
 
 use super::PeerAddress;
 use super::call_back::{Caller, DialMode};
-use super::dial::{Failure, LinkContext, OpenLink, disowned};
+use super::dial::{LinkContext, LinkFailure, OpenLink, until_untrusted};
 use super::outbox::Outbox;
 use super::presence::{Exchange, find_replacement};
 use super::routes::{at_source, until_at_source};
@@ -127,7 +127,7 @@ impl LinkTask {
             () = stop.cancelled() => {}
             () = async {
                 match self.lane {
-                    Lane::Consensus | Lane::Bulk => self.keep_up().await,
+                    Lane::Consensus | Lane::Bulk => self.maintain().await,
                     Lane::Snapshots => self.dial_on_demand().await,
                 }
             } => {}
@@ -172,7 +172,7 @@ impl LinkTask {
         }
     }
 
-    async fn keep_up(&mut self) {
+    async fn maintain(&mut self) {
         let mut failures = 0_u32;
         let mut last_text = String::new();
         self.record_unlinked(DialFault::Unreachable);
@@ -262,7 +262,7 @@ impl LinkTask {
                 "the link led to a copy of the peer, and the peer itself responds again".to_owned()
             }
             why = keep_offering(&self.context, &self.outbox, !call_back), if may_offer => why,
-            why = disowned(&self.context, &connection, changes) => why,
+            why = until_untrusted(&self.context, &connection, changes) => why,
             _changed = self.address.changed() => "the peer's address changed".to_string(),
         };
         // The connection may be stuck, so abort it without a clean shutdown.
@@ -334,7 +334,7 @@ impl LinkTask {
 
     /// Dials the peer's known addresses. If they are slow or fail, also tries the IP address from
     /// which the peer last logged in to this node.
-    async fn open(&mut self, dial: Dial) -> Result<OpenLink, Failure> {
+    async fn open(&mut self, dial: Dial) -> Result<OpenLink, LinkFailure> {
         if let Some(link) = self.replacement.take() {
             return Ok(link);
         }
@@ -367,11 +367,11 @@ impl LinkTask {
 
     /// Dials each known address of the peer. If all fail, returns the error for its configured
     /// address.
-    async fn open_known(&mut self) -> Result<OpenLink, Failure> {
+    async fn open_known(&mut self) -> Result<OpenLink, LinkFailure> {
         let mut tried = self.likely_addresses();
         let own = self.address.borrow().address.clone();
         tried.extend((!tried.contains(&own)).then(|| own.clone()));
-        let mut failure = Failure::other(String::new());
+        let mut failure = LinkFailure::other(String::new());
         for address in &tried {
             match self.open_at(address).await {
                 Ok(link) => return Ok(link),
@@ -392,8 +392,8 @@ impl LinkTask {
 
     /// Redials a peer whose link has just broken. On failure, returns the error for the address of
     /// the broken link, because only a refusal there shows that the peer has died.
-    async fn open_again(&mut self) -> Result<OpenLink, Failure> {
-        let mut outcome = Err(Failure::other(String::new()));
+    async fn open_again(&mut self) -> Result<OpenLink, LinkFailure> {
+        let mut outcome = Err(LinkFailure::other(String::new()));
         for address in self.likely_addresses() {
             outcome = self.open_at(&address).await;
             if outcome.is_ok() {
@@ -415,7 +415,7 @@ impl LinkTask {
         }
     }
 
-    async fn open_at(&mut self, address: &str) -> Result<OpenLink, Failure> {
+    async fn open_at(&mut self, address: &str) -> Result<OpenLink, LinkFailure> {
         self.beat.busy(Work::Dialling);
         let mut peer = self.address.borrow().clone();
         let own = std::mem::replace(&mut peer.address, address.to_owned());

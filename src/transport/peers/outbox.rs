@@ -18,7 +18,7 @@ use tokio::time::Instant;
 const WRITE_BYTES: usize = 64 << 10;
 
 /// `Outbox::breaks` is reset to zero once the connection has not broken for this long.
-const BREAKS_COUNT: Duration = Duration::from_secs(15);
+const BREAKS_RESET_AFTER: Duration = Duration::from_secs(15);
 
 /// The send queue for one lane to one peer.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ impl Outbox {
     /// re-established.
     pub(super) fn breaks(&self) -> u8 {
         let breaks = *self.breaks.lock().expect("no holder of this lock panics");
-        breaks.filter(|(_, last)| last.elapsed() < BREAKS_COUNT).map_or(0, |(count, _)| count)
+        breaks.filter(|(_, last)| last.elapsed() < BREAKS_RESET_AFTER).map_or(0, |(count, _)| count)
     }
 
     pub(super) fn receipts(&self) -> MutexGuard<'_, Receipts> {
@@ -169,7 +169,7 @@ mod tests {
         let outbox = outbox(1000);
         (0..3).for_each(|_| outbox.record_break());
         assert_eq!(outbox.breaks(), 3);
-        *outbox.breaks.lock().unwrap() = Some((3, Instant::now() - BREAKS_COUNT));
+        *outbox.breaks.lock().unwrap() = Some((3, Instant::now() - BREAKS_RESET_AFTER));
         outbox.record_break();
         assert_eq!(outbox.breaks(), 1);
     }

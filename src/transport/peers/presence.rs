@@ -38,7 +38,7 @@ impl<'a> Exchange<'a> {
 
     pub(super) fn received(&self, presence: Presence) {
         self.peer_clock.store(presence.clock, Ordering::Relaxed);
-        self.processes.heard(self.peer, presence, self.location);
+        self.processes.record(self.peer, presence, self.location);
     }
 
     /// Sends this node's presence periodically, once the node knows whether it is fenced. Runs

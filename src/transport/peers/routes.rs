@@ -38,11 +38,11 @@ pub(crate) const ADDRESSES: &str = "addresses";
 /// A client's request may be waiting for the result. This timeout is shorter than the default
 /// request timeout, so that the client is told that the node is unreachable instead of just timing
 /// out.
-const TRIAL_LIMIT: Duration = Duration::from_secs(3);
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long the result of a trial login is cached. The time is short so that a cached failure does
 /// not hide a node that an operator has just started.
-const TRIAL_COUNTS: Duration = Duration::from_secs(1);
+const TRIAL_CACHE_TTL: Duration = Duration::from_secs(1);
 
 /// If a dial has not succeeded after this long, a second dial starts in parallel. It goes to the IP
 /// address from which the peer last logged in to this node.
@@ -108,7 +108,7 @@ impl Routes {
     /// Adds this node's listen addresses (`HOST:PORT`) to the on-disk address cache.
     pub(super) fn set_listening(&self, me: NodeId, listen: &[String]) {
         let listen: Vec<&str> = listen.iter().map(String::as_str).collect();
-        self.last_addresses.get().inspect(|last| last.found(me, &listen));
+        self.last_addresses.get().inspect(|last| last.record(me, &listen));
     }
 
     /// Forgets a peer that has left the cluster.
@@ -171,7 +171,7 @@ impl Routes {
     /// Records the address of the consensus link to a peer, or that it is down.
     pub(super) fn set_linked(&self, peer: NodeId, address: Option<&str>) {
         if let Some((last, address)) = self.last_addresses.get().zip(address) {
-            last.found(peer, &[address]);
+            last.record(peer, &[address]);
         }
         self.linked.send_modify(|linked| match address {
             Some(address) => _ = linked.insert(peer, address.to_owned()),
@@ -229,7 +229,7 @@ pub(crate) fn reach(context: &Arc<LinkContext>, runtime: &Handle, peer: &PeerAdd
     }
     let key = (peer.id, peer.address.clone());
     let mut trials = locked(&context.routes.trials);
-    trials.retain(|_, ended| ended.is_none_or(|(when, _)| when.elapsed() < TRIAL_COUNTS));
+    trials.retain(|_, ended| ended.is_none_or(|(when, _)| when.elapsed() < TRIAL_CACHE_TTL));
     match trials.get(&key) {
         Some(Some((_, true))) => return Reach::Reached,
         Some(Some((_, false))) => return Reach::Unreached,
@@ -240,7 +240,7 @@ pub(crate) fn reach(context: &Arc<LinkContext>, runtime: &Handle, peer: &PeerAdd
     runtime.spawn(async move {
         let settings = context.settings.load_full();
         let login = context.log_in(&peer, DialMode::Direct, &settings);
-        let login = tokio::time::timeout(TRIAL_LIMIT, login).await;
+        let login = tokio::time::timeout(TRIAL_TIMEOUT, login).await;
         let is_reached = login.is_ok_and(|login| login.map(|(link, _)| link.cut()).is_ok());
         locked(&context.routes.trials).insert(key, Some((Instant::now(), is_reached)));
     });

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for signing. The user may have to find and touch a security key.
-const SIGN_LIMIT: Duration = Duration::from_secs(60);
+const SIGN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The maximum size of a response from OpenSSH's agent (`AGENT_MAX_LEN` in ssh-agent.c).
 const RESPONSE_BYTES_MAX: u32 = 256 << 10;
@@ -118,7 +118,7 @@ impl AgentKey {
         }
         // The flags are zero, because they only apply to RSA.
         request.extend(0_u32.to_be_bytes());
-        let response = send_request(&self.socket, &request, SIGN_LIMIT)?;
+        let response = send_request(&self.socket, &request, SIGN_TIMEOUT)?;
         let signature = match response.split_first() {
             Some((&SIGN_RESPONSE, mut rest)) => field(&mut rest).map(Signature::try_from),
             Some((&FAILURE, _)) => {

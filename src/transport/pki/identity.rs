@@ -198,11 +198,11 @@ impl Trust {
     /// bundle.
     pub fn load(directory: &Path) -> Result<Trust, TrustError> {
         let (bundle, _) = load_bundle(&directory.join(BUNDLE), &[&load_root(directory)?])?;
-        Trust::load_around(bundle, directory)
+        Trust::load_with_bundle(bundle, directory)
     }
 
     /// Like [`Trust::load`], but uses `bundle` instead of the bundle in the directory.
-    pub(super) fn load_around(bundle: Bundle, directory: &Path) -> Result<Trust, TrustError> {
+    pub(super) fn load_with_bundle(bundle: Bundle, directory: &Path) -> Result<Trust, TrustError> {
         let mut people = Vec::new();
         let path = directory.join(PEOPLE);
         for line in read_optional(&path)?.lines() {
@@ -327,7 +327,7 @@ impl Trust {
         } else if has_signed(CaRole::Operator) {
             self.accept_person(certificate, source, now)
         } else if let Some(ca) = self.user_ca_of(certificate) {
-            self.accept_foreign(ca, certificate, source, now)
+            self.accept_external(ca, certificate, source, now)
         } else {
             let key_id = certificate.key_id().to_owned();
             let ca = signer.fingerprint(HashAlg::Sha256).to_string();
@@ -405,7 +405,7 @@ impl Trust {
 
     /// Verifies a user certificate from an external CA. Revocations by serial number or key ID do
     /// not apply, because the cluster did not assign those values.
-    fn accept_foreign(
+    fn accept_external(
         &self,
         ca: &str,
         certificate: &Certificate,

@@ -42,7 +42,7 @@ use super::identity::{self, NodeKeys, Trust, TrustError};
 use super::keyfiles::{load_bundle, load_own_bundle, load_root};
 use super::last_valid;
 use super::live::LiveTrust;
-use super::succession::{Published, Seen, Succession};
+use super::succession::{BundleStats, Published, Succession};
 use super::trust_bundle::Bundle;
 use crate::paxos::ballot::NodeId;
 use crate::telemetry::labelled::Labelled;
@@ -151,7 +151,7 @@ pub struct Keyring {
     reloads: AtomicU64,
     refused: AtomicU64,
     from_log: AtomicU64,
-    seen: Arc<Seen>,
+    seen: Arc<BundleStats>,
     /// The expiry time of each of the node's certificates.
     expiry: Labelled<Gauge>,
 }
@@ -167,14 +167,14 @@ impl Keyring {
         let root = load_root(directory)?;
         let kept = data_dir.join(KEPT);
         let delivered = load_bundle(&directory.join(identity::BUNDLE), &[&root]);
-        let before = load_kept(&kept, &root);
+        let before = load_saved(&kept, &root);
         let ((bundle, signed), problem) = newest(delivered, before, &root, directory)?;
-        let trust = Trust::load_around(bundle, directory)?;
+        let trust = Trust::load_with_bundle(bundle, directory)?;
         let active = SignedBundle { epoch: trust.epoch(), text: signed.clone() };
         if let Some(problem) = &problem {
             error!(epoch = trust.epoch(), problem, "starts with the bundle that was kept");
         }
-        keep(&kept, &signed);
+        save_bundle(&kept, &signed);
         let (keys, early) = last_valid::choose(directory, keys, None, SystemTime::now());
         let early =
             early.inspect(|error| error!(%error, "starts with the certificates that were kept"));
@@ -222,7 +222,7 @@ impl Keyring {
     /// valid also causes an error, but the other files are then loaded.
     pub fn reload(&self) -> Result<(), ReloadError> {
         let _guard = self.update_lock();
-        let outcome = self.take_up();
+        let outcome = self.load_files();
         match &outcome {
             Ok(()) => {
                 self.reloads.fetch_add(1, Ordering::Relaxed);
@@ -245,7 +245,7 @@ impl Keyring {
         self.update_lock.lock().expect("no holder of this lock panics")
     }
 
-    fn take_up(&self) -> Result<(), ReloadError> {
+    fn load_files(&self) -> Result<(), ReloadError> {
         let directory = &self.directory;
         let keys = NodeKeys::load(directory)?;
         let active = self.trust.load();
@@ -263,15 +263,15 @@ impl Keyring {
         let (bundle, signed) = load_bundle(&path, &[&root])?;
         let follows = active.trust_bundle().may_become(&bundle);
         follows.map_err(|source| ReloadError::Replay { path, source })?;
-        let trust = Trust::load_around(bundle, directory)?.in_place_of(&active);
-        keep(&self.kept, &signed);
+        let trust = Trust::load_with_bundle(bundle, directory)?.in_place_of(&active);
+        save_bundle(&self.kept, &signed);
         let before = self.keys.load_full();
         let (keys, early) = last_valid::choose(directory, keys, Some(&before), SystemTime::now());
         // Install the keys before the bundle. Activating the bundle may close connections to peers.
         // This node then redials them at once, and must already use the new keys.
         show_expiry(&self.expiry, &keys);
         self.keys.store(Arc::new(keys));
-        self.believe(trust, signed);
+        self.activate(trust, signed);
         early.map_or(Ok(()), |error| Err(error.into()))
     }
 
@@ -293,13 +293,13 @@ impl Keyring {
             return;
         }
         let epoch = bundle.epoch;
-        keep(&self.kept, &signed);
-        self.believe(Trust::clone(&active).with_bundle(bundle), signed);
+        save_bundle(&self.kept, &signed);
+        self.activate(Trust::clone(&active).with_bundle(bundle), signed);
         self.from_log.fetch_add(1, Ordering::Relaxed);
         info!(epoch, "the trust bundle in the log is active");
     }
 
-    fn believe(&self, trust: Trust, signed: String) {
+    fn activate(&self, trust: Trust, signed: String) {
         self.signed.store(Arc::new(SignedBundle { epoch: trust.epoch(), text: signed }));
         self.trust.replace(trust);
     }
@@ -409,7 +409,7 @@ fn newest(
 }
 
 /// Loads the saved bundle. Returns `None` if it is missing or invalid.
-fn load_kept(path: &Path, root: &PublicKey) -> Option<Signed> {
+fn load_saved(path: &Path, root: &PublicKey) -> Option<Signed> {
     match load_own_bundle(path, root) {
         Ok(kept) => Some(kept),
         Err(TrustError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => None,
@@ -420,7 +420,7 @@ fn load_kept(path: &Path, root: &PublicKey) -> Option<Signed> {
     }
 }
 
-fn keep(path: &Path, signed: &str) {
+fn save_bundle(path: &Path, signed: &str) {
     if std::fs::read_to_string(path).is_ok_and(|kept| kept == signed) {
         return;
     }

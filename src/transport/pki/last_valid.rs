@@ -31,7 +31,7 @@ pub(super) fn choose(
         _ => None,
     });
     let Some((name, wait)) = early else {
-        keep(directory, &delivered);
+        save_copies(directory, &delivered);
         return (delivered, None);
     };
     let before = active.cloned().or_else(|| kept(directory).ok());
@@ -52,7 +52,7 @@ fn dates(keys: &NodeKeys, now: SystemTime) -> [(&'static str, Result<(), Refusal
     ]
 }
 
-fn keep(directory: &Path, keys: &NodeKeys) {
+fn save_copies(directory: &Path, keys: &NodeKeys) {
     for (name, certificate) in COPIES.iter().zip([&keys.host_certificate, &keys.peer_certificate]) {
         let (path, line) = (directory.join(name), certificate_line(certificate));
         let is_kept = std::fs::read_to_string(&path).is_ok_and(|kept| kept == line);

@@ -2,7 +2,7 @@
 //! connections again when it changes.
 //!
 //! A key or certificate is first verified at login. Each connection's task then waits in
-//! [`LiveTrust::until_disowned`], and closes the connection if the remote end stops being trusted.
+//! [`LiveTrust::until_untrusted`], and closes the connection if the remote end stops being trusted.
 //! [`LiveTrust::replace`] is the only way to change the `Trust`, and it always wakes these tasks.
 //!
 //! A connection stays open if the same login would succeed under the new `Trust`, with the same
@@ -67,13 +67,13 @@ impl LiveTrust {
     }
 
     /// Waits until a change to the `Trust` invalidates `login`, and returns the reason.
-    pub(crate) async fn until_disowned(&self, mut changes: Changes, login: &impl Login) -> String {
+    pub(crate) async fn until_untrusted(&self, mut changes: Changes, login: &impl Login) -> String {
         loop {
             // This cannot fail, because `self` holds the sender.
             if changes.0.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
-            if let Err(why) = stands(login, &self.load(), SystemTime::now()) {
+            if let Err(why) = reverify(login, &self.load(), SystemTime::now()) {
                 return why;
             }
         }
@@ -92,18 +92,18 @@ pub(crate) trait Login {
     fn verify(&self, trust: &Trust, time: SystemTime) -> Result<(), String>;
 }
 
-fn stands(login: &impl Login, trust: &Trust, now: SystemTime) -> Result<(), String> {
+fn reverify(login: &impl Login, trust: &Trust, now: SystemTime) -> Result<(), String> {
     login.verify(trust, now).or_else(|_| login.verify(trust, login.at()))
 }
 
 /// The certificate or key that a client logged in with.
 #[derive(Debug, Clone)]
-pub(crate) enum Proof {
+pub(crate) enum Credential {
     Certificate(Box<Certificate>),
     Key(PublicKey),
 }
 
-impl Proof {
+impl Credential {
     pub(crate) fn verify(
         &self,
         trust: &Trust,
@@ -111,16 +111,18 @@ impl Proof {
         time: SystemTime,
     ) -> Result<Principal, Refusal> {
         match self {
-            Proof::Certificate(certificate) => trust.accept_certificate(certificate, source, time),
-            Proof::Key(key) => trust.accept_key(key, source, time),
+            Credential::Certificate(certificate) => {
+                trust.accept_certificate(certificate, source, time)
+            }
+            Credential::Key(key) => trust.accept_key(key, source, time),
         }
     }
 }
 
 /// A client or peer that connected and logged in.
 #[derive(Debug, Clone)]
-pub(crate) struct Visitor {
-    pub(crate) proof: Proof,
+pub(crate) struct ClientLogin {
+    pub(crate) credential: Credential,
     pub(crate) source: IpAddr,
     pub(crate) at: SystemTime,
     pub(crate) principal: Principal,
@@ -130,12 +132,12 @@ pub(crate) struct Visitor {
 /// the clock were adjusted or the machine suspended.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-impl Visitor {
+impl ClientLogin {
     /// Waits until the client's certificate from an external CA expires, and returns a message. For
     /// any other kind of login, this waits forever.
     pub(crate) async fn until_expired(&self) -> String {
-        let end = match (&self.proof, &self.principal) {
-            (Proof::Certificate(certificate), Principal::Person { name, .. })
+        let end = match (&self.credential, &self.principal) {
+            (Credential::Certificate(certificate), Principal::Person { name, .. })
                 if !is_person_name(name) =>
             {
                 UNIX_EPOCH.checked_add(Duration::from_secs(certificate.valid_before()))
@@ -150,13 +152,13 @@ impl Visitor {
     }
 }
 
-impl Login for Visitor {
+impl Login for ClientLogin {
     fn at(&self) -> SystemTime {
         self.at
     }
 
     fn verify(&self, trust: &Trust, time: SystemTime) -> Result<(), String> {
-        match self.proof.verify(trust, self.source, time) {
+        match self.credential.verify(trust, self.source, time) {
             Ok(principal) if principal == self.principal => Ok(()),
             Ok(_) => Err("its certificate now has another name or other rights".to_owned()),
             Err(refusal) => Err(refusal.to_string()),

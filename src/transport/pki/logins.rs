@@ -40,19 +40,21 @@ fn parse_permissions(words: &str) -> Result<Rights, String> {
 
 /// The access level of a Unix account.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Allowance {
+pub(crate) enum AccountAccess {
     Nothing,
     /// The account may only query the cluster's status.
     Status,
     Rights(Rights),
 }
 
-impl Allowance {
+impl AccountAccess {
     /// Returns whether `self` allows everything that `other` allows.
-    pub(crate) fn covers(&self, other: &Allowance) -> bool {
+    pub(crate) fn covers(&self, other: &AccountAccess) -> bool {
         match (self, other) {
-            (Allowance::Rights(own), Allowance::Rights(other)) => own.covers(other),
-            (_, Allowance::Rights(_)) | (Allowance::Nothing, Allowance::Status) => false,
+            (AccountAccess::Rights(own), AccountAccess::Rights(other)) => own.covers(other),
+            (_, AccountAccess::Rights(_)) | (AccountAccess::Nothing, AccountAccess::Status) => {
+                false
+            }
             _ => true,
         }
     }
@@ -91,12 +93,12 @@ impl Accounts {
     }
 
     /// Returns the union of the permissions granted to `user`, to its `groups` and to all accounts.
-    pub(crate) fn allowance(&self, user: u32, groups: &[u32]) -> Allowance {
+    pub(crate) fn access(&self, user: u32, groups: &[u32]) -> AccountAccess {
         let of_groups = groups.iter().filter_map(|group| self.groups.get(group));
         match Rights::sum(self.users.get(&user).into_iter().chain(of_groups).chain(&self.all)) {
-            Some(rights) => Allowance::Rights(rights),
-            None if self.hides_status => Allowance::Nothing,
-            None => Allowance::Status,
+            Some(rights) => AccountAccess::Rights(rights),
+            None if self.hides_status => AccountAccess::Nothing,
+            None => AccountAccess::Status,
         }
     }
 }
@@ -180,20 +182,20 @@ fn within_limit(name: String) -> String {
 mod tests {
     use super::*;
 
-    fn rights(words: &str) -> Allowance {
-        Allowance::Rights(words.parse().unwrap())
+    fn rights(words: &str) -> AccountAccess {
+        AccountAccess::Rights(words.parse().unwrap())
     }
 
     #[test]
     fn entries_for_an_account_and_its_groups_add_up() {
         let text = "user 7 write:a/\ngroup 7 read:b/\ngroup 8 compact\n";
         let accounts = Accounts::parse(text).unwrap();
-        assert_eq!(accounts.allowance(7, &[8, 9]), rights("write:a/,compact"));
-        assert_eq!(accounts.allowance(8, &[7]), rights("read:b/"));
-        assert_eq!(accounts.allowance(8, &[9]), Allowance::Status);
+        assert_eq!(accounts.access(7, &[8, 9]), rights("write:a/,compact"));
+        assert_eq!(accounts.access(8, &[7]), rights("read:b/"));
+        assert_eq!(accounts.access(8, &[9]), AccountAccess::Status);
         let closed = Accounts::parse(&format!("{text}all none")).unwrap();
-        assert_eq!(closed.allowance(8, &[9]), Allowance::Nothing);
-        assert_eq!(closed.allowance(7, &[]), rights("write:a/"));
+        assert_eq!(closed.access(8, &[9]), AccountAccess::Nothing);
+        assert_eq!(closed.access(7, &[]), rights("write:a/"));
         for wrong in ["user alice read", "user 7", "user 7 none", "all", "host 7 read"] {
             assert!(Accounts::parse(wrong).is_err(), "{wrong}");
         }
@@ -202,7 +204,8 @@ mod tests {
     #[test]
     fn only_a_smaller_allowance_takes_something_away() {
         let rising = ["read:a/b/", "read:a/", "write:a/", "write", "write,backup", "admin"];
-        let all = [&[Allowance::Nothing, Allowance::Status][..], &rising.map(rights)].concat();
+        let all =
+            [&[AccountAccess::Nothing, AccountAccess::Status][..], &rising.map(rights)].concat();
         for (high, larger) in all.iter().enumerate() {
             for (low, smaller) in all.iter().enumerate() {
                 assert_eq!(larger.covers(smaller), high >= low, "{larger:?} {smaller:?}");

@@ -77,7 +77,7 @@ impl Confined {
                 found.is_ok_and(|found| kind(&found) == FileType::Symlink)
             };
             match error {
-                Errno::NOTDIR | Errno::LOOP if is_link() => a_link(),
+                Errno::NOTDIR | Errno::LOOP if is_link() => symlink_error(),
                 error => error.into(),
             }
         })?;
@@ -123,7 +123,7 @@ impl Confined {
             return Err(io::Error::other("it belongs to another user and is not empty"));
         }
         fs::fchmod(&self.directory, Mode::RWXU)?;
-        give(&self.directory, account)
+        chown(&self.directory, account)
     }
 
     /// Lists the names of the directory's entries.
@@ -141,7 +141,7 @@ impl Confined {
     /// Fails if the entry is missing, is a symlink, or is not a directory.
     pub fn folder(&self, name: &str) -> io::Result<Confined> {
         let opened =
-            Confined::at(&self.directory, one(name)?, self.path.join(name), OFlags::NOFOLLOW);
+            Confined::at(&self.directory, component(name)?, self.path.join(name), OFlags::NOFOLLOW);
         Ok(opened?.owned_by(self.owner))
     }
 
@@ -151,7 +151,7 @@ impl Confined {
     /// Fails if the entry is a symlink, is not a directory, belongs to another user, or cannot be
     /// created.
     pub fn make_folder(&self, name: &str) -> io::Result<Confined> {
-        match fs::mkdirat(&self.directory, one(name)?, Mode::RWXU) {
+        match fs::mkdirat(&self.directory, component(name)?, Mode::RWXU) {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(error) => return Err(error.into()),
         }
@@ -167,7 +167,7 @@ impl Confined {
     /// # Errors
     /// Fails if the entry cannot be examined.
     pub fn has(&self, name: &str) -> io::Result<bool> {
-        match fs::statat(&self.directory, one(name)?, AtFlags::SYMLINK_NOFOLLOW) {
+        match fs::statat(&self.directory, component(name)?, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(_) => Ok(true),
             Err(Errno::NOENT) => Ok(false),
             Err(error) => Err(error.into()),
@@ -179,7 +179,7 @@ impl Confined {
     /// # Errors
     /// Fails if the entry is missing or is not a regular file.
     pub fn file(&self, name: &str) -> io::Result<File> {
-        self.plain(name, OFlags::RDONLY)
+        self.open_regular(name, OFlags::RDONLY)
     }
 
     /// Returns the contents and the permission bits of a small file.
@@ -219,7 +219,7 @@ impl Confined {
     pub fn create(&self, name: &str, mode: u32) -> io::Result<File> {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | PLAIN;
         let mode = Mode::from_raw_mode(mode as fs::RawMode);
-        Ok(File::from(fs::openat(&self.directory, one(name)?, flags, mode)?))
+        Ok(File::from(fs::openat(&self.directory, component(name)?, flags, mode)?))
     }
 
     /// Writes a file atomically: writes and syncs a temporary file, sets its owner, renames it, and
@@ -234,7 +234,7 @@ impl Confined {
         let mut attempt = || -> io::Result<()> {
             file.write_all(bytes)?;
             if let Some(owner) = self.owner {
-                give(&file, owner)?;
+                chown(&file, owner)?;
             }
             file.sync_data()?;
             self.rename(&temporary, name)
@@ -252,10 +252,10 @@ impl Confined {
     /// link. A hard link could lead to a file that the account is not allowed to access.
     pub fn append(&self, name: &str) -> io::Result<File> {
         let flags = OFlags::WRONLY | OFlags::APPEND;
-        let file = match self.plain(name, flags) {
+        let file = match self.open_regular(name, flags) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.write(name, b"", 0o600)?;
-                self.plain(name, flags)?
+                self.open_regular(name, flags)?
             }
             opened => opened?,
         };
@@ -276,12 +276,12 @@ impl Confined {
     #[cfg(target_os = "linux")]
     pub fn socket(&self, name: &str) -> io::Result<(PathBuf, OwnedFd)> {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let socket = fs::openat(&self.directory, one(name)?, flags, Mode::empty())?;
+        let socket = fs::openat(&self.directory, component(name)?, flags, Mode::empty())?;
         match kind(&fs::fstat(&socket)?) {
             FileType::Socket => {
                 Ok((PathBuf::from(format!("/proc/self/fd/{}", socket.as_raw_fd())), socket))
             }
-            other => Err(strange(other)),
+            other => Err(wrong_file_type(other)),
         }
     }
 
@@ -291,9 +291,9 @@ impl Confined {
     /// Fails if the entry is missing or is not a socket.
     #[cfg(not(target_os = "linux"))]
     pub fn socket(&self, name: &str) -> io::Result<(PathBuf, OwnedFd)> {
-        match kind(&fs::statat(&self.directory, one(name)?, AtFlags::SYMLINK_NOFOLLOW)?) {
+        match kind(&fs::statat(&self.directory, component(name)?, AtFlags::SYMLINK_NOFOLLOW)?) {
             FileType::Socket => Ok((self.path.join(name), self.directory.try_clone()?)),
-            other => Err(strange(other)),
+            other => Err(wrong_file_type(other)),
         }
     }
 
@@ -302,7 +302,7 @@ impl Confined {
     /// # Errors
     /// Fails if the rename or the sync fails.
     pub fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::renameat(&self.directory, one(from)?, &self.directory, one(to)?)?;
+        fs::renameat(&self.directory, component(from)?, &self.directory, component(to)?)?;
         self.sync()
     }
 
@@ -320,24 +320,24 @@ impl Confined {
     /// # Errors
     /// Fails if the entry cannot be removed.
     pub fn remove(&self, name: &str) -> io::Result<()> {
-        match fs::unlinkat(&self.directory, one(name)?, AtFlags::empty()) {
+        match fs::unlinkat(&self.directory, component(name)?, AtFlags::empty()) {
             Ok(()) | Err(Errno::NOENT) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
 
-    fn plain(&self, name: &str, how: OFlags) -> io::Result<File> {
-        let opened = fs::openat(&self.directory, one(name)?, how | PLAIN, Mode::empty());
+    fn open_regular(&self, name: &str, how: OFlags) -> io::Result<File> {
+        let opened = fs::openat(&self.directory, component(name)?, how | PLAIN, Mode::empty());
         let file = match opened {
             Ok(file) => File::from(file),
-            Err(Errno::LOOP) => return Err(a_link()),
+            Err(Errno::LOOP) => return Err(symlink_error()),
             // The entry is a socket or a FIFO without a reader, neither of which can be opened.
-            Err(Errno::NXIO) => return Err(strange(FileType::Unknown)),
+            Err(Errno::NXIO) => return Err(wrong_file_type(FileType::Unknown)),
             Err(error) => return Err(error.into()),
         };
         match kind(&fs::fstat(&file)?) {
             FileType::RegularFile => Ok(file),
-            other => Err(strange(other)),
+            other => Err(wrong_file_type(other)),
         }
     }
 }
@@ -361,7 +361,7 @@ pub fn split(path: &Path) -> io::Result<(&Path, &str)> {
 }
 
 /// Checks that `name` is a single path component.
-fn one(name: &str) -> io::Result<&Path> {
+fn component(name: &str) -> io::Result<&Path> {
     if name.is_empty() || name.contains('/') || name == ".." || name == "." {
         Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{name:?} is no name")))
     } else {
@@ -373,15 +373,15 @@ fn kind(found: &fs::Stat) -> FileType {
     FileType::from_raw_mode(found.st_mode)
 }
 
-fn give(file: impl AsFd, account: Account) -> io::Result<()> {
+fn chown(file: impl AsFd, account: Account) -> io::Result<()> {
     std::os::unix::fs::fchown(file, Some(account.user), Some(account.group))
 }
 
-fn a_link() -> io::Error {
-    strange(FileType::Symlink)
+fn symlink_error() -> io::Error {
+    wrong_file_type(FileType::Symlink)
 }
 
-fn strange(found: FileType) -> io::Error {
+fn wrong_file_type(found: FileType) -> io::Error {
     let what = match found {
         FileType::Symlink => "a link",
         FileType::Directory => "a directory",

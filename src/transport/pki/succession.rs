@@ -32,7 +32,7 @@ pub struct Published {
 
 /// Statistics of the bundles in the log.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct BundleStats {
     /// The epoch of the newest valid bundle in the log, or 0 if there is none.
     pub(super) in_log: AtomicU64,
     /// The number of bundles that failed verification. A bundle with an outdated epoch is skipped
@@ -47,11 +47,15 @@ pub struct Succession {
     pinned: PublicKey,
     /// The newest valid bundle, which may not be active yet.
     newest: Option<Bundle>,
-    seen: Arc<Seen>,
+    seen: Arc<BundleStats>,
 }
 
 impl Succession {
-    pub(crate) fn new(trust: Arc<LiveTrust>, pinned: PublicKey, seen: Arc<Seen>) -> Succession {
+    pub(crate) fn new(
+        trust: Arc<LiveTrust>,
+        pinned: PublicKey,
+        seen: Arc<BundleStats>,
+    ) -> Succession {
         Succession { trust, pinned, newest: None, seen }
     }
 
@@ -64,11 +68,11 @@ impl Succession {
         if epoch < newest.epoch {
             return None;
         }
-        match believed(newest, &self.pinned, epoch, signed) {
+        match verify_next(newest, &self.pinned, epoch, signed) {
             Ok((bundle, signed)) => {
                 self.seen.in_log.fetch_max(epoch, Ordering::Relaxed);
-                let is_news = epoch > newest.epoch;
-                is_news.then(|| {
+                let is_newer = epoch > newest.epoch;
+                is_newer.then(|| {
                     self.newest = Some(bundle.clone());
                     Published { bundle, signed }
                 })
@@ -84,7 +88,7 @@ impl Succession {
     }
 }
 
-fn believed(
+fn verify_next(
     before: &Bundle,
     pinned: &PublicKey,
     epoch: u64,

@@ -391,12 +391,12 @@ impl Bundle {
         }
         let start = signed.find(SIGNATURE_START).ok_or(BundleError::Unsigned)?;
         let (text, signatures) = signed.split_at(start);
-        let believed = signatures_in(signatures).iter().any(|signature| {
+        let is_signed = signatures_in(signatures).iter().any(|signature| {
             let signs =
                 |root: &&&PublicKey| root.verify(NAMESPACE, text.as_bytes(), signature).is_ok();
             roots.iter().find(signs).is_some()
         });
-        if !believed {
+        if !is_signed {
             let prints: Vec<_> = roots.iter().map(|root| fingerprint(root)).collect();
             return Err(BundleError::Forged { root: prints.join(" or ") });
         }

@@ -15,11 +15,11 @@
 //! these tiny packets per second. The other channels keep working, and the buffered input never
 //! exceeds twice the full window size.
 
-use super::session::Life;
+use super::session::Lifecycle;
 use super::stdin::StdinFeed;
 use super::terminal::{Keyboard, Terminal};
 use crate::transport::peers::inbound::Link;
-use crate::transport::socket::{BRAKE_PAUSE, TIGHT_BRAKE_PAUSE};
+use crate::transport::socket::{LOW_MEMORY_PAUSE, THROTTLE_PAUSE};
 use russh::ChannelWriteHalf;
 use russh::server::Msg;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(super) const EXIT_OVERFLOW: u32 = 75;
 /// With a size of 1, half would round down to 0, and the window would never be extended again.
 pub(super) const TRICKLE_WINDOW: u32 = 2;
 
-pub(super) struct GuestChannel {
+pub(super) struct ServerChannel {
     pub write: Option<ChannelWriteHalf<Msg>>,
     pub terminal: Option<Terminal>,
     /// Whether the client has sent the variable `NO_COLOR`.
@@ -48,18 +48,18 @@ pub(super) enum Purpose {
     /// The channel is open, but the client has not requested a command or subsystem yet.
     Idle,
     /// The channel runs a client's command or subsystem.
-    Session { stdin: StdinFeed, life: Life, keyboard: Option<Keyboard> },
+    Session { stdin: StdinFeed, life: Lifecycle, keyboard: Option<Keyboard> },
     /// The channel carries frames from another node.
     Link(Link),
 }
 
-impl GuestChannel {
+impl ServerChannel {
     /// Returns how long to pause after each socket read. This is zero unless the channel needs
     /// backpressure.
     pub(super) fn pause(&self) -> Duration {
         match &self.purpose {
-            Purpose::Session { stdin, life, .. } if stdin.is_clogged() => {
-                if life.holder.has_backpressure() { TIGHT_BRAKE_PAUSE } else { BRAKE_PAUSE }
+            Purpose::Session { stdin, life, .. } if stdin.needs_backpressure() => {
+                if life.holder.has_backpressure() { LOW_MEMORY_PAUSE } else { THROTTLE_PAUSE }
             }
             Purpose::Link(link) => link.pause(),
             Purpose::Session { .. } | Purpose::Idle => Duration::ZERO,

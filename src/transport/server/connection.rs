@@ -1,7 +1,7 @@
 //! Authenticates the client of one accepted connection, and handles the requests on its channels.
 //!
-//! russh calls the methods of [`Guest`] from the connection's event loop, so a method that waited
-//! would stall every channel. The methods copy incoming data into a bounded buffer.
+//! russh calls the methods of [`SshHandler`] from the connection's event loop, so a method that
+//! waited would stall every channel. The methods copy incoming data into a bounded buffer.
 //!
 //! Using russh's per-channel queue instead could deadlock. That queue holds both data and window
 //! adjustments, and stalls the connection when full. If `paxos batch` stopped reading to send a
@@ -10,23 +10,23 @@
 //! If the server closes a channel first, russh keeps the channel's state until the connection
 //! closes. To bound that memory, a connection may open only a limited number of channels in total.
 
-use super::channel::{EXIT_OVERFLOW, GuestChannel, Purpose, TRICKLE_WINDOW};
-use super::context::GuestContext;
-use super::dismissal::Sessions;
+use super::channel::{EXIT_OVERFLOW, Purpose, ServerChannel, TRICKLE_WINDOW};
+use super::context::ServerContext;
+use super::dismissal::OpenSessions;
 use super::limits::ConnectionPermit;
 use super::outbound::{shortcut_to, write_output};
 use super::probe::Probe;
-use super::session::{ExecRequest, ExecSession, FarEnds};
+use super::session::{ExecRequest, ExecSession, TransportEnds};
 use super::terminal::{Terminal, to_screen};
 use super::window_reserve::{WindowReserve, is_needed_for};
 use crate::paxos::ballot::NodeId;
 use crate::telemetry::throttle::throttled;
 use crate::tenants::person_name;
 use crate::transport::peers::gossip::GOSSIP_SUBSYSTEM;
-use crate::transport::peers::inbound::{Link, shown};
+use crate::transport::peers::inbound::{Link, loggable};
 use crate::transport::pki::delegation::Delegation;
 use crate::transport::pki::identity::{Principal, Refusal, Trust};
-use crate::transport::pki::live::{Proof, Visitor};
+use crate::transport::pki::live::{ClientLogin, Credential};
 use crate::transport::settings::WINDOW_BYTES;
 use crate::transport::socket::SocketControl;
 use crate::transport::{Lane, RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM, SECOND_RPC_SUBSYSTEM};
@@ -41,38 +41,38 @@ use tokio::sync::SetOnce;
 use tracing::{debug, warn};
 
 /// The russh handler for one accepted connection.
-pub(crate) struct Guest {
-    context: Arc<GuestContext>,
+pub(crate) struct SshHandler {
+    context: Arc<ServerContext>,
     source: SocketAddr,
     permit: ConnectionPermit,
     control: SocketControl,
     /// Set once, when the client has authenticated.
-    known: Arc<SetOnce<Visitor>>,
+    known: Arc<SetOnce<ClientLogin>>,
     principal: Option<Principal>,
     /// The accepted login. It is moved to `known` when russh completes the authentication.
-    visitor: Option<Visitor>,
+    login: Option<ClientLogin>,
     refusals: u32,
-    channels: HashMap<ChannelId, GuestChannel>,
+    channels: HashMap<ChannelId, ServerChannel>,
     channels_opened: u64,
-    pub(super) sessions: Arc<Sessions>,
+    pub(super) sessions: Arc<OpenSessions>,
 }
 
-impl Guest {
+impl SshHandler {
     pub(crate) fn new(
-        context: Arc<GuestContext>,
+        context: Arc<ServerContext>,
         source: SocketAddr,
         permit: ConnectionPermit,
         control: SocketControl,
-        known: Arc<SetOnce<Visitor>>,
-    ) -> Guest {
-        Guest {
+        known: Arc<SetOnce<ClientLogin>>,
+    ) -> SshHandler {
+        SshHandler {
             context,
             source,
             permit,
             control,
             known,
             principal: None,
-            visitor: None,
+            login: None,
             refusals: 0,
             channels: HashMap::new(),
             channels_opened: 0,
@@ -84,7 +84,7 @@ impl Guest {
     fn decide(
         &mut self,
         user: &str,
-        proof: Proof,
+        proof: Credential,
         decision: Result<Principal, Refusal>,
         presented: &str,
         now: SystemTime,
@@ -94,13 +94,13 @@ impl Guest {
                 debug!(source = %self.source, %presented, ?principal, "authenticated");
                 self.principal = Some(principal.clone());
                 let source = self.source.ip();
-                self.visitor = Some(Visitor { proof, source, at: now, principal });
+                self.login = Some(ClientLogin { credential: proof, source, at: now, principal });
                 Auth::Accept
             }
             Err(reason) => {
                 self.refusals += 1;
                 self.context.counters.refuse_login(&reason);
-                let user = shown(user);
+                let user = loggable(user);
                 throttled!(warn, source = %self.source, user, %presented, %reason, "refused");
                 Auth::reject()
             }
@@ -155,7 +155,7 @@ impl Guest {
         opened.output.no_color = channel.no_color;
         opened.output.set_shortcut(shortcut.clone());
         opened.output.set_probe(Probe(session.handle()));
-        let FarEnds { stdin, output, life } = far;
+        let TransportEnds { stdin, output, life } = far;
         if !self.sessions.enter(id, &life, stdin.raw_mode(), session.handle()) {
             return session.channel_failure(id);
         }
@@ -180,7 +180,7 @@ impl Guest {
             self.not_offered("only nodes may open links between nodes");
             return session.channel_failure(id);
         };
-        let idle = |c: &&mut GuestChannel| matches!(c.purpose, Purpose::Idle);
+        let idle = |c: &&mut ServerChannel| matches!(c.purpose, Purpose::Idle);
         let Some(channel) = self.channels.get_mut(&id).filter(idle) else {
             self.not_offered("a second request on one channel");
             return session.channel_failure(id);
@@ -195,7 +195,7 @@ impl Guest {
 
     /// Returns how long to pause socket reads for backpressure: the longest that any channel needs.
     fn pause(&self) -> Duration {
-        self.channels.values().map(GuestChannel::pause).max().unwrap_or_default()
+        self.channels.values().map(ServerChannel::pause).max().unwrap_or_default()
     }
 
     fn take_input(
@@ -224,7 +224,7 @@ impl Guest {
                 session.exit_status_request(id, EXIT_OVERFLOW)?;
                 session.close(id)
             }
-            Purpose::Link(link) => match link.take(data, &self.context) {
+            Purpose::Link(link) => match link.receive(data, &self.context) {
                 Ok(()) => Ok(()),
                 Err(reason) => {
                     self.context.counters.peer_protocol_errors.increment();
@@ -245,7 +245,7 @@ impl Guest {
     }
 }
 
-impl Drop for Guest {
+impl Drop for SshHandler {
     fn drop(&mut self) {
         self.sessions.close();
         if self.principal.is_none() {
@@ -264,7 +264,7 @@ impl Drop for Guest {
     }
 }
 
-impl Handler for Guest {
+impl Handler for SshHandler {
     type Error = russh::Error;
 
     async fn auth_publickey(
@@ -273,7 +273,7 @@ impl Handler for Guest {
         key: VerifiedPublicKey<'_>,
     ) -> Result<Auth, russh::Error> {
         let (trust, now) = (self.context.trust.load(), SystemTime::now());
-        let proof = Proof::Key(key.public_key.clone());
+        let proof = Credential::Key(key.public_key.clone());
         let decision = proof.verify(&trust, self.source.ip(), now);
         if let Ok(Principal::Node { id }) = decision {
             self.warn_if_overdue(&trust, id, now);
@@ -289,11 +289,11 @@ impl Handler for Guest {
     ) -> Result<Auth, russh::Error> {
         let trust = self.context.trust.load();
         let now = SystemTime::now();
-        let proof = Proof::Certificate(Box::new(certificate.clone()));
+        let proof = Credential::Certificate(Box::new(certificate.clone()));
         let decision = proof.verify(&trust, self.source.ip(), now);
         let presented = format!(
             "certificate {:?} serial {} for key {} by CA {}",
-            shown(certificate.key_id()),
+            loggable(certificate.key_id()),
             certificate.serial(),
             certificate.public_key().fingerprint(HashAlg::Sha256),
             certificate.signature_key().fingerprint(HashAlg::Sha256),
@@ -311,12 +311,12 @@ impl Handler for Guest {
             return session.disconnect(Disconnect::TooManyConnections, &reason, "");
         }
         user.inspect(|user| self.control.hold_for(user, &self.context.holdings));
-        if let Some(visitor) = self.visitor.take() {
-            if let Some(name) = self.context.trust.load().member(&visitor.principal) {
+        if let Some(login) = self.login.take() {
+            if let Some(name) = self.context.trust.load().member(&login.principal) {
                 self.control.count(self.context.counters.labelled.traffic(name));
             }
             // This cannot fail, because a connection authenticates only once.
-            let _known = self.known.set(visitor);
+            let _known = self.known.set(login);
         }
         self.context.counters.authenticated.increment();
         Ok(())
@@ -346,7 +346,7 @@ impl Handler for Guest {
         let (_unused, write) = channel.split();
         let (write, purpose) = (Some(write), Purpose::Idle);
         let channel =
-            GuestChannel { write, terminal: None, no_color: false, granted: None, purpose };
+            ServerChannel { write, terminal: None, no_color: false, granted: None, purpose };
         self.channels.insert(id, channel);
         reply.accept().await;
         Ok(())
@@ -384,7 +384,7 @@ impl Handler for Guest {
         session: &mut Session,
     ) -> Result<(), russh::Error> {
         self.take_input(id, data, session)?;
-        self.control.brake(self.pause());
+        self.control.throttle(self.pause());
         Ok(())
     }
 
@@ -414,7 +414,7 @@ impl Handler for Guest {
         session: &mut Session,
     ) -> Result<(), russh::Error> {
         let Some(channel) = self.channels.get_mut(&id) else { return session.channel_failure(id) };
-        channel.terminal = Some(Terminal::new(shown(term), (columns, rows), modes));
+        channel.terminal = Some(Terminal::new(loggable(term), (columns, rows), modes));
         session.channel_success(id)
     }
 
@@ -465,7 +465,7 @@ impl Handler for Guest {
         {
             return self.start_session(id, ExecRequest::Subsystem(name.to_string()), session);
         }
-        self.not_offered(&format!("the subsystem \"{}\"", shown(name)));
+        self.not_offered(&format!("the subsystem \"{}\"", loggable(name)));
         session.channel_failure(id)
     }
 
@@ -480,7 +480,7 @@ impl Handler for Guest {
             && let Purpose::Session { life, .. } = &channel.purpose
             && stops
         {
-            life.unwant();
+            life.interrupt();
         }
         Ok(())
     }
@@ -546,7 +546,7 @@ impl Handler for Guest {
         reply: ChannelOpenHandle,
         _session: &mut Session,
     ) -> Result<(), russh::Error> {
-        self.not_offered(&format!("forwarding to {}:{port}", shown(host)));
+        self.not_offered(&format!("forwarding to {}:{port}", loggable(host)));
         reply.reject(ChannelOpenFailure::AdministrativelyProhibited).await;
         Ok(())
     }
@@ -573,7 +573,7 @@ impl Handler for Guest {
         reply: ChannelOpenHandle,
         _session: &mut Session,
     ) -> Result<(), russh::Error> {
-        self.not_offered(&format!("forwarding to the socket {}", shown(path)));
+        self.not_offered(&format!("forwarding to the socket {}", loggable(path)));
         reply.reject(ChannelOpenFailure::AdministrativelyProhibited).await;
         Ok(())
     }

@@ -11,7 +11,7 @@ use crate::transport::settings::Settings;
 use arc_swap::ArcSwap;
 use std::sync::{Arc, OnceLock};
 
-pub(crate) struct GuestContext {
+pub(crate) struct ServerContext {
     pub(crate) local: LocalNode,
     pub(crate) settings: Arc<ArcSwap<Settings>>,
     pub(crate) trust: Arc<LiveTrust>,

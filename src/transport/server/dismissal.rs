@@ -6,7 +6,7 @@
 //! error message. The connection stays open briefly for this purpose, but serves no further
 //! requests.
 
-use super::session::Life;
+use super::session::Lifecycle;
 use super::stdin::RawMode;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::render_failure;
@@ -25,7 +25,7 @@ const RESET_SCREEN: &[u8] = b"\x1b[0m\x1b[?1049l";
 
 struct Open {
     id: ChannelId,
-    life: Life,
+    life: Lifecycle,
     mode: RawMode,
 }
 
@@ -38,16 +38,22 @@ struct State {
 
 /// The sessions of one connection.
 #[derive(Default)]
-pub(super) struct Sessions(Mutex<State>);
+pub(super) struct OpenSessions(Mutex<State>);
 
-impl Sessions {
+impl OpenSessions {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().expect("no holder of this lock panics")
     }
 
     /// Registers a session. Returns `false` if the connection's sessions have already been closed,
     /// in which case the new session must not start.
-    pub(super) fn enter(&self, id: ChannelId, life: &Life, mode: RawMode, handle: Handle) -> bool {
+    pub(super) fn enter(
+        &self,
+        id: ChannelId,
+        life: &Lifecycle,
+        mode: RawMode,
+        handle: Handle,
+    ) -> bool {
         let mut state = self.lock();
         state.open.retain(|open| !open.life.is_closed());
         state.open.push(Open { id, life: life.clone(), mode });

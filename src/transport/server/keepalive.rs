@@ -22,7 +22,7 @@ const PROBES_MAX: u32 = 127;
 /// Makes the kernel close the connection if the client is unresponsive for
 /// [`Settings::client_silence_max`]. A client is unresponsive if its host acknowledges no packets,
 /// or if it stops reading while data is waiting for it.
-pub(super) fn demand(socket: &impl AsFd, settings: &Settings) -> io::Result<()> {
+pub(super) fn configure(socket: &impl AsFd, settings: &Settings) -> io::Result<()> {
     let every = settings.client_keepalive.max(SECOND);
     let silence = settings.client_silence_max.max(every * 2);
     let times = silence.as_secs() / every.as_secs() - 1;
@@ -50,7 +50,7 @@ mod tests {
     fn all_keepalive_options_are_set() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        demand(&socket, &Settings::default()).unwrap();
+        configure(&socket, &Settings::default()).unwrap();
         assert!(sockopt::socket_keepalive(&socket).unwrap());
         assert_eq!(sockopt::tcp_keepidle(&socket).unwrap(), Duration::from_secs(15));
         assert_eq!(sockopt::tcp_keepintvl(&socket).unwrap(), Duration::from_secs(15));
@@ -69,7 +69,7 @@ mod tests {
                 client_silence_max: Duration::from_secs(silence.into()),
                 ..Settings::default()
             };
-            demand(&socket, &settings).unwrap();
+            configure(&socket, &settings).unwrap();
             assert!(sockopt::socket_keepalive(&socket).unwrap());
             #[cfg(target_os = "linux")]
             assert_eq!(sockopt::tcp_user_timeout(&socket).unwrap(), silence * 1000);

@@ -30,7 +30,7 @@ const IPV6_SOURCE_MASK: u128 = !0 << 64;
 
 /// The file descriptors reserved for the log, the store, connections to peers, the local socket,
 /// and sending errors to rejected clients.
-const FILES_KEPT: u64 = 128;
+const FILES_RESERVED: u64 = 128;
 
 /// How many extra connections a full node lets authenticate. This is the only way to find out
 /// whether a new client is entitled to evict another user's connection.
@@ -40,7 +40,7 @@ const SPARE_LOGINS_MAX: usize = 16;
 /// descriptors, it could not even accept further clients in order to reject them. They would wait
 /// in the kernel's accept queue and get no error.
 pub(super) fn connections_possible() -> usize {
-    let connections = |files: u64| files.saturating_sub(FILES_KEPT).max(files / 2);
+    let connections = |files: u64| files.saturating_sub(FILES_RESERVED).max(files / 2);
     let files = getrlimit(rustix::process::Resource::Nofile).current;
     files.map_or(usize::MAX, |files| usize::try_from(connections(files)).unwrap_or(usize::MAX))
 }
@@ -62,12 +62,12 @@ struct AdmissionState {
     next: u64,
     connections: usize,
     /// The unauthenticated connections, in order of arrival.
-    strangers: BTreeMap<u64, Stranger>,
+    pending: BTreeMap<u64, PendingLogin>,
     per_source: HashMap<IpAddr, usize>,
 }
 
 #[derive(Debug)]
-struct Stranger {
+struct PendingLogin {
     source: IpAddr,
     cut: CancellationToken,
 }
@@ -90,7 +90,7 @@ pub(crate) enum Entry {
     Full,
     /// The connection is admitted. `cut` is the number of unauthenticated connections that were
     /// evicted to make space for it.
-    ConnectionPermit { permit: ConnectionPermit, cut: usize },
+    Admitted { permit: ConnectionPermit, cut: usize },
 }
 
 impl Admission {
@@ -115,10 +115,10 @@ impl Admission {
         let mut state = self.lock();
         let mut cut = 0;
         if state.per_source.get(&source).is_some_and(|count| *count >= per_source_max) {
-            cut += state.cut_oldest(|stranger| stranger.source == source);
+            cut += state.evict_oldest(|login| login.source == source);
         }
-        if state.strangers.len() >= limits.unauthenticated_max {
-            cut += state.cut_oldest(|_| true);
+        if state.pending.len() >= limits.unauthenticated_max {
+            cut += state.evict_oldest(|_| true);
         }
         let most = self.connections_max();
         let is_spare = state.connections >= most;
@@ -129,10 +129,10 @@ impl Admission {
         state.next += 1;
         let number = state.next;
         let token = CancellationToken::new();
-        state.strangers.insert(number, Stranger { source, cut: token.clone() });
+        state.pending.insert(number, PendingLogin { source, cut: token.clone() });
         *state.per_source.entry(source).or_default() += 1;
         drop(state);
-        Entry::ConnectionPermit {
+        Entry::Admitted {
             permit: ConnectionPermit {
                 admission: self.clone(),
                 number,
@@ -147,29 +147,29 @@ impl Admission {
     /// Returns the total number of connections and the number of unauthenticated connections.
     pub(crate) fn counts(&self) -> (usize, usize) {
         let state = self.lock();
-        (state.connections, state.strangers.len())
+        (state.connections, state.pending.len())
     }
 }
 
 impl AdmissionState {
-    fn cut_oldest(&mut self, eligible: impl Fn(&Stranger) -> bool) -> usize {
-        let oldest = self.strangers.iter().find(|(_, stranger)| eligible(stranger));
+    fn evict_oldest(&mut self, eligible: impl Fn(&PendingLogin) -> bool) -> usize {
+        let oldest = self.pending.iter().find(|(_, login)| eligible(login));
         let Some(number) = oldest.map(|(number, _)| *number) else { return 0 };
-        if let Some(stranger) = self.forget(number) {
-            stranger.cut.cancel();
+        if let Some(login) = self.forget(number) {
+            login.cut.cancel();
         }
         1
     }
 
-    fn forget(&mut self, number: u64) -> Option<Stranger> {
-        let stranger = self.strangers.remove(&number)?;
-        if let Some(count) = self.per_source.get_mut(&stranger.source) {
+    fn forget(&mut self, number: u64) -> Option<PendingLogin> {
+        let login = self.pending.remove(&number)?;
+        if let Some(count) = self.per_source.get_mut(&login.source) {
             *count -= 1;
             if *count == 0 {
-                self.per_source.remove(&stranger.source);
+                self.per_source.remove(&login.source);
             }
         }
-        Some(stranger)
+        Some(login)
     }
 }
 
@@ -185,12 +185,12 @@ impl ConnectionPermit {
         let (most, mut state) = (self.admission.connections_max(), self.admission.lock());
         state.forget(self.number);
         let (users, tenant) = (&self.admission.users, Tenant::named(user.unwrap_or_default()));
-        let is_over = self.is_spare && state.connections - state.strangers.len() > most;
+        let is_over = self.is_spare && state.connections - state.pending.len() > most;
         if is_over && !users.evict_for(&tenant) {
             Activity::of(&tenant).refused(Resource::Connections);
             return Err(full_message(most));
         }
-        self.loan = user.and_then(|_| users.try_take(&tenant, control.cutter()));
+        self.loan = user.and_then(|_| users.try_take(&tenant, control.abort_token()));
         Ok(())
     }
 
@@ -248,13 +248,13 @@ mod tests {
 
     fn enter(admission: &Arc<Admission>, from: IpAddr) -> (ConnectionPermit, usize) {
         match admission.enter(from) {
-            Entry::ConnectionPermit { permit, cut } => (permit, cut),
+            Entry::Admitted { permit, cut } => (permit, cut),
             Entry::Full => panic!("full"),
         }
     }
 
     #[test]
-    fn the_oldest_stranger_goes_first() {
+    fn the_oldest_pending_login_is_evicted_first() {
         let admission = admission(2, 10, 100);
         let (first, _) = enter(&admission, address(1));
         let (second, _) = enter(&admission, address(2));
@@ -279,11 +279,11 @@ mod tests {
         let admission = admission(1, 1, 2);
         let (mut known, _) = enter(&admission, address(1));
         known.authenticated(Some("alice"), &SocketControl::default()).unwrap();
-        let (stranger, cut) = enter(&admission, address(1));
+        let (login, cut) = enter(&admission, address(1));
         assert_eq!(cut, 0);
         assert_eq!(admission.counts(), (2, 1));
         assert!(matches!(admission.enter(address(2)), Entry::Full));
-        drop(stranger);
+        drop(login);
         drop(known);
         assert_eq!(admission.counts(), (0, 0));
         assert!(admission.lock().per_source.is_empty());

@@ -25,7 +25,7 @@ mod terminal;
 mod tickets;
 mod window_reserve;
 
-use super::call_backs::{Call, CallBacks};
+use super::call_backs::{CallBacks, OutgoingCallBack};
 use super::client_threads::ClientThreads;
 use super::counters::Counters;
 use super::settings::{Settings, VERSION_LINE};
@@ -38,15 +38,15 @@ use crate::telemetry::watchdog::{Beat, Watchdog, Watched, Work};
 use crate::tenants::buffers::BufferBudget;
 use crate::transport::peers::gossip::GossipArrival;
 use crate::transport::pki::identity::NodeKeys;
-use crate::transport::pki::live::{Changes, LiveTrust, Visitor};
+use crate::transport::pki::live::{Changes, ClientLogin, LiveTrust};
 use crate::transport::processes::Processes;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use connection::Guest;
-use context::GuestContext;
+use connection::SshHandler;
+use context::ServerContext;
 pub(crate) use limits::source_of;
 use limits::{Admission, ConnectionPermit, Entry, connections_possible};
-use overload::Farewell;
+use overload::Rejector;
 use rustix::io::Errno;
 use rustix::net::sockopt::set_ipv6_v6only;
 use session::ExecSession;
@@ -207,10 +207,10 @@ pub struct Server {
 }
 
 struct Shared {
-    context: Arc<GuestContext>,
+    context: Arc<ServerContext>,
     keys: Arc<ArcSwap<NodeKeys>>,
     admission: Arc<Admission>,
-    farewell: Farewell,
+    rejector: Rejector,
     /// The threads that serve clients. If unset, the runtime that accepts a connection serves it.
     threads: OnceLock<Arc<ClientThreads>>,
 }
@@ -232,7 +232,7 @@ impl Server {
             match listen_on(*address, shared) {
                 Ok(listener) => listeners.push(listener),
                 // The host has no IPv6, so the IPv4 wildcard listener covers all its addresses.
-                Err(error) if shared && knows_no_ipv6(&error) => {
+                Err(error) if shared && lacks_ipv6(&error) => {
                     info!(%address, "this host has no IPv6");
                 }
                 Err(source) => return Err(BindError::Bind { address: *address, source }),
@@ -251,7 +251,7 @@ impl Server {
         let settings = Arc::new(ArcSwap::from_pointee(settings));
         let admission = Admission::new(Arc::clone(&settings), possible);
         let (holdings, call_backs, processes) = Default::default();
-        let context = GuestContext {
+        let context = ServerContext {
             local,
             settings,
             trust,
@@ -262,8 +262,8 @@ impl Server {
             call_backs,
             processes,
         };
-        let (farewell, threads) = (Farewell::default(), OnceLock::new());
-        let shared = Shared { context: Arc::new(context), keys, admission, farewell, threads };
+        let (rejector, threads) = (Rejector::default(), OnceLock::new());
+        let shared = Shared { context: Arc::new(context), keys, admission, rejector, threads };
         Ok(Server { listeners, shared: Arc::new(shared), watchdog })
     }
 
@@ -329,7 +329,7 @@ fn listen_on(address: SocketAddr, leaves_ipv4: bool) -> io::Result<TcpListener> 
 }
 
 /// Returns whether `error` means that the kernel does not support IPv6.
-fn knows_no_ipv6(error: &io::Error) -> bool {
+fn lacks_ipv6(error: &io::Error) -> bool {
     error.raw_os_error() == Some(Errno::AFNOSUPPORT.raw_os_error())
 }
 
@@ -387,9 +387,9 @@ fn admit(
             counters.connections_refused.increment();
             let limit = shared.admission.connections_max();
             throttled!(warn, %source, limit, "connection closed: as many as allowed are open");
-            shared.farewell.send(stream, VERSION_LINE, &limits::full_message(limit));
+            shared.rejector.send(stream, VERSION_LINE, &limits::full_message(limit));
         }
-        Entry::ConnectionPermit { permit, cut } => {
+        Entry::Admitted { permit, cut } => {
             if cut > 0 {
                 counters.unauthenticated_cut.add(cut as u64);
                 throttled!(
@@ -428,7 +428,7 @@ async fn serve_on<F: Future<Output = ()> + Send>(
 fn prepare(stream: &TcpStream, settings: &Settings) -> io::Result<()> {
     stream.set_nodelay(true)?;
     // If these options are not supported, the system's default timeouts apply.
-    if let Err(error) = keepalive::demand(stream, settings) {
+    if let Err(error) = keepalive::configure(stream, settings) {
         debug!(%error, "the system sends no keepalives of this kind");
     }
     Ok(())
@@ -441,10 +441,10 @@ async fn serve_calls(shared: Arc<Shared>, stop: CancellationToken) {
     let _set_already = call_backs.server.set(sender);
     while let Some(Some(call)) = stop.run_until_cancelled(calls.recv()).await {
         while connections.try_join_next().is_some() {}
-        let Call { stream, peer, runtime, unfinished } = call;
+        let OutgoingCallBack { stream, peer, runtime, unfinished } = call;
         match shared.admission.enter(peer.ip()) {
             Entry::Full => shared.context.counters.connections_refused.increment(),
-            Entry::ConnectionPermit { permit, cut } => {
+            Entry::Admitted { permit, cut } => {
                 shared.context.counters.unauthenticated_cut.add(cut as u64);
                 let (shared, stop, call) = (shared.clone(), stop.clone(), Some(unfinished));
                 connections.spawn_on(serve(stream, peer, permit, call, shared, stop), &runtime);
@@ -503,14 +503,14 @@ async fn serve(
     let control = SocketControl::default();
     let socket = Socket::new(stream, WRITE_BEHIND_BYTES, control.clone());
     let changes = context.trust.changes();
-    let visitor = Arc::new(SetOnce::new());
-    let crowded_out = permit.cut();
-    let guest = Guest::new(context.clone(), source, permit, control.clone(), visitor.clone());
-    let sessions = Arc::clone(&guest.sessions);
+    let login = Arc::new(SetOnce::new());
+    let evicted = permit.cut();
+    let handler = SshHandler::new(context.clone(), source, permit, control.clone(), login.clone());
+    let sessions = Arc::clone(&handler.sessions);
 
     let connection = async {
         let session = tokio::select! {
-            session = russh::server::run_stream(config, socket, guest) => session?,
+            session = russh::server::run_stream(config, socket, handler) => session?,
             // The client has not sent its SSH version yet, so no disconnect message is needed.
             () = stop.cancelled() => return Ok(()),
         };
@@ -525,19 +525,19 @@ async fn serve(
     tokio::pin!(connection);
     let ended = tokio::select! {
         ended = &mut connection => ended,
-        why = disowned(context, &visitor, changes) => {
+        why = untrusted(context, &login, changes) => {
             context.counters.disowned.increment();
             warn!(%source, why, "connection closed: the other end is no longer trusted");
             sessions.dismiss(&why).await;
-            control.cut();
+            control.abort();
             connection.await
         }
-        why = stranger_must_go(&settings, call, &crowded_out, &visitor) => {
+        why = until_login_aborted(&settings, call, &evicted, &login) => {
             if why == TOO_SLOW {
                 context.counters.unauthenticated_cut.increment();
             }
             throttled!(info, %source, why, "unauthenticated connection cut");
-            control.cut();
+            control.abort();
             connection.await
         }
     };
@@ -563,7 +563,7 @@ async fn close_gracefully(
         Ok(ended) => ended,
         Err(_) => {
             // The client did not close in time. Force an I/O error, so that the session ends now.
-            control.cut();
+            control.abort();
             session.await
         }
     }
@@ -571,28 +571,32 @@ async fn close_gracefully(
 
 const TOO_SLOW: &str = "it did not authenticate in time";
 
-async fn stranger_must_go(
+async fn until_login_aborted(
     settings: &Settings,
     call: Option<OwnedSemaphorePermit>,
-    crowded_out: &CancellationToken,
-    visitor: &SetOnce<Visitor>,
+    evicted: &CancellationToken,
+    login: &SetOnce<ClientLogin>,
 ) -> &'static str {
     let grace = if call.is_some() { settings.dial_timeout } else { settings.login_grace };
     tokio::select! {
         // The client has authenticated.
-        _visitor = visitor.wait() => drop(call),
+        _login = login.wait() => drop(call),
         () = tokio::time::sleep(grace) => return TOO_SLOW,
-        () = crowded_out.cancelled() => return "there were too many",
+        () = evicted.cancelled() => return "there were too many",
     }
     std::future::pending().await
 }
 
 /// Waits until this node stops trusting an authenticated client, and returns the reason.
-async fn disowned(context: &GuestContext, visitor: &SetOnce<Visitor>, changes: Changes) -> String {
-    let visitor = visitor.wait().await;
+async fn untrusted(
+    context: &ServerContext,
+    login: &SetOnce<ClientLogin>,
+    changes: Changes,
+) -> String {
+    let login = login.wait().await;
     let why = tokio::select! {
-        why = context.trust.until_disowned(changes, visitor) => why,
-        why = visitor.until_expired() => why,
+        why = context.trust.until_untrusted(changes, login) => why,
+        why = login.until_expired() => why,
     };
-    format!("{}: {why}", visitor.principal.tenant_name())
+    format!("{}: {why}", login.principal.tenant_name())
 }

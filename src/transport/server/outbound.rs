@@ -1,6 +1,6 @@
 //! Writes a session's output to its SSH channel.
 
-use super::session::{EXIT_UNFINISHED, Life, OutputEvent};
+use super::session::{EXIT_UNFINISHED, Lifecycle, OutputEvent};
 use super::window_reserve::WindowReserve;
 use crate::tenants::buffers::ConnectionBudget;
 use crate::transport::shortcut::{Shortcut, next_queued};
@@ -41,7 +41,7 @@ pub(super) async fn write_output(
     shortcut: Option<Arc<Shortcut>>,
     mut reserve: Option<WindowReserve>,
     mut queue: mpsc::Receiver<OutputEvent>,
-    life: Life,
+    life: Lifecycle,
     show: fn(Bytes) -> Bytes,
 ) {
     let shortcut = shortcut.as_deref();

@@ -28,15 +28,15 @@ const PADDING_BYTES_MIN: usize = 4;
 
 /// Sends disconnect messages to clients that exceed the connection limit.
 #[derive(Debug, Clone)]
-pub(crate) struct Farewell(Arc<Semaphore>);
+pub(crate) struct Rejector(Arc<Semaphore>);
 
-impl Default for Farewell {
-    fn default() -> Farewell {
-        Farewell(Arc::new(Semaphore::new(AT_ONCE_MAX)))
+impl Default for Rejector {
+    fn default() -> Rejector {
+        Rejector(Arc::new(Semaphore::new(AT_ONCE_MAX)))
     }
 }
 
-impl Farewell {
+impl Rejector {
     /// Sends the reason, and closes the connection once the client has read it.
     pub(crate) fn send(&self, stream: TcpStream, version: &str, reason: &str) {
         let Ok(permit) = Arc::clone(&self.0).try_acquire_owned() else { return };

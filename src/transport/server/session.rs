@@ -90,7 +90,7 @@ pub enum OutputEvent {
 #[derive(Debug, Clone)]
 pub struct Output {
     queue: mpsc::Sender<OutputEvent>,
-    life: Life,
+    life: Lifecycle,
     shortcut: Option<Arc<Shortcut>>,
     /// Checks that the SSH client is responsive. `None` for the local socket.
     probe: Option<Probe>,
@@ -121,7 +121,7 @@ impl Output {
     /// Waits until the client disconnects or sends a stop signal (INT, TERM, HUP or QUIT). Output
     /// can still be sent after a signal.
     pub async fn gone(&self) {
-        self.life.unwanted.cancelled().await;
+        self.life.interrupted.cancelled().await;
     }
 
     /// Aborts a session on a local socket, discarding queued output.
@@ -228,23 +228,23 @@ impl Echo {
 
 /// Tracks whether a session has been closed or interrupted.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Life {
+pub(crate) struct Lifecycle {
     /// Cancelled when no more output can be sent.
     closed: CancellationToken,
     /// Cancelled when the client sends a stop signal or the session closes.
-    unwanted: CancellationToken,
+    interrupted: CancellationToken,
     /// The memory budget of the session's connection.
     pub(super) holder: ConnectionBudget,
 }
 
-impl Life {
+impl Lifecycle {
     pub(crate) fn close(&self) {
         self.closed.cancel();
-        self.unwanted.cancel();
+        self.interrupted.cancel();
     }
 
-    pub(super) fn unwant(&self) {
-        self.unwanted.cancel();
+    pub(super) fn interrupt(&self) {
+        self.interrupted.cancel();
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -259,10 +259,10 @@ impl Life {
 /// The side of a session's streams that the transport holds. The transport feeds the client's input
 /// into `stdin`, and sends the events from `output` to the client.
 #[derive(Debug)]
-pub(crate) struct FarEnds {
+pub(crate) struct TransportEnds {
     pub(crate) stdin: StdinFeed,
     pub(crate) output: mpsc::Receiver<OutputEvent>,
-    pub(crate) life: Life,
+    pub(crate) life: Lifecycle,
 }
 
 impl ExecSession {
@@ -272,14 +272,14 @@ impl ExecSession {
         request: ExecRequest,
         pty: Option<Pty>,
         holder: ConnectionBudget,
-    ) -> (ExecSession, FarEnds) {
+    ) -> (ExecSession, TransportEnds) {
         let (feed, stdin) = stdin(&holder);
         let (queue, output) = mpsc::channel(OUTPUT_CHUNKS_MAX);
-        let life = Life { holder, ..Life::default() };
+        let life = Lifecycle { holder, ..Lifecycle::default() };
         let near =
             Output { queue, life: life.clone(), shortcut: None, probe: None, no_color: false };
         let session = ExecSession { principal, source, request, pty, stdin, output: near };
-        (session, FarEnds { stdin: feed, output, life })
+        (session, TransportEnds { stdin: feed, output, life })
     }
 
     /// Creates a *detached* session, which has no SSH connection. The local socket and tests use
@@ -307,7 +307,7 @@ impl ExecSession {
 /// The client's side of a detached session. Dropping it disconnects the client.
 #[derive(Debug)]
 pub struct Attachment {
-    far: FarEnds,
+    far: TransportEnds,
 }
 
 impl Attachment {
@@ -315,7 +315,7 @@ impl Attachment {
     /// concurrently. Doing one after the other can deadlock. For example, the caller may wait to
     /// send input while the handler waits for its output to be read.
     pub fn streams(&mut self) -> (AttachedInput<'_>, AttachedOutput<'_>) {
-        let FarEnds { stdin, output, life } = &mut self.far;
+        let TransportEnds { stdin, output, life } = &mut self.far;
         (AttachedInput { far: (stdin, life) }, AttachedOutput { far: output })
     }
 
@@ -331,7 +331,7 @@ impl Attachment {
 
     /// Asks the session to stop, as a signal does.
     pub fn interrupt(&self) {
-        self.far.life.unwant();
+        self.far.life.interrupt();
     }
 
     /// Returns the next output event. [`OutputEvent::Exit`] is the last one.
@@ -343,7 +343,7 @@ impl Attachment {
 /// The input of a detached session.
 #[derive(Debug)]
 pub struct AttachedInput<'a> {
-    far: (&'a StdinFeed, &'a Life),
+    far: (&'a StdinFeed, &'a Lifecycle),
 }
 
 /// The output of a detached session.
@@ -357,15 +357,15 @@ impl AttachedInput<'_> {
     pub async fn push(&self, chunk: &[u8]) {
         let (stdin, _) = self.far;
         for part in chunk.chunks(STDIN_HIGH_WATER_BYTES) {
-            stdin.unclogged().await;
+            stdin.wait_for_capacity().await;
             let pushed = stdin.push(part);
             assert!(pushed.is_ok(), "two marks of input are less than the maximum");
         }
     }
 
     /// Waits until at most `bytes` bytes of input are unread.
-    pub(crate) async fn taken_but(&self, bytes: usize) {
-        self.far.0.taken_but(bytes).await;
+    pub(crate) async fn drained_to(&self, bytes: usize) {
+        self.far.0.drained_to(bytes).await;
     }
 
     /// Waits until [`Output::cut_off`] is called.
@@ -380,7 +380,7 @@ impl AttachedInput<'_> {
 
     /// Asks the session to stop. See [`Attachment::interrupt`].
     pub fn interrupt(&self) {
-        self.far.1.unwant();
+        self.far.1.interrupt();
     }
 }
 
@@ -420,23 +420,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn input_that_nobody_reads_clogs_then_overflows() {
+    async fn unread_input_causes_backpressure_then_overflows() {
         let (session, far) = session();
         let feed = &far.far.stdin;
         assert_eq!(feed.push(&vec![0; STDIN_HIGH_WATER_BYTES]), Ok(()));
-        assert!(!feed.is_clogged());
+        assert!(!feed.needs_backpressure());
         assert_eq!(feed.push(b"x"), Ok(()));
-        assert!(feed.is_clogged());
+        assert!(feed.needs_backpressure());
         let rest = vec![0; STDIN_BYTES_MAX - STDIN_HIGH_WATER_BYTES - 1];
         assert_eq!(feed.push(&rest), Ok(()));
         assert_eq!(feed.push(b"y"), Err(StdinOverflow));
         drop(session.stdin);
         assert_eq!(feed.push(b"z"), Ok(()), "what nobody reads is thrown away");
-        assert!(!feed.is_clogged());
+        assert!(!feed.needs_backpressure());
     }
 
     #[tokio::test]
-    async fn a_giver_waits_for_a_slow_reader() {
+    async fn a_sender_waits_for_a_slow_reader() {
         let (mut session, far) = session();
         let size = STDIN_HIGH_WATER_BYTES * 20;
         let giving = tokio::spawn(async move {

@@ -1,6 +1,6 @@
 //! A session's standard input: a bounded buffer that applies backpressure to the client.
 
-use super::session::Life;
+use super::session::Lifecycle;
 use crate::tenants::buffers::{ConnectionBudget, Reservation};
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -30,12 +30,12 @@ const CHUNK_OVERHEAD_BYTES: usize = 64;
 const CLOSE_AFTER_EOF: Duration = Duration::from_millis(3);
 
 #[derive(Debug, Default)]
-struct Inflow {
+struct InputBuffer {
     chunks: VecDeque<Bytes>,
     bytes: usize,
     ended: bool,
     /// Whether the reader has been dropped, in which case further input is discarded.
-    unread: bool,
+    reader_dropped: bool,
     /// See [`Stdin::set_raw`].
     is_raw: bool,
     /// See [`Stdin::divert`].
@@ -55,26 +55,26 @@ impl std::fmt::Debug for Sink {
 }
 
 #[derive(Debug, Default)]
-struct InflowShared {
-    inflow: Mutex<Inflow>,
+struct SharedInput {
+    buffer: Mutex<InputBuffer>,
     arrived: Notify,
     /// Notified when the reader consumes input or is dropped.
     taken: Notify,
-    /// A copy of `Inflow::bytes` that can be read without the lock.
+    /// A copy of `InputBuffer::bytes` that can be read without the lock.
     waiting: AtomicUsize,
 }
 
-impl InflowShared {
-    fn lock(&self) -> std::sync::MutexGuard<'_, Inflow> {
+impl SharedInput {
+    fn lock(&self) -> std::sync::MutexGuard<'_, InputBuffer> {
         // The callback of `Stdin::divert` runs under this lock. Ignore poisoning, so that a panic
         // in the callback affects only its own connection.
-        self.inflow.lock().unwrap_or_else(PoisonError::into_inner)
+        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Updates `waiting` and the memory accounting. Call this after every change to the buffer.
-    fn count(&self, inflow: &mut Inflow) {
-        self.waiting.store(inflow.bytes, Ordering::Relaxed);
-        inflow.held.set(inflow.bytes + inflow.chunks.len() * CHUNK_OVERHEAD_BYTES);
+    fn count(&self, buffer: &mut InputBuffer) {
+        self.waiting.store(buffer.bytes, Ordering::Relaxed);
+        buffer.held.set(buffer.bytes + buffer.chunks.len() * CHUNK_OVERHEAD_BYTES);
     }
 
     fn end(&self) {
@@ -85,7 +85,7 @@ impl InflowShared {
 
 /// Reads the client's input. Once this is dropped, further input is discarded.
 #[derive(Debug)]
-pub struct Stdin(Arc<InflowShared>);
+pub struct Stdin(Arc<SharedInput>);
 
 impl Stdin {
     /// Returns the next chunk, or `None` at EOF or after the client disconnects. This method is
@@ -94,14 +94,14 @@ impl Stdin {
         loop {
             let arrived = self.0.arrived.notified();
             {
-                let mut inflow = self.0.lock();
-                if let Some(chunk) = inflow.chunks.pop_front() {
-                    inflow.bytes -= chunk.len();
-                    self.0.count(&mut inflow);
+                let mut buffer = self.0.lock();
+                if let Some(chunk) = buffer.chunks.pop_front() {
+                    buffer.bytes -= chunk.len();
+                    self.0.count(&mut buffer);
                     self.0.taken.notify_one();
                     return Some(chunk);
                 }
-                if inflow.ended {
+                if buffer.ended {
                     return None;
                 }
             }
@@ -132,19 +132,19 @@ impl Stdin {
     /// Passes buffered input to the sink. Returns `true` if the input has reached EOF and has been
     /// fully consumed.
     pub(crate) fn resume(&self) -> bool {
-        let inflow = &mut *self.0.lock();
-        while let (Some(Sink(sink)), Some(chunk)) = (&mut inflow.sink, inflow.chunks.front_mut()) {
+        let buffer = &mut *self.0.lock();
+        while let (Some(Sink(sink)), Some(chunk)) = (&mut buffer.sink, buffer.chunks.front_mut()) {
             let taken = sink(chunk);
             *chunk = chunk.slice(taken..);
-            let is_taken = inflow.chunks.pop_front_if(|chunk| chunk.is_empty()).is_some();
-            inflow.bytes -= taken;
-            self.0.count(inflow);
+            let is_taken = buffer.chunks.pop_front_if(|chunk| chunk.is_empty()).is_some();
+            buffer.bytes -= taken;
+            self.0.count(buffer);
             self.0.taken.notify_one();
             if !is_taken {
                 break;
             }
         }
-        inflow.ended && inflow.chunks.is_empty()
+        buffer.ended && buffer.chunks.is_empty()
     }
 
     /// Waits until EOF, or until input is buffered because the sink did not consume it. This method
@@ -156,12 +156,12 @@ impl Stdin {
 
 impl Drop for Stdin {
     fn drop(&mut self) {
-        let mut inflow = self.0.lock();
-        inflow.unread = true;
-        inflow.sink = None;
-        inflow.chunks.clear();
-        inflow.bytes = 0;
-        self.0.count(&mut inflow);
+        let mut buffer = self.0.lock();
+        buffer.reader_dropped = true;
+        buffer.sink = None;
+        buffer.chunks.clear();
+        buffer.bytes = 0;
+        self.0.count(&mut buffer);
         self.0.taken.notify_one();
     }
 }
@@ -172,29 +172,29 @@ pub(crate) struct StdinOverflow;
 
 /// The sending end of a [`Stdin`].
 #[derive(Debug)]
-pub(crate) struct StdinFeed(Arc<InflowShared>);
+pub(crate) struct StdinFeed(Arc<SharedInput>);
 
 impl StdinFeed {
     pub(crate) fn push(&self, mut chunk: &[u8]) -> Result<(), StdinOverflow> {
-        let mut inflow = self.0.lock();
-        if inflow.unread || inflow.ended || chunk.is_empty() {
+        let mut buffer = self.0.lock();
+        if buffer.reader_dropped || buffer.ended || chunk.is_empty() {
             return Ok(());
         }
-        if inflow.chunks.is_empty()
-            && let Some(Sink(sink)) = &mut inflow.sink
+        if buffer.chunks.is_empty()
+            && let Some(Sink(sink)) = &mut buffer.sink
         {
             chunk = &chunk[sink(chunk)..];
             if chunk.is_empty() {
                 return Ok(());
             }
         }
-        if inflow.bytes + chunk.len() > STDIN_BYTES_MAX {
+        if buffer.bytes + chunk.len() > STDIN_BYTES_MAX {
             return Err(StdinOverflow);
         }
-        inflow.chunks.push_back(Bytes::copy_from_slice(chunk));
-        inflow.bytes += chunk.len();
-        self.0.count(&mut inflow);
-        drop(inflow);
+        buffer.chunks.push_back(Bytes::copy_from_slice(chunk));
+        buffer.bytes += chunk.len();
+        self.0.count(&mut buffer);
+        drop(buffer);
         self.0.arrived.notify_one();
         Ok(())
     }
@@ -205,7 +205,7 @@ impl StdinFeed {
 
     /// Signals EOF after a short delay, unless the channel closes first. An immediate close means
     /// that the client was killed and its input is incomplete. See [`CLOSE_AFTER_EOF`].
-    pub(super) fn end_unless_closed(&self, life: Life) {
+    pub(super) fn end_unless_closed(&self, life: Lifecycle) {
         let shared = Arc::clone(&self.0);
         tokio::spawn(async move {
             // If the channel closes in time, do nothing here. EOF is then signalled when the
@@ -226,22 +226,22 @@ impl StdinFeed {
     }
 
     /// Waits until at most `bytes` bytes are unread.
-    pub(super) async fn taken_but(&self, bytes: usize) {
+    pub(super) async fn drained_to(&self, bytes: usize) {
         while self.0.waiting.load(Ordering::Relaxed) > bytes {
             self.0.taken.notified().await;
         }
     }
 
     /// Returns whether enough input is unread to require backpressure.
-    pub(super) fn is_clogged(&self) -> bool {
+    pub(super) fn needs_backpressure(&self) -> bool {
         self.0.waiting.load(Ordering::Relaxed) > STDIN_HIGH_WATER_BYTES
     }
 
     /// Waits until the reader has consumed enough input for backpressure to end.
-    pub(super) async fn unclogged(&self) {
+    pub(super) async fn wait_for_capacity(&self) {
         loop {
             let taken = self.0.taken.notified();
-            if !self.is_clogged() {
+            if !self.needs_backpressure() {
                 return;
             }
             taken.await;
@@ -256,7 +256,7 @@ impl Drop for StdinFeed {
 }
 
 /// A handle that reports whether [`Stdin::set_raw`] has been called.
-pub(super) struct RawMode(Arc<InflowShared>);
+pub(super) struct RawMode(Arc<SharedInput>);
 
 impl RawMode {
     pub(super) fn is_set(&self) -> bool {
@@ -265,7 +265,7 @@ impl RawMode {
 }
 
 pub(super) fn stdin(holder: &ConnectionBudget) -> (StdinFeed, Stdin) {
-    let shared = Arc::new(InflowShared::default());
+    let shared = Arc::new(SharedInput::default());
     shared.lock().held = holder.hold(0);
     (StdinFeed(shared.clone()), Stdin(shared))
 }

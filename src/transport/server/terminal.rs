@@ -8,7 +8,7 @@
 //! `ECHO` is the only terminal mode that is honoured. The control characters are fixed at their
 //! usual defaults.
 
-use super::session::{Echo, Life, Pty};
+use super::session::{Echo, Lifecycle, Pty};
 use super::stdin::{StdinFeed, StdinOverflow};
 use bytes::{Bytes, BytesMut};
 use tokio::sync::watch;
@@ -61,7 +61,7 @@ impl Keyboard {
         &mut self,
         keys: &[u8],
         stdin: &StdinFeed,
-        life: &Life,
+        life: &Lifecycle,
     ) -> Result<(), StdinOverflow> {
         if stdin.is_raw() {
             return stdin.push(keys);
@@ -72,7 +72,7 @@ impl Keyboard {
         match control {
             None => {}
             Some(Control::End) => stdin.end(),
-            Some(Control::Interrupt) => life.unwant(),
+            Some(Control::Interrupt) => life.interrupt(),
         }
         Ok(())
     }

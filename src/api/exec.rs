@@ -102,7 +102,7 @@ pub(crate) fn dialect_of(name: &[u8]) -> Option<Dialect> {
 }
 
 fn is_backup(line: &[u8]) -> bool {
-    let verb = line::of_command(line).map(|line| line.verb);
+    let verb = line::parse_command_line(line).map(|line| line.verb);
     matches!(verb, Ok(Verb::Snapshot(SnapshotCommand::Save { .. })))
 }
 
@@ -127,9 +127,9 @@ async fn serve_command<B: Backend>(
 ) {
     let parsed = if line.len() > INLINE_REQUEST_BYTES_MAX {
         let (_held, line) = (output.holder().hold(line.len()), line.to_vec());
-        executor.workers.run(access.tenant(), move || line::of_command(&line)).await
+        executor.workers.run(access.tenant(), move || line::parse_command_line(&line)).await
     } else {
-        line::of_command(line)
+        line::parse_command_line(line)
     };
     let (mut request, format) = match parsed {
         Ok(request) => {

@@ -29,7 +29,7 @@ use crate::transport::server::session::{Output, Stdin};
 use crate::transport::shortcut::SHORTCUT_BYTES_MAX;
 use crate::wire::client_request::ClientRequest;
 use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::{self, Dialect, Framed};
+use crate::wire::rpc::{self, Dialect, RequestFrame};
 use crate::wire::words::request::Format;
 use crate::wire::{DecodeError, rpc_size};
 use bytes::Bytes;
@@ -105,7 +105,7 @@ enum Handling {
 /// The result of decoding a large frame.
 enum Decoded {
     /// The request, its memory use, and the result of the limit and permission checks.
-    Request(Box<Framed>, usize, Result<(), Failure>),
+    Request(Box<RequestFrame>, usize, Result<(), Failure>),
     /// The id and the error of a request that was rejected before it was fully decoded.
     Refused(u64, Failure),
 }
@@ -338,7 +338,7 @@ impl<B: Backend> Calls<B> {
 
     fn start(
         self: &Arc<Self>,
-        Framed { id, timeout, client_request: request }: Framed,
+        RequestFrame { id, timeout, client_request: request }: RequestFrame,
         frame: ReadyFrame,
         bytes: usize,
         admitted: Result<(), Failure>,

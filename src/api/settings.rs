@@ -55,7 +55,7 @@ pub(super) async fn run(
         _ => Failure::from(&error),
     })?;
     let report = report::changes(&live, &changes, is_reload, is_admin);
-    Ok(CommandResult::SettingChanges { report, taken_up: is_reload })
+    Ok(CommandResult::SettingChanges { report, was_reloaded: is_reload })
 }
 
 type Read = Result<Vec<Change>, SettingsError>;

@@ -338,7 +338,7 @@ impl<N: Opens> Cluster<N> {
                     // on a new connection even if there is only one node.
                     let shares = self.nodes.load().len().max(1 + usize::from(slow.is_some()));
                     let limit =
-                        if call.is_repeatable() { attempt_timeout(left, shares) } else { left };
+                        if call.is_retryable() { attempt_timeout(left, shares) } else { left };
                     let result = if let Some(slow) = &mut slow {
                         let until = deadline - (left - limit);
                         let primary = (&client, connection.as_ref());
@@ -416,7 +416,7 @@ impl<N: Opens> Cluster<N> {
             }
             RpcError::Lost(reason) => {
                 self.fail_over(generation);
-                if !call.is_repeatable() {
+                if !call.is_retryable() {
                     return Err(out_of_time(&reason, true));
                 }
                 *may_be_applied |= call.writes();
@@ -433,7 +433,7 @@ impl<N: Opens> Cluster<N> {
                     Ok(RetryReason::Unserved(failure.message))
                 }
                 Code::Busy => Ok(RetryReason::Busy(failure)),
-                Code::UnknownOutcome if call.is_repeatable() => {
+                Code::UnknownOutcome if call.is_retryable() => {
                     *may_be_applied |= call.writes();
                     Ok(RetryReason::Unserved(failure.message))
                 }

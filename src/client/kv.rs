@@ -324,7 +324,7 @@ impl Client {
         if let Some(discovery) = &self.discovery {
             discovery.get_or_init(|| members::start_discovery(Arc::downgrade(&self.cluster)));
         }
-        if call.is_repeatable() {
+        if call.is_retryable() {
             return self.cluster.send(call, timeout).await;
         }
         let started = Instant::now();

@@ -23,7 +23,7 @@ use crate::wire::client_request::{ClientRequest, Request, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::frame::{FrameDecoder, FrameKind};
 use crate::wire::rpc::Dialect;
-use crate::wire::rpc::{self, ClusterId, Framed};
+use crate::wire::rpc::{self, ClusterId, RequestFrame};
 use crate::wire::words::request::TIMEOUT_MAX;
 use bytes::Bytes;
 use std::borrow::Cow;
@@ -128,7 +128,7 @@ struct RpcState {
     /// The callers cannot simply await free space, because tokio reserves each freed queue entry
     /// for the next waiting caller. If the application were not polling that caller's future, the
     /// entry would remain reserved, and no other call could use it.
-    overflow: BTreeMap<u64, Framed>,
+    overflow: BTreeMap<u64, RequestFrame>,
     /// The next time at which to check for timed-out calls.
     alarm: Option<Instant>,
     /// The reason why the channel is broken, or `None` while it works.
@@ -192,7 +192,7 @@ impl Shared {
     }
 
     /// Moves requests from `overflow` to the writer's queue, oldest first, until the queue is full.
-    fn refill(&self, queue: &mpsc::Sender<Framed>) {
+    fn refill(&self, queue: &mpsc::Sender<RequestFrame>) {
         let overflow = &mut self.lock().overflow;
         while let Some(first) = overflow.first_entry()
             && let Ok(permit) = queue.try_reserve()
@@ -236,7 +236,7 @@ impl Shared {
 #[derive(Debug, Clone)]
 pub struct RpcClient {
     shared: Arc<Shared>,
-    queue: mpsc::Sender<Framed>,
+    queue: mpsc::Sender<RequestFrame>,
     dialect: Dialect,
     delegation: Option<Arc<str>>,
     _open: Arc<DropGuard>,
@@ -331,7 +331,7 @@ impl RpcClient {
         }
     }
 
-    fn unconnected(shortcut: Option<Shortcut>) -> (RpcClient, mpsc::Receiver<Framed>) {
+    fn unconnected(shortcut: Option<Shortcut>) -> (RpcClient, mpsc::Receiver<RequestFrame>) {
         let shared = Arc::new(Shared { shortcut, ..Shared::default() });
         let (queue, requests) = mpsc::channel(QUEUED_CALLS_MAX);
         let open = shared.closed.clone().drop_guard();
@@ -386,7 +386,7 @@ impl RpcClient {
         if is_alone && self.shared.send_directly(id, timeout, &call) {
             return reply.await;
         }
-        match self.queue.try_send(Framed { id, timeout, client_request: call.into_owned() }) {
+        match self.queue.try_send(RequestFrame { id, timeout, client_request: call.into_owned() }) {
             Ok(()) => reply.await,
             Err(TrySendError::Closed(_)) => {
                 Err(RpcError::NotSent("the channel is closed".to_owned()))
@@ -429,7 +429,7 @@ impl Drop for Entry<'_> {
 
 async fn write(
     sender: &mut impl Sends,
-    (queue, mut requests): (mpsc::Sender<Framed>, mpsc::Receiver<Framed>),
+    (queue, mut requests): (mpsc::Sender<RequestFrame>, mpsc::Receiver<RequestFrame>),
     shared: &Shared,
 ) {
     let writing = async {
@@ -439,7 +439,7 @@ async fn write(
             // would therefore hold only one request.
             tokio::task::yield_now().await;
             let (mut out, mut next) = (Vec::new(), Some(first));
-            while let Some(Framed { id, timeout, client_request: call }) = next.take() {
+            while let Some(RequestFrame { id, timeout, client_request: call }) = next.take() {
                 // Skip the request if its caller has been cancelled.
                 if shared.lock().waiting.contains_key(&id) {
                     rpc::put_request(id, timeout, &call, &mut out);

@@ -9,8 +9,8 @@ use crate::store::request::Response;
 use crate::wire::client_request::ClientRequest;
 use crate::wire::error::Failure;
 use crate::wire::log::{command, marks};
-use crate::wire::rpc::{self, Dialect, Framed};
-use crate::wire::words::line::{ParsedCommand, of_batch, of_command, parse_args};
+use crate::wire::rpc::{self, Dialect, RequestFrame};
+use crate::wire::words::line::{ParsedCommand, parse_args, parse_batch_entry, parse_command_line};
 use crate::wire::words::request::TIMEOUT_DEFAULT;
 use crate::wire::words::verb::{Format, Verb};
 use crate::wire::{DecodeError, rpc_size};
@@ -49,7 +49,7 @@ impl Renewal {
 #[inline]
 pub fn decode_request(body: &Bytes) -> Result<(u64, Duration, ClientRequest), DecodeError> {
     let _too_many_parts = rpc_size::refusal(body);
-    let Framed { id, timeout, client_request: asked } = rpc::decode_framed(body)?;
+    let RequestFrame { id, timeout, client_request: asked } = rpc::decode_framed(body)?;
     let _beyond_a_limit = asked.check();
     Ok((id, timeout, asked))
 }
@@ -68,7 +68,7 @@ impl CommandLine {
     /// Parses a whole command line. An error includes the output format in which to print it.
     #[inline]
     pub fn parse(line: &[u8]) -> Result<CommandLine, (Failure, Format)> {
-        of_command(line).map(CommandLine)
+        parse_command_line(line).map(CommandLine)
     }
 
     /// Parses the arguments after `paxos`.
@@ -80,7 +80,7 @@ impl CommandLine {
     /// Parses a line of a batch. Returns `None` for an empty line or a comment.
     #[inline]
     pub fn parse_in_batch(line: &[u8]) -> Option<Result<CommandLine, Failure>> {
-        Some(of_batch(line, TIMEOUT_DEFAULT)?.1.map(CommandLine))
+        Some(parse_batch_entry(line, TIMEOUT_DEFAULT)?.1.map(CommandLine))
     }
 
     /// Returns the command line that would be forwarded to a node. Returns `None` for a command

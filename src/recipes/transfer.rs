@@ -9,7 +9,7 @@ use crate::wire::show::answer::CommandResult;
 use crate::wire::show::coordination::item_fields;
 use crate::wire::show::escape::printable;
 use crate::wire::show::fields::Fields;
-use crate::wire::words::json::{Object, needed};
+use crate::wire::words::json::{Object, required};
 use crate::wire::words::operands::{parse_key, parse_value};
 use crate::wire::words::txn::{as_text, at};
 use bytes::Bytes;
@@ -54,8 +54,8 @@ impl Import {
         if object.flag("ok")? == Some(false) {
             return Err(Failure::usage("the export ended with an error here", "export again"));
         }
-        let key = parse_key(&needed("key", object.bytes("key")?)?)?;
-        let value = parse_value(&needed("value", object.bytes("value")?)?)?;
+        let key = parse_key(&required("key", object.bytes("key")?)?)?;
+        let value = parse_value(&required("value", object.bytes("value")?)?)?;
         for name in ["revision", "create_revision", "version"] {
             object.number(name)?;
         }

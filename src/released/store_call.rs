@@ -7,7 +7,7 @@
 use super::store_command::Outcome;
 use crate::store::command::SessionId;
 use crate::wire::peer::store_call as new;
-use crate::wire::peer::store_question::{as_list, as_record};
+use crate::wire::peer::store_question::{to_legacy_query, to_legacy_result};
 use std::time::Duration;
 
 pub use new::{Found, LISTED_MAX, Query, SEQUENCES_MAX};
@@ -120,7 +120,7 @@ impl From<new::StoreCall> for StoreCall {
                 page: 0,
                 linearizable: true,
                 patience,
-                query: as_list(&question),
+                query: to_legacy_query(&question),
             },
             new::StoreCall::Keep { token } => Self::Keep { token },
             new::StoreCall::Leave { token } => Self::Leave { token },
@@ -152,7 +152,7 @@ impl From<new::StoreAnswer> for StoreAnswer {
             }
             new::StoreAnswer::Found { token, page, found } => Self::Found { token, page, found },
             new::StoreAnswer::Answered { token, answer } => {
-                Self::Found { token, page: 0, found: as_record(&answer) }
+                Self::Found { token, page: 0, found: to_legacy_result(&answer) }
             }
             new::StoreAnswer::Unreadable { token, page, busy, why } => {
                 Self::Unreadable { token, page, busy, why }

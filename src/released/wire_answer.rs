@@ -113,7 +113,7 @@ impl Answer {
             Answer::Settings(report) => Current::Settings(report),
             Answer::SettingHelp(help) => Current::SettingHelp(help),
             Answer::SettingChanges { report, taken_up } => {
-                Current::SettingChanges { report, taken_up }
+                Current::SettingChanges { report, was_reloaded: taken_up }
             }
         }
     }

@@ -9,7 +9,7 @@ pub use super::wire_verb::{
 use crate::released::wire_failure::{Code, Failure};
 use crate::store::command::{Condition, VALUE_BYTES_MAX};
 use crate::wire::client_request::ClientRequest;
-use crate::wire::words::line::{ParsedCommand, of_batch, of_command, parse_args};
+use crate::wire::words::line::{ParsedCommand, parse_args, parse_batch_entry, parse_command_line};
 pub use crate::wire::words::request::{
     BATCH_WINDOW_MAX, ID_BYTES_MAX, LINE_BYTES_MAX, LIST_ANSWER_BYTES_MAX, LIST_LIMIT_MAX,
     TIMEOUT_DEFAULT, TIMEOUT_MAX,
@@ -187,7 +187,7 @@ pub fn parse(words: &[Vec<u8>]) -> Result<Request, Failure> {
 /// Returns a `usage` or `too_large` error, together with the output format that the client
 /// requested.
 pub fn parse_command(line: &[u8]) -> Result<Request, (Failure, Format)> {
-    let line = of_command(line).map_err(|(failure, format)| (failure.into(), format))?;
+    let line = parse_command_line(line).map_err(|(failure, format)| (failure.into(), format))?;
     let format = line.format.unwrap_or_default();
     released(line).map_err(|failure| (failure, format))
 }
@@ -196,6 +196,6 @@ pub fn parse_command(line: &[u8]) -> Result<Request, (Failure, Format)> {
 ///
 /// `timeout` is the default for lines that do not specify a timeout.
 pub fn parse_batch_line(line: &[u8], timeout: Duration) -> Option<BatchLine> {
-    let (id, line) = of_batch(line, timeout)?;
+    let (id, line) = parse_batch_entry(line, timeout)?;
     Some(BatchLine { id, request: line.map_err(Failure::from).and_then(released) })
 }

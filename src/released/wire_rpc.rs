@@ -13,7 +13,7 @@ use crate::wire::DecodeError;
 use crate::wire::client_request::{
     self, At, Attach, ClientRequest, Condition, Consistency, Detail, Response, Scan,
 };
-use crate::wire::rpc::{self, Framed};
+use crate::wire::rpc::{self, RequestFrame};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -119,7 +119,7 @@ impl Call {
 
     /// Returns whether the call can be retried on another node without taking effect twice.
     pub fn is_repeatable(&self) -> bool {
-        ClientRequest::from(self.clone()).is_repeatable()
+        ClientRequest::from(self.clone()).is_retryable()
     }
 
     pub(super) fn of(ClientRequest { request, request_id }: ClientRequest) -> Option<Call> {
@@ -204,7 +204,7 @@ pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
 /// # Errors
 /// Fails if the body is malformed or has an unknown version.
 pub fn decode_request(body: &Bytes) -> Result<Request, DecodeError> {
-    let Framed { id, timeout, client_request: asked } = rpc::decode_framed(body)?;
+    let RequestFrame { id, timeout, client_request: asked } = rpc::decode_framed(body)?;
     let newer = DecodeError::Kind { what: rpc::REQUEST, found: rpc::ANY_REQUEST };
     Ok(Request { id, timeout, call: Call::of(asked).ok_or(newer)? })
 }

@@ -19,7 +19,7 @@ use crate::transport::server::session::{Output, Stdin};
 use crate::wire::client_request::{Effect, Request};
 use crate::wire::error::{Code, Failure};
 use crate::wire::frame::FrameDecoder;
-use crate::wire::rpc::{self, Dialect, Framed};
+use crate::wire::rpc::{self, Dialect, RequestFrame};
 use bytes::{Buf, Bytes};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use std::sync::Arc;
@@ -41,7 +41,7 @@ struct Requests<'a> {
 impl Requests<'_> {
     /// Reads the next request. A large request is returned with its memory reservation. If the
     /// input ends or cannot be read, returns `Err` with the exit status for the channel.
-    async fn next(&mut self) -> Result<(Framed, Option<Charge>), u8> {
+    async fn next(&mut self) -> Result<(RequestFrame, Option<Charge>), u8> {
         let mut charge = None;
         loop {
             let mut input = &self.unread[..];
@@ -88,8 +88,8 @@ pub(super) async fn serve(
     // ID.
     let (writer, budget) = (&Mutex::new(announced), &limiter.budget);
     let refusal = permit.as_ref().err();
-    let respond = |(Framed { id, timeout, client_request: mut call }, body): (
-        Framed,
+    let respond = |(RequestFrame { id, timeout, client_request: mut call }, body): (
+        RequestFrame,
         Option<Charge>,
     )| async move {
         let started = Instant::now();

@@ -126,7 +126,7 @@ impl KvClient for ClusterHandle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::words::line::of_command;
+    use crate::wire::words::line::parse_command_line;
 
     #[test]
     fn requests_with_a_long_timeout_are_left_to_a_node() {
@@ -137,7 +137,7 @@ mod tests {
             ("paxos --timeout 1h get k", false),
             ("paxos list", false),
         ] {
-            let request = of_command(line.as_bytes()).unwrap();
+            let request = parse_command_line(line.as_bytes()).unwrap();
             assert_eq!(is_call(&request), expected, "{line}");
         }
     }

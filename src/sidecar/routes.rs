@@ -14,7 +14,7 @@ use crate::wire::error::Failure;
 use crate::wire::words::data;
 use crate::wire::words::grammar::Sorted;
 use crate::wire::words::operands::Arguments;
-use crate::wire::words::recipe::{Meaning, Recipe};
+use crate::wire::words::recipe::{Recipe, RequestOrRecipe};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -213,9 +213,9 @@ fn parse_as(
     }
     let timeout = limit(&query, parts.timeout)?;
     Ok(match (verb.parse)(&Arguments { sorted: &sorted, spelling: parameter_of })? {
-        Meaning::Recipe(Recipe::Hold(_)) => return Err(missing("lease")),
-        Meaning::Recipe(recipe) => Routed::Recipe(recipe, timeout),
-        Meaning::Request(request) => {
+        RequestOrRecipe::Recipe(Recipe::Hold(_)) => return Err(missing("lease")),
+        RequestOrRecipe::Recipe(recipe) => Routed::Recipe(recipe, timeout),
+        RequestOrRecipe::Request(request) => {
             let request_id = parts.headers.idempotency_key.map(request_id).transpose()?;
             let call = ClientRequest { request, request_id };
             Routed::Call(HttpCall::new(call, timeout))

@@ -99,7 +99,8 @@ impl Verbs {
         if let Verb::Data(args) = verb {
             return Ok((self.limiter.enter_for(&args.client_request.request)?, None));
         }
-        let is_long_lived = verb.is_batch() || verb.is_endless() || matches!(verb, Verb::Top(..));
+        let is_long_lived =
+            verb.is_batch() || verb.ignores_timeout() || matches!(verb, Verb::Top(..));
         Ok((
             self.limiter.enter()?,
             is_long_lived.then(|| self.waits.try_enter(&Tenant::default())).transpose()?,
@@ -126,7 +127,7 @@ impl Verbs {
             return finish(output, exit).await;
         }
         let started = Instant::now();
-        let (request, format) = match line::of_command(&line) {
+        let (request, format) = match line::parse_command_line(&line) {
             Ok(request) => {
                 let format = request.format.unwrap_or_default();
                 (Ok(request), format)
@@ -236,7 +237,7 @@ impl Verbs {
         stdin: Stdin,
         output: &Output,
     ) -> Result<Option<u8>, Failure> {
-        let shows_keys = request.verb.wants_keys();
+        let shows_keys = request.verb.accesses_data();
         let starting = async {
             if shows_keys {
                 keys::sync_revision_floor(&self.cluster, request.timeout).await?;
@@ -269,11 +270,11 @@ impl Verbs {
     /// user who checks the cluster's state should learn of the outage without delay.
     async fn start_at_node(&self, mut request: ParsedCommand) -> Result<Command, AskError> {
         let deadline = Instant::now() + request.timeout;
-        let should_retry = request.verb.wants_keys();
+        let should_retry = request.verb.accesses_data();
         // The time spent connecting is subtracted from the command's timeout below. Batches are an
         // exception, because their timeout applies to each line separately. So are commands that
         // stream indefinitely.
-        let is_long_lived = request.verb.is_batch() || request.verb.is_endless();
+        let is_long_lived = request.verb.is_batch() || request.verb.ignores_timeout();
         let mut backoff = Backoff::default();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());

@@ -9,7 +9,7 @@ use super::view::View;
 use crate::wire::show::escape::one_line;
 use crate::wire::show::last_backup::LastBackupReport;
 use crate::wire::show::report::{MemberReport, StatusReport, StoreReport, mebibytes};
-use crate::wire::show::table::span;
+use crate::wire::show::table::short_duration;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Style, Stylize};
@@ -106,7 +106,7 @@ fn certificate(sample: &Sample) -> Option<i64> {
 }
 
 fn expiry_text(seconds: i64) -> String {
-    if seconds > 0 { span(seconds as f64) } else { "ended".to_owned() }
+    if seconds > 0 { short_duration(seconds as f64) } else { "ended".to_owned() }
 }
 
 fn used_fraction(store: StoreReport) -> f64 {
@@ -192,14 +192,14 @@ fn row(Member { listed, sample, lag, sync, rate }: &Member<'_>) -> Vec<Span<'sta
         cell(roles),
         state,
         known(lag.map(grouped)),
-        known(listed.rtt_seconds.filter(|_| listed.state != "down").map(span)),
-        known(sync.map(span)),
+        known(listed.rtt_seconds.filter(|_| listed.state != "down").map(short_duration)),
+        known(sync.map(short_duration)),
         known(rate.map(|rate| grouped(rate.round() as u64))),
         known(store.map(|store| format!("{:.0}%", 100.0 * used_fraction(store))))
             .fg(store.map_or(Color::Reset, store_colour)),
         known(seconds.map(expiry_text)).fg(if expires_soon { Color::Yellow } else { Color::Reset }),
         known(health.cloned()).fg(health.map_or(Color::Reset, |health| health_colour(health))),
-        known(status.map(|status| span(status.uptime_seconds))),
+        known(status.map(|status| short_duration(status.uptime_seconds))),
         known(status.map(|it| &it.version).or(gossip.map(|it| &it.version)).cloned()),
         cell(&listed.address),
     ]
@@ -210,8 +210,8 @@ fn draw_graphs(view: &View, area: Rect, buffer: &mut Buffer) {
     let count = |rate: f64| grouped(rate.round() as u64);
     let graphs: [Graph; 3] = [
         ("requests/s", |point| Some(point.requests_per_second), count, Color::Green),
-        ("write p99", |point| point.write_p99, span, Color::Cyan),
-        ("read p99", |point| point.read_p99, span, Color::Magenta),
+        ("write p99", |point| point.write_p99, short_duration, Color::Cyan),
+        ("read p99", |point| point.read_p99, short_duration, Color::Magenta),
     ];
     // The failure rate is shown only below the first graph.
     let mut failing =

@@ -16,7 +16,7 @@ use std::sync::LazyLock;
 
 /// The build marker. No fields can be added to it, because existing releases of `paxos-ctl` would
 /// reject the marker. A test checks that its cluster versions match [`CLUSTER_VERSIONS`].
-static MARK: &str =
+static BUILD_MARKER: &str =
     concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-7;");
 
 /// The capability marker, with the name of each [`Capability`]. Readers ignore unknown names.
@@ -40,10 +40,10 @@ static OLD_LIVE_SETTINGS: &str = "paxos-settings/1 http;";
 static OLD_AUTOPILOT: &str = "autopilot.dead_after";
 
 /// The prefix of the build marker.
-const BEGINNING: &str = "paxos-build/1 version=";
+const MARKER_PREFIX: &str = "paxos-build/1 version=";
 
 /// The maximum length of a build marker.
-const MARK_BYTES_MAX: usize = 128;
+const MARKER_BYTES_MAX: usize = 128;
 
 /// The oldest and the newest cluster version that this build supports.
 ///
@@ -199,7 +199,7 @@ pub struct Build {
 
 static OWN: LazyLock<Build> = LazyLock::new(|| {
     // Parse the marker at run time, so that the compiler cannot optimise it out of the binary.
-    Build::read(black_box(MARK).as_bytes()).expect("the line is one of ours")
+    Build::read(black_box(BUILD_MARKER).as_bytes()).expect("the line is one of ours")
 });
 
 impl Build {
@@ -213,9 +213,9 @@ impl Build {
     pub fn of(executable: &[u8]) -> Option<Build> {
         let mut found = None;
         let mut rest = executable;
-        while let Some(offset) = memmem::find(rest, BEGINNING.as_bytes()) {
+        while let Some(offset) = memmem::find(rest, MARKER_PREFIX.as_bytes()) {
             let build = Build::read(&rest[offset..]);
-            rest = &rest[offset + BEGINNING.len()..];
+            rest = &rest[offset + MARKER_PREFIX.len()..];
             match (&found, build) {
                 (None, Some(build)) => found = Some(build),
                 (Some(other), Some(build)) if *other != build => return None,
@@ -227,17 +227,17 @@ impl Build {
 
     /// Parses a build marker at the start of `bytes`.
     fn read(bytes: &[u8]) -> Option<Build> {
-        let bytes = bytes.get(..bytes.len().min(MARK_BYTES_MAX))?;
+        let bytes = bytes.get(..bytes.len().min(MARKER_BYTES_MAX))?;
         let end = bytes.iter().position(|byte| *byte == b';')?;
-        let line = std::str::from_utf8(&bytes[..end]).ok()?.strip_prefix(BEGINNING)?;
+        let line = std::str::from_utf8(&bytes[..end]).ok()?.strip_prefix(MARKER_PREFIX)?;
         let (version, versions) = line.split_once(" cluster-versions=")?;
         let (oldest, newest) = versions.split_once('-')?;
         let cluster_versions = (oldest.parse().ok()?, newest.parse().ok()?);
         let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '+');
-        let sound = !version.is_empty()
+        let is_valid = !version.is_empty()
             && version.chars().all(plain)
             && cluster_versions.0 <= cluster_versions.1;
-        sound.then(|| Build { version: version.to_owned(), cluster_versions })
+        is_valid.then(|| Build { version: version.to_owned(), cluster_versions })
     }
 
     /// Returns whether the binary supports `cluster_version`.
@@ -298,7 +298,7 @@ mod tests {
     fn a_missing_malformed_or_ambiguous_build_marker_is_refused() {
         let mark = |version: &str, versions: &str| {
             // Built at run time, so that the test binary has no extra marker in it.
-            format!("{BEGINNING}{version} cluster-versions={versions};")
+            format!("{MARKER_PREFIX}{version} cluster-versions={versions};")
         };
         let both = [mark("0.2.0", "1-2"), "\0".to_owned(), mark("0.2.0", "1-2")].concat();
         let build = Build { version: "0.2.0".to_owned(), cluster_versions: (1, 2) };
@@ -308,7 +308,7 @@ mod tests {
         for other in [
             "",
             "\u{7f}ELF",
-            BEGINNING,
+            MARKER_PREFIX,
             &two,
             &cut,
             &mark("", "1-2"),

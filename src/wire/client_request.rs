@@ -58,7 +58,7 @@ impl ClientRequest {
 
     /// Returns whether the request can be retried, even on another node, without being applied
     /// twice.
-    pub(crate) fn is_repeatable(&self) -> bool {
+    pub(crate) fn is_retryable(&self) -> bool {
         self.request_id.is_some() || !self.writes()
     }
 
@@ -66,7 +66,7 @@ impl ClientRequest {
     pub(crate) fn check(&self) -> Result<(), Failure> {
         self.request.check_lengths(LARGE_VALUE_BYTES_MAX).map_err(too_long)?;
         if self.request.properties().cluster_version > 1 {
-            check_newer(&self.request)?;
+            check_txn_and_leases(&self.request)?;
         }
         let id = self.request_id.as_deref();
         if id.is_some_and(|id| id.is_empty() || id.len() > REQUEST_ID_BYTES_MAX) {
@@ -95,7 +95,7 @@ fn too_long(error: LimitError) -> Failure {
 }
 
 /// Validates the transactions and leases in a request.
-fn check_newer(request: &Request) -> Result<(), Failure> {
+fn check_txn_and_leases(request: &Request) -> Result<(), Failure> {
     if let Request::Txn { txn, .. } = request {
         txn.check().map_err(refused_txn)?;
     }

@@ -311,13 +311,13 @@ mod tests {
     #[test]
     fn changed_and_cut_input_gets_the_verdict_of_serde() {
         let items = vec![Inner(200, b"value".into(), Some(-300)), Inner(1, b"".into(), None)];
-        let sound = check(&Outer(1 << 40, 300, false, Some("é"), items));
-        let changed = (0..sound.len() * 256).map(|nth| {
-            let mut bytes = sound.clone();
+        let valid = check(&Outer(1 << 40, 300, false, Some("é"), items));
+        let changed = (0..valid.len() * 256).map(|nth| {
+            let mut bytes = valid.clone();
             bytes[nth / 256] = nth as u8;
             bytes
         });
-        for bytes in changed.chain((0..sound.len()).map(|end| sound[..end].to_vec())) {
+        for bytes in changed.chain((0..valid.len()).map(|end| valid[..end].to_vec())) {
             assert_eq!(decode::<Outer<'_>>("test", &bytes), crate::wire::decode("test", &bytes));
         }
     }

@@ -105,7 +105,7 @@ pub(crate) fn greeted_cluster(body: &[u8]) -> Option<ClusterId> {
 
 /// A decoded request frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Framed {
+pub(crate) struct RequestFrame {
     /// An id that the client chooses and the response echoes.
     pub(crate) id: u64,
     pub(crate) timeout: Duration,
@@ -277,7 +277,7 @@ pub(crate) fn encode_framed(
 
 /// Decodes a request's body. This does not check size limits, because a decoding error closes the
 /// whole channel. They are checked later, when an oversized request can get its own error response.
-pub(crate) fn decode_framed(body: &Bytes) -> Result<Framed, DecodeError> {
+pub(crate) fn decode_framed(body: &Bytes) -> Result<RequestFrame, DecodeError> {
     use client_request::Request::{Delete, Get, List, Put};
     let (kind, fields) = split(REQUEST, RPC_VERSION, body)?;
     let AnyRequestFields(id, timeout, request_id, request) = match kind {
@@ -317,7 +317,7 @@ pub(crate) fn decode_framed(body: &Bytes) -> Result<Framed, DecodeError> {
     };
     let timeout = Duration::from_millis(u64::from(timeout)).min(TIMEOUT_MAX);
     let client_request = ClientRequest { request, request_id: request_id.map(str::to_owned) };
-    Ok(Framed { id, timeout, client_request })
+    Ok(RequestFrame { id, timeout, client_request })
 }
 
 fn consistency(local: bool) -> Consistency {
@@ -468,7 +468,7 @@ mod tests {
             client_request::Request::Delete { key: "k".into(), condition: Condition::Revision(9) };
         let client_request = ClientRequest { request, request_id: Some("r".to_owned()) };
         let timeout = Duration::from_millis(100);
-        assert_eq!(decode_framed(&body), Ok(Framed { id: 7, timeout, client_request }));
+        assert_eq!(decode_framed(&body), Ok(RequestFrame { id: 7, timeout, client_request }));
         let body = Bytes::from_static(b"\x01\x05\x92\x07\x81\xa7Written\x91\x03");
         assert_eq!(decode_response(&body), Ok((7, Ok(Response::Written { revision: 3 }))));
     }

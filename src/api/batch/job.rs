@@ -46,7 +46,7 @@ impl Job {
             let hint = "put values of that size one by one: `paxos put KEY - < FILE`";
             return Some(Job::of(id, Err(Failure::new(Code::TooLarge, message, hint)), line.bytes));
         }
-        let (id, request) = line::of_batch(&line.bytes, options.timeout)?;
+        let (id, request) = line::parse_batch_entry(&line.bytes, options.timeout)?;
         let is_text = line.is_text && !options.raw;
         let request = match is_text.then(|| encoding::check(&line.bytes, line.number)) {
             Some(Err(error)) => {

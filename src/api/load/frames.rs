@@ -7,7 +7,7 @@ use crate::store::request::Effect;
 use crate::tenants::buffers::{ConnectionBudget, Reservation};
 use crate::wire::error::{Code, Failure};
 use crate::wire::frame::{Frame, FrameDecoder, FrameKind};
-use crate::wire::rpc::{self, Framed};
+use crate::wire::rpc::{self, RequestFrame};
 use crate::wire::rpc_size;
 use bytes::Bytes;
 
@@ -47,7 +47,7 @@ pub(in crate::api) fn is_large(body: &[u8]) -> bool {
 }
 
 pub(in crate::api) fn is_renewal(body: &Bytes) -> bool {
-    let renews = |framed: Framed| {
+    let renews = |framed: RequestFrame| {
         matches!(framed.client_request.request.properties().effect, Effect::Renew(_))
     };
     body.len() <= RENEWAL_BYTES_MAX

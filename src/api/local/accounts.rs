@@ -178,7 +178,7 @@ async fn refuse(stream: UnixStream) {
     let failure = Failure::new(Code::Busy, message, "end some of them, or use sudo");
     let start = |session: ExecSession, _login| {
         let ExecRequest::Exec(args) = &session.request else { return };
-        let parsed = line::of_command(&args[..args.len().min(READ_AHEAD_BYTES)]);
+        let parsed = line::parse_command_line(&args[..args.len().min(READ_AHEAD_BYTES)]);
         let format = parsed.map_or_else(|(_, format)| format, |it| it.format.unwrap_or_default());
         tokio::spawn(async move { fail(session.output, &failure, format).await });
     };

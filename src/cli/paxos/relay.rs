@@ -99,7 +99,7 @@ async fn send_request(
     let is_batch = request.verb.is_batch();
     let mut input = is_batch.then(|| Input::Stream(stdin_chunks()));
     let timeout = request.timeout;
-    let is_endless = is_batch || request.verb.is_endless();
+    let is_endless = is_batch || request.verb.ignores_timeout();
     let mut search = Search::new(endpoints, &request);
     while let Some((endpoint, opened)) = search.next(&request.verb).await? {
         let left = timeout.saturating_sub(search.started.elapsed());
@@ -139,7 +139,7 @@ async fn send_request(
             AttemptOutcome::Refused(response) => search.errors.refusal = Some(response),
             AttemptOutcome::Lost { reason, was_shown } => {
                 let reason = format!("{}: {reason}", endpoint.name());
-                if was_shown || !request.verb.is_repeatable() {
+                if was_shown || !request.verb.is_retryable() {
                     return Err(lost(&reason, request.verb.is_write()));
                 }
                 search.errors.reset_round();
@@ -239,7 +239,7 @@ impl<'a> Search<'a> {
             self.wants_quorum = false;
             return true;
         }
-        let is_hopeless = !verb.wants_keys() || self.errors.denied == self.endpoints.len();
+        let is_hopeless = !verb.accesses_data() || self.errors.denied == self.endpoints.len();
         // Do not start a new round just before the deadline. Its connection attempts would time
         // out, and those timeouts would replace the more useful errors collected so far.
         let is_late = elapsed + wait + ROUND_MIN >= self.timeout;
@@ -311,7 +311,7 @@ impl AttemptErrors {
         match error {
             AskError::Unreachable(_) => {}
             AskError::Denied(_) => self.denied += 1,
-            AskError::Broken(_) if verb.is_repeatable() => self.may_be_applied |= verb.is_write(),
+            AskError::Broken(_) if verb.is_retryable() => self.may_be_applied |= verb.is_write(),
             AskError::Broken(_) => return Err(lost(&reason, verb.is_write())),
             AskError::Unsendable(message) => {
                 return Err(Failure::usage(message, "see docs: programs use the rpc subsystem"));

@@ -70,7 +70,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         metrics.members_duplicated.set(self.network.duplicated_nodes() as i64);
         metrics.lanes_stalled.set(own.stalled_lanes.len() as i64);
         metrics.disk_slow.set(self.evidence().slow_sync(self.node.id()).is_some().into());
-        metrics.processor_short.set(own.held_up_percent.is_some().into());
+        metrics.processor_short.set(own.cpu_wait_percent.is_some().into());
     }
 
     /// Handles a lost connection. If reconnecting was `refused`, the peer is suspected to be dead.

@@ -65,7 +65,7 @@ pub(crate) fn reported<'a>(
 ) -> PeerReports {
     let (mut reported, mut unreached) = (PeerReports::default(), Vec::new());
     for (id, it) in conditions {
-        let is_slow = it.held_up_percent.is_some() || it.lag_seconds.is_some();
+        let is_slow = it.cpu_wait_percent.is_some() || it.lag_seconds.is_some();
         let is_unhealthy = is_slow || it.has_stepped_down;
         reported.cut_off.extend(it.stalled_lanes.contains(&me).then_some(id));
         reported.unhealthy.extend((is_unhealthy || !it.stalled_lanes.is_empty()).then_some(id));

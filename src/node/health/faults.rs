@@ -140,7 +140,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     }
 
     fn cpu_starved(&self, id: NodeId, name: &str) -> Option<(String, String)> {
-        let percent = self.condition(id)?.held_up_percent?;
+        let percent = self.condition(id)?.cpu_wait_percent?;
         let why =
             format!("{name} is short of processor time: it is held up for {percent} % of the time");
         Some((why, format!("check the load, the processor limit and the swapping at {name}")))

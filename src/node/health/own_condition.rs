@@ -81,7 +81,7 @@ impl OwnCondition {
         let condition = Condition {
             disk: status.disk,
             sync_millis: (sync >= SYNC_REPORTED_MIN).then_some(sync.as_millis() as u64),
-            held_up_percent: self.vitals.shortage(),
+            cpu_wait_percent: self.vitals.shortage(),
             lag_seconds: lags_by.map(|age| age.as_secs()),
             is_log_behind: lags_by.is_some() && lag.is_log_behind(status.chosen, now),
             receiving_rate: (lags_by.is_some() || replica.recently_stepped_down())
@@ -129,7 +129,7 @@ impl OwnCondition {
 fn faults_changed(now: &Condition, before: &Condition) -> bool {
     let faults = |it: &Condition| Condition {
         sync_millis: it.sync_millis.map(|_| 0),
-        held_up_percent: it.held_up_percent.map(|_| 0),
+        cpu_wait_percent: it.cpu_wait_percent.map(|_| 0),
         lag_seconds: it.lag_seconds.map(|_| 0),
         receiving_rate: it.receiving_rate.map(|_| 0),
         link_rate: it.link_rate.map(|_| 0),

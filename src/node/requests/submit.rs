@@ -24,7 +24,7 @@ use crate::store::outcome::code::OutcomeCode;
 use crate::store::request::Request;
 use crate::store::versions::BUDGET_VERSION;
 use crate::wire::log::command::encode_command;
-use crate::wire::log::marks::alone;
+use crate::wire::log::marks::mark_exclusive;
 use crate::wire::peer::store_call::{SEQUENCES_MAX, StoreCall};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -276,7 +276,7 @@ impl ProposalQueue {
         self.requests.set_sequence(token, sequence);
         let command = self.session.command(session, sequence, requester, request_id, operation);
         let command = encode_command(&command, left);
-        node.propose(token, if goes_alone { alone(command) } else { command });
+        node.propose(token, if goes_alone { mark_exclusive(command) } else { command });
     }
 
     /// Requests one read index for all reads that arrived since the last call.

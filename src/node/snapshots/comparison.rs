@@ -23,7 +23,7 @@ use crate::paxos::configuration::{Configuration, ConfigurationNumber};
 use crate::paxos::replica::Replica;
 use crate::store::versions::COORDINATION_VERSION;
 use crate::wire::peer::envelope::PeerMessage;
-use crate::wire::peer::store_claim::{Holding, StoreClaim};
+use crate::wire::peer::store_claim::{HeldSnapshot, StoreClaim};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tracing::error;
@@ -241,9 +241,11 @@ impl DigestExchange {
             // has. Below cluster version 4, a report cannot mark a store as a copy. Send no report,
             // because other nodes would count it as independent confirmation of the peer's data.
             Some(_) if self.held.may_echo_source() => None,
-            Some(held) => {
-                Some(StoreClaim::Snapshot(Holding { is_copy: false, is_disputed: false, ..held }))
-            }
+            Some(held) => Some(StoreClaim::Snapshot(HeldSnapshot {
+                is_copy: false,
+                is_disputed: false,
+                ..held
+            })),
             None => {
                 let had_one = matches!(self.claim, Some(StoreClaim::Snapshot(_)));
                 let needs_one = node.lacks_store() || (has_store && node.lacks_entries());

@@ -11,7 +11,7 @@
 
 use crate::disk::snapshots::store_notes::StoreNotes;
 use crate::paxos::ballot::{NodeId, Slot};
-use crate::wire::peer::store_claim::Holding;
+use crate::wire::peer::store_claim::HeldSnapshot;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ pub(crate) struct HeldSnapshots {
     /// The slots and digests of this node's recent snapshots, oldest first.
     own: VecDeque<(Slot, u64)>,
     /// The newest snapshot reported by each other learner.
-    peers: BTreeMap<NodeId, Holding>,
+    peers: BTreeMap<NodeId, HeldSnapshot>,
     /// The peers whose store differs from this node's, and the last slot at which it did.
     differing: BTreeMap<NodeId, Slot>,
     /// The peers in `differing` whose store was not a copy when the difference was found. If such a
@@ -89,13 +89,13 @@ impl HeldSnapshots {
     }
 
     /// Returns this node's newest snapshot.
-    pub(crate) fn newest(&self) -> Option<Holding> {
+    pub(crate) fn newest(&self) -> Option<HeldSnapshot> {
         let (is_copy, is_disputed) = (self.copy.is_some(), self.is_in_doubt());
-        self.own.back().map(|&(slot, digest)| Holding { slot, digest, is_copy, is_disputed })
+        self.own.back().map(|&(slot, digest)| HeldSnapshot { slot, digest, is_copy, is_disputed })
     }
 
     /// Returns the newest known snapshot of each learner, including this node.
-    pub(crate) fn all(&self) -> impl Iterator<Item = (NodeId, Holding)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (NodeId, HeldSnapshot)> {
         let own = self.newest().filter(|_| self.stores.contains(&self.me));
         self.peers.iter().map(|(id, held)| (*id, *held)).chain(own.map(|own| (self.me, own)))
     }
@@ -166,7 +166,7 @@ impl HeldSnapshots {
     /// Returns whether more than half of all stores hold this snapshot. Stores that are unconfirmed
     /// copies do not count towards the majority.
     fn has_majority(&self, held: (Slot, u64)) -> bool {
-        let agrees = |peer: &&Holding| !peer.is_copy && (peer.slot, peer.digest) == held;
+        let agrees = |peer: &&HeldSnapshot| !peer.is_copy && (peer.slot, peer.digest) == held;
         let own = self.copy.is_none() && self.stores.contains(&self.me) && self.own.contains(&held);
         self.peers.values().filter(agrees).count() + usize::from(own) > self.stores.len() / 2
     }
@@ -205,7 +205,7 @@ impl HeldSnapshots {
     pub(super) fn disputing(&self, counts: impl Fn(NodeId) -> bool) -> BTreeSet<NodeId> {
         let is_open = |id: NodeId, slot| slot > self.settled_at && (id == self.me || counts(id));
         let open: Vec<_> = self.all().filter(|(id, held)| is_open(*id, held.slot)).collect();
-        let is_party = |(id, held): &&(NodeId, Holding)| {
+        let is_party = |(id, held): &&(NodeId, HeldSnapshot)| {
             (held.is_disputed && *id != self.me)
                 || open.iter().any(|(_, o)| o.slot == held.slot && o.digest != held.digest)
         };
@@ -267,7 +267,7 @@ impl HeldSnapshots {
     }
 
     /// Records a peer's report. Returns whether its store is newly found to differ.
-    pub(crate) fn on_report(&mut self, peer: NodeId, held: Holding) -> bool {
+    pub(crate) fn on_report(&mut self, peer: NodeId, held: HeldSnapshot) -> bool {
         if !self.stores.contains(&peer) || self.peers.insert(peer, held) == Some(held) {
             return false;
         }
@@ -338,12 +338,12 @@ mod tests {
         held
     }
 
-    fn at(slot: u64, digest: u64) -> Holding {
-        Holding { slot: Slot(slot), digest, is_copy: false, is_disputed: false }
+    fn at(slot: u64, digest: u64) -> HeldSnapshot {
+        HeldSnapshot { slot: Slot(slot), digest, is_copy: false, is_disputed: false }
     }
 
-    fn copy_at(slot: u64, digest: u64) -> Holding {
-        Holding { is_copy: true, ..at(slot, digest) }
+    fn copy_at(slot: u64, digest: u64) -> HeldSnapshot {
+        HeldSnapshot { is_copy: true, ..at(slot, digest) }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use super::world::TICK;
 use crate::paxos::message::{RequestNumber, Value};
 use crate::paxos::proposer::mark::Mark;
 use crate::wire::log::command::request_number;
-use crate::wire::log::marks::{goes_alone, is_renewal, marked, split_time_left};
+use crate::wire::log::marks::{is_exclusive, is_renewal, marked, split_time_left};
 use bytes::Bytes;
 
 impl Value for Bytes {
@@ -22,7 +22,7 @@ impl Value for Bytes {
     }
 
     fn goes_alone(&self) -> bool {
-        goes_alone(self)
+        is_exclusive(self)
     }
 
     fn take_ticks_left(&mut self) -> Option<u64> {

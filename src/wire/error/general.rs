@@ -8,7 +8,7 @@
 use super::{Code, Failure};
 use std::borrow::Cow;
 
-const STARTS: [(Code, &str); 4] = [
+const PREFIXES: [(Code, &str); 4] = [
     (Code::Compacted, "the history is compacted"),
     (Code::FutureRevision, "the revision is in the future"),
     (Code::Lost, "the lease or lock is lost"),
@@ -17,9 +17,9 @@ const STARTS: [(Code, &str); 4] = [
 
 /// Returns the message to send to an old release, together with the failure's general code. If the
 /// failure has an exact code, the returned message always starts with that code's prefix from
-/// `STARTS`.
+/// `PREFIXES`.
 pub(crate) fn message(Failure { code, message, .. }: &Failure) -> Cow<'_, str> {
-    match STARTS.iter().find(|(exact, _)| exact == code) {
+    match PREFIXES.iter().find(|(exact, _)| exact == code) {
         Some((_, start)) if !message.starts_with(start) => format!("{start}: {message}").into(),
         _ => message.into(),
     }
@@ -29,7 +29,7 @@ pub(crate) fn message(Failure { code, message, .. }: &Failure) -> Cow<'_, str> {
 pub(crate) fn exact(code: Code, message: &str) -> Code {
     let is_meant =
         |(exact, start): &&(Code, &str)| exact.general() == code && message.starts_with(start);
-    STARTS.iter().find(is_meant).map_or(code, |(exact, _)| *exact)
+    PREFIXES.iter().find(is_meant).map_or(code, |(exact, _)| *exact)
 }
 
 #[cfg(test)]

@@ -155,7 +155,7 @@ pub(crate) fn encode_command(command: &Command, left: Option<Duration>) -> Bytes
         &command.principal,
         command.request_id.as_deref(),
     );
-    let mut out = Vec::with_capacity(WRAPPER_BYTES_MAX + encoded_bytes_about(command));
+    let mut out = Vec::with_capacity(WRAPPER_BYTES_MAX + estimated_size(command));
     if let Some(left) = left {
         begin_timed(left, &mut out);
     }
@@ -360,7 +360,7 @@ fn check_write(request: &Request) -> Result<(), DecodeError> {
     }
 }
 
-fn encoded_bytes_about(command: &Command) -> usize {
+fn estimated_size(command: &Command) -> usize {
     let names = command.principal.len() + command.request_id.as_ref().map_or(0, String::len);
     OVERHEAD_BYTES + names + user_of(command).len() + command.operation.bytes()
 }

@@ -49,7 +49,7 @@ const COMPACT: u8 = 5;
 const EXPIRE_LEASES: u8 = 6;
 const RENEWAL: u8 = 7;
 const HISTORY_LIMIT: u8 = 8;
-const TIMED_ALONE: u8 = 9;
+const TIMED_EXCLUSIVE: u8 = 9;
 
 /// The maximum size of a wrapper: the format and kind bytes, and an array of four integers.
 pub(super) const WRAPPER_BYTES_MAX: usize = 2 + 1 + 4 * 9;
@@ -100,7 +100,7 @@ pub(super) fn begin_timed(left: Duration, out: &mut Vec<u8>) {
 
 /// Returns the time until the client's deadline, if the command is timed, and the inner command.
 pub(crate) fn split_time_left(input: &[u8]) -> (Option<Duration>, &[u8]) {
-    let [LAYOUT, TIMED | TIMED_ALONE, fields @ ..] = input else { return (None, input) };
+    let [LAYOUT, TIMED | TIMED_EXCLUSIVE, fields @ ..] = input else { return (None, input) };
     let mut rest = fields;
     match u64::unpack(&mut rest) {
         Some(micros) => (Some(Duration::from_micros(micros)), rest),
@@ -110,23 +110,23 @@ pub(crate) fn split_time_left(input: &[u8]) -> (Option<Duration>, &[u8]) {
 
 /// Makes a timed command exclusive. The leader proposes an exclusive command only after all earlier
 /// exclusive commands have been applied.
-pub(crate) fn alone(command: Bytes) -> Bytes {
+pub(crate) fn mark_exclusive(command: Bytes) -> Bytes {
     let mut command = Vec::from(command);
     if let [LAYOUT, kind @ TIMED, ..] = &mut command[..] {
-        *kind = TIMED_ALONE;
+        *kind = TIMED_EXCLUSIVE;
     }
     command.into()
 }
 
-/// Returns whether the command is exclusive; see [`alone`].
-pub(crate) fn goes_alone(input: &[u8]) -> bool {
-    input.starts_with(&[LAYOUT, TIMED_ALONE])
+/// Returns whether the command is exclusive; see [`mark_exclusive`].
+pub(crate) fn is_exclusive(input: &[u8]) -> bool {
+    input.starts_with(&[LAYOUT, TIMED_EXCLUSIVE])
 }
 
 /// Returns the command without its wrapper.
 pub(super) fn unwrapped(input: &[u8]) -> &[u8] {
     match input.get(1) {
-        Some(&(TIMED | TIMED_ALONE)) => split_time_left(input).1,
+        Some(&(TIMED | TIMED_EXCLUSIVE)) => split_time_left(input).1,
         _ => unwrap_mark(input).map_or(input, |(_, command)| command),
     }
 }
@@ -238,10 +238,10 @@ mod tests {
             timed.extend_from_slice(command);
             assert_eq!(split_time_left(&timed), (Some(Duration::from_secs(5)), command));
             assert_eq!([unwrapped(&wrapped), unwrapped(&timed), unwrapped(command)], [command; 3]);
-            let large = alone(timed.clone().into());
+            let large = mark_exclusive(timed.clone().into());
             assert_eq!(split_time_left(&large), split_time_left(&timed));
             assert_eq!(unwrapped(&large), command);
-            assert_eq!([goes_alone(&large), goes_alone(&timed)], [true, false]);
+            assert_eq!([is_exclusive(&large), is_exclusive(&timed)], [true, false]);
         }
     }
 

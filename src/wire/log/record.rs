@@ -36,7 +36,7 @@ const VOTER: u8 = 9;
 
 /// The genesis record. Fields: genesis, voter generation (a random id of this acceptor's log).
 #[derive(Serialize, Deserialize)]
-struct WireFirst<'a>(#[serde(borrow)] WireGenesis<'a>, Option<u64>);
+struct WireGenesisRecord<'a>(#[serde(borrow)] WireGenesis<'a>, Option<u64>);
 
 /// Fields: slot, entry.
 #[derive(Serialize, Deserialize)]
@@ -137,7 +137,8 @@ pub fn encode_record(record: &Record<Bytes>, out: &mut Vec<u8>) {
     let version = RECORD_VERSION;
     match record {
         Record::Genesis { genesis, generation } => {
-            let fields = WireFirst(genesis.into(), generation.map(|generation| generation.0));
+            let fields =
+                WireGenesisRecord(genesis.into(), generation.map(|generation| generation.0));
             encode(version, GENESIS, &fields, out);
         }
         Record::Promised(ballot) => encode(version, PROMISED, &WireBallot::from(*ballot), out),
@@ -162,7 +163,7 @@ pub fn decode_record(input: &Bytes) -> Result<Record<Bytes>, DecodeError> {
     let (kind, fields) = split(RECORD, RECORD_VERSION, input)?;
     match kind {
         GENESIS => {
-            let WireFirst(genesis, generation) = decode(RECORD, fields)?;
+            let WireGenesisRecord(genesis, generation) = decode(RECORD, fields)?;
             let generation = generation.map(VoterGeneration);
             Ok(Record::Genesis { genesis: genesis.check()?, generation })
         }

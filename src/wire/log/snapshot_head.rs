@@ -12,11 +12,11 @@ const HEAD: &str = "snapshot's head";
 const VERSION: u8 = 1;
 
 /// The type tag in the header of a regularly scheduled snapshot or a backup.
-const DUE: u8 = 0;
+const SCHEDULED: u8 = 0;
 
 /// The type tag in the header of an unscheduled snapshot, which a node takes to replace a damaged
 /// one. This type of header has the additional field `FileHead::counted`.
-const EXTRA: u8 = 1;
+const UNSCHEDULED: u8 = 1;
 
 /// The header of a snapshot file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,8 +54,8 @@ pub fn encode_head(head: &FileHead, out: &mut Vec<u8>) {
     let cluster = cluster.0.to_be_bytes();
     let fields = WireHead(cluster, time.0, *cluster_version, *has_store, point.into());
     match counted {
-        0 => encode(VERSION, DUE, &fields, out),
-        _ => encode(VERSION, EXTRA, &(fields, counted), out),
+        0 => encode(VERSION, SCHEDULED, &fields, out),
+        _ => encode(VERSION, UNSCHEDULED, &(fields, counted), out),
     }
 }
 
@@ -65,8 +65,8 @@ pub fn encode_head(head: &FileHead, out: &mut Vec<u8>) {
 /// Fails if the input is not a valid header of a known version.
 pub fn decode_head(input: &[u8]) -> Result<FileHead, DecodeError> {
     let (head, counted) = match split(HEAD, VERSION, input)? {
-        (DUE, fields) => (decode(HEAD, fields)?, 0),
-        (EXTRA, fields) => decode(HEAD, fields)?,
+        (SCHEDULED, fields) => (decode(HEAD, fields)?, 0),
+        (UNSCHEDULED, fields) => decode(HEAD, fields)?,
         (found, _) => return Err(DecodeError::Kind { what: HEAD, found }),
     };
     let WireHead(cluster, time, cluster_version, has_store, point) = head;

@@ -39,7 +39,7 @@ pub struct Condition {
     /// The node's typical disk sync latency. Set only if it is high.
     pub(crate) sync_millis: Option<u64>,
     /// The percentage of time that the node's thread waited for a CPU. Set only if it is high.
-    pub(crate) held_up_percent: Option<u8>,
+    pub(crate) cpu_wait_percent: Option<u8>,
     /// How many seconds the node lags behind the cluster. Set only if it is lagging.
     pub(crate) lag_seconds: Option<u64>,
     /// For a lagging node: true if it is missing log entries, and false if it has received the
@@ -125,7 +125,7 @@ pub(super) fn encode_condition(it: &Condition, protocol: u16, out: &mut Vec<u8>)
     let fields = WireCondition(
         disk_kind(it.disk),
         it.sync_millis,
-        it.held_up_percent,
+        it.cpu_wait_percent,
         it.lag_seconds,
         it.is_log_behind,
         it.receiving_rate,
@@ -183,7 +183,7 @@ impl WireCondition {
         Ok(Condition {
             disk: disk_of(self.0)?,
             sync_millis: self.1,
-            held_up_percent: self.2,
+            cpu_wait_percent: self.2,
             lag_seconds: self.3,
             is_log_behind: self.4,
             receiving_rate: self.5,
@@ -230,7 +230,7 @@ mod tests {
         let condition = Condition {
             disk: DiskHealth::Full,
             sync_millis: Some(90),
-            held_up_percent: Some(80),
+            cpu_wait_percent: Some(80),
             lag_seconds: Some(7),
             is_log_behind: true,
             receiving_rate: None,

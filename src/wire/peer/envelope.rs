@@ -8,7 +8,7 @@ use super::member_call::MemberMessage;
 use super::message::{decode_message, encode_message};
 use super::sites::SiteMessage;
 use super::snapshot_call::SnapshotMessage;
-use super::store_call::{Either, StoreAnswer, StoreCall};
+use super::store_call::{CallOrResponse, StoreAnswer, StoreCall};
 use super::trace_call::TraceMessage;
 use super::{condition, member_call, rollback, sites, snapshot_call, store_call, trace_call};
 use crate::paxos::message::Message;
@@ -74,8 +74,8 @@ pub fn decode_peer(input: &Bytes) -> Result<PeerMessage, DecodeError> {
             store_call::FIRST_KIND..=store_call::LAST_KIND
             | store_call::REQUEST..=store_call::RESPONSE,
         ) => store_call::decode_either(input).map(|either| match either {
-            Either::Call(call) => PeerMessage::Call(call),
-            Either::Response(answer) => PeerMessage::Answer(answer),
+            CallOrResponse::Call(call) => PeerMessage::Call(call),
+            CallOrResponse::Response(answer) => PeerMessage::Answer(answer),
         }),
         Some(trace_call::FIRST_KIND..=trace_call::LAST_KIND) => {
             trace_call::decode_trace(input).map(PeerMessage::Trace)

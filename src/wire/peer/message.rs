@@ -88,7 +88,7 @@ flat_struct!(WireHeartbeatAck: 0 1 2 3 4 5 6);
 
 /// A `PreVoteAnswer`. Fields: `round`, `generation`, `promised`, `hears`, `chosen`.
 #[derive(Serialize, Deserialize)]
-struct WireReport(u64, Option<u64>, WireBallot, Option<WireBallot>, u64);
+struct WirePreVoteResponse(u64, Option<u64>, WireBallot, Option<WireBallot>, u64);
 
 /// A list that is serialised item by item, without building a list of wire types first.
 struct List<'a, T>(&'a [T]);
@@ -179,7 +179,7 @@ fn encode_statement(statement: &Statement<Bytes>, out: &mut Vec<u8>) {
         Statement::PreVoteAnswer { round, generation, promised, hears, chosen } => {
             let generation = generation.map(|generation| generation.0);
             let hears = hears.as_ref().map(wire);
-            let fields = WireReport(*round, generation, wire(promised), hears, chosen.0);
+            let fields = WirePreVoteResponse(*round, generation, wire(promised), hears, chosen.0);
             put.fields(PRE_VOTE_RESPONSE, &fields);
         }
         Statement::TransferLeadership { ballot } => put.fields(TRANSFER_LEADERSHIP, &wire(ballot)),
@@ -260,7 +260,7 @@ fn decode_statement(
         HEARTBEAT_ACK => flat::decode::<WireHeartbeatAck>(MESSAGE, fields)?.check()?,
         PRE_VOTE_REQUEST => Statement::PreVoteRequest { round: read(fields)? },
         PRE_VOTE_RESPONSE => {
-            let WireReport(round, generation, promised, hears, chosen) = read(fields)?;
+            let WirePreVoteResponse(round, generation, promised, hears, chosen) = read(fields)?;
             Statement::PreVoteAnswer {
                 round,
                 generation: generation.map(VoterGeneration),

@@ -44,7 +44,7 @@ const VERSION: u8 = 1;
 // Paxos messages use lower values than these.
 const GET_OUTCOMES: u8 = 32;
 const READ: u8 = 33;
-const LEAVE: u8 = 34;
+const RELEASE: u8 = 34;
 const OUTCOMES: u8 = 35;
 const FOUND: u8 = 36;
 const UNREADABLE: u8 = 37;
@@ -303,7 +303,8 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
                     && (question.request.is_about_tenants()
                         || question.request.properties().cluster_version >= TENANTS_VERSION)) =>
         {
-            let (token, patience, query) = (*token, *patience, store_question::as_list(question));
+            let (token, patience, query) =
+                (*token, *patience, store_question::to_legacy_query(question));
             let call = StoreCall::Read { token, page: 0, linearizable: true, patience, query };
             encode_call(&call, protocol, out);
         }
@@ -312,7 +313,7 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
             encode(VERSION, REQUEST, &(token, micros, WireQuery::new(question, protocol)), out);
         }
         StoreCall::Keep { token } => encode(VERSION, KEEP, token, out),
-        StoreCall::Leave { token } => encode(VERSION, LEAVE, token, out),
+        StoreCall::Leave { token } => encode(VERSION, RELEASE, token, out),
     }
 }
 
@@ -340,7 +341,7 @@ pub(crate) fn encode_response(answer: &StoreAnswer, protocol: u16, out: &mut Vec
             encode(VERSION, UNREADABLE, &(token, 0, true, why), out);
         }
         StoreAnswer::Answered { token, answer } if protocol < QUERIES_PROTOCOL => {
-            let (token, found) = (*token, store_question::as_record(answer));
+            let (token, found) = (*token, store_question::to_legacy_result(answer));
             encode_response(&StoreAnswer::Found { token, page: 0, found }, protocol, out);
         }
         StoreAnswer::Answered { token, answer } => {
@@ -353,38 +354,38 @@ pub(crate) fn encode_response(answer: &StoreAnswer, protocol: u16, out: &mut Vec
 }
 
 /// A decoded request or response.
-pub(crate) enum Either {
+pub(crate) enum CallOrResponse {
     Call(StoreCall),
     Response(StoreAnswer),
 }
 
 /// Decodes a request or a response. Keys and values share the buffer of `input`.
-pub(super) fn decode_either(input: &Bytes) -> Result<Either, DecodeError> {
+pub(super) fn decode_either(input: &Bytes) -> Result<CallOrResponse, DecodeError> {
     let (kind, fields) = split(STORE_CALL, VERSION, input)?;
     Ok(match kind {
         GET_OUTCOMES => {
             let WireGetOutcomes(high, low, session, sequences) = decode(STORE_CALL, fields)?;
             let (nonce, session) = (whole(high, low), SessionId(session));
-            Either::Call(StoreCall::AskOutcomes { nonce, session, sequences })
+            CallOrResponse::Call(StoreCall::AskOutcomes { nonce, session, sequences })
         }
-        READ => Either::Call(decode::<WireRead<'_>>(STORE_CALL, fields)?.check(input)),
+        READ => CallOrResponse::Call(decode::<WireRead<'_>>(STORE_CALL, fields)?.check(input)),
         REQUEST => {
             let (token, micros, question): (u64, u64, WireQuery) = decode(STORE_CALL, fields)?;
             let (patience, question) = (Duration::from_micros(micros), question.into());
-            Either::Call(StoreCall::Ask { token, patience, question })
+            CallOrResponse::Call(StoreCall::Ask { token, patience, question })
         }
         RESPONSE => {
             let (token, answer): (u64, WireResponse) = decode(STORE_CALL, fields)?;
-            Either::Response(StoreAnswer::Answered { token, answer: answer.check()? })
+            CallOrResponse::Response(StoreAnswer::Answered { token, answer: answer.check()? })
         }
-        KEEP => Either::Call(StoreCall::Keep { token: decode(STORE_CALL, fields)? }),
-        LEAVE => Either::Call(StoreCall::Leave { token: decode(STORE_CALL, fields)? }),
+        KEEP => CallOrResponse::Call(StoreCall::Keep { token: decode(STORE_CALL, fields)? }),
+        RELEASE => CallOrResponse::Call(StoreCall::Leave { token: decode(STORE_CALL, fields)? }),
         OUTCOMES => {
             let WireOutcomes(high, low, session, outcomes) = decode(STORE_CALL, fields)?;
             let outcomes = outcomes
                 .into_iter()
                 .map(|(sequence, outcome)| outcome.check().map(|outcome| (sequence, outcome)));
-            Either::Response(StoreAnswer::Outcomes {
+            CallOrResponse::Response(StoreAnswer::Outcomes {
                 nonce: whole(high, low),
                 session: SessionId(session),
                 outcomes: outcomes.collect::<Result<_, _>>()?,
@@ -394,11 +395,11 @@ pub(super) fn decode_either(input: &Bytes) -> Result<Either, DecodeError> {
             let WireFound(token, page, revision, records, ended) = decode(STORE_CALL, fields)?;
             let records = records.into_iter().map(|record| record.check(input)).collect();
             let found = Found { revision, records, ended };
-            Either::Response(StoreAnswer::found(token, page, found))
+            CallOrResponse::Response(StoreAnswer::found(token, page, found))
         }
         UNREADABLE => {
             let (token, page, busy, why) = decode(STORE_CALL, fields)?;
-            Either::Response(StoreAnswer::Unreadable { token, page, busy, why })
+            CallOrResponse::Response(StoreAnswer::Unreadable { token, page, busy, why })
         }
         found => return Err(DecodeError::Kind { what: STORE_CALL, found }),
     })
@@ -425,7 +426,7 @@ impl StoreCall {
     /// unchanged. Requests are embedded in this way because peer protocols 1 and 2 have no `Ask`.
     pub(crate) fn unwrapped(self) -> StoreCall {
         if let StoreCall::Read { token, patience, query, .. } = &self
-            && let Some(question) = store_question::in_list(query)
+            && let Some(question) = store_question::from_legacy_query(query)
         {
             return StoreCall::Ask { token: *token, patience: *patience, question };
         }
@@ -437,7 +438,7 @@ impl StoreAnswer {
     /// Returns `Answered` if `found` holds an embedded response, and `Found` otherwise. Responses
     /// are embedded in this way because peer protocols 1 and 2 have no `Answered`.
     pub(crate) fn found(token: u64, page: u64, found: Found) -> StoreAnswer {
-        match store_question::in_record(&found) {
+        match store_question::from_legacy_result(&found) {
             Some(answer) => StoreAnswer::Answered { token, answer },
             None => StoreAnswer::Found { token, page, found },
         }

@@ -16,7 +16,7 @@ const FLAGS: u64 = COPY | DISPUTED | DURABLE | WANTED;
 
 /// Describes a durable snapshot of the sender's store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Holding {
+pub(crate) struct HeldSnapshot {
     pub(crate) slot: Slot,
     pub(crate) digest: u64,
     /// Whether the sender's store was installed from a peer's snapshot, and so may have inherited
@@ -33,7 +33,7 @@ pub(crate) enum StoreClaim {
     /// The sender has no snapshot of the store. This withdraws its earlier reports.
     Nothing,
     /// The sender's newest snapshot.
-    Snapshot(Holding),
+    Snapshot(HeldSnapshot),
     /// The sender could recover its store up to this slot after a crash.
     Durable(Slot),
     /// The sender asks the learners to take a snapshot at this slot or a later slot.
@@ -52,14 +52,14 @@ impl StoreClaim {
             StoreClaim::Nothing
         } else {
             let (is_copy, is_disputed) = (has(COPY), has(DISPUTED));
-            StoreClaim::Snapshot(Holding { slot, digest, is_copy, is_disputed })
+            StoreClaim::Snapshot(HeldSnapshot { slot, digest, is_copy, is_disputed })
         }
     }
 
     fn fields(self) -> (u64, u64) {
         match self {
             StoreClaim::Nothing => (0, 0),
-            StoreClaim::Snapshot(Holding { slot, digest, is_copy, is_disputed }) => {
+            StoreClaim::Snapshot(HeldSnapshot { slot, digest, is_copy, is_disputed }) => {
                 let flag = |is_set, flag| if is_set { flag } else { 0 };
                 (slot.0 | flag(is_copy, COPY) | flag(is_disputed, DISPUTED), digest)
             }
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn claims_round_trip_and_keep_their_layout() {
         let holding = |is_copy, is_disputed| {
-            StoreClaim::Snapshot(Holding { slot: Slot(7), digest: 6, is_copy, is_disputed })
+            StoreClaim::Snapshot(HeldSnapshot { slot: Slot(7), digest: 6, is_copy, is_disputed })
         };
         for (claim, slot, digest) in [
             (StoreClaim::Nothing, 0, 0),

@@ -164,10 +164,10 @@ impl WireResponse {
 /// A question in the legacy form. The first field is the request. The second is set only for
 /// `Purpose::Results`, and holds the `TxnOutcome` encoded as one number.
 #[derive(Serialize, Deserialize)]
-struct Listed(#[serde(with = "RequestMirror")] Request, Option<u64>);
+struct LegacyQuery(#[serde(with = "RequestMirror")] Request, Option<u64>);
 
 #[derive(Serialize, Deserialize)]
-struct Recorded(#[serde(with = "ResponseMirror")] Response);
+struct LegacyResponse(#[serde(with = "ResponseMirror")] Response);
 
 fn encoded(kind: u8, fields: &impl Serialize) -> Bytes {
     let mut out = Vec::new();
@@ -175,28 +175,28 @@ fn encoded(kind: u8, fields: &impl Serialize) -> Bytes {
     out.into()
 }
 
-pub(crate) fn as_list(question: &Question) -> Query {
+pub(crate) fn to_legacy_query(question: &Question) -> Query {
     let listed = match &question.purpose {
-        Purpose::Respond => Listed(question.request.clone(), None),
-        Purpose::Results(outcome) => Listed(question.request.clone(), Some(outcome.number())),
-        Purpose::Check { .. } => Listed(Request::txn(Txn::default()), None),
+        Purpose::Respond => LegacyQuery(question.request.clone(), None),
+        Purpose::Results(outcome) => LegacyQuery(question.request.clone(), Some(outcome.number())),
+        Purpose::Check { .. } => LegacyQuery(Request::txn(Txn::default()), None),
     };
     Query::List { prefix: encoded(REQUEST, &listed), after: None, limit: 0, keys_only: true }
 }
 
 /// Extracts a question in the legacy form. Returns `None` for an ordinary query.
-pub(super) fn in_list(query: &Query) -> Option<Question> {
+pub(super) fn from_legacy_query(query: &Query) -> Option<Question> {
     let Query::List { prefix, limit: 0, .. } = query else { return None };
     let (REQUEST, fields) = split(WHAT, VERSION, prefix).ok()? else { return None };
-    let Listed(request, applied) = decode(WHAT, fields).ok()?;
+    let LegacyQuery(request, applied) = decode(WHAT, fields).ok()?;
     let results = |number| Purpose::Results(TxnOutcome::from_number(number));
     let purpose = applied.map_or(Purpose::Respond, results);
     Some(Question::new(request, purpose, Requester::default(), Visibility::Nothing))
 }
 
-pub(crate) fn as_record(answer: &Answer) -> Found {
+pub(crate) fn to_legacy_result(answer: &Answer) -> Found {
     let value = Some(match answer {
-        Answer::Response(response) => encoded(RESPONSE, &Recorded(response.clone())),
+        Answer::Response(response) => encoded(RESPONSE, &LegacyResponse(response.clone())),
         // These answers only result from `Purpose::Check`, which the legacy form cannot express.
         Answer::Passed { .. } | Answer::NoSpace(_) => {
             return Found { ended: true, ..Found::default() };
@@ -208,11 +208,11 @@ pub(crate) fn as_record(answer: &Answer) -> Found {
 }
 
 /// Extracts an answer in the legacy form. Returns `None` for ordinary records.
-pub(super) fn in_record(found: &Found) -> Option<Answer> {
+pub(super) fn from_legacy_result(found: &Found) -> Option<Answer> {
     let [Record { key, value: Some(value), .. }] = &found.records[..] else { return None };
     match split(WHAT, VERSION, value).ok().filter(|_| key.is_empty())? {
         (RESPONSE, fields) => {
-            decode(WHAT, fields).ok().map(|Recorded(response)| Answer::Response(response))
+            decode(WHAT, fields).ok().map(|LegacyResponse(response)| Answer::Response(response))
         }
         (REFUSED, fields) => Refusal::unpacked(decode(WHAT, fields).ok()?).map(Answer::Refused),
         _ => None,

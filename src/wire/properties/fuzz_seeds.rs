@@ -19,7 +19,7 @@ use crate::wire::log::snapshot_head::encode_head;
 use crate::wire::peer::call_back::encode_offer;
 use crate::wire::peer::envelope::encode_peer;
 use crate::wire::peer::gossip::encode_gossip;
-use crate::wire::rpc::{Framed, encode_framed, encode_response};
+use crate::wire::rpc::{RequestFrame, encode_framed, encode_response};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -95,7 +95,7 @@ fn generated() -> BTreeMap<PathBuf, Vec<u8>> {
     seeds.add(RECORD, "record", |record| Some(written(|out| encode_record(&record, out))));
     // Writes are encoded differently in RPC frames than in the log, so cover them again.
     seeds.covered.clear();
-    seeds.add(REQUEST, "request", |Framed { id, timeout, client_request: asked }| {
+    seeds.add(REQUEST, "request", |RequestFrame { id, timeout, client_request: asked }| {
         Some(written(|out| encode_framed(id, timeout, &asked, out)))
     });
     seeds.add(

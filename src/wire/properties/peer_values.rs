@@ -21,7 +21,7 @@ use crate::wire::peer::member_call::*;
 use crate::wire::peer::sites::{Basis, Comparison, Distances, Placed, Reason, SiteMessage};
 use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
-use crate::wire::peer::store_claim::{Holding, StoreClaim};
+use crate::wire::peer::store_claim::{HeldSnapshot, StoreClaim};
 use crate::wire::peer::trace_call::TraceMessage;
 use crate::wire::show::event::{Direction, Moment, ProtocolEvent, What};
 use crate::wire::show::report::JsonId;
@@ -113,7 +113,7 @@ generators! {
     enum StoreClaim {
         Nothing, Snapshot(holding), Durable(slot = claimed_slot), Wanted(slot = claimed_slot),
     }
-    struct Holding { slot = claimed_slot, digest, is_copy, is_disputed }
+    struct HeldSnapshot { slot = claimed_slot, digest, is_copy, is_disputed }
 
     enum MemberMessage {
         Known(members),
@@ -139,7 +139,7 @@ generators! {
     struct MembersChanged { configuration, restart = optional_name }
 
     struct Condition {
-        disk, sync_millis, held_up_percent, lag_seconds, is_log_behind, receiving_rate,
+        disk, sync_millis, cpu_wait_percent, lag_seconds, is_log_behind, receiving_rate,
         stalled_lanes, has_expired_certificate, is_stuck, has_stepped_down, link_rate,
         is_log_damaged, unreachable_peers, slow_read_millis, slow_write_millis, relay,
         applies_large_slot, has_moving_batches, has_queued_writes,

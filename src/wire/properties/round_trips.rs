@@ -33,7 +33,7 @@ use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::store_call::{StoreAnswer, StoreCall};
 use crate::wire::peer::store_claim::StoreClaim;
 use crate::wire::rpc::{
-    Dialect, Framed, decode_framed, decode_response, encode_framed, encode_response,
+    Dialect, RequestFrame, decode_framed, decode_response, encode_framed, encode_response,
 };
 use crate::wire::{DecodeError, rpc_size};
 use bytes::Bytes;
@@ -69,7 +69,7 @@ fn round_trip<T: Generate + Debug + PartialEq>(
     for_all(seed, |value, _| check_decoding(&encode(&value), decode, &value));
 }
 
-fn check_request(mut framed: Framed) {
+fn check_request(mut framed: RequestFrame) {
     let bytes =
         written(|out| encode_framed(framed.id, framed.timeout, &framed.client_request, out));
     assert_eq!(rpc_size::refusal(&bytes), Ok(None));
@@ -124,7 +124,7 @@ fn check_command(mut command: Command, left: Option<Duration>, mark: Option<Mark
     let requester = command.requester.take().unwrap_or_default();
     let is_newer = left.is_some() || requester.scope.is_some() || requester.login.is_some();
     command.requester = facts.filter(|it| is_newer || it.cluster_version > 1).map(|_| requester);
-    for bytes in [alone(forwarded.clone()), forwarded, logged] {
+    for bytes in [mark_exclusive(forwarded.clone()), forwarded, logged] {
         check_decoding(&bytes, decode_command, &command);
         if !matches!(command.operation, Operation::OpenSession { .. }) {
             assert_eq!(request_number(&bytes), Some((command.session.0, command.sequence)));
@@ -245,7 +245,7 @@ proptest! {
 /// Checks a write in all three encodings: RPC frame, log command and forwarded peer request.
 fn check_everywhere(request: Request) {
     let (timeout, requester) = (Duration::from_secs(1), Requester::default());
-    check_request(Framed { id: 1, timeout, client_request: request.clone().into() });
+    check_request(RequestFrame { id: 1, timeout, client_request: request.clone().into() });
     let command = Command {
         session: SessionId(1),
         sequence: 1,

@@ -19,7 +19,7 @@ use crate::store::usage::{Usage, UsagePart};
 use crate::store::view::KeyValue;
 use crate::wire::client_request::ClientRequest;
 use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::{Dialect, Framed};
+use crate::wire::rpc::{Dialect, RequestFrame};
 use crate::wire::words::request::TIMEOUT_MAX;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ conversions! {
 // Requests.
 generators! {
     enum Dialect { First, Second }
-    struct Framed { id, timeout = timeout, client_request }
+    struct RequestFrame { id, timeout = timeout, client_request }
     struct ClientRequest { request, request_id }
     enum Request {
         Put { key = not_empty, value, condition, lease },

@@ -104,7 +104,7 @@ pub(crate) enum CommandResult {
         /// The settings that the file changes.
         report: ChangesReport,
         /// True if the file was reloaded, and false if it was only compared.
-        taken_up: bool,
+        was_reloaded: bool,
     },
 }
 
@@ -147,7 +147,7 @@ impl CommandResult {
             CommandResult::Probed(report) => report.exit(),
             // `config diff` exits with 2 if there are changes. `paxos-ctl` uses the same status for
             // a deployment plan that has changes.
-            CommandResult::SettingChanges { report, taken_up: false } => {
+            CommandResult::SettingChanges { report, was_reloaded: false } => {
                 2 * u8::from(!report.changes.is_empty())
             }
             _ => 0,

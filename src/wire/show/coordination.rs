@@ -2,7 +2,7 @@
 
 use super::escape::{visible, visible_value};
 use super::fields::Fields;
-use super::table::{mebibytes, span};
+use super::table::{mebibytes, short_duration};
 use crate::store::events::Event;
 use crate::store::leases::LeaseInfo;
 use crate::store::leases::holders::LeaseHolder;
@@ -39,7 +39,7 @@ impl CoordinationReport {
     pub(super) fn rows(&self) -> Vec<(&'static str, String)> {
         let mut history = format!(
             "{} from revision {} on, {} of {}",
-            span(self.history_seconds as f64),
+            short_duration(self.history_seconds as f64),
             self.history_oldest_revision,
             mebibytes(self.history_bytes),
             mebibytes(self.history_bytes_max),
@@ -123,7 +123,7 @@ pub(crate) fn holder_fields(holder: Option<&LeaseHolder>) -> Fields {
 
 /// Formats an age with at most two units, such as `42s` or `3m05s`.
 pub(crate) fn age(seconds: u64) -> String {
-    if seconds < 60 { format!("{seconds}s") } else { span(seconds as f64) }
+    if seconds < 60 { format!("{seconds}s") } else { short_duration(seconds as f64) }
 }
 
 /// Describes a lease's holder, for example `granted 3m05s ago to alice, who says "backup"`.

@@ -35,7 +35,7 @@ pub(crate) fn from_visible(shown: &str) -> Option<String> {
 /// Escapes a value. Unlike `visible`, this keeps combining accents and vowel signs, so that text in
 /// languages such as Hindi and Thai stays readable.
 pub fn visible_value(bytes: &[u8]) -> String {
-    shown(bytes, |character| is_plain(character) || shows_behind_another(character))
+    shown(bytes, |character| is_plain(character) || is_visible_after_letter(character))
 }
 
 /// Escapes and truncates user input so that it can be quoted in a message.
@@ -112,7 +112,7 @@ fn is_plain(character: char) -> bool {
 /// Returns whether `character` is printable or a combining mark, by checking that
 /// `str::escape_debug` leaves it unchanged. That method escapes a combining mark at the start of a
 /// string, so the check puts the letter `a` in front of the character.
-fn shows_behind_another(character: char) -> bool {
+fn is_visible_after_letter(character: char) -> bool {
     let mut pair = [b'a'; 5];
     let length = 1 + character.encode_utf8(&mut pair[1..]).len();
     std::str::from_utf8(&pair[..length]).is_ok_and(|pair| pair.escape_debug().count() == 2)
@@ -124,7 +124,7 @@ mod tests {
     use proptest::prelude::*;
 
     /// Unescapes as `printf '%b'` does.
-    fn undone(shown: &str) -> Vec<u8> {
+    fn unescape(shown: &str) -> Vec<u8> {
         let (mut bytes, mut rest) = (Vec::new(), shown.as_bytes());
         while let [first, tail @ ..] = rest {
             let (byte, used) = match (first, tail) {
@@ -199,13 +199,13 @@ mod tests {
         fn the_bytes_come_back(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
             for shown in [visible(&bytes), visible_value(&bytes)] {
                 prop_assert!(!shown.contains(char::is_control));
-                prop_assert_eq!(undone(&shown), bytes.clone());
+                prop_assert_eq!(unescape(&shown), bytes.clone());
             }
         }
 
         #[test]
         fn text_comes_back(text in ".{0,20}") {
-            prop_assert_eq!(undone(&visible(text.as_bytes())), text.as_bytes());
+            prop_assert_eq!(unescape(&visible(text.as_bytes())), text.as_bytes());
             prop_assert_eq!(from_visible(&visible(text.as_bytes())), Some(text.clone()));
         }
     }

@@ -1,7 +1,7 @@
 //! Renders the table of members for `paxos members` and `paxos status`.
 
 use super::report::{MemberReport, roles};
-use super::table::{span, table};
+use super::table::{short_duration, table};
 
 /// Formats the table. The `HEALTH` and `VERSION` columns show the status that non-voting members
 /// publish through gossip. They are omitted if no member has published a status.
@@ -32,9 +32,9 @@ fn member_row(member: &MemberReport) -> [String; 8] {
         roles(&member.roles),
         member.address.clone(),
         member.state.clone(),
-        optional(member.rtt_seconds.map(span)),
+        optional(member.rtt_seconds.map(short_duration)),
         optional(member.chosen_slot.map(|slot| slot.to_string())),
-        optional(heard.map(|seconds| format!("{} ago", span(seconds)))),
+        optional(heard.map(|seconds| format!("{} ago", short_duration(seconds)))),
     ]
 }
 

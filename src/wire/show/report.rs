@@ -5,7 +5,7 @@
 
 use super::escape::{harmless, one_line};
 pub use super::members_table::members_table;
-use super::table::span;
+use super::table::short_duration;
 pub use super::table::{mebibytes, table};
 pub use crate::wire::error::{health_exit, status_exit};
 use serde::{Deserialize, Serialize};
@@ -317,7 +317,7 @@ pub struct StatusReport {
 /// A status that is older than this is considered stale, and is shown with its age. A node normally
 /// refreshes its status a hundred times per second. Even in a cluster with thousands of members, it
 /// does so more than once per second.
-const OLD_SECONDS: f64 = 1.0;
+const STALE_SECONDS: f64 = 1.0;
 
 impl StatusReport {
     /// Formats the report as human-readable text.
@@ -357,7 +357,10 @@ impl StatusReport {
                     q.reachable, q.acceptors, q.phase1, q.phase2
                 ),
             ),
-            ("uptime", format!("{}, version {}", span(self.uptime_seconds), self.version)),
+            (
+                "uptime",
+                format!("{}, version {}", short_duration(self.uptime_seconds), self.version),
+            ),
             ("health", self.health.clone()),
         ];
         let keyed = self.bundle.as_ref().zip(self.certificates.as_ref());
@@ -379,7 +382,7 @@ impl StatusReport {
         }
         for stall in &self.stalled {
             let StallReport { name, for_seconds, what } = stall;
-            rows.push(("stalled", format!("{name} for {}: {what}", span(*for_seconds))));
+            rows.push(("stalled", format!("{name} for {}: {what}", short_duration(*for_seconds))));
         }
         rows.extend(self.autopilot.as_ref().map(AutopilotReport::row));
         rows.extend(self.age_row());
@@ -396,9 +399,9 @@ impl StatusReport {
 
     /// Returns a row with the age of the status, if the status is stale.
     fn age_row(&self) -> Option<(&'static str, String)> {
-        let age = span(self.age_seconds);
+        let age = short_duration(self.age_seconds);
         let text = format!("{age} ago: the node's thread has reported nothing since");
-        (self.age_seconds >= OLD_SECONDS).then_some(("as of", text))
+        (self.age_seconds >= STALE_SECONDS).then_some(("as of", text))
     }
 
     fn snapshot_row(&self, snapshot: &SnapshotReport) -> String {
@@ -409,16 +412,17 @@ impl StatusReport {
 impl AutopilotReport {
     fn row(&self) -> (&'static str, String) {
         let last = self.last_change.iter().zip(self.last_change_seconds);
-        let last: String = last.map(|(what, ago)| format!("\n{} ago: {what}", span(ago))).collect();
+        let last: String =
+            last.map(|(what, ago)| format!("\n{} ago: {what}", short_duration(ago))).collect();
         // The label "autopilot" fills its whole column, so the value needs a leading space.
         ("autopilot", format!(" {}: {}{last}", self.mode, self.decision))
     }
 }
 
 fn missing(member: &UnreachableMember) -> String {
-    let since = member
-        .since_seconds
-        .map_or("never reached".to_owned(), |seconds| format!("silent for {}", span(seconds)));
+    let since = member.since_seconds.map_or("never reached".to_owned(), |seconds| {
+        format!("silent for {}", short_duration(seconds))
+    });
     let error = member.error.as_ref().map_or(String::new(), |e| format!(": {}", one_line(e)));
     format!("{:<9}{} {since}{error}\n", "missing", member.name)
 }
@@ -431,7 +435,7 @@ fn credentials(bundle: &BundleReport, certificates: &CertificatesReport) -> Stri
         many => format!("{many} revocations"),
     };
     let left = certificates.host.remaining_seconds.min(certificates.peer.remaining_seconds);
-    let time = span(left.unsigned_abs() as f64);
+    let time = short_duration(left.unsigned_abs() as f64);
     let end = if left > 0 { format!("expire in {time}") } else { format!("expired {time} ago") };
     format!("trust bundle {epoch}, {revocations}; this node's certificates {end}")
 }

@@ -2,7 +2,7 @@
 
 use super::escape::one_line;
 use super::report::SnapshotReport;
-use super::table::{mebibytes, span};
+use super::table::{mebibytes, short_duration};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
 impl SnapshotReport {
@@ -10,7 +10,7 @@ impl SnapshotReport {
     pub fn to_text(&self) -> String {
         let SnapshotReport { slot, age_seconds, bytes } = self;
         let size = bytes.map(|bytes| format!(", {}", mebibytes(bytes)));
-        format!("slot {slot}, {} old{}", span(*age_seconds), size.unwrap_or_default())
+        format!("slot {slot}, {} old{}", short_duration(*age_seconds), size.unwrap_or_default())
     }
 }
 

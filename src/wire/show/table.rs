@@ -27,7 +27,7 @@ pub fn mebibytes(bytes: u64) -> String {
 }
 
 /// Formats a duration with at most two units, such as `20.0ms` or `1h02m`.
-pub(crate) fn span(seconds: f64) -> String {
+pub(crate) fn short_duration(seconds: f64) -> String {
     let whole = seconds as u64;
     let (days, hours, minutes) = (whole / 86_400, whole / 3600 % 24, whole / 60 % 60);
     match seconds {

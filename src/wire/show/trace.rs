@@ -198,7 +198,7 @@ mod tests {
         }
     }
 
-    fn story() -> Vec<ProtocolEvent> {
+    fn sample_events() -> Vec<ProtocolEvent> {
         use Direction::{Local, Received, Sent};
         let late = event(5_000, "p2", Sent, What::Accept, &["a1", "a2"]);
         vec![
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn the_summary_follows_from_the_events() {
         let report =
-            TraceReport::new(9, story(), (vec!["a2".to_owned()], vec!["l1".to_owned()]), 2);
+            TraceReport::new(9, sample_events(), (vec!["a2".to_owned()], vec!["l1".to_owned()]), 2);
         let times: Vec<u64> = report.events.iter().map(|event| event.at.0).collect();
         assert_eq!(times, [1_000, 1_500, 1_900, 2_500, 5_000]);
         let json = serde_json::to_value(&report.summary).unwrap();
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn one_vote_of_two_chooses_nothing() {
-        let mut events = story();
+        let mut events = sample_events();
         events.retain(|event| event.what != What::Learned && event.node != "a1");
         let summary = TraceReport::new(9, events, Default::default(), 2).summary;
         assert!(!summary.chosen && summary.ballot.is_none() && summary.voters.is_empty());
@@ -245,6 +245,6 @@ mod tests {
     fn a_phase_one_alone_is_no_trace() {
         let prepare = event(1, "p1", Direction::Sent, What::Prepare, &["a1"]);
         assert!(TraceReport::new(9, vec![prepare], Default::default(), 2).is_empty());
-        assert!(!TraceReport::new(9, story(), Default::default(), 2).is_empty());
+        assert!(!TraceReport::new(9, sample_events(), Default::default(), 2).is_empty());
     }
 }

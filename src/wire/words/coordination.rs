@@ -4,11 +4,11 @@
 use super::grammar::{FlagSpec, VerbSpec, forms, option, switch};
 use super::keys::{REQUEST_ID, REVISION};
 use super::operands::{
-    Arguments, alone, check_note_length, not_so, operand, parse_key, parse_lease, parse_prefix,
-    parse_ttl, parse_value,
+    Arguments, check_conflicts, check_note_length, operand, parse_key, parse_lease, parse_prefix,
+    parse_ttl, parse_value, unexpected_argument,
 };
 use super::recipe::{
-    EtcdSource, ExitBehavior, FollowPlan, HoldPlan, LockPlan, Meaning, Recipe, WatchPlan,
+    EtcdSource, ExitBehavior, FollowPlan, HoldPlan, LockPlan, Recipe, RequestOrRecipe, WatchPlan,
 };
 use crate::store::leases::filter::LeaseFilter;
 use crate::store::locks::HOLDERS_MAX;
@@ -45,7 +45,7 @@ const IGNORE_RELOAD: FlagSpec =
 const SHOW: FlagSpec = switch("--show", "print who holds it and who waits, and do not take it");
 
 /// The flags that apply only when acquiring a lock, and so conflict with `--show` and `--observe`.
-const OF_CONTENDER: [&str; 10] = [
+const ACQUIRE_FLAGS: [&str; 10] = [
     "--signal-group",
     "--ignore-reload",
     "--ttl",
@@ -222,44 +222,44 @@ pub(super) const IMPORT: VerbSpec = VerbSpec {
               at the end. It needs the right admin.",
 };
 
-pub(super) fn parse_watch(given: &Arguments<'_>) -> Result<Meaning, Failure> {
-    alone(given, "--prefix", &["--before"])?;
-    let start = operand(given, 0);
-    let keys = match given.value("--before") {
+pub(super) fn parse_watch(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
+    check_conflicts(args, "--prefix", &["--before"])?;
+    let start = operand(args, 0);
+    let keys = match args.value("--before") {
         Some(end) if end <= start => {
             return Err(Failure::usage("the range is empty", "name an END that sorts after KEY"));
         }
         Some(end) => KeyRange::Between(parse_prefix(start)?, parse_key(end)?),
-        None if given.has("--prefix") => KeyRange::Prefix(parse_prefix(start)?),
+        None if args.has("--prefix") => KeyRange::Prefix(parse_prefix(start)?),
         None => KeyRange::Key(parse_key(start)?),
     };
-    let (command, runs_if_absent) = (command_after(given, 1)?, given.has("--absent"));
+    let (command, runs_if_absent) = (command_after(args, 1)?, args.has("--absent"));
     if runs_if_absent && (command.is_empty() || !matches!(keys, KeyRange::Key(_))) {
         let hint = "leave it out; a command for a prefix runs also if that is empty";
         return Err(Failure::usage("--absent is for one key with a command", hint));
     }
     if !command.is_empty() {
         if let Some(flag) =
-            ["--from-revision", "--prev", "--progress"].iter().find(|it| given.has(it))
+            ["--from-revision", "--prev", "--progress"].iter().find(|it| args.has(it))
         {
             let message = format!("a command gets the newest state, so {flag} does not go with it");
             return Err(Failure::usage(message, "leave it out"));
         }
-        let limit = given.number("--limit", 1, u64::MAX)?;
-        let min_interval = given.duration("--min-interval")?.unwrap_or_default();
+        let limit = args.number("--limit", 1, u64::MAX)?;
+        let min_interval = args.duration("--min-interval")?.unwrap_or_default();
         let plan = FollowPlan { keys, runs_if_absent, limit, min_interval, command };
         return Ok(Recipe::Follow(plan).into());
-    } else if given.has("--min-interval") {
+    } else if args.has("--min-interval") {
         let hint = "add a command after --, or remove the flag";
         return Err(Failure::usage("--min-interval applies only to a watch with a command", hint));
     }
     let plan = WatchPlan {
         keys,
-        from: given.revision("--from-revision")?,
-        initial: given.has("--initial"),
-        previous: given.has("--prev"),
-        limit: given.number("--limit", 1, u64::MAX)?,
-        progress: given.has("--progress"),
+        from: args.revision("--from-revision")?,
+        initial: args.has("--initial"),
+        previous: args.has("--prev"),
+        limit: args.number("--limit", 1, u64::MAX)?,
+        progress: args.has("--progress"),
     };
     Ok(Recipe::Watch(plan).into())
 }
@@ -271,10 +271,10 @@ pub(super) fn parse_watch(given: &Arguments<'_>) -> Result<Meaning, Failure> {
 /// start with a dash. The flag parser removes only the first `--`, so this function removes the
 /// second.
 pub(super) fn command_after(
-    given: &Arguments<'_>,
+    args: &Arguments<'_>,
     operands: usize,
 ) -> Result<Vec<Vec<u8>>, Failure> {
-    let rest = given.operands.get(operands..).unwrap_or_default();
+    let rest = args.operands.get(operands..).unwrap_or_default();
     let command = rest.strip_prefix(&[b"--".to_vec()]).unwrap_or(rest);
     if !rest.is_empty() && command.first().is_none_or(Vec::is_empty) {
         return Err(Failure::usage("the command after -- is empty", "name one"));
@@ -282,95 +282,95 @@ pub(super) fn command_after(
     Ok(command.to_vec())
 }
 
-pub(super) fn parse_lease_verb(given: &Arguments<'_>) -> Result<Meaning, Failure> {
-    let word = operand(given, 0);
-    if given.has("--keep") && word != b"renew" {
+pub(super) fn parse_lease_verb(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
+    let word = operand(args, 0);
+    if args.has("--keep") && word != b"renew" {
         return Err(Failure::usage(
             "--keep is for lease renew",
             paxos_hint!("write {}", "lease renew ID --keep"),
         ));
     }
-    let of_prune = ["--yes", "--user", "--with-keys"].into_iter().find(|flag| given.has(flag));
+    let of_prune = ["--yes", "--user", "--with-keys"].into_iter().find(|flag| args.has(flag));
     if let Some(flag) = of_prune.filter(|_| word != b"prune") {
         return Err(Failure::usage(format!("{flag} is for lease prune"), "leave it out"));
     }
     let of_grant = ["--note", "--id", "--lock", "--holders", "--value"];
-    if let Some(flag) = of_grant.into_iter().find(|flag| given.has(flag) && word != b"grant") {
+    if let Some(flag) = of_grant.into_iter().find(|flag| args.has(flag) && word != b"grant") {
         return Err(Failure::usage(format!("{flag} is for lease grant"), "leave it out"));
     }
-    let request = match (word, given.operands.get(1)) {
-        (b"prune", ttl) if ttl.is_some() || given.has("--user") => return parse_prune(given),
-        (b"grant", Some(ttl)) => parse_grant(given, parse_ttl(ttl, "a lease")?)?,
-        (b"renew", Some(id)) if given.has("--keep") => {
+    let request = match (word, args.operands.get(1)) {
+        (b"prune", ttl) if ttl.is_some() || args.has("--user") => return parse_prune(args),
+        (b"grant", Some(ttl)) => parse_grant(args, parse_ttl(ttl, "a lease")?)?,
+        (b"renew", Some(id)) if args.has("--keep") => {
             return Ok(Recipe::Keep(parse_lease(id)?).into());
         }
         (b"renew", Some(id)) => Request::RenewLease(parse_lease(id)?),
         (b"revoke", Some(id)) => Request::RevokeLease(parse_lease(id)?),
         (b"show", Some(id)) => Request::ShowLease { id: parse_lease(id)?, keys: true },
         (b"list", None) => Request::ListLeases,
-        _ => return Err(not_so(&LEASE, word)),
+        _ => return Err(unexpected_argument(&LEASE, word)),
     };
     Ok(request.into())
 }
 
-fn parse_grant(given: &Arguments<'_>, ttl_seconds: u64) -> Result<Request, Failure> {
+fn parse_grant(args: &Arguments<'_>, ttl_seconds: u64) -> Result<Request, Failure> {
     for (flag, needed) in [("--lock", "--id"), ("--holders", "--lock"), ("--value", "--lock")] {
-        if given.has(flag) && !given.has(needed) {
-            let [flag, needed] = [flag, needed].map(given.spelling);
+        if args.has(flag) && !args.has(needed) {
+            let [flag, needed] = [flag, needed].map(args.spelling);
             return Err(Failure::usage(format!("{flag} is given without {needed}"), "give both"));
         }
     }
-    let note = parse_note(given)?.unwrap_or_default();
-    let id = given.value("--id").map(parse_lease).transpose()?;
-    let Some((name, lease)) = given.value("--lock").zip(id) else {
+    let note = parse_note(args)?.unwrap_or_default();
+    let id = args.value("--id").map(parse_lease).transpose()?;
+    let Some((name, lease)) = args.value("--lock").zip(id) else {
         return Ok(Request::GrantLease { id, ttl_seconds, note });
     };
-    let value = given.value("--value").map(parse_value).transpose()?;
-    let holders = given.number("--holders", 1, HOLDERS_MAX)?.unwrap_or(1);
+    let value = args.value("--value").map(parse_value).transpose()?;
+    let holders = args.number("--holders", 1, HOLDERS_MAX)?.unwrap_or(1);
     let plan = LockPlan { holders, ..LockPlan::new(parse_key(name)?, value) };
     plan.check()?;
     Ok(Request::contend(plan.contender(lease), ttl_seconds, &note))
 }
 
-fn parse_prune(given: &Arguments<'_>) -> Result<Meaning, Failure> {
-    let user = given.value("--user").map(|user| String::from_utf8_lossy(user).into_owned());
-    let with_keys = given.has("--with-keys");
+fn parse_prune(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
+    let user = args.value("--user").map(|user| String::from_utf8_lossy(user).into_owned());
+    let with_keys = args.has("--with-keys");
     if user.as_ref().map_or(with_keys, String::is_empty) {
         return Err(Failure::usage("no user is named", "name the leases' holder with --user USER"));
     }
-    let ttl_seconds = given.operands.get(1).map(|ttl| parse_ttl(ttl, "a lease")).transpose()?;
+    let ttl_seconds = args.operands.get(1).map(|ttl| parse_ttl(ttl, "a lease")).transpose()?;
     let filter = LeaseFilter { user, ttl_seconds, with_keys };
-    Ok(Recipe::Prune { filter, is_confirmed: given.has("--yes") }.into())
+    Ok(Recipe::Prune { filter, is_confirmed: args.has("--yes") }.into())
 }
 
-fn parse_note(given: &Arguments<'_>) -> Result<Option<String>, Failure> {
-    let note = given.value("--note").map(|word| String::from_utf8_lossy(word).into_owned());
+fn parse_note(args: &Arguments<'_>) -> Result<Option<String>, Failure> {
+    let note = args.value("--note").map(|word| String::from_utf8_lossy(word).into_owned());
     check_note_length(note.as_ref().map_or(0, String::len)).map(|()| note)
 }
 
-pub(super) fn parse_lock(given: &Arguments<'_>) -> Result<Meaning, Failure> {
-    if given.has("--show") {
-        return parse_show(given, &LOCK);
+pub(super) fn parse_lock(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
+    if args.has("--show") {
+        return parse_show(args, &LOCK);
     }
-    parse_hold(given, None, given.operands.get(1..).unwrap_or_default())
+    parse_hold(args, None, args.operands.get(1..).unwrap_or_default())
 }
 
-pub(super) fn parse_elect(given: &Arguments<'_>) -> Result<Meaning, Failure> {
-    let vacancies = given.has("--vacancies");
-    if vacancies && !given.has("--observe") {
+pub(super) fn parse_elect(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
+    let vacancies = args.has("--vacancies");
+    if vacancies && !args.has("--observe") {
         return Err(Failure::usage("--vacancies is given without --observe", "give both"));
     }
-    if given.has("--show") {
-        return parse_show(given, &ELECT);
+    if args.has("--show") {
+        return parse_show(args, &ELECT);
     }
-    alone(given, "--observe", &OF_CONTENDER)?;
-    match (&given.operands[..], given.has("--observe")) {
+    check_conflicts(args, "--observe", &ACQUIRE_FLAGS)?;
+    match (&args.operands[..], args.has("--observe")) {
         ([name], true) => {
-            let limit = given.number("--limit", 1, u64::MAX)?;
+            let limit = args.number("--limit", 1, u64::MAX)?;
             Ok(Recipe::Observe { name: parse_key(name)?, limit, vacancies }.into())
         }
-        ([_, value, command @ ..], false) if !given.has("--limit") => {
-            parse_hold(given, Some(parse_value(value)?), command)
+        ([_, value, command @ ..], false) if !args.has("--limit") => {
+            parse_hold(args, Some(parse_value(value)?), command)
         }
         _ => Err(Failure::usage(
             "elect takes a value to stand with, or --observe; --limit goes with --observe",
@@ -379,12 +379,16 @@ pub(super) fn parse_elect(given: &Arguments<'_>) -> Result<Meaning, Failure> {
     }
 }
 
-fn parse_show(given: &Arguments<'_>, verb: &VerbSpec) -> Result<Meaning, Failure> {
-    alone(given, "--show", &OF_CONTENDER).and(alone(given, "--show", &["--observe", "--limit"]))?;
-    if let Some(more) = given.operands.get(1) {
-        return Err(not_so(verb, more));
+fn parse_show(args: &Arguments<'_>, verb: &VerbSpec) -> Result<RequestOrRecipe, Failure> {
+    check_conflicts(args, "--show", &ACQUIRE_FLAGS).and(check_conflicts(
+        args,
+        "--show",
+        &["--observe", "--limit"],
+    ))?;
+    if let Some(more) = args.operands.get(1) {
+        return Err(unexpected_argument(verb, more));
     }
-    let (name, is_election) = (parse_key(operand(given, 0))?, verb.name == ELECT.name);
+    let (name, is_election) = (parse_key(operand(args, 0))?, verb.name == ELECT.name);
     Ok(Recipe::Show { name, is_election }.into())
 }
 
@@ -396,41 +400,40 @@ pub(super) fn empty_command() -> Failure {
 }
 
 fn parse_hold(
-    given: &Arguments<'_>,
+    args: &Arguments<'_>,
     value: Option<Bytes>,
     command: &[Vec<u8>],
-) -> Result<Meaning, Failure> {
+) -> Result<RequestOrRecipe, Failure> {
     if command.first().is_some_and(Vec::is_empty) {
         return Err(empty_command());
     }
-    let [signals_group, ignores_reload] =
-        [SIGNAL_GROUP, IGNORE_RELOAD].map(|it| given.has(it.long));
+    let [signals_group, ignores_reload] = [SIGNAL_GROUP, IGNORE_RELOAD].map(|it| args.has(it.long));
     if command.is_empty() && (signals_group || ignores_reload) {
         let message = "--signal-group and --ignore-reload are for a command";
         return Err(Failure::usage(message, "name one behind --, or leave them out"));
     }
-    let usual = LockPlan::new(parse_key(operand(given, 0))?, value);
-    let exit = given.number("--conflict-exit-code", 0, CONFLICT_EXIT_MAX)?;
+    let usual = LockPlan::new(parse_key(operand(args, 0))?, value);
+    let exit = args.number("--conflict-exit-code", 0, CONFLICT_EXIT_MAX)?;
     let exit = exit.and_then(|exit| u8::try_from(exit).ok()).unwrap_or(usual.conflict.exit);
     let lock = LockPlan {
-        holders: given.number("--holders", 1, HOLDERS_MAX)?.unwrap_or(1),
-        wait: given.duration("--wait")?,
-        explains_wait: given.has("--timeout") && !given.has("--wait") && !given.has("--lease"),
-        conflict: ExitBehavior { exit, is_quiet: given.has("--quiet") },
+        holders: args.number("--holders", 1, HOLDERS_MAX)?.unwrap_or(1),
+        wait: args.duration("--wait")?,
+        explains_wait: args.has("--timeout") && !args.has("--wait") && !args.has("--lease"),
+        conflict: ExitBehavior { exit, is_quiet: args.has("--quiet") },
         ..usual
     };
     lock.check()?;
-    alone(given, "--lease", &["--ttl", "--at-least", "--note"])?;
-    match given.value("--lease") {
+    check_conflicts(args, "--lease", &["--ttl", "--at-least", "--note"])?;
+    match args.value("--lease") {
         Some(_) if !command.is_empty() => {
             Err(Failure::usage("a command runs under a lease of its own", "leave --lease out"))
         }
         Some(id) => Ok(Recipe::Take(lock, parse_lease(id)?).into()),
         None => {
-            let ttl = given.value("--ttl").map(|word| parse_ttl(word, "--ttl")).transpose()?;
+            let ttl = args.value("--ttl").map(|word| parse_ttl(word, "--ttl")).transpose()?;
             let (ttl_seconds, command) = (ttl.unwrap_or(LOCK_TTL_SECONDS), command.to_vec());
-            let at_least = given.duration("--at-least")?.unwrap_or_default();
-            let note = parse_note(given)?;
+            let at_least = args.duration("--at-least")?.unwrap_or_default();
+            let note = parse_note(args)?;
             let plan = HoldPlan {
                 lock,
                 ttl_seconds,
@@ -448,8 +451,8 @@ fn parse_hold(
 /// The flags that describe how to log in to etcd.
 const ETCD_LOGIN: [&str; 5] = ["--cacert", "--cert", "--key", "--user", "--password-file"];
 
-fn without(given: &str, missing: &str) -> Failure {
-    Failure::usage(format!("{given} is given without {missing}"), "give both, or neither")
+fn missing_flag(flag: &str, missing: &str) -> Failure {
+    Failure::usage(format!("{flag} is given without {missing}"), "give both, or neither")
 }
 
 fn path(word: &[u8]) -> PathBuf {
@@ -457,17 +460,17 @@ fn path(word: &[u8]) -> PathBuf {
 }
 
 /// Parses the arguments that `import --from-etcd` and `export --to-etcd` have in common.
-fn parse_etcd(given: &Arguments<'_>, endpoint: &[u8]) -> Result<EtcdSource, Failure> {
+fn parse_etcd(args: &Arguments<'_>, endpoint: &[u8]) -> Result<EtcdSource, Failure> {
     let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
-    let pair = |one, other| match (given.value(one), given.value(other)) {
-        (Some(_), None) => Err(without(one, other)),
-        (None, Some(_)) => Err(without(other, one)),
+    let pair = |one, other| match (args.value(one), args.value(other)) {
+        (Some(_), None) => Err(missing_flag(one, other)),
+        (None, Some(_)) => Err(missing_flag(other, one)),
         (one, other) => Ok(one.zip(other)),
     };
     Ok(EtcdSource {
         endpoint: text(endpoint),
-        prefix: parse_prefix(operand(given, 0))?,
-        authorities: given.value("--cacert").map(path),
+        prefix: parse_prefix(operand(args, 0))?,
+        authorities: args.value("--cacert").map(path),
         identity: pair("--cert", "--key")?.map(|(cert, key)| (path(cert), path(key))),
         login: pair("--user", "--password-file")?.map(|(user, file)| (text(user), path(file))),
         adds: false,
@@ -476,44 +479,44 @@ fn parse_etcd(given: &Arguments<'_>, endpoint: &[u8]) -> Result<EtcdSource, Fail
     })
 }
 
-pub(super) fn parse_export(given: &Arguments<'_>) -> Result<Meaning, Failure> {
-    alone(given, "--from", &["--revision"])?;
-    alone(given, "--to-etcd", &["--revision", "--from"])?;
-    if let Some(endpoint) = given.value("--to-etcd") {
-        return Ok(Recipe::ToEtcd(Box::new(parse_etcd(given, endpoint)?)).into());
+pub(super) fn parse_export(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
+    check_conflicts(args, "--from", &["--revision"])?;
+    check_conflicts(args, "--to-etcd", &["--revision", "--from"])?;
+    if let Some(endpoint) = args.value("--to-etcd") {
+        return Ok(Recipe::ToEtcd(Box::new(parse_etcd(args, endpoint)?)).into());
     }
-    if let Some(flag) = ETCD_LOGIN.into_iter().find(|flag| given.has(flag)) {
-        return Err(without(flag, "--to-etcd"));
+    if let Some(flag) = ETCD_LOGIN.into_iter().find(|flag| args.has(flag)) {
+        return Err(missing_flag(flag, "--to-etcd"));
     }
-    let prefix = parse_prefix(operand(given, 0))?;
-    let file = given.value("--from").map(Bytes::copy_from_slice);
-    Ok(Recipe::Export { prefix, revision: given.revision("--revision")?, file }.into())
+    let prefix = parse_prefix(operand(args, 0))?;
+    let file = args.value("--from").map(Bytes::copy_from_slice);
+    Ok(Recipe::Export { prefix, revision: args.revision("--revision")?, file }.into())
 }
 
-pub(super) fn parse_import(given: &Arguments<'_>) -> Result<Meaning, Failure> {
-    alone(given, "--from-etcd", &["--with-leased"])?;
-    let Some(endpoint) = given.value("--from-etcd") else {
+pub(super) fn parse_import(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
+    check_conflicts(args, "--from-etcd", &["--with-leased"])?;
+    let Some(endpoint) = args.value("--from-etcd") else {
         let mut of_etcd = ["--add", "--dry-run", "--client-certs"].into_iter().chain(ETCD_LOGIN);
-        return match of_etcd.find(|flag| given.has(flag)) {
-            Some(flag) => Err(without(flag, "--from-etcd")),
-            None if !given.operands.is_empty() => Err(without("a prefix", "--from-etcd")),
-            None => Ok(Recipe::Import { with_leased: given.has("--with-leased") }.into()),
+        return match of_etcd.find(|flag| args.has(flag)) {
+            Some(flag) => Err(missing_flag(flag, "--from-etcd")),
+            None if !args.operands.is_empty() => Err(missing_flag("a prefix", "--from-etcd")),
+            None => Ok(Recipe::Import { with_leased: args.has("--with-leased") }.into()),
         };
     };
-    let lacking = ["--dry-run", "--cacert"].into_iter().find(|flag| !given.has(flag));
-    if let Some(flag) = lacking.filter(|_| given.has("--client-certs")) {
-        return Err(without("--client-certs", flag));
+    let lacking = ["--dry-run", "--cacert"].into_iter().find(|flag| !args.has(flag));
+    if let Some(flag) = lacking.filter(|_| args.has("--client-certs")) {
+        return Err(missing_flag("--client-certs", flag));
     }
-    if given.has("--add") && operand(given, 0).is_empty() {
+    if args.has("--add") && operand(args, 0).is_empty() {
         let hint =
             paxos_hint!("name the keys to add: {}", "import PREFIX --add --from-etcd ENDPOINT");
         return Err(Failure::usage("--add is given without a prefix", hint));
     }
     let source = EtcdSource {
-        adds: given.has("--add"),
-        is_dry_run: given.has("--dry-run"),
-        clients: given.value("--client-certs").map(path),
-        ..parse_etcd(given, endpoint)?
+        adds: args.has("--add"),
+        is_dry_run: args.has("--dry-run"),
+        clients: args.value("--client-certs").map(path),
+        ..parse_etcd(args, endpoint)?
     };
     Ok(Recipe::FromEtcd(Box::new(source)).into())
 }

@@ -6,7 +6,7 @@
 
 use super::grammar::VerbSpec;
 use super::operands::Arguments;
-use super::recipe::Meaning;
+use super::recipe::RequestOrRecipe;
 use super::{coordination, history, keys, register, txn};
 use crate::store::request::Kind;
 use crate::wire::error::Failure;
@@ -15,7 +15,7 @@ use crate::wire::error::Failure;
 pub(crate) struct DataVerb {
     pub(crate) spec: VerbSpec,
     pub(super) input: Option<Input>,
-    pub(crate) parse: fn(&Arguments<'_>) -> Result<Meaning, Failure>,
+    pub(crate) parse: fn(&Arguments<'_>) -> Result<RequestOrRecipe, Failure>,
 }
 
 /// The operand that is read from standard input if it is given as `-`.
@@ -23,30 +23,35 @@ pub(crate) struct DataVerb {
 pub(super) struct Input {
     pub(super) operand: usize,
     /// A placeholder value, used to parse the command before standard input has been read.
-    pub(super) stand_in: &'static [u8],
+    pub(super) placeholder: &'static [u8],
 }
 
 pub(crate) const fn verb(kind: Kind) -> DataVerb {
-    const fn of(spec: VerbSpec, parse: fn(&Arguments<'_>) -> Result<Meaning, Failure>) -> DataVerb {
+    const fn of(
+        spec: VerbSpec,
+        parse: fn(&Arguments<'_>) -> Result<RequestOrRecipe, Failure>,
+    ) -> DataVerb {
         DataVerb { spec, input: None, parse }
     }
     match kind {
         Kind::Put => DataVerb {
-            input: Some(Input { operand: 1, stand_in: b"" }),
-            ..of(keys::PUT, |args| keys::parse_put(args).map(Meaning::from))
+            input: Some(Input { operand: 1, placeholder: b"" }),
+            ..of(keys::PUT, |args| keys::parse_put(args).map(RequestOrRecipe::from))
         },
-        Kind::Get => of(keys::GET, |args| keys::parse_get(args).map(Meaning::from)),
+        Kind::Get => of(keys::GET, |args| keys::parse_get(args).map(RequestOrRecipe::from)),
         Kind::Delete => of(keys::DELETE, keys::parse_delete),
-        Kind::List => of(keys::LIST, |args| keys::parse_list(args).map(Meaning::from)),
+        Kind::List => of(keys::LIST, |args| keys::parse_list(args).map(RequestOrRecipe::from)),
         Kind::Txn => DataVerb {
-            input: Some(Input { operand: 0, stand_in: b"{}" }),
-            ..of(txn::TXN, |args| txn::parse(args).map(Meaning::from))
+            input: Some(Input { operand: 0, placeholder: b"{}" }),
+            ..of(txn::TXN, |args| txn::parse(args).map(RequestOrRecipe::from))
         },
         Kind::Watch => of(coordination::WATCH, coordination::parse_watch),
         Kind::History => of(history::HISTORY, history::parse_history),
         Kind::Undo => of(history::UNDO, history::parse_undo),
         Kind::Lease => of(coordination::LEASE, coordination::parse_lease_verb),
-        Kind::Compact => of(keys::COMPACT, |args| keys::parse_compact(args).map(Meaning::from)),
+        Kind::Compact => {
+            of(keys::COMPACT, |args| keys::parse_compact(args).map(RequestOrRecipe::from))
+        }
         Kind::Lock => of(coordination::LOCK, coordination::parse_lock),
         Kind::Elect => of(coordination::ELECT, coordination::parse_elect),
         Kind::Register => of(register::REGISTER, register::parse),

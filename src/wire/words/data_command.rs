@@ -6,7 +6,7 @@
 use super::data;
 use super::grammar::Sorted;
 use super::operands::{Arguments, large_value, parse_id};
-use super::recipe::Meaning;
+use super::recipe::RequestOrRecipe;
 use super::txn::{TXN_TEXT_BYTES_MAX, text_too_large};
 use crate::store::command::LARGE_VALUE_BYTES_MAX;
 use crate::wire::client_request::{ClientRequest, Detail, Kind, Request, Scan};
@@ -73,8 +73,8 @@ impl DataCommand {
         if let Some(operand) = self.value_mut() {
             *operand = value;
         }
-        let given = Arguments::from_cli(&self.sorted);
-        if let Meaning::Request(request) = (data::verb(self.kind()).parse)(&given)? {
+        let args = Arguments::from_cli(&self.sorted);
+        if let RequestOrRecipe::Request(request) = (data::verb(self.kind()).parse)(&args)? {
             self.client_request.request = request;
         }
         self.reads_stdin = false;

@@ -369,8 +369,8 @@ pub fn sort(args: &[Vec<u8>]) -> Result<Sorted, Failure> {
         if is_flag && word == b"--" {
             flags_ended = true;
         } else if is_flag {
-            let (spec, glued) = find_flag(sorted.verb, word)?;
-            let value = flag_value(spec, glued, &mut args)?;
+            let (spec, attached) = find_flag(sorted.verb, word)?;
+            let value = flag_value(spec, attached, &mut args)?;
             if sorted.has(spec.long) {
                 return Err(Failure::usage(
                     format!("{} is given twice", spec.long),
@@ -457,10 +457,10 @@ fn misplaced_flag(verb: Option<&'static VerbSpec>, name: &str) -> Option<String>
 
 fn flag_value<'w>(
     spec: &'static FlagSpec,
-    glued: Option<&[u8]>,
+    attached: Option<&[u8]>,
     args: &mut impl Iterator<Item = &'w Vec<u8>>,
 ) -> Result<Vec<u8>, Failure> {
-    match (spec.value, glued) {
+    match (spec.value, attached) {
         (None, None) => Ok(Vec::new()),
         (None, Some(_)) => Err(Failure::usage(
             format!("{} takes no value", spec.long),
@@ -480,7 +480,7 @@ pub(super) fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<()
         return Ok(());
     }
     let forms = forms(spec).join(" or ");
-    let sign = other_tools::sign(operands.iter().map(Vec::as_slice));
+    let lookalike = other_tools::lookalike_hint(operands.iter().map(Vec::as_slice));
     if operands.len() < fewest {
         return Err(Failure::usage(
             format!(
@@ -488,7 +488,7 @@ pub(super) fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<()
                 spec.name,
                 if fewest == 1 { "its operand" } else { "operands" }
             ),
-            sign.unwrap_or_else(|| format!("write {forms}")),
+            lookalike.unwrap_or_else(|| format!("write {forms}")),
         ));
     }
     let message = match &operands[most..] {
@@ -500,7 +500,7 @@ pub(super) fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<()
             printable(&extra[0])
         ),
     };
-    let hint = sign.unwrap_or_else(|| format!("write {forms}. {}", quotes_hint(spec)));
+    let hint = lookalike.unwrap_or_else(|| format!("write {forms}. {}", quotes_hint(spec)));
     Err(Failure::usage(message, hint))
 }
 
@@ -528,7 +528,7 @@ fn unknown_verb(word: &[u8]) -> Failure {
     let name = printable(word);
     let plain = name.to_ascii_lowercase();
     let list = paxos_hint!("\"{}\" lists the verbs", "help");
-    let known = other_tools::verb(&plain).or_else(|| other_tools::sign([word]));
+    let known = other_tools::verb(&plain).or_else(|| other_tools::lookalike_hint([word]));
     let hint = known.unwrap_or_else(|| match nearest(&plain, VERBS.iter().map(|spec| spec.name)) {
         Some(near) => format!("did you mean {near}? {list}"),
         None => list,
@@ -539,7 +539,7 @@ fn unknown_verb(word: &[u8]) -> Failure {
 /// Returns the candidate that is most similar to `word`, or `None` if none is similar enough.
 pub fn nearest<'c>(word: &str, candidates: impl Iterator<Item = &'c str>) -> Option<&'c str> {
     // 0.75 tolerates one typo in a four-letter word, but does not match unrelated verbs.
-    const LIKENESS_MIN: f64 = 0.75;
+    const SIMILARITY_MIN: f64 = 0.75;
     // A word with more characters than this cannot be a typo of any candidate, and would be
     // expensive to compare.
     const WORD_CHARS_MAX: usize = 32;
@@ -548,7 +548,7 @@ pub fn nearest<'c>(word: &str, candidates: impl Iterator<Item = &'c str>) -> Opt
     }
     candidates
         .map(|candidate| (strsim::jaro_winkler(word, candidate), candidate))
-        .filter(|(likeness, _)| *likeness >= LIKENESS_MIN)
+        .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
         .max_by(|(a, _), (b, _)| a.total_cmp(b))
         .map(|(_, candidate)| candidate)
 }

@@ -2,7 +2,7 @@
 
 use super::grammar::{VerbSpec, forms, option, switch};
 use super::operands::{Arguments, number, operand, parse_key, parse_prefix};
-use super::recipe::{HistoryPlan, Meaning, Recipe, UndoPlan};
+use super::recipe::{HistoryPlan, Recipe, RequestOrRecipe, UndoPlan};
 use crate::store::events::Position;
 use crate::store::history::lookback::Lookback;
 use crate::store::history::undo::Goal;
@@ -51,23 +51,23 @@ pub(super) const UNDO: VerbSpec = VerbSpec {
               74 if only a part was written; the same command then does the rest.",
 };
 
-pub(super) fn parse_history(given: &Arguments<'_>) -> Result<Meaning, Failure> {
-    let mut query = Lookback::new(match given.has("--prefix") {
-        true => KeyRange::Prefix(parse_prefix(operand(given, 0))?),
-        false => KeyRange::Key(parse_key(operand(given, 0))?),
+pub(super) fn parse_history(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
+    let mut query = Lookback::new(match args.has("--prefix") {
+        true => KeyRange::Prefix(parse_prefix(operand(args, 0))?),
+        false => KeyRange::Key(parse_key(operand(args, 0))?),
     });
-    query.from = given.revision("--from-revision")?.map(Position::at);
-    query.since_millis = given.duration("--since")?.map(|since| since.as_millis() as u64);
-    query.user = given.value("--user").map(|user| String::from_utf8_lossy(user).into_owned());
-    (query.values, query.previous_values) = (given.has("--values"), given.has("--values"));
-    let limit = given.number("--limit", 1, u64::MAX)?;
+    query.from = args.revision("--from-revision")?.map(Position::at);
+    query.since_millis = args.duration("--since")?.map(|since| since.as_millis() as u64);
+    query.user = args.value("--user").map(|user| String::from_utf8_lossy(user).into_owned());
+    (query.values, query.previous_values) = (args.has("--values"), args.has("--values"));
+    let limit = args.number("--limit", 1, u64::MAX)?;
     Ok(Recipe::History(Box::new(HistoryPlan { query, limit })).into())
 }
 
-pub(super) fn parse_undo(given: &Arguments<'_>) -> Result<Meaning, Failure> {
-    let prefix = given.value("--prefix").map(parse_prefix).transpose()?;
-    let names_keys = prefix.is_some() || given.has("--all");
-    let goal = match (given.operands.first(), given.revision("--to")?, names_keys) {
+pub(super) fn parse_undo(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
+    let prefix = args.value("--prefix").map(parse_prefix).transpose()?;
+    let names_keys = prefix.is_some() || args.has("--all");
+    let goal = match (args.operands.first(), args.revision("--to")?, names_keys) {
         (Some(word), None, _) => Goal::Revision(number(word, "a revision", 1, u64::MAX >> 1)?),
         (None, Some(revision), true) => Goal::To(revision),
         _ => {
@@ -76,15 +76,15 @@ pub(super) fn parse_undo(given: &Arguments<'_>) -> Result<Meaning, Failure> {
         }
     };
     let prefix = prefix.unwrap_or_default();
-    match (goal, prefix.is_empty(), given.has("--all")) {
+    match (goal, prefix.is_empty(), args.has("--all")) {
         (Goal::To(revision), true, false) => {
             let hint = paxos_hint!("for every key, write: {}", "undo --all --to {revision}");
             Err(Failure::usage("an empty prefix means every key", hint))
         }
         (_, false, true) => Err(Failure::usage("--all goes with an empty prefix", "leave it out")),
         _ => {
-            let (is_confirmed, skips_changed) = (given.has("--yes"), given.has("--skip-changed"));
-            let save = given.value("--save").map(|path| OsStr::from_bytes(path).into());
+            let (is_confirmed, skips_changed) = (args.has("--yes"), args.has("--skip-changed"));
+            let save = args.value("--save").map(|path| OsStr::from_bytes(path).into());
             Ok(Recipe::Undo(UndoPlan { goal, prefix, is_confirmed, skips_changed, save }).into())
         }
     }

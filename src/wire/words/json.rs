@@ -106,13 +106,13 @@ impl<'de> DeserializeSeed<'de> for AnyValue<'_> {
     }
 }
 
-pub(crate) fn mistake(message: impl Into<String>) -> Failure {
+pub(crate) fn usage_error(message: impl Into<String>) -> Failure {
     Failure::usage(message, HINT)
 }
 
 /// Returns the value of a required field, or an error if it is missing.
-pub(crate) fn needed<T>(name: &str, value: Option<T>) -> Result<T, Failure> {
-    value.ok_or_else(|| mistake(format!("\"{name}\" is missing")))
+pub(crate) fn required<T>(name: &str, value: Option<T>) -> Result<T, Failure> {
+    value.ok_or_else(|| usage_error(format!("\"{name}\" is missing")))
 }
 
 impl Object {
@@ -121,7 +121,7 @@ impl Object {
         let read = AnyValue(&values).deserialize(&mut reader);
         match read.and_then(|value| reader.end().map(|()| value)) {
             Ok(Value::Object(object)) => Ok(object),
-            Ok(_) => Err(mistake("this JSON is no object")),
+            Ok(_) => Err(usage_error("this JSON is no object")),
             Err(_) if values.get() > VALUES_MAX => {
                 let message = format!("this JSON has more than {VALUES_MAX} values");
                 Err(Failure::new(Code::TooLarge, message, "split it into several"))
@@ -139,7 +139,7 @@ impl Object {
         kind: &str,
         read: impl FnOnce(Value) -> Option<T>,
     ) -> Result<Option<T>, Failure> {
-        let wrong = || mistake(format!("\"{name}\" is no {kind}"));
+        let wrong = || usage_error(format!("\"{name}\" is no {kind}"));
         let at = self.0.iter().position(|(known, _)| known == name);
         at.map(|at| read(self.0.swap_remove(at).1).ok_or_else(wrong)).transpose()
     }
@@ -189,7 +189,7 @@ impl Object {
     /// Fails if any field has not been consumed.
     pub(crate) fn end(self) -> Result<(), Failure> {
         self.0.iter().map(|(name, _)| name).min().map_or(Ok(()), |name| {
-            Err(mistake(format!("\"{}\" has no meaning here", printable(name.as_bytes()))))
+            Err(usage_error(format!("\"{}\" has no meaning here", printable(name.as_bytes()))))
         })
     }
 }

@@ -3,10 +3,10 @@
 
 use super::grammar::{CONSISTENCY, FlagSpec, VerbSpec, option, switch};
 use super::operands::{
-    Arguments, LIST_LIMIT_MAX, alone, number, operand, parse_consistency, parse_key, parse_lease,
-    parse_prefix, parse_ttl, parse_value,
+    Arguments, LIST_LIMIT_MAX, check_conflicts, number, operand, parse_consistency, parse_key,
+    parse_lease, parse_prefix, parse_ttl, parse_value,
 };
-use super::recipe::{Meaning, Recipe};
+use super::recipe::{Recipe, RequestOrRecipe};
 use crate::store::command::Condition;
 use crate::store::range::{Detail, KeyRange};
 use crate::store::request::{At, Request, Scan};
@@ -100,44 +100,44 @@ pub(super) const COMPACT: VerbSpec = VerbSpec {
               Reads and watches from before REVISION are then refused.",
 };
 
-pub(super) fn parse_put(given: &Arguments<'_>) -> Result<Request, Failure> {
-    let (key, value) = (parse_key(operand(given, 0))?, parse_value(operand(given, 1))?);
-    alone(given, "--lease", &["--ttl"])?;
-    let lease = match (given.value("--lease"), given.value("--ttl")) {
+pub(super) fn parse_put(args: &Arguments<'_>) -> Result<Request, Failure> {
+    let (key, value) = (parse_key(operand(args, 0))?, parse_value(operand(args, 1))?);
+    check_conflicts(args, "--lease", &["--ttl"])?;
+    let lease = match (args.value("--lease"), args.value("--ttl")) {
         (Some(id), _) => Attach::Lease(parse_lease(id)?),
         (None, Some(ttl)) => Attach::Ttl(parse_ttl(ttl, "--ttl")?),
         (None, None) => Attach::None,
     };
-    Ok(Request::Put { key, value, condition: parse_condition(given)?, lease })
+    Ok(Request::Put { key, value, condition: parse_condition(args)?, lease })
 }
 
-pub(super) fn parse_get(given: &Arguments<'_>) -> Result<Request, Failure> {
-    let (key, at) = (parse_key(operand(given, 0))?, parse_at(given)?);
-    Ok(Request::Get { key, consistency: parse_consistency(given)?, at })
+pub(super) fn parse_get(args: &Arguments<'_>) -> Result<Request, Failure> {
+    let (key, at) = (parse_key(operand(args, 0))?, parse_at(args)?);
+    Ok(Request::Get { key, consistency: parse_consistency(args)?, at })
 }
 
-pub(super) fn parse_delete(given: &Arguments<'_>) -> Result<Meaning, Failure> {
-    match (delete_request(given)?, given.has("--dry-run")) {
+pub(super) fn parse_delete(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
+    match (delete_request(args)?, args.has("--dry-run")) {
         (request, false) => Ok(request.into()),
         (Request::DeleteRange(keys), true) => Ok(Recipe::Delete { keys, is_dry: true }.into()),
         (_, true) => Err(Failure::usage("--dry-run goes with --prefix", "leave it out")),
     }
 }
 
-pub(super) fn delete_request(given: &Arguments<'_>) -> Result<Request, Failure> {
-    let word = operand(given, 0);
-    alone(given, "--prefix", &["--if-value", "--if-revision"])?;
+pub(super) fn delete_request(args: &Arguments<'_>) -> Result<Request, Failure> {
+    let word = operand(args, 0);
+    check_conflicts(args, "--prefix", &["--if-value", "--if-revision"])?;
     let hint = || paxos_hint!("to delete every key, write: {}", "delete --prefix '' --all");
-    match (given.has("--prefix"), given.has("--all"), word.is_empty()) {
+    match (args.has("--prefix"), args.has("--all"), word.is_empty()) {
         (false, false, _) => {
-            Ok(Request::Delete { key: parse_key(word)?, condition: parse_condition(given)? })
+            Ok(Request::Delete { key: parse_key(word)?, condition: parse_condition(args)? })
         }
         (true, false, true) => Err(Failure::usage("an empty prefix means every key", hint())),
         (true, true, true) | (true, false, false) => {
             Ok(Request::DeleteRange(KeyRange::Prefix(parse_prefix(word)?)))
         }
         (_, true, _) => {
-            let all = (given.spelling)("--all");
+            let all = (args.spelling)("--all");
             Err(Failure::usage(
                 format!("{all} goes with an empty prefix"),
                 format!("leave {all} out"),
@@ -146,38 +146,38 @@ pub(super) fn delete_request(given: &Arguments<'_>) -> Result<Request, Failure> 
     }
 }
 
-pub(super) fn parse_list(given: &Arguments<'_>) -> Result<Request, Failure> {
-    alone(given, "--count", &["--limit", "--after", "--keys-only"])?;
-    let detail = Detail::of(given.has("--keys-only"));
+pub(super) fn parse_list(args: &Arguments<'_>) -> Result<Request, Failure> {
+    check_conflicts(args, "--count", &["--limit", "--after", "--keys-only"])?;
+    let detail = Detail::of(args.has("--keys-only"));
     Ok(Request::List(Scan {
-        prefix: parse_prefix(operand(given, 0))?,
-        after: given.value("--after").map(parse_key).transpose()?,
-        limit: given.number("--limit", 1, LIST_LIMIT_MAX)?,
-        detail: if given.has("--count") { Detail::Count } else { detail },
-        consistency: parse_consistency(given)?,
-        at: parse_at(given)?,
+        prefix: parse_prefix(operand(args, 0))?,
+        after: args.value("--after").map(parse_key).transpose()?,
+        limit: args.number("--limit", 1, LIST_LIMIT_MAX)?,
+        detail: if args.has("--count") { Detail::Count } else { detail },
+        consistency: parse_consistency(args)?,
+        at: parse_at(args)?,
     }))
 }
 
-pub(super) fn parse_compact(given: &Arguments<'_>) -> Result<Request, Failure> {
-    number(operand(given, 0), "a revision", 1, i64::MAX.cast_unsigned()).map(Request::Compact)
+pub(super) fn parse_compact(args: &Arguments<'_>) -> Result<Request, Failure> {
+    number(operand(args, 0), "a revision", 1, i64::MAX.cast_unsigned()).map(Request::Compact)
 }
 
-fn parse_at(given: &Arguments<'_>) -> Result<At, Failure> {
-    alone(given, "--revision", &["--min-revision"])?;
-    let exactly = given.revision("--revision")?.map(At::Revision);
-    Ok(exactly.or(given.revision("--min-revision")?.map(At::AtLeast)).unwrap_or_default())
+fn parse_at(args: &Arguments<'_>) -> Result<At, Failure> {
+    check_conflicts(args, "--revision", &["--min-revision"])?;
+    let exactly = args.revision("--revision")?.map(At::Revision);
+    Ok(exactly.or(args.revision("--min-revision")?.map(At::AtLeast)).unwrap_or_default())
 }
 
-fn parse_condition(given: &Arguments<'_>) -> Result<Condition, Failure> {
+fn parse_condition(args: &Arguments<'_>) -> Result<Condition, Failure> {
     let mut conditions = Vec::new();
-    if given.has("--if-absent") {
+    if args.has("--if-absent") {
         conditions.push(Condition::Absent);
     }
-    if let Some(value) = given.value("--if-value") {
+    if let Some(value) = args.value("--if-value") {
         conditions.push(Condition::Value(parse_value(value)?));
     }
-    if let Some(revision) = given.number("--if-revision", 0, u64::MAX)? {
+    if let Some(revision) = args.number("--if-revision", 0, u64::MAX)? {
         conditions.push(Condition::unchanged_since(revision));
     }
     match conditions.len() {

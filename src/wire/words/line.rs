@@ -9,8 +9,8 @@ use super::coordination::empty_command;
 use super::data_command::{DataCommand, STDIN};
 use super::grammar::{self, Sorted, VerbSpec};
 use super::operands::Arguments;
-use super::operands::MARK;
-use super::recipe::Meaning;
+use super::operands::BOM;
+use super::recipe::RequestOrRecipe;
 use super::request::{TIMEOUT_DEFAULT, parse_format, parse_timeout, parse_verb, split_id};
 use super::verb::{Format, Verb};
 use super::{WORDS_MAX, WordsError, data, spelling, top};
@@ -37,29 +37,32 @@ impl ParsedCommand {
 }
 
 /// Parses the arguments of a data subcommand, such as `put` or `lock`.
-pub(crate) fn of_kind(kind: Kind, mut sorted: Sorted) -> Result<Verb, Failure> {
+pub(crate) fn parse_data_verb(kind: Kind, mut sorted: Sorted) -> Result<Verb, Failure> {
     let verb = data::verb(kind);
     if verb.input.is_some_and(|input| input.operand == sorted.operands.len()) {
         sorted.operands.push(STDIN.to_vec());
     }
     let stdin = verb.input.filter(|input| sorted.operands[input.operand] == STDIN);
-    stdin.iter().for_each(|input| sorted.operands[input.operand] = input.stand_in.to_vec());
+    stdin.iter().for_each(|input| sorted.operands[input.operand] = input.placeholder.to_vec());
     let meaning = (verb.parse)(&Arguments::from_cli(&sorted))?;
     stdin.iter().for_each(|input| sorted.operands[input.operand] = STDIN.to_vec());
     Ok(match meaning {
-        Meaning::Request(request) => {
+        RequestOrRecipe::Request(request) => {
             Verb::Data(DataCommand::new(request, sorted, stdin.is_some())?)
         }
-        Meaning::Recipe(recipe) => Verb::Recipe(recipe, sorted),
+        RequestOrRecipe::Recipe(recipe) => Verb::Recipe(recipe, sorted),
     })
 }
 
 /// Parses the arguments after `paxos`.
 pub(crate) fn parse_args(args: &[Vec<u8>]) -> Result<ParsedCommand, Failure> {
-    parse_within(args, TIMEOUT_DEFAULT)
+    parse_with_timeout(args, TIMEOUT_DEFAULT)
 }
 
-fn parse_within(args: &[Vec<u8>], timeout_default: Duration) -> Result<ParsedCommand, Failure> {
+fn parse_with_timeout(
+    args: &[Vec<u8>],
+    timeout_default: Duration,
+) -> Result<ParsedCommand, Failure> {
     let sorted = grammar::sort(args)?;
     let timeout = match sorted.value("--timeout") {
         Some(text) => parse_timeout(text)?,
@@ -75,9 +78,9 @@ fn parse_within(args: &[Vec<u8>], timeout_default: Duration) -> Result<ParsedCom
             }
             Some(kind @ (Kind::Watch | Kind::Register)) => {
                 check_command(spec, args, &sorted.operands)?;
-                of_kind(*kind, sorted)?
+                parse_data_verb(*kind, sorted)?
             }
-            Some(kind) => of_kind(*kind, sorted)?,
+            Some(kind) => parse_data_verb(*kind, sorted)?,
             None if spec.name == "top" => Verb::Top(top::parse(&sorted)?, sorted),
             None => parse_verb(spec, &sorted)?,
         }
@@ -110,8 +113,8 @@ fn ends_with_dashes(args: &[Vec<u8>]) -> bool {
 /// Parses a whole command line as it arrives over SSH, such as `paxos put k v`.
 ///
 /// On failure, returns a `usage` or `too_large` error, and the format in which to report it.
-pub(crate) fn of_command(line: &[u8]) -> Result<ParsedCommand, (Failure, Format)> {
-    let args = super::cut(line, true, WORDS_MAX).map_err(|error| {
+pub(crate) fn parse_command_line(line: &[u8]) -> Result<ParsedCommand, (Failure, Format)> {
+    let args = super::split_words(line, true, WORDS_MAX).map_err(|error| {
         let hint = "close it, or put a backslash before it";
         (Failure::usage(format!("cannot cut the command into words: {error}"), hint), Format::Table)
     })?;
@@ -150,18 +153,18 @@ fn is_paxos_binary(word: &[u8]) -> bool {
 /// its start, and its command. Returns `None` for a blank line or a comment.
 ///
 /// `timeout` applies unless the line has its own `--timeout`.
-pub(crate) fn of_batch(
+pub(crate) fn parse_batch_entry(
     line: &[u8],
     timeout: Duration,
 ) -> Option<(Option<String>, Result<ParsedCommand, Failure>)> {
     // Any line may start with a byte-order mark, because files may have been concatenated.
-    let line = line.strip_prefix(MARK).unwrap_or(line).trim_ascii();
+    let line = line.strip_prefix(BOM).unwrap_or(line).trim_ascii();
     let is_blank = || std::str::from_utf8(line).is_ok_and(|text| text.trim().is_empty());
     match line.first() {
         // A file with CR-only line endings arrives as one line. If it starts with `#`, the whole
         // file would be skipped as a comment, so report an error instead.
         Some(b'#') if line.contains(&b'\r') => {
-            return Some((None, Err(not_cut(WordsError::Return))));
+            return Some((None, Err(split_error(WordsError::Return))));
         }
         Some(b'#') => return None,
         _ if is_blank() => return None,
@@ -174,7 +177,7 @@ pub(crate) fn of_batch(
     Some((id, parse_batch_request(rest, timeout)))
 }
 
-fn not_cut(error: WordsError) -> Failure {
+fn split_error(error: WordsError) -> Failure {
     let hint = match error {
         WordsError::Return => "save the file with Unix or Windows line ends",
         _ => "close it, or put a backslash before it; a request may not span lines",
@@ -183,15 +186,15 @@ fn not_cut(error: WordsError) -> Failure {
 }
 
 fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<ParsedCommand, Failure> {
-    let args = super::cut(line.trim_ascii_end(), false, WORDS_MAX).map_err(not_cut)?;
+    let args = super::split_words(line.trim_ascii_end(), false, WORDS_MAX).map_err(split_error)?;
     check_count(&args)?;
-    let request = parse_within(&args, timeout)?;
+    let request = parse_with_timeout(&args, timeout)?;
     if request.format == Some(Format::Table) {
         return Err(Failure::usage("a batch answers in JSON only", "leave out -o table"));
     }
     let has_one_response = matches!(&request.verb, Verb::Recipe(it, _) if !it.is_stream());
     let is_view = matches!(request.verb, Verb::Top(..));
-    if is_view || (request.verb.is_endless() && !has_one_response) {
+    if is_view || (request.verb.ignores_timeout() && !has_one_response) {
         let message = "a line of a batch has one answer, and what is streamed has no such end";
         return Err(Failure::usage(message, "do this by itself, outside of the batch"));
     }
@@ -220,7 +223,7 @@ mod tests {
     fn a_request_about_keys_that_is_passed_on_means_the_same() {
         let meaning = |line: &[u8]| {
             let ParsedCommand { verb: Verb::Data(args), timeout, format } =
-                of_command(line).unwrap()
+                parse_command_line(line).unwrap()
             else {
                 panic!("not about keys")
             };
@@ -233,14 +236,16 @@ mod tests {
             b"paxos list --after -a --limit 3 --keys-only",
             b"paxos put k -",
         ] {
-            let passed_on = of_command(typed).unwrap().to_line();
+            let passed_on = parse_command_line(typed).unwrap().to_line();
             assert_eq!(meaning(&passed_on), meaning(typed));
         }
     }
 
     #[test]
     fn a_dash_from_standard_input_is_a_value_and_is_passed_on_there() {
-        let Verb::Data(mut args) = of_command(b"paxos put k -").unwrap().verb else { panic!() };
+        let Verb::Data(mut args) = parse_command_line(b"paxos put k -").unwrap().verb else {
+            panic!()
+        };
         assert!(args.reads_stdin());
         args.set_value(b"-".to_vec()).unwrap();
         assert!(!args.reads_stdin());

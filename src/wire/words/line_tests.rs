@@ -1,7 +1,7 @@
 //! Tests of the `paxos` command parser: valid commands, the error messages for invalid commands,
 //! and the absence of panics on arbitrary input.
 
-use super::line::{ParsedCommand, of_batch, of_command, parse_args};
+use super::line::{ParsedCommand, parse_args, parse_batch_entry, parse_command_line};
 use super::request::TIMEOUT_DEFAULT;
 use super::verb::{Consistency, Format, MetricsFormat, SnapshotCommand, Verb};
 use crate::paxos::ballot::NodeId;
@@ -77,7 +77,7 @@ fn verbs_without_operands() {
         verb("logs -f --protocol --grep Accept --lines 32768 --node a1"),
         Verb::Logs(LogQuery { lines: 32_768, protocol, grep, follow, node })
     );
-    assert!(verb("logs --follow").is_endless() && !verb("logs").is_endless());
+    assert!(verb("logs --follow").ignores_timeout() && !verb("logs").ignores_timeout());
     assert_eq!(verb("trace 8"), Verb::Trace { slot: 8 });
     for line in ["logs --lines 32769", "logs --grep ''", "trace", "trace 0", "trace -1", "trace x"]
     {
@@ -116,8 +116,8 @@ fn changes_of_the_members() {
     ] {
         let request = parse(&format!("members {line}")).unwrap();
         assert_eq!(request.verb, Verb::ChangeMembers(change), "{line}");
-        assert!(request.verb.is_write() && request.verb.is_repeatable());
-        assert_eq!(of_command(&request.to_line()), Ok(request), "{line}");
+        assert!(request.verb.is_write() && request.verb.is_retryable());
+        assert_eq!(parse_command_line(&request.to_line()), Ok(request), "{line}");
     }
     for (line, message) in [
         ("add node4 --address h:1", "--id is missing"),
@@ -149,11 +149,11 @@ fn snapshots_are_saved_and_looked_at() {
     ] {
         let request = parse(line).unwrap();
         assert_eq!(request.verb, verb, "{line}");
-        assert!(request.verb.is_repeatable() && !request.verb.is_write());
-        assert_eq!(of_command(&request.to_line()), Ok(request), "{line}");
+        assert!(request.verb.is_retryable() && !request.verb.is_write());
+        assert_eq!(parse_command_line(&request.to_line()), Ok(request), "{line}");
     }
     assert!(matches!(verb("snapshot save f"), Verb::Snapshot(SnapshotCommand::SaveTo(_))));
-    assert!(verb("snapshot save").is_endless() && !verb("snapshot info").is_endless());
+    assert!(verb("snapshot save").ignores_timeout() && !verb("snapshot info").ignores_timeout());
     for line in
         ["snapshot", "snapshot save f g", "snapshot load", "snapshot info --consistency local"]
     {
@@ -173,8 +173,8 @@ fn put_in_all_its_forms() {
     assert_eq!(data(verb("put k v --if-revision 0")), put("k", "v", Condition::Absent));
     assert_eq!(data(verb("put -- --k -v")), put("--k", "-v", Condition::Always));
     assert!(verb("put k -").reads_stdin() && !verb("put k v").reads_stdin());
-    assert!(!verb("put k v").is_repeatable());
-    assert!(verb("put k v --request-id a-1").is_repeatable());
+    assert!(!verb("put k v").is_retryable());
+    assert!(verb("put k v --request-id a-1").is_retryable());
 }
 
 #[test]
@@ -403,13 +403,13 @@ fn input_over_a_limit_is_too_large() {
 
 #[test]
 fn a_command_starts_with_paxos() {
-    assert_eq!(of_command(b"paxos status").unwrap().verb, Verb::Status);
-    assert_eq!(of_command(b"/usr/local/bin/paxos status").unwrap().verb, Verb::Status);
-    let (failure, format) = of_command(b"scp -t /tmp").unwrap_err();
+    assert_eq!(parse_command_line(b"paxos status").unwrap().verb, Verb::Status);
+    assert_eq!(parse_command_line(b"/usr/local/bin/paxos status").unwrap().verb, Verb::Status);
+    let (failure, format) = parse_command_line(b"scp -t /tmp").unwrap_err();
     assert_eq!(failure.message, "\"scp\" is no command here");
     assert_eq!(format, Format::Table);
-    assert_eq!(of_command(b"").unwrap_err().0.message, "the command is empty");
-    let (failure, format) = of_command(b"paxos put k 'v --json").unwrap_err();
+    assert_eq!(parse_command_line(b"").unwrap_err().0.message, "the command is empty");
+    let (failure, format) = parse_command_line(b"paxos put k 'v --json").unwrap_err();
     assert_eq!(
         failure.message,
         "cannot cut the command into words: the quote ' is opened and never closed"
@@ -422,16 +422,16 @@ fn an_error_about_the_words_comes_in_the_format_they_ask_for() {
     for line in
         ["paxos -o json putt", "paxos putt --json", "paxos get --output=json", "paxos get -ojson"]
     {
-        assert_eq!(of_command(line.as_bytes()).unwrap_err().1, Format::Json, "{line}");
+        assert_eq!(parse_command_line(line.as_bytes()).unwrap_err().1, Format::Json, "{line}");
     }
     for line in ["paxos putt", "paxos -o table putt", "paxos get a b -- --json"] {
-        assert_eq!(of_command(line.as_bytes()).unwrap_err().1, Format::Table, "{line}");
+        assert_eq!(parse_command_line(line.as_bytes()).unwrap_err().1, Format::Table, "{line}");
     }
 }
 
 #[test]
 fn binary_words_are_kept() {
-    let request = of_command(b"paxos put \xff\xfe \x80v").unwrap();
+    let request = parse_command_line(b"paxos put \xff\xfe \x80v").unwrap();
     let Request::Put { key, value, .. } = data(request.verb).0.request else { panic!("not a put") };
     assert_eq!(&key[..], b"\xff\xfe");
     assert_eq!(value, Bytes::from_static(b"\x80v"));
@@ -439,7 +439,7 @@ fn binary_words_are_kept() {
 
 #[test]
 fn lines_of_a_batch() {
-    let line = |text: &str| of_batch(text.as_bytes(), Duration::from_secs(9));
+    let line = |text: &str| parse_batch_entry(text.as_bytes(), Duration::from_secs(9));
     assert_eq!(line(""), None);
     assert_eq!(line("  \t "), None);
     assert_eq!(line("# put k v"), None);
@@ -523,15 +523,15 @@ fn requests_become_words_and_come_back() {
         "get -h",
     ] {
         let request = parse(line).unwrap();
-        assert_eq!(of_command(&request.to_line()).as_ref(), Ok(&request), "{line}");
+        assert_eq!(parse_command_line(&request.to_line()).as_ref(), Ok(&request), "{line}");
     }
 }
 
 proptest! {
     #[test]
     fn no_bytes_make_it_panic(line in proptest::collection::vec(any::<u8>(), 0..120)) {
-        let _parsed = of_command(&line);
-        let _parsed = of_batch(&line, TIMEOUT_DEFAULT);
+        let _parsed = parse_command_line(&line);
+        let _parsed = parse_batch_entry(&line, TIMEOUT_DEFAULT);
     }
 
     /// Combinations of plausible arguments exercise more of the parser than random bytes do.

@@ -2,7 +2,7 @@
 //! membership change.
 
 use super::grammar::{Sorted, VerbSpec};
-use super::request::{not_so, number};
+use super::request::{number, unexpected_argument};
 use super::verb::Verb;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::{ChangeError, MemberChange, RoleSet};
@@ -18,8 +18,8 @@ pub(crate) fn parse(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
     let (taken, change): (&[&str], _) = match operands[..] {
         [] => (&[], None),
         [b"add", node] => {
-            let id = NodeId(number(needed(sorted, "--id", "N")?, "--id", 1, u64::MAX)?);
-            let address = name(needed(sorted, "--address", "HOST:PORT")?);
+            let id = NodeId(number(required(sorted, "--id", "N")?, "--id", 1, u64::MAX)?);
+            let address = name(required(sorted, "--address", "HOST:PORT")?);
             (&["--id", "--address"], Some(MemberChange::Add { name: name(node), id, address }))
         }
         [b"promote", node] => {
@@ -39,7 +39,7 @@ pub(crate) fn parse(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
             let (phase1, phase2) = (size(sorted, "--phase1")?, size(sorted, "--phase2")?);
             (&["--phase1", "--phase2"], Some(MemberChange::Quorums { phase1, phase2 }))
         }
-        [word, ..] => return Err(misused(spec, word, operands.len())),
+        [word, ..] => return Err(usage_error(spec, word, operands.len())),
     };
     let stray = FLAGS.iter().find(|flag| sorted.has(flag) && !taken.contains(flag));
     if let Some(flag) = stray {
@@ -53,9 +53,11 @@ pub(crate) fn parse(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
 }
 
 /// Returns the error for an unknown subcommand, or for a wrong number of operands.
-fn misused(spec: &VerbSpec, word: &[u8], words: usize) -> Failure {
+fn usage_error(spec: &VerbSpec, word: &[u8], words: usize) -> Failure {
     let is_form = |form: &&&str| form.split(' ').next().is_some_and(|name| name.as_bytes() == word);
-    let Some(form) = spec.forms.iter().find(is_form) else { return not_so(spec, word) };
+    let Some(form) = spec.forms.iter().find(is_form) else {
+        return unexpected_argument(spec, word);
+    };
     let name = printable(word);
     let message = match words {
         1 => format!("members {name} misses its operands"),
@@ -64,14 +66,14 @@ fn misused(spec: &VerbSpec, word: &[u8], words: usize) -> Failure {
     Failure::usage(message, paxos_hint!("write {}", "members {form}"))
 }
 
-fn needed<'s>(sorted: &'s Sorted, flag: &str, value: &str) -> Result<&'s [u8], Failure> {
+fn required<'s>(sorted: &'s Sorted, flag: &str, value: &str) -> Result<&'s [u8], Failure> {
     sorted
         .value(flag)
         .ok_or_else(|| Failure::usage(format!("{flag} is missing"), format!("add {flag} {value}")))
 }
 
 fn size(sorted: &Sorted, flag: &str) -> Result<u16, Failure> {
-    let size = number(needed(sorted, flag, "N")?, flag, 1, u64::from(u16::MAX))?;
+    let size = number(required(sorted, flag, "N")?, flag, 1, u64::from(u16::MAX))?;
     Ok(u16::try_from(size).unwrap_or(u16::MAX))
 }
 
@@ -86,7 +88,7 @@ fn roles(sorted: &Sorted, more: &[(&str, RoleSet)]) -> Result<RoleSet, Failure> 
     let known = || plain.iter().chain(more);
     let names: Vec<&str> = known().map(|(name, _)| *name).collect();
     let mut roles = none;
-    for word in needed(sorted, "--to", &names.join("|"))?.split(|byte| *byte == b',') {
+    for word in required(sorted, "--to", &names.join("|"))?.split(|byte| *byte == b',') {
         let role = known().find(|(name, _)| name.as_bytes() == word);
         let (_, role) = role.ok_or_else(|| {
             let message = format!("\"{}\" is no role for this command", printable(word));
@@ -98,7 +100,7 @@ fn roles(sorted: &Sorted, more: &[(&str, RoleSet)]) -> Result<RoleSet, Failure> 
 }
 
 /// Returns the arguments of `paxos members` that request this change.
-pub(super) fn spell(change: &MemberChange) -> Vec<String> {
+pub(super) fn to_args(change: &MemberChange) -> Vec<String> {
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
     match change {
         MemberChange::Add { name, id, address } => {

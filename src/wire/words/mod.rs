@@ -59,7 +59,7 @@ pub enum WordsError {
 /// # Errors
 /// Returns [`WordsError`] for an unclosed quote or a trailing backslash.
 pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, WordsError> {
-    cut(line, true, usize::MAX)
+    split_words(line, true, usize::MAX)
 }
 
 /// Like [`split`], but for one line of a file, where a carriage return does not separate words.
@@ -67,7 +67,7 @@ pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, WordsError> {
 /// # Errors
 /// Fails like `split`, and with [`WordsError::Return`] for an unquoted carriage return mid-line.
 pub fn split_line(line: &[u8]) -> Result<Vec<Vec<u8>>, WordsError> {
-    cut(line.trim_ascii_end(), false, usize::MAX)
+    split_words(line.trim_ascii_end(), false, usize::MAX)
 }
 
 /// The maximum number of words that a node parses in one command, far above any real command. It
@@ -75,8 +75,8 @@ pub fn split_line(line: &[u8]) -> Result<Vec<Vec<u8>>, WordsError> {
 const WORDS_MAX: usize = 16 * 1024;
 
 /// Splits `line` into words, stopping early once there are more than `most`. An unquoted carriage
-/// return separates words if `may_return` is set, and is an error otherwise.
-fn cut(line: &[u8], may_return: bool, most: usize) -> Result<Vec<Vec<u8>>, WordsError> {
+/// return separates words if `allows_cr` is set, and is an error otherwise.
+fn split_words(line: &[u8], allows_cr: bool, most: usize) -> Result<Vec<Vec<u8>>, WordsError> {
     let mut words = Vec::new();
     // The word being read, or `None` between words. `Some` with no bytes is the empty word that
     // `''` produces.
@@ -85,7 +85,7 @@ fn cut(line: &[u8], may_return: bool, most: usize) -> Result<Vec<Vec<u8>>, Words
     while let from @ [byte, rest @ ..] = bytes {
         bytes = rest;
         match byte {
-            b'\r' if !may_return => return Err(WordsError::Return),
+            b'\r' if !allows_cr => return Err(WordsError::Return),
             b' ' | b'\t' | b'\n' | b'\r' if words.len() > most => break,
             b' ' | b'\t' | b'\n' | b'\r' => words.extend(word.take()),
             b'\'' => single_quoted(&mut bytes, word.get_or_insert_default())?,

@@ -18,7 +18,7 @@ use std::time::Duration;
 pub const LIST_LIMIT_MAX: u64 = 1_000_000;
 
 /// UTF-8's byte-order mark.
-pub(super) const MARK: &[u8] = b"\xEF\xBB\xBF";
+pub(super) const BOM: &[u8] = b"\xEF\xBB\xBF";
 
 /// The flags and operands of a subcommand, from a command line or from an HTTP request.
 pub(crate) struct Arguments<'a> {
@@ -131,7 +131,7 @@ pub(crate) fn whole_seconds(span: Duration) -> u64 {
 }
 
 /// Fails if `flag` is combined with any of the flags in `others`.
-pub(super) fn alone(sorted: &Sorted, flag: &str, others: &[&str]) -> Result<(), Failure> {
+pub(super) fn check_conflicts(sorted: &Sorted, flag: &str, others: &[&str]) -> Result<(), Failure> {
     match others.iter().find(|other| sorted.has(flag) && sorted.has(other)) {
         Some(other) => Err(Failure::usage(
             format!("{flag} and {other} do not go together"),
@@ -142,7 +142,7 @@ pub(super) fn alone(sorted: &Sorted, flag: &str, others: &[&str]) -> Result<(), 
 }
 
 /// Returns the error for an argument that the subcommand does not accept in this position.
-pub(super) fn not_so(spec: &VerbSpec, word: &[u8]) -> Failure {
+pub(super) fn unexpected_argument(spec: &VerbSpec, word: &[u8]) -> Failure {
     Failure::usage(
         format!("{} does not take \"{}\" so", spec.name, printable(word)),
         format!("write {}", forms(spec).join(" or ")),

@@ -122,10 +122,10 @@ pub(crate) fn flag(verb: Option<&VerbSpec>, name: &str) -> Option<String> {
 
 /// Returns a hint if an argument contains an invisible character, or a Unicode lookalike of a
 /// space, a quote or a dash.
-pub(crate) fn sign<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> Option<String> {
+pub(crate) fn lookalike_hint<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> Option<String> {
     let texts = words.into_iter().filter_map(|word| std::str::from_utf8(word).ok());
-    let (sign, plain) = texts.flat_map(str::chars).find_map(|sign| {
-        let plain = match sign {
+    let (found, plain) = texts.flat_map(str::chars).find_map(|found| {
+        let plain = match found {
             '\u{a0}' | '\u{2002}'..='\u{200a}' | '\u{202f}' | '\u{3000}' => "a plain blank",
             '\u{201c}'..='\u{201f}' | '\u{ab}' | '\u{bb}' => "\"",
             '\u{2018}'..='\u{201b}' => "'",
@@ -133,9 +133,9 @@ pub(crate) fn sign<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> Option<Stri
             '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => "nothing",
             _ => return None,
         };
-        Some((sign, plain))
+        Some((found, plain))
     })?;
-    let code = u32::from(sign);
+    let code = u32::from(found);
     Some(format!("the sign U+{code:04X} stands where {plain} is meant; type it by hand"))
 }
 
@@ -156,10 +156,10 @@ mod tests {
 
     #[test]
     fn signs_of_a_word_processor_are_named() {
-        let sign = |word: &str| sign([word.as_bytes()]).unwrap_or_default();
-        assert!(sign("put\u{a0}k").starts_with("the sign U+00A0 stands where a plain blank"));
-        assert!(sign("“two").contains("U+201C"));
-        assert!(sign("–-limit").contains("- or --"));
-        assert_eq!(sign("Köln"), "");
+        let hint = |word: &str| lookalike_hint([word.as_bytes()]).unwrap_or_default();
+        assert!(hint("put\u{a0}k").starts_with("the sign U+00A0 stands where a plain blank"));
+        assert!(hint("“two").contains("U+201C"));
+        assert!(hint("–-limit").contains("- or --"));
+        assert_eq!(hint("Köln"), "");
     }
 }

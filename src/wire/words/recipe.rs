@@ -16,20 +16,20 @@ use std::time::Duration;
 
 /// The result of parsing a data command: either a single request or a recipe.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Meaning {
+pub(crate) enum RequestOrRecipe {
     Request(Request),
     Recipe(Recipe),
 }
 
-impl From<Request> for Meaning {
-    fn from(request: Request) -> Meaning {
-        Meaning::Request(request)
+impl From<Request> for RequestOrRecipe {
+    fn from(request: Request) -> RequestOrRecipe {
+        RequestOrRecipe::Request(request)
     }
 }
 
-impl From<Recipe> for Meaning {
-    fn from(recipe: Recipe) -> Meaning {
-        Meaning::Recipe(recipe)
+impl From<Recipe> for RequestOrRecipe {
+    fn from(recipe: Recipe) -> RequestOrRecipe {
+        RequestOrRecipe::Recipe(recipe)
     }
 }
 

@@ -4,7 +4,7 @@
 use super::coordination::{LOCK_TTL_SECONDS, command_after};
 use super::grammar::{VerbSpec, forms, option, switch};
 use super::operands::{Arguments, operand, parse_key, parse_ttl, parse_value};
-use super::recipe::{Meaning, Recipe, RegisterPlan};
+use super::recipe::{Recipe, RegisterPlan, RequestOrRecipe};
 use crate::wire::error::Failure;
 use std::time::Duration;
 
@@ -38,9 +38,9 @@ pub(super) const REGISTER: VerbSpec = VerbSpec {
               unless another instance has overwritten the key. Exit status: that of COMMAND.",
 };
 
-pub(super) fn parse(given: &Arguments<'_>) -> Result<Meaning, Failure> {
-    let (command, line) = (command_after(given, 2)?, given.value("--check"));
-    let interval = given.duration("--check-every")?;
+pub(super) fn parse(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
+    let (command, line) = (command_after(args, 2)?, args.value("--check"));
+    let interval = args.duration("--check-every")?;
     if command.is_empty() {
         let hint = format!("write {}", forms(&REGISTER).concat());
         return Err(Failure::usage("register misses its command", hint));
@@ -53,7 +53,7 @@ pub(super) fn parse(given: &Arguments<'_>) -> Result<Meaning, Failure> {
         ));
     }
     let (drain_time, keeps_until_exit) =
-        (given.duration("--drain-time")?, given.has("--keep-until-exit"));
+        (args.duration("--drain-time")?, args.has("--keep-until-exit"));
     if keeps_until_exit && drain_time.is_some() {
         let message = "--drain-time has no effect with --keep-until-exit";
         return Err(Failure::usage(message, "use only one of the two flags"));
@@ -61,10 +61,10 @@ pub(super) fn parse(given: &Arguments<'_>) -> Result<Meaning, Failure> {
         let hint = "to keep the key while the command shuts down, use --keep-until-exit instead";
         return Err(Failure::usage("--drain-time must be greater than zero", hint));
     }
-    let ttl = given.value("--ttl").map(|word| parse_ttl(word, "--ttl")).transpose()?;
+    let ttl = args.value("--ttl").map(|word| parse_ttl(word, "--ttl")).transpose()?;
     let plan = RegisterPlan {
-        key: parse_key(operand(given, 0))?,
-        value: parse_value(operand(given, 1))?,
+        key: parse_key(operand(args, 0))?,
+        value: parse_value(operand(args, 1))?,
         ttl_seconds: ttl.unwrap_or(LOCK_TTL_SECONDS),
         check: line.map(|line| (line.to_vec(), interval.unwrap_or(CHECK_INTERVAL))),
         keeps_until_exit,

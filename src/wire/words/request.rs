@@ -4,8 +4,8 @@
 use super::grammar::{self, Sorted, VerbSpec};
 use super::logs;
 use super::member_words;
+pub(super) use super::operands::{BOM, parse_consistency, parse_number, unexpected_argument};
 pub use super::operands::{LIST_LIMIT_MAX, check_key_length};
-pub(super) use super::operands::{MARK, not_so, parse_consistency, parse_number};
 pub(crate) use super::operands::{number, parse_id};
 pub use super::verb::{ConfigVerb, Consistency, Format, MetricsFormat};
 pub(crate) use super::verb::{SaveTo, SnapshotCommand, Verb};
@@ -45,7 +45,7 @@ pub const LIST_ANSWER_BYTES_MAX: usize = 4 << 20;
 
 /// Splits a batch line into its optional leading `@ID` and the rest of the line.
 pub fn split_id(line: &[u8]) -> Result<(Option<String>, &[u8]), Failure> {
-    let Some(tail) = line.strip_prefix(MARK).unwrap_or(line).trim_ascii_start().strip_prefix(b"@")
+    let Some(tail) = line.strip_prefix(BOM).unwrap_or(line).trim_ascii_start().strip_prefix(b"@")
     else {
         return Ok((None, line));
     };
@@ -108,7 +108,7 @@ fn parse_leader(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<Verb, Failure> 
                 paxos_hint!("\"{}\" lists them", "members"),
             )),
         },
-        [word, ..] => Err(not_so(spec, word)),
+        [word, ..] => Err(unexpected_argument(spec, word)),
     }
 }
 
@@ -129,7 +129,7 @@ fn parse_trust(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<Verb, Failure> {
     match operands {
         [] => Ok(Verb::Trust),
         [word] if word == b"publish" => Ok(Verb::PublishTrust),
-        [word, ..] => Err(not_so(spec, word)),
+        [word, ..] => Err(unexpected_argument(spec, word)),
     }
 }
 
@@ -145,7 +145,7 @@ fn parse_config(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<ConfigVerb, Fai
         [word, file] if word == b"check" => {
             Ok(ConfigVerb::Check { file: Bytes::copy_from_slice(file) })
         }
-        [word, ..] => Err(not_so(spec, word)),
+        [word, ..] => Err(unexpected_argument(spec, word)),
     }
 }
 
@@ -169,7 +169,7 @@ fn parse_snapshot(spec: &VerbSpec, sorted: &Sorted) -> Result<SnapshotCommand, F
         [word, file] if word == b"info" => {
             SnapshotCommand::Check { file: Bytes::copy_from_slice(file) }
         }
-        [word, ..] => return Err(not_so(spec, word)),
+        [word, ..] => return Err(unexpected_argument(spec, word)),
         [] => unreachable!("the table asks for an operand"),
     };
     if sorted.has("--consistency") {
@@ -186,7 +186,7 @@ fn parse_version(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<Verb, Failure>
             let to = number(to, "a cluster version", 2, u64::from(u16::MAX))?;
             Ok(Verb::RaiseVersion { to: u16::try_from(to).unwrap_or(u16::MAX) })
         }
-        [word, ..] => Err(not_so(spec, word)),
+        [word, ..] => Err(unexpected_argument(spec, word)),
     }
 }
 

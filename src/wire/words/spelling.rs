@@ -74,7 +74,7 @@ impl ArgsBuilder {
             Verb::RaiseVersion { to } => self.option("raise", to.to_string().as_bytes()),
             Verb::PublishTrust => self.arg(b"publish"),
             Verb::ChangeMembers(change) => {
-                member_words::spell(change).iter().for_each(|arg| self.arg(arg.as_bytes()));
+                member_words::to_args(change).iter().for_each(|arg| self.arg(arg.as_bytes()));
             }
             Verb::Config(config) => self.config(config),
             Verb::Snapshot(snapshot) => self.snapshot(snapshot),

@@ -87,7 +87,7 @@ pub(super) fn parse(sorted: &Sorted) -> Result<TopQuery, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::line::of_command;
+    use super::super::line::parse_command_line;
     use super::super::verb::Verb;
     use super::*;
 
@@ -96,10 +96,10 @@ mod tests {
         for prefix in [&b""[..], b"a b/", b"--tab", b"'\"\\\n\xff"] {
             let key = Some(prefix).filter(|key| !key.is_empty());
             let query = TopQuery::new(Some(b"keys"), prefix, false).unwrap().with_key(key).unwrap();
-            let verb = of_command(&query.to_line()).unwrap().verb;
+            let verb = parse_command_line(&query.to_line()).unwrap().verb;
             assert!(matches!(&verb, Verb::Top(read, _) if *read == query), "{verb:?}");
         }
-        let (failure, _) = of_command(b"paxos top --tab lock").unwrap_err();
+        let (failure, _) = parse_command_line(b"paxos top --tab lock").unwrap_err();
         assert_eq!(failure.message, "there is no tab \"lock\"");
     }
 }

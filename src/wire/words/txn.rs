@@ -5,7 +5,7 @@ use super::grammar::{self, CONSISTENCY, Sorted, VerbSpec};
 use super::keys::{self, REQUEST_ID};
 use super::operands::Arguments;
 use super::operands::{
-    MARK, number, operand, parse_consistency, parse_key, parse_lease, parse_value,
+    BOM, number, operand, parse_consistency, parse_key, parse_lease, parse_value,
 };
 use super::txn_json;
 use crate::files::encoding;
@@ -88,11 +88,11 @@ pub(crate) fn at(location: &str, failure: Failure) -> Failure {
 }
 
 fn add_line(txn: &mut Txn, line: &[u8]) -> Result<(), Failure> {
-    let line = line.strip_prefix(MARK).unwrap_or(line).trim_ascii();
+    let line = line.strip_prefix(BOM).unwrap_or(line).trim_ascii();
     if line.starts_with(b"#") && !line.contains(&b'\r') {
         return Ok(());
     }
-    let words = super::cut(line, false, LINE_WORDS_MAX).map_err(|error| {
+    let words = super::split_words(line, false, LINE_WORDS_MAX).map_err(|error| {
         let hint = "close each quote on its line, and use Unix or Windows line ends";
         Failure::usage(format!("cannot cut it into words: {error}"), hint)
     })?;
@@ -106,8 +106,8 @@ fn add_line(txn: &mut Txn, line: &[u8]) -> Result<(), Failure> {
         b"else" => txn.otherwise.push(parse_operation(rest)?),
         _ => {
             let message = format!("it begins with \"{}\"", printable(first));
-            let sign = super::other_tools::sign([&first[..]]);
-            let hint = sign.unwrap_or("begin each line with if, then or else".to_owned());
+            let lookalike = super::other_tools::lookalike_hint([&first[..]]);
+            let hint = lookalike.unwrap_or("begin each line with if, then or else".to_owned());
             return Err(Failure::usage(message, hint));
         }
     }
@@ -157,12 +157,12 @@ fn parse_operation(words: &[Vec<u8>]) -> Result<Op, Failure> {
         return Err(Failure::usage(format!("{} has no meaning in a line", flag.long), hint));
     }
     let revision = |at| if let At::Revision(revision) = at { Some(revision) } else { None };
-    let given = Arguments::from_cli(&sorted);
+    let args = Arguments::from_cli(&sorted);
     let request = match sorted.verb.map(|verb| verb.name) {
-        Some("put") => Some(keys::parse_put(&given)?),
-        Some("get") => Some(keys::parse_get(&given)?),
-        Some("delete") => Some(keys::delete_request(&given)?),
-        Some("list") => Some(keys::parse_list(&given)?),
+        Some("put") => Some(keys::parse_put(&args)?),
+        Some("get") => Some(keys::parse_get(&args)?),
+        Some("delete") => Some(keys::delete_request(&args)?),
+        Some("list") => Some(keys::parse_list(&args)?),
         _ => None,
     };
     Ok(match request {
@@ -218,7 +218,7 @@ mod tests {
             let windows = text.replace('\n', "\r\n");
             let wide =
                 format!("\u{feff}{windows}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-            for saved in [text.into(), [MARK, windows.as_bytes()].concat(), wide] {
+            for saved in [text.into(), [BOM, windows.as_bytes()].concat(), wide] {
                 assert_eq!(parse_text(&saved), Ok(expected()));
             }
         }
@@ -232,7 +232,8 @@ mod tests {
         // that quote proves that the parser stopped early.
         let words = format!("then {}'", "a ".repeat(100_000));
         assert!(parse_text(words.as_bytes()).unwrap_err().message.contains("too many words"));
-        let line = super::super::line::of_batch(words.as_bytes(), std::time::Duration::ZERO);
+        let line =
+            super::super::line::parse_batch_entry(words.as_bytes(), std::time::Duration::ZERO);
         assert!(line.unwrap().1.unwrap_err().message.contains("words or more"));
     }
 

@@ -1,6 +1,6 @@
 //! Parses a transaction that is written as JSON. `docs/use/coordination.md` lists the fields.
 
-use super::json::{Object, mistake, needed};
+use super::json::{Object, required, usage_error};
 use super::operands::{parse_key, parse_lease, parse_prefix, parse_value};
 use crate::store::range::{Detail, KeyRange, LeaseId, RangeRead};
 use crate::store::txn::{Attach, Compare, Op, Relation, Target, Txn};
@@ -55,7 +55,7 @@ fn keys(object: &mut Object) -> Result<KeyRange, Failure> {
     if let Some(prefix) = object.bytes("prefix")? {
         return Ok(KeyRange::Prefix(parse_prefix(&prefix)?));
     }
-    let key = parse_key(&needed("key", object.bytes("key")?)?)?;
+    let key = parse_key(&required("key", object.bytes("key")?)?)?;
     Ok(match object.bytes("before")? {
         Some(end) => KeyRange::Between(key, parse_key(&end)?),
         None => KeyRange::Key(key),
@@ -80,7 +80,7 @@ fn compare(object: &mut Object) -> Result<Compare, Failure> {
     } else if let Some(id) = object.text("lease")? {
         Target::Lease(if id == "0" { LeaseId(0) } else { parse_lease(id.as_bytes())? })
     } else {
-        return Err(mistake(
+        return Err(usage_error(
             "absent, revision, create_revision, version, value or lease is missing",
         ));
     };
@@ -88,7 +88,7 @@ fn compare(object: &mut Object) -> Result<Compare, Failure> {
 }
 
 fn operation(object: &mut Object) -> Result<Op, Failure> {
-    match needed("op", object.text("op")?)?.as_str() {
+    match required("op", object.text("op")?)?.as_str() {
         "put" => put(object),
         "get" => get(object).map(Op::Get),
         "delete" => {
@@ -107,8 +107,8 @@ fn operation(object: &mut Object) -> Result<Op, Failure> {
 }
 
 fn put(object: &mut Object) -> Result<Op, Failure> {
-    let key = parse_key(&needed("key", object.bytes("key")?)?)?;
-    let value = parse_value(&needed("value", object.bytes("value")?)?)?;
+    let key = parse_key(&required("key", object.bytes("key")?)?)?;
+    let value = parse_value(&required("value", object.bytes("value")?)?)?;
     let lease = match object.text("lease")? {
         Some(id) => Attach::Lease(parse_lease(id.as_bytes())?),
         None => object.number("ttl_seconds")?.map_or(Attach::None, Attach::Ttl),

@@ -168,7 +168,7 @@ impl Verb {
     }
 
     /// Returns whether the command may run for longer than its timeout, as `logs --follow` does.
-    pub(crate) fn is_endless(&self) -> bool {
+    pub(crate) fn ignores_timeout(&self) -> bool {
         matches!(
             self,
             Verb::Recipe(..)
@@ -204,9 +204,9 @@ impl Verb {
 
     /// Returns whether the command can be retried, even on another node, without being applied
     /// twice.
-    pub(crate) fn is_repeatable(&self) -> bool {
+    pub(crate) fn is_retryable(&self) -> bool {
         match self {
-            Verb::Data(data) => data.client_request.is_repeatable(),
+            Verb::Data(data) => data.client_request.is_retryable(),
             Verb::Recipe(..)
             | Verb::Batch { .. }
             | Verb::Transfer { .. }
@@ -218,7 +218,7 @@ impl Verb {
     /// Returns whether the command accesses the cluster's data, rather than inspecting one node. If
     /// no node is reachable, the client retries such a command until its timeout. Other commands
     /// fail at once.
-    pub(crate) fn wants_keys(&self) -> bool {
+    pub(crate) fn accesses_data(&self) -> bool {
         self.is_write() || matches!(self, Verb::Data(_) | Verb::Usage(_) | Verb::TraceKey(_))
     }
 

@@ -15,6 +15,10 @@
 //!
 //! `tests/tidy.rs` checks that every command in a hint is written in one of these two ways.
 
+mod duration;
+
+pub(crate) use duration::rounded;
+
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 

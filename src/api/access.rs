@@ -147,14 +147,14 @@ impl Access {
         let login = self.caller().requester().login.as_ref().map(LoginName::as_str);
         let Some((number, allowance)) = self.account.as_deref() else {
             let for_user =
-                |_| format!("give the right {permission} to both the user and its sidecar");
+                |_| format!("grant the {permission} permission to both the user and its sidecar");
             return login.map_or(with_key, for_user);
         };
         let name = login.filter(|it| is_person_name(it)).map_or(number.to_string(), str::to_owned);
         let has_entry = matches!(allowance, AccountAccess::Rights(_));
-        let addition = if has_entry { ", beside the rights that it has there" } else { "" };
+        let addition = if has_entry { ", keeping the account's other permissions" } else { "" };
         format!(
-            "use sudo, or add this under all: vars: of the inventory{addition}, and deploy: \
+            "use sudo, or add this under all: vars: in the inventory{addition}, and deploy: \
              paxos_accounts: {{\"{name}\": {permission}}}"
         )
     }
@@ -165,7 +165,8 @@ impl Access {
     /// the write twice.
     pub(super) fn with_retry_warning(&self, mut failure: Failure) -> Failure {
         if self.account.is_some() && failure.code == Code::UnknownOutcome {
-            failure.hint += "; an account's request id holds on this host only";
+            failure.hint +=
+                "; retry only on this host, because a Unix account's request ids are per host";
         }
         failure
     }
@@ -239,7 +240,7 @@ impl Access {
             Part::Grants(_) | Part::UsesLease(_) => {
                 self.require(Rights::may_write_any, "use leases", "write")
             }
-            Part::ReadsLeases => self.require(Rights::may_read_any, "look at leases", "read"),
+            Part::ReadsLeases => self.require(Rights::may_read_any, "view leases", "read"),
             Part::Compacts => self.require(Rights::may_compact, "compact the history", "compact"),
             Part::PrunesLeases => self.check_admin("prune leases"),
             Part::Imports => self.check_admin("import keys with their revisions"),
@@ -266,7 +267,7 @@ impl Access {
             return Ok(());
         }
         let word = permission.split(' ').next().unwrap_or(permission);
-        let hint = self.hint(word, format!("use a key with the right {permission}"));
+        let hint = self.hint(word, format!("use a key with the {permission} permission"));
         Err(self.refuse(format!("{} may not {what}", self.display_name()), hint))
     }
 
@@ -338,10 +339,10 @@ impl Access {
             return Ok(());
         }
         Err(self.refuse(
-            format!("{} may not {what}: it takes the right admin", self.display_name()),
+            format!("{} may not {what}: the admin permission is required", self.display_name()),
             self.hint(
                 "admin",
-                "ask with an admin's key (`paxos-ctl keys issue NAME --role admin`)".to_owned(),
+                "use an admin's key (`paxos-ctl keys issue NAME --role admin`)".to_owned(),
             ),
         ))
     }
@@ -352,11 +353,11 @@ impl Access {
         if self.may(Rights::admin) {
             return Ok(());
         }
-        let message = format!("{} may not see the protocol's events", self.display_name());
+        let message = format!("{} may not view protocol events", self.display_name());
         Err(Failure::new(
             Code::Denied,
             message,
-            self.hint("admin", "use a key with the right admin".to_owned()),
+            self.hint("admin", "use a key with the admin permission".to_owned()),
         ))
     }
 
@@ -373,11 +374,11 @@ impl Access {
             Some(first) if wanted.is_empty() => return Ok(first.clone().into_bytes()),
             Some(_) => (
                 format!("list everything under \"{}\"", printable(wanted)),
-                format!("name a prefix within {}", allowed.join(" or ")),
+                format!("choose a prefix within {}", allowed.join(" or ")),
             ),
             None => (
                 "read keys".to_owned(),
-                self.hint("read", "use a key with the right read".to_owned()),
+                self.hint("read", "use a key with the read permission".to_owned()),
             ),
         };
         Err(Failure::new(Code::Denied, format!("{} may not {what}", self.display_name()), hint))
@@ -400,11 +401,12 @@ impl Access {
     fn hint_for_keys(&self, permission: &str) -> String {
         if self.account.is_none() && self.caller().requester().login.is_some() {
             return format!(
-                "if it needs them, give {permission}:PREFIX to the user and to its sidecar"
+                "to allow this, grant {permission}:PREFIX to both the user and its sidecar"
             );
         }
         let hint = format!(
-            "use a key with the right {permission}, or {permission}:PREFIX for a prefix of it"
+            "use a key with the {permission} permission, or with {permission}:PREFIX for a \
+             matching prefix"
         );
         self.hint(permission, hint)
     }

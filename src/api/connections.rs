@@ -192,14 +192,14 @@ mod tests {
         assert!(connections.enter().now_or_never().is_none(), "both are in use");
         first.set_idle();
         second.set_idle();
-        assert!(first.set_used(), "a request came");
+        assert!(first.set_used(), "a request arrived");
         first.set_idle();
         let third = connections.enter().await;
         assert!(second.lost().now_or_never().is_some() && !second.set_used());
         assert!(first.lost().now_or_never().is_none());
         drop(second);
         assert!(first.set_used());
-        assert!(connections.enter().now_or_never().is_none(), "a lost place is not given twice");
+        assert!(connections.enter().now_or_never().is_none(), "the freed permit is already taken");
         drop((first, third));
         connections.ended().await;
     }
@@ -226,7 +226,7 @@ mod tests {
         let second = waiting.await;
         connections.set_max(1);
         drop(first);
-        assert!(connections.enter().now_or_never().is_none(), "one is left, and one may be");
+        assert!(connections.enter().now_or_never().is_none(), "still at the new limit of one");
         drop(second);
         assert!(connections.enter().now_or_never().is_some());
     }

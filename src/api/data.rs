@@ -176,10 +176,13 @@ pub(super) fn name(request: &ClientRequest) -> &'static str {
 pub(super) fn no_response(writes: bool) -> Failure {
     if writes {
         failure(
-            RequestError::UnknownOutcome("the node did not answer a write".to_owned()),
+            RequestError::UnknownOutcome("the node did not respond to a write".to_owned()),
             Attempt::Other,
         )
     } else {
-        failure(RequestError::NoQuorum("the node did not answer a read".to_owned()), Attempt::Read)
+        failure(
+            RequestError::NoQuorum("the node did not respond to a read".to_owned()),
+            Attempt::Read,
+        )
     }
 }

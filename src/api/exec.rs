@@ -87,8 +87,10 @@ pub(super) async fn serve<B: Backend>(
             finish(output, 0).await;
         }
         ExecRequest::Subsystem(name) => {
-            let message = format!("there is no subsystem \"{name}\" here");
-            let hint = format!("programs use {RPC_SUBSYSTEM}, people use: ssh NODE paxos status");
+            let message = format!("unknown subsystem \"{name}\"");
+            let hint = format!(
+                "use the subsystem {RPC_SUBSYSTEM}, or run a command: ssh NODE paxos status"
+            );
             fail(output, &Failure::usage(message, hint), Format::Table).await;
         }
     }
@@ -174,7 +176,10 @@ async fn serve_command<B: Backend>(
     match ended {
         Ok(exit) => finish(output, exit).await,
         Err(Gone) => {
-            tracing::debug!(principal = access.name(), "the client left before its answer");
+            tracing::debug!(
+                principal = access.name(),
+                "the client disconnected before the response"
+            );
         }
     }
 }
@@ -324,8 +329,11 @@ async fn run_with_input<B: Backend>(
 
 fn stalled(time: Duration) -> Failure {
     Failure::usage(
-        format!("nothing came on standard input for {} s; nothing was written", time.as_secs()),
-        "end the input (Ctrl-D), or give the value as a word",
+        format!(
+            "timed out after {}s waiting for standard input; nothing was written",
+            time.as_secs()
+        ),
+        "end the input (Ctrl-D), or pass the value as an argument",
     )
 }
 

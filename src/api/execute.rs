@@ -55,7 +55,7 @@ impl<B: Backend> Executor<B> {
                 let timeout = deadline.saturating_duration_since(Instant::now());
                 let node = RecipeClient { executor: self, access, timeout, output: None };
                 let taken = Box::pin(take(&node, &plan, lease, std::future::pending())).await?;
-                Ok(taken.expect("it is not stopped"))
+                Ok(taken.expect("the stop future never completes"))
             }
             Verb::Recipe(Recipe::Show { name, is_election }, _) => {
                 let timeout = deadline.saturating_duration_since(Instant::now());
@@ -63,7 +63,7 @@ impl<B: Backend> Executor<B> {
                 Ok(Box::pin(Queue::read(&node, &name, is_election)).await?.shown())
             }
             Verb::Recipe(..) | Verb::Top(..) => {
-                unreachable!("a stream is no line of a batch")
+                unreachable!("a batch cannot contain streaming commands")
             }
             Verb::Snapshot(SnapshotCommand::Confirm) => {
                 Box::pin(self.last_backup.confirm(access)).await
@@ -121,7 +121,7 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
         budget: &ConnectionBudget,
     ) -> Result<Response, Failure> {
-        let scan = request.request.properties().scan().expect("only lists come here").clone();
+        let scan = request.request.properties().scan().expect("the request is a list").clone();
         let listing = list::open(self, access, scan, deadline).await?;
         listing.collect_for(budget).await.map(Response::Listed)
     }
@@ -180,7 +180,7 @@ impl<B: Backend> Executor<B> {
             Verb::PublishTrust => self.publish_trust(access, deadline).await,
             Verb::Help(about) => Ok(help_response(about)),
             Verb::Batch { .. } | Verb::Data(_) | Verb::Recipe(..) | Verb::Top(..) => {
-                unreachable!("a batch has its own loop, and the others are no verbs about a node")
+                unreachable!("these commands are dispatched before the node commands")
             }
         }
     }
@@ -207,11 +207,12 @@ impl<B: Backend> Executor<B> {
         let (oldest, newest) = Build::own().cluster_versions;
         if to > newest {
             let message =
-                format!("this program runs clusters of version {oldest} to {newest}, not {to}");
+                format!("this binary supports cluster versions {oldest} to {newest}, not {to}");
             return Err(Failure::new(Code::BadSettings, message, "upgrade the nodes first"));
         }
-        tracing::info!(principal = access.name(), to, "raising the cluster version asked");
-        let overdue = || RequestError::UnknownOutcome("the node did not answer in time".to_owned());
+        tracing::info!(principal = access.name(), to, "cluster version increase requested");
+        let overdue =
+            || RequestError::UnknownOutcome("the node did not respond in time".to_owned());
         let operation = Operation::RaiseVersion { to };
         let raise = self.backend().replicate(access.name(), operation, deadline);
         let outcome = with_deadline(deadline, raise, overdue).await;
@@ -220,12 +221,12 @@ impl<B: Backend> Executor<B> {
                 Ok(CommandResult::Text { name: "cluster_version", text: version.to_string() })
             }
             Outcome::ClusterVersion(version) => {
-                let message = format!("the cluster is at version {version}, and {to} is not next");
-                Err(Failure::new(Code::ConditionFailed, message, "it rises by one at a time"))
+                let message = format!("cannot raise the cluster version from {version} to {to}");
+                Err(Failure::new(Code::ConditionFailed, message, "raise it one version at a time"))
             }
             other => Err(Failure::new(
                 Code::Internal,
-                format!("raising the version got the outcome of another operation: {other:?}"),
+                format!("unexpected outcome of raising the cluster version: {other:?}"),
                 format!("see `paxos status` for the version, and {REPORT_DEFECT}"),
             )),
         }
@@ -234,7 +235,7 @@ impl<B: Backend> Executor<B> {
     fn active_bundle(&self) -> Result<Arc<SignedBundle>, Failure> {
         self.backend().bundle().ok_or_else(|| {
             let message = "this node has no credentials, so no trust bundle is active";
-            Failure::new(Code::NotFound, message, "ask a node that was deployed")
+            Failure::new(Code::NotFound, message, "connect to a node that has been deployed")
         })
     }
 
@@ -257,11 +258,13 @@ impl<B: Backend> Executor<B> {
         let signed = Bytes::from(bundle.text.clone());
         let operation = Operation::PublishBundle { epoch: bundle.epoch, signed };
         operation.check_limits(VALUE_BYTES_MAX).map_err(|error| {
-            let hint = "it stays on the nodes' disks, and reaches those that paxos-ctl reaches";
+            let hint = "the bundle stays on the nodes' disks, but only nodes that paxos-ctl can \
+                reach receive it";
             Failure::new(Code::TooLarge, error.to_string(), hint)
         })?;
-        tracing::info!(principal = access.name(), epoch = bundle.epoch, "publishes the bundle");
-        let overdue = || RequestError::UnknownOutcome("the node did not answer in time".to_owned());
+        tracing::info!(principal = access.name(), epoch = bundle.epoch, "publishing the bundle");
+        let overdue =
+            || RequestError::UnknownOutcome("the node did not respond in time".to_owned());
         let publish = self.backend().replicate(access.name(), operation, deadline);
         match with_deadline(deadline, publish, overdue)
             .await
@@ -270,7 +273,7 @@ impl<B: Backend> Executor<B> {
             Outcome::BundleEpoch(epoch) => Ok(response(epoch)),
             other => Err(Failure::new(
                 Code::Internal,
-                format!("publishing the bundle got the outcome of another operation: {other:?}"),
+                format!("unexpected outcome of publishing the bundle: {other:?}"),
                 format!("see `paxos status` for what is in the log, and {REPORT_DEFECT}"),
             )),
         }
@@ -282,7 +285,7 @@ impl<B: Backend> Executor<B> {
             Some((id, name)) => Ok(CommandResult::Leader { name: name.clone(), id: id.0 }),
             None => Err(Failure::new(
                 Code::NotFound,
-                format!("{} knows of no leader now", status.node),
+                format!("{} currently has no leader", status.node),
                 "\"paxos status\" shows the reason and what to do",
             )),
         }
@@ -294,17 +297,17 @@ impl<B: Backend> Executor<B> {
         to: Option<String>,
         deadline: Instant,
     ) -> Result<CommandResult, Failure> {
-        access.check_admin("hand leadership over")?;
+        access.check_admin("transfer leadership")?;
         let status = self.backend().status();
         let to = to.map(|name| member(&status, &name)).transpose()?;
         tracing::info!(
             principal = access.name(),
             to = to.map(|id| id.0),
-            "leadership transfer asked"
+            "leadership transfer requested"
         );
         let overdue = || {
             RequestError::UnknownOutcome(
-                "the node did not answer a transfer of leadership".to_owned(),
+                "the node did not respond to a leadership transfer".to_owned(),
             )
         };
         let id = with_deadline(deadline, self.backend().transfer(to, deadline), overdue)
@@ -324,8 +327,9 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<CommandResult, Failure> {
         access.check_admin("change the members")?;
-        tracing::info!(principal = access.name(), ?change, "a change of the members asked");
-        let overdue = || RequestError::UnknownOutcome("the node did not answer in time".to_owned());
+        tracing::info!(principal = access.name(), ?change, "membership change requested");
+        let overdue =
+            || RequestError::UnknownOutcome("the node did not respond in time".to_owned());
         let changed = self.backend().change_members(change, deadline);
         let changed = with_deadline(deadline, changed, overdue).await;
         changed
@@ -371,7 +375,7 @@ fn member(status: &NodeStatus, name: &str) -> Result<NodeId, Failure> {
         let names: Vec<&str> = status.members.iter().map(|m| m.name.as_str()).collect();
         Failure::new(
             Code::NotFound,
-            format!("no member is called \"{}\"", printable(name.as_bytes())),
+            format!("unknown member \"{}\"", printable(name.as_bytes())),
             format!("the members are {}", names.join(", ")),
         )
     })

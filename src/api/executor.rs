@@ -102,7 +102,7 @@ impl<B: Backend> Executor<B> {
         consistency: Consistency,
         deadline: Instant,
     ) -> Result<B::View, Failure> {
-        let overdue = || RequestError::NoQuorum("the node did not answer a read".to_owned());
+        let overdue = || RequestError::NoQuorum("the node did not respond to a read".to_owned());
         let view = with_deadline(deadline, self.backend.view(consistency, deadline), overdue).await;
         view.map_err(|error| failure(error, Attempt::Read))
     }
@@ -147,7 +147,7 @@ pub(super) fn failure(error: RequestError, attempt: Attempt) -> Failure {
                 // The transfer request may have reached the leader, and can still take effect after
                 // the deadline.
                 Attempt::LeadershipTransfer => {
-                    "leadership may have moved meanwhile, or still move: see \"paxos leader\""
+                    "leadership may have moved, or may still move; check \"paxos leader\""
                 }
                 _ => "nothing was changed; \"paxos status\" shows what is missing",
             },
@@ -157,11 +157,11 @@ pub(super) fn failure(error: RequestError, attempt: Attempt) -> Failure {
             text,
             match attempt {
                 Attempt::MemberChange => {
-                    "repeat the command: it does nothing if the change is in force"
+                    "retry the command; it does nothing if the change has already been applied"
                 }
                 _ => {
-                    "it may have happened: look before you repeat it, \
-                     or repeat it under the --request-id that it had"
+                    "the request may have been applied: check before you retry, or retry with the \
+                     same --request-id"
                 }
             },
         ),

@@ -83,7 +83,7 @@ pub(super) fn report(probe: Probe, status: &NodeStatus) -> ProbeReport {
         Probe::Live => vec![loops(status)],
         Probe::Startup => vec![Check::new("log", None)],
         Probe::Ready => vec![
-            Check::new("running", status.stopping.then(|| "the node stops".to_owned())),
+            Check::new("running", status.stopping.then(|| "the node is stopping".to_owned())),
             loops(status),
             disk(status),
             space(status),
@@ -108,7 +108,7 @@ fn loops(status: &NodeStatus) -> Check {
 }
 
 fn disk(status: &NodeStatus) -> Check {
-    Check::new("disk", status.disk_hangs().then(|| "it does not finish a write".into()))
+    Check::new("disk", status.disk_hangs().then(|| "a disk write is stuck".into()))
 }
 
 fn vote(status: &NodeStatus) -> Check {
@@ -136,7 +136,7 @@ fn caught_up(status: &NodeStatus) -> Check {
     let lag = if is_learner { status.lag() } else { 0 };
     let problem = match (&status.snapshots.transfer, status.unready) {
         _ if lag > LAG_MAX => Some(format!("{lag} slots behind the other nodes")),
-        (Some(transfer), _) => Some(format!("this node gets a snapshot from {}", transfer.from)),
+        (Some(transfer), _) => Some(format!("receiving a snapshot from {}", transfer.from)),
         (None, Some(behind @ Unready::Behind(_))) => Some(behind.to_string()),
         // A node that has just started cannot know whether it is behind until it finds a leader.
         // Until then this check passes, and the `leader` check reports the problem.
@@ -257,7 +257,7 @@ mod tests {
         });
         assert_eq!(failed(Probe::Ready, &status), ["caught_up"]);
         (status.revision, status.roles) = (None, vec![RoleName::Learner]);
-        assert_eq!(failed(Probe::Ready, &status), ["caught_up"], "it builds a store");
+        assert_eq!(failed(Probe::Ready, &status), ["caught_up"], "it is building a store");
         status.roles = vec![RoleName::Acceptor];
         assert_eq!(failed(Probe::Ready, &status), [""; 0], "it has no store");
     }

@@ -36,7 +36,7 @@ pub(crate) const METHODS: &str = "GET, HEAD, OPTIONS";
 
 /// The response body for an unknown path.
 pub(crate) const NOT_FOUND_BODY: &str =
-    "the pages are /livez, /readyz (also /health and /healthz), /startupz and /metrics\n";
+    "available paths: /livez, /readyz (also /health and /healthz), /startupz and /metrics\n";
 
 /// The handler of the health and metrics endpoints.
 pub struct Pages {

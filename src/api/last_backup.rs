@@ -42,7 +42,8 @@ impl LastBackup {
         self.seconds.set(now.cast_signed());
         tracing::info!(principal = access.name(), "a backup was confirmed");
         tokio::fs::write(&self.file, format!("{now}\n")).await.map_err(|error| {
-            let message = format!("the time of the backup is kept only until a restart: {error}");
+            let message =
+                format!("cannot save the time of the backup, so a restart will lose it: {error}");
             Failure::new(Code::Internal, message, "check the node's disk")
         })?;
         Ok(CommandResult::Short(

@@ -71,7 +71,8 @@ impl<B: Backend> Listing<'_, B> {
     async fn page_of_view(&self, view: &OldView<Arc<B::View>>) -> Result<Found, Failure> {
         let left = self.left.map_or(PAGE_KEYS, |left| left.min(PAGE_KEYS as u64) as usize);
         let view = view.with(|view| Arc::clone(view)).ok_or_else(|| {
-            let hint = "list again and read the output at once, or in parts: --limit N --after KEY";
+            let hint = "list again and read the output without pausing, or in parts: --limit N \
+                --after KEY";
             Failure::new(Code::Busy, format!("the list is incomplete: {VIEW_REVOKED}"), hint)
         })?;
         let found = view.list(&self.prefix, self.after.as_ref(), left, self.keys_only).await;

@@ -89,7 +89,10 @@ async fn serve_events<B: Backend>(
             Err(failure) => return Ok(Err(failure)),
         };
         if page.lost > 0 {
-            let text = format!("paxos: {} events were lost to this slow reader\n", page.lost);
+            let text = format!(
+                "paxos: {} events were lost because the output was read too slowly\n",
+                page.lost
+            );
             send_stderr(output, text.into()).await?;
         }
         // Refresh the member names, because members may have been added.
@@ -210,7 +213,7 @@ async fn blocking<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
     tokio::task::spawn_blocking(read).await.map_err(|error| {
-        let message = format!("reading the node's log failed: {error}");
+        let message = format!("cannot read the node's log: {error}");
         Failure::new(Code::Internal, message, REPORT_DEFECT)
     })?
 }
@@ -221,9 +224,9 @@ fn unreadable(path: &Path, error: &std::io::Error) -> Failure {
         std::io::ErrorKind::NotFound => Failure::new(
             Code::NotFound,
             message,
-            "the service manager may keep it: try journalctl -u 'paxos@*' on the host",
+            "the log may be in the systemd journal: try journalctl -u 'paxos@*' on the host",
         ),
-        _ => Failure::new(Code::Internal, message, "look at the file's owner and mode"),
+        _ => Failure::new(Code::Internal, message, "check the file's owner and mode"),
     }
 }
 
@@ -318,8 +321,8 @@ impl<B: Backend> Executor<B> {
         match &query.node {
             Some(node) if node != here => {
                 let node = printable(node.as_bytes());
-                let message = format!("this is {here}, and it has no log of \"{node}\"");
-                Err(Failure::usage(message, format!("ask {node} itself, as in: --to {node}")))
+                let message = format!("cannot read the log of \"{node}\" from {here}");
+                Err(Failure::usage(message, format!("connect to that node with --to {node}")))
             }
             _ => Ok(()),
         }

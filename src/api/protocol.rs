@@ -49,8 +49,9 @@ impl<'a, B: Backend> EventReader<'a, B> {
 
     /// Reads the next page, which is empty if there are no new events.
     pub(super) async fn read(&mut self, deadline: Instant) -> Result<EventPage, Failure> {
-        let overdue =
-            || RequestError::NoQuorum("the node did not show its recorder in time".to_owned());
+        let overdue = || {
+            RequestError::NoQuorum("timed out waiting for the node's recorded events".to_owned())
+        };
         let recalled = with_deadline(deadline, self.backend.recall(self.next), overdue).await;
         let recalled = recalled.map_err(|error| failure(error, Attempt::Other))?;
         let lost = recalled.first.saturating_sub(self.next);

@@ -180,8 +180,8 @@ pub(super) async fn serve<B: Backend>(
         Some(import) => tokio::select! {
             ended = running => ended,
             () = import.refused.notified() => {
-                let message = "nothing was written: this node works on large imports or undos";
-                Err(Failure::new(Code::Busy, message, "try again later, or at another node"))
+                let message = "nothing was written: this node is busy with large imports or undos";
+                Err(Failure::new(Code::Busy, message, "try again later, or use another node"))
             }
         },
     };

@@ -62,13 +62,13 @@ impl RequestSummary {
         match refusal {
             Refusal::Compacted { oldest } => {
                 let why = format!(
-                    "the history is compacted: this request works from revision {oldest} on"
+                    "the history is compacted: this request needs revision {oldest} or later"
                 );
                 let hint = match self.kind {
                     Kind::Watch => {
-                        "read the keys again and go on from there: `paxos watch --initial`"
+                        "read the keys again and resume from there: `paxos watch --initial`"
                     }
-                    Kind::History => "begin at that revision, or name none",
+                    Kind::History => "start at that revision, or omit the revision",
                     Kind::Compact => "nothing is left to do",
                     _ => "read at a newer revision, or without one",
                 };
@@ -76,32 +76,35 @@ impl RequestSummary {
             }
             Refusal::Future { newest } => {
                 let why = format!("the revision is in the future: the cluster is at {newest}");
-                let hint = "name an earlier one";
+                let hint = "use an earlier revision";
                 Failure { revision: Some(newest), ..Failure::new(Code::FutureRevision, why, hint) }
             }
             Refusal::NoLease => {
-                let which =
-                    self.lease.map_or("that the request names".to_owned(), |id| id.to_string());
-                let message = format!("there is no lease {which}; it has ended, or never was");
+                let which = self.lease.map_or("with the given id".to_owned(), |id| id.to_string());
+                let message = format!(
+                    "there is no lease {which}; it has expired, was revoked, or never existed"
+                );
                 Failure::new(Code::NoLease, message, "make a new one: `paxos lease grant 30s`")
             }
-            Refusal::LeaseExists => {
-                Failure::new(Code::ConditionFailed, "a lease has this id already", "choose another")
-            }
+            Refusal::LeaseExists => Failure::new(
+                Code::ConditionFailed,
+                "a lease with this id already exists",
+                "choose another id",
+            ),
             Refusal::NoKey => {
-                let message = "a put keeps the value or the lease of a key that does not exist";
-                Failure::new(Code::NotFound, message, "give both")
+                let message = "cannot keep the value or the lease of a key that does not exist";
+                Failure::new(Code::NotFound, message, "specify both the value and the lease")
             }
             Refusal::NoSession => no_client_session(),
             Refusal::OverBudget(budget) => over_budget(budget),
             Refusal::ForeignLease(id) => Failure::new(
                 Code::Denied,
                 format!(
-                    "this user may not use the lease {id}: it has keys of others, or has none and \
-                     was granted to another user"
+                    "this user may not use the lease {id}: it has other users' keys attached, or \
+                     it has no keys and was granted to another user"
                 ),
-                "use a lease of your own (`paxos lease grant 30s`), or a certificate that may \
-                 write all that its holder may",
+                "use a lease of your own (`paxos lease grant 30s`), or a certificate with all the \
+                 write permissions of the lease's holder",
             ),
             Refusal::Version(version) => self.too_new(version),
         }
@@ -126,8 +129,8 @@ impl RequestSummary {
                     "history and undo need"
                 };
                 let message = format!(
-                    "{what} cluster version {HISTORY_VERSION}, and a node with a \
-                     store that runs this release"
+                    "{what} cluster version {HISTORY_VERSION}, and a learner that runs this \
+                     release"
                 );
                 Failure::new(Code::ConditionFailed, message, format!("upgrade, and {RAISE}"))
             }
@@ -158,21 +161,21 @@ fn over_budget(budget: Budget) -> Failure {
     let (what, hint) = match budget {
         Budget::ComparedRows => (
             format!(
-                "compares more than {COMPARED_ROWS_MAX} keys, each counted once for every compare \
-                 that covers it"
+                "compares more than {COMPARED_ROWS_MAX} keys (a key counts once for each \
+                 comparison that covers it)"
             ),
-            "use fewer compares of ranges, or narrower ones",
+            "compare fewer or narrower ranges",
         ),
         Budget::ComparedBytes => (
             format!(
-                "compares more than {COMPARED_BYTES_MAX} bytes: each value in a compare counts \
-                 once for every key in its range"
+                "compares more than {COMPARED_BYTES_MAX} bytes (a compared value counts once for \
+                 each key in its range)"
             ),
             "compare revisions instead of values, or use narrower ranges",
         ),
         Budget::KeptBytes => (
-            format!("puts keys again whose values have more than {KEPT_BYTES_MAX} bytes"),
-            "split it into several",
+            format!("rewrites more than {KEPT_BYTES_MAX} bytes of existing values"),
+            "split it into several transactions",
         ),
     };
     Failure::new(Code::TooLarge, format!("the transaction {what}; nothing was written"), hint)
@@ -181,15 +184,15 @@ fn over_budget(budget: Budget) -> Failure {
 fn no_client_session() -> Failure {
     Failure::new(
         Code::SessionExpired,
-        "the request id names a session that is over or was never opened, or a number \
-         outside its window; this attempt wrote nothing",
+        "the request id refers to an expired or unknown session, or to a sequence number outside \
+         the session's window; this attempt wrote nothing",
         "use an id of another form: session-HEX-N-M is reserved for client libraries",
     )
 }
 
 fn session_expired() -> Failure {
-    let message = "the session under which the write was made is over; nothing was written";
-    Failure::new(Code::SessionExpired, message, "send it again")
+    let message = "the session of this write has expired; nothing was written";
+    Failure::new(Code::SessionExpired, message, "retry the write")
 }
 
 /// Converts an unsuccessful outcome into an error for the client.
@@ -201,18 +204,18 @@ pub(super) fn refused(outcome: Outcome, summary: &RequestSummary) -> Failure {
         Outcome::SessionUnknown => session_expired(),
         Outcome::WindowFull => Failure::new(
             Code::Busy,
-            "too many writes wait for their outcome; this one was not made",
-            "send it again a little later",
+            "too many writes are in progress; this write was not applied",
+            "retry in a moment",
         ),
         Outcome::RequestIdReused => Failure::usage(
             "this request id was used for another request; nothing was written",
-            "use another id; one id serves for repeating the very same request",
+            "use a new id; reuse an id only to retry the identical request",
         ),
         Outcome::RequestIdsFull => Failure::new(
             Code::Busy,
-            "the write was not made: its request id is new, and the cluster has no room for more \
-             ids of the last minutes",
-            "send it again under the same id in a few seconds",
+            "the write was not applied: the cluster holds too many recent request ids to accept a \
+             new one",
+            "retry with the same id in a few seconds",
         ),
         Outcome::Written { .. }
         | Outcome::Deleted { .. }
@@ -224,8 +227,8 @@ pub(super) fn refused(outcome: Outcome, summary: &RequestSummary) -> Failure {
         | Outcome::BundleEpoch(_)
         | Outcome::SequenceAcknowledged => Failure::new(
             Code::Internal,
-            format!("the write got the outcome of another operation: {outcome:?}"),
-            format!("repeat it under the same --request-id, and {REPORT_DEFECT}"),
+            format!("unexpected outcome of the write: {outcome:?}"),
+            format!("retry with the same --request-id, and {REPORT_DEFECT}"),
         ),
     }
 }
@@ -237,6 +240,6 @@ pub(crate) fn condition_failed(key: &[u8], revision: Option<u64>) -> Failure {
         None => "it does not exist".to_owned(),
     };
     let message = format!("the condition on \"{key}\" does not hold: {now}; nothing was written");
-    let hint = "read the key again, and retry with what it holds now";
+    let hint = "read the key again, and retry based on its current state";
     Failure { revision, ..Failure::new(Code::ConditionFailed, message, hint) }
 }

@@ -360,15 +360,17 @@ impl<B: Backend> Calls<B> {
         let ticket =
             self.enter(Call { id, bytes, name, writes, started, overdue, role, size }, has_more);
         if is_poll && self.lock().polls > POLLS_MAX {
-            let message = format!("this connection has {POLLS_MAX} watches already");
-            return self.end(ticket, Err(Failure::new(Code::Busy, message, "use another one")));
+            let message = format!("this connection already has {POLLS_MAX} watches");
+            return self
+                .end(ticket, Err(Failure::new(Code::Busy, message, "use another connection")));
         }
         if let Err(failure) = admitted {
             return self.end(ticket, Err(failure));
         }
         if frame.waited > timeout && !is_poll {
-            let message = "the request's time went by behind earlier ones of its connection";
-            let hint = "nothing was changed; send fewer at a time, and read their answers";
+            let message = "the request timed out waiting for earlier requests on its connection";
+            let hint =
+                "nothing was changed; send fewer requests at a time, and read their responses";
             self.access.caller().activity().refused(Resource::Buffers);
             return self.end(ticket, Err(Failure::new(Code::Busy, message, hint)));
         }

@@ -22,7 +22,7 @@ pub(super) async fn run(
 ) -> Result<CommandResult, Failure> {
     let live = live.ok_or_else(|| {
         let message = "this node has no settings file";
-        Failure::new(Code::NotFound, message, "ask a node that was started with --config")
+        Failure::new(Code::NotFound, message, "connect to a node that was started with --config")
     })?;
     let is_admin = *access.caller().visibility() == Visibility::Admin;
     let is_reload = match verb {
@@ -33,14 +33,14 @@ pub(super) async fn run(
             return Ok(CommandResult::SettingHelp(Box::new(report::explain(&key)?)));
         }
         ConfigVerb::Check { .. } => {
-            let message = "config check reads a file of the machine on which it is typed";
-            let hint = "type it without ssh: paxos config check FILE";
+            let message = "config check reads a local file, so it cannot run remotely";
+            let hint = "run it without ssh: paxos config check FILE";
             return Err(Failure::usage(message, hint));
         }
         ConfigVerb::Diff => false,
         ConfigVerb::Reload => {
-            access.check_admin("have the settings read again")?;
-            tracing::info!(principal = access.name(), "reload of the settings asked");
+            access.check_admin("reload the settings")?;
+            tracing::info!(principal = access.name(), "settings reload requested");
             true
         }
     };
@@ -83,12 +83,12 @@ async fn read_exclusively(
     match task.await.unwrap_or_else(|error| Ok(Err(error))) {
         Ok(Ok(changes)) => Ok(changes),
         Ok(Err(error)) => {
-            let message = format!("the settings were not read: {error}");
+            let message = format!("cannot read the settings: {error}");
             Err(Failure::new(Code::Internal, message, "see \"paxos logs\""))
         }
         Err(_elapsed) => {
-            let message = "the settings file could not be read in time";
-            let hint = "check the disk that it is on; \"paxos config show\" tells what is in force";
+            let message = "timed out reading the settings file";
+            let hint = "check the file's disk; \"paxos config show\" shows the active settings";
             Err(Failure::new(overdue, message, hint))
         }
     }

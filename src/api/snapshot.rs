@@ -25,15 +25,15 @@ const QUEUED_CHUNKS_MAX: usize = 1;
 /// Returns the error for a backup requested with a pseudo-terminal, which would corrupt the file by
 /// translating line endings.
 pub(super) fn terminal_error() -> Failure {
-    let message = "a backup cannot pass through a terminal, and ssh has asked for one";
-    Failure::usage(message, "leave out -t, or give ssh the flag -T")
+    let message = "cannot send a backup through the terminal that ssh has allocated";
+    Failure::usage(message, "run ssh without -t, or with -T")
 }
 
 /// Returns the error for `ssh NODE paxos snapshot save FILE`. That command runs on the node, which
 /// cannot write a file on the client's machine.
 fn not_local() -> Failure {
-    let message = "snapshot save FILE writes a file of the machine on which it is typed";
-    Failure::usage(message, "type it without ssh, or redirect: ssh NODE paxos snapshot save > FILE")
+    let message = "snapshot save FILE writes a local file, so it cannot run remotely";
+    Failure::usage(message, "run it without ssh, or redirect: ssh NODE paxos snapshot save > FILE")
 }
 
 /// Runs the `snapshot` subcommands that do not stream.
@@ -41,14 +41,14 @@ pub(super) fn run(status: &NodeStatus, verb: &SnapshotCommand) -> Result<Command
     match verb {
         SnapshotCommand::Newest => {}
         SnapshotCommand::SaveTo(_) => return Err(not_local()),
-        SnapshotCommand::Confirm => unreachable!("the executor records it"),
+        SnapshotCommand::Confirm => unreachable!("the executor handles confirmations"),
         SnapshotCommand::Check { .. } => {
-            let message = "snapshot info FILE reads a file of the machine on which it is typed";
-            let hint = "type it without ssh: paxos snapshot info FILE";
+            let message = "snapshot info FILE reads a local file, so it cannot run remotely";
+            let hint = "run it without ssh: paxos snapshot info FILE";
             return Err(Failure::usage(message, hint));
         }
         SnapshotCommand::Save { .. } => {
-            let message = "a backup cannot be the answer to a line of a batch";
+            let message = "cannot take a backup inside a batch";
             return Err(Failure::usage(
                 message,
                 "run it alone: ssh NODE paxos snapshot save > FILE",
@@ -57,8 +57,8 @@ pub(super) fn run(status: &NodeStatus, verb: &SnapshotCommand) -> Result<Command
     }
     status::snapshot(&status.snapshots).map(CommandResult::Snapshot).ok_or_else(|| {
         let message = format!("{} has no snapshot yet", status.node);
-        let hint = "it takes the first one by itself when its log has grown; \
-                    \"paxos snapshot save\" needs none";
+        let hint = "the node takes one automatically once its log has grown; \"paxos snapshot \
+            save\" works without one";
         Failure::new(Code::NotFound, message, hint)
     })
 }
@@ -95,8 +95,9 @@ pub(super) async fn save<B: Backend>(
         Ok(())
     };
     let Some(sent) = lost.run_until_cancelled(sending).await else {
-        let message = "the copy is incomplete: you had all copies, and another user wants one";
-        let hint = "delete the incomplete file, and save again later or at another node";
+        let message = "the backup is incomplete: it was cancelled for another user's backup, \
+            because you were running as many as this node allows";
+        let hint = "delete the incomplete file, and retry later or on another node";
         return Ok(Err(Failure::new(Code::Busy, message, hint)));
     };
     sent?;
@@ -104,7 +105,7 @@ pub(super) async fn save<B: Backend>(
         return Ok(Ok(()));
     }
     let hint = "delete the incomplete file, and save again over a faster connection";
-    Ok(Err(Failure::new(Code::Busy, format!("the copy is incomplete: {VIEW_REVOKED}"), hint)))
+    Ok(Err(Failure::new(Code::Busy, format!("the backup is incomplete: {VIEW_REVOKED}"), hint)))
 }
 
 async fn begin<B: Backend>(
@@ -116,19 +117,19 @@ async fn begin<B: Backend>(
     access.check_backup()?;
     let permit =
         executor.backups.take(access.tenant(), CancellationToken::new()).ok_or_else(|| {
-            let message = format!("{BACKUPS_MAX} clients copy the store of this node already");
-            Failure::new(Code::Busy, message, "try again later, or ask another node")
+            let message = format!("{BACKUPS_MAX} backups are already in progress on this node");
+            Failure::new(Code::Busy, message, "try again later, or use another node")
         })?;
     let backend = executor.backend();
-    let overdue = || RequestError::NoQuorum("the node did not answer a read".to_owned());
+    let overdue = || RequestError::NoQuorum("the node did not respond to a read".to_owned());
     let taken =
         with_deadline(deadline, backend.take_snapshot(consistency, deadline), overdue).await;
     let stream = taken.map_err(|error| failure(error, Attempt::Read))?.ok_or_else(|| {
         let status = backend.status();
-        let message = format!("{} keeps no store, so it has nothing to copy", status.node);
-        Failure::new(Code::NotFound, message, "ask a learner: \"paxos members\" lists them")
+        let message = format!("{} stores no data, so it cannot take a backup", status.node);
+        Failure::new(Code::NotFound, message, "connect to a learner: \"paxos members\" lists them")
     })?;
-    tracing::info!(principal = access.name(), "copies the store");
+    tracing::info!(principal = access.name(), "sending a backup");
     // Wrapping the snapshot in an `OldView` lets the node abort the backup if it retains too much
     // overwritten data. To estimate that amount, the node needs `origin`, the point in the store's
     // history at which the snapshot was taken. The snapshot was taken only a moment ago, so the

@@ -65,7 +65,7 @@ impl Socket {
         };
         match std::fs::remove_file(&fresh) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(failed("removing an old one")(error));
+                return Err(failed("removing a stale socket")(error));
             }
             _ => {}
         }
@@ -73,7 +73,7 @@ impl Socket {
         let listener = UnixListener::bind(address.path()).map_err(failed("binding"))?;
         std::fs::set_permissions(&fresh, Permissions::from_mode(access.mode()))
             .map_err(failed("setting its mode"))?;
-        std::fs::rename(&fresh, path).map_err(failed("putting it in its place"))?;
+        std::fs::rename(&fresh, path).map_err(failed("moving it into place"))?;
         Ok(Socket { listener, path: path.to_owned(), access })
     }
 
@@ -85,7 +85,10 @@ impl Socket {
         let user = stream.peer_cred().map(|peer| peer.uid());
         let is_allowed = user.as_ref().is_ok_and(|user| is_owner(*user));
         if !is_allowed {
-            tracing::warn!(?user, "refused on the local socket: neither root nor its owner");
+            tracing::warn!(
+                ?user,
+                "refused a local client that is neither root nor the socket's owner"
+            );
         }
         is_allowed
     }

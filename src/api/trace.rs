@@ -18,7 +18,7 @@ use bytes::Bytes;
 use std::time::Instant;
 
 /// The action that the error message names if the client lacks the admin permission.
-const ACTION: &str = "read what the nodes recorded";
+const ACTION: &str = "read protocol traces";
 
 impl<B: Backend> Executor<B> {
     pub(super) async fn trace(
@@ -68,7 +68,7 @@ impl<B: Backend> Executor<B> {
 }
 
 fn overdue() -> RequestError {
-    RequestError::NoQuorum("the node did not show its recorder in time".to_owned())
+    RequestError::NoQuorum("timed out waiting for the node's recorded events".to_owned())
 }
 
 fn not_a_learner(status: &NodeStatus) -> Failure {
@@ -95,15 +95,15 @@ fn not_traced(report: &TraceReport, status: &NodeStatus) -> Failure {
     let silent = if report.silent.is_empty() {
         String::new()
     } else {
-        format!(" ({} did not answer)", report.silent.join(", "))
+        format!(" ({} did not respond)", report.silent.join(", "))
     };
-    let message = format!("no member recorded anything of slot {slot}{silent}");
+    let message = format!("no member has recorded events for slot {slot}{silent}");
     let hint = if slot > chosen {
-        format!("slots up to {chosen} are chosen so far: name one of those")
+        format!("slots up to {chosen} are chosen so far; trace one of those")
     } else {
         format!(
-            "the slot is older than what the recorders keep, each node its newest {EVENTS_MAX} \
-             events since it started: name a newer one; slots up to {chosen} are chosen"
+            "trace a newer slot: each node keeps only its last {EVENTS_MAX} events since it \
+             started; slots up to {chosen} are chosen"
         )
     };
     Failure::new(Code::NotFound, message, hint)

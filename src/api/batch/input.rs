@@ -66,7 +66,7 @@ impl<B: Backend> Input<B> {
                 break;
             }
             self.burst_lines += 1;
-            let line = self.lines.next().expect("it has one");
+            let line = self.lines.next().expect("a complete line is buffered");
             if line.bytes.len() > INLINE_REQUEST_BYTES_MAX {
                 (self.large, self.is_parsing) = (Some(line), true);
                 self.batch.to_reader.notify_one();

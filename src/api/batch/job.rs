@@ -43,7 +43,7 @@ impl Job {
             let id = request::split_id(&line.bytes).ok().and_then(|(id, _)| id);
             let id = id.map_or(number, LineId::Given);
             let message = format!("the line has more than {LINE_BYTES_MAX} bytes");
-            let hint = "put values of that size one by one: `paxos put KEY - < FILE`";
+            let hint = "write large values one at a time: `paxos put KEY - < FILE`";
             return Some(Job::of(id, Err(Failure::new(Code::TooLarge, message, hint)), line.bytes));
         }
         let (id, request) = line::parse_batch_entry(&line.bytes, options.timeout)?;
@@ -51,7 +51,7 @@ impl Job {
         let request = match is_text.then(|| encoding::check(&line.bytes, line.number)) {
             Some(Err(error)) => {
                 let message = format!(
-                    "{error}; the input counts as text, for it is UTF-16 or begins with a \
+                    "{error}; the input is treated as text because it is UTF-16 or begins with a \
                      byte-order mark"
                 );
                 let hint = "save the file as UTF-8, or send its bytes as they are: `paxos batch \

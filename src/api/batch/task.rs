@@ -114,7 +114,7 @@ impl<B: Backend> Batch<B> {
         if let (None, Some(line)) = (&result, read) {
             let (timeout, bytes) = (self.options.timeout, line.len());
             let parse =
-                move || line::parse_batch_entry(&line, timeout).expect("it was parsed before").1;
+                move || line::parse_batch_entry(&line, timeout).expect("the line parsed before").1;
             let request = match bytes > INLINE_REQUEST_BYTES_MAX {
                 true => self.executor.workers.run(self.access.tenant(), parse).await,
                 false => parse(),

@@ -55,7 +55,7 @@ pub(super) async fn read(
         else {
             return Err((StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time".into()));
         };
-        let broke = |error| (StatusCode::BAD_REQUEST, format!("the body broke off: {error}"));
+        let broke = |error| (StatusCode::BAD_REQUEST, format!("cannot read the body: {error}"));
         let Some(frame) = frame.transpose().map_err(broke)? else { break };
         let Some(chunk) = frame.data_ref() else { continue };
         // `push` may have to wait for free memory. The client is not at fault for that delay, so

@@ -67,7 +67,7 @@ pub(super) async fn serve(state: HttpConnection) {
         tokio::select! {
             biased;
             () = serve_http(&state) => {}
-            () = peer.gone() => return tracing::debug!("an HTTP client left before its answer"),
+            () = peer.gone() => return tracing::debug!("an HTTP client disconnected early"),
         }
         permit.set_idle_after(grace.between);
         stop.run_until_cancelled(peer.clone().linger()).await;
@@ -75,7 +75,7 @@ pub(super) async fn serve(state: HttpConnection) {
     tokio::select! {
         biased;
         () = serving => {}
-        () = permit.lost() => tracing::debug!("an idle HTTP connection made room"),
+        () = permit.lost() => tracing::debug!("evicted an idle HTTP connection"),
         () = state.unread.blocks_others() => {}
     }
 }
@@ -98,7 +98,7 @@ async fn serve_http(state: &HttpConnection) {
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "an HTTP connection ended early");
+        tracing::debug!(%error, "an HTTP connection closed early");
     }
 }
 

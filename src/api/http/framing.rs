@@ -12,19 +12,19 @@ pub(crate) fn refusal(method: &Method, headers: &HeaderMap) -> Option<(StatusCod
     // decodes only that coding. If there is a second one, as in `gzip, chunked`, the body is still
     // encoded.
     if transfer.nth(1).is_some() {
-        return Some((StatusCode::NOT_IMPLEMENTED, "the only Transfer-Encoding here is chunked"));
+        return Some((StatusCode::NOT_IMPLEMENTED, "only chunked Transfer-Encoding is supported"));
     }
     if ![Method::PUT, Method::POST].contains(method) {
         return None;
     }
     // For the status codes, see RFC 9110, 14.5 (partial PUT) and 15.5.16 (unsupported media type).
     if headers.contains_key(CONTENT_RANGE) {
-        return Some((StatusCode::BAD_REQUEST, "Content-Range is not supported: a body is whole"));
+        return Some((StatusCode::BAD_REQUEST, "Content-Range is not supported"));
     }
     let mut content = codings(headers, CONTENT_ENCODING);
     content.any(|coding| !coding.eq_ignore_ascii_case(b"identity")).then_some((
         StatusCode::UNSUPPORTED_MEDIA_TYPE,
-        "Content-Encoding is not supported: a body is taken as it is, and never unpacked",
+        "Content-Encoding is not supported: request bodies are never decompressed",
     ))
 }
 

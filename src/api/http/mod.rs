@@ -313,7 +313,7 @@ mod tests {
             assert_eq!(&response, b"HTTP/1.1 200 OK");
             held.push(stream);
         }
-        assert_eq!(first.read(&mut [0]).await.unwrap(), 0, "the idlest was closed");
+        assert_eq!(first.read(&mut [0]).await.unwrap(), 0, "the longest idle connection is closed");
         server.abort();
     }
 

@@ -56,6 +56,6 @@ pub(in crate::api) fn is_renewal(body: &Bytes) -> bool {
 }
 
 pub(in crate::api) fn corrupt(reason: &dyn std::fmt::Display) -> Failure {
-    let message = format!("the stream of requests cannot be read any further: {reason}");
+    let message = format!("cannot read the request stream: {reason}");
     Failure::new(Code::Corrupt, message, "use a client of the same version as the node")
 }

@@ -289,6 +289,6 @@ async fn a_page_of_short_keys_fits_into_a_frame() {
     let mut client = node.open(RPC_SUBSYSTEM).await;
     client.push(&frames([Request::List(Scan::default())])).await;
     let responses = responses(&node.output(&mut client).await);
-    let [Response::Listed(page)] = &responses[..] else { panic!("no list") };
+    let [Response::Listed(page)] = &responses[..] else { panic!("expected a list") };
     assert_eq!((page.items.len(), page.more), (128 * 1024, true));
 }

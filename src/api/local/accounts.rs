@@ -78,7 +78,11 @@ impl Login for ConnectedAccount {
 
     fn verify(&self, trust: &Trust, _: SystemTime) -> Result<(), String> {
         let now = trust.accounts().access(self.credentials.user, &self.credentials.groups);
-        if now.covers(&self.allowance) { Ok(()) } else { Err("it has lost a right".to_owned()) }
+        if now.covers(&self.allowance) {
+            Ok(())
+        } else {
+            Err("the account has lost a permission".to_owned())
+        }
     }
 }
 
@@ -106,7 +110,7 @@ impl AccountSocket {
                 match accepted.and_then(|it| Ok((Credentials::of(&it)?, it))) {
                     Ok(both) => both,
                     Err(error) => {
-                        tracing::warn!(%error, "cannot accept on the socket for accounts");
+                        tracing::warn!(%error, "cannot accept a connection on the accounts socket");
                         tokio::time::sleep(ACCEPT_PAUSE).await;
                         continue;
                     }
@@ -159,7 +163,7 @@ impl Host {
             _ended = serve_connection(stream, client, start, READ_AHEAD_BYTES) => {}
             () = cut.cancelled() => {}
             why = self.trust.until_untrusted(changes, &connected) => {
-                tracing::info!(principal = name, "the connection is closed: {why}");
+                tracing::info!(principal = name, "closing the connection: {why}");
             }
         }
     }
@@ -173,9 +177,10 @@ fn person(name: String, allowance: &AccountAccess) -> Principal {
 
 async fn refuse(stream: UnixStream) {
     let message = format!(
-        "this node serves {PER_ACCOUNT_MAX} commands of an account at once, and {ALL_ACCOUNTS_MAX} of all"
+        "too many commands in progress: this node allows {PER_ACCOUNT_MAX} per account and \
+         {ALL_ACCOUNTS_MAX} for all accounts"
     );
-    let failure = Failure::new(Code::Busy, message, "end some of them, or use sudo");
+    let failure = Failure::new(Code::Busy, message, "stop some of them, or use sudo");
     let start = |session: ExecSession, _login| {
         let ExecRequest::Exec(args) = &session.request else { return };
         let parsed = line::parse_command_line(&args[..args.len().min(READ_AHEAD_BYTES)]);

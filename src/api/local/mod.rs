@@ -60,8 +60,8 @@ pub fn watched() -> Watched {
     Watched {
         name: "local-socket".to_owned(),
         limit: ITERATION_MAX,
-        next: "end some of the programs that use the node's socket (`lsof paxos.sock` names them), \
-               or come in over ssh",
+        next: "stop some of the processes that use the node's socket (`lsof paxos.sock` lists \
+            them), or connect over ssh",
     }
 }
 
@@ -134,7 +134,7 @@ impl LocalSocket {
                         )
                         .await
                         {
-                            tracing::debug!(%error, "a local conversation ended early");
+                            tracing::debug!(%error, "a local connection closed early");
                         }
                         drop(permit);
                     });
@@ -181,7 +181,7 @@ async fn serve_connection(
                 PieceKind::Stdin => {}
                 PieceKind::StdinEnd => input.end(),
                 PieceKind::Interrupt => input.interrupt(),
-                _ => return Err(invalid(&format!("a program sent {kind:?}"))),
+                _ => return Err(invalid(&format!("unexpected {kind:?} from the client"))),
             }
         }
     };
@@ -231,7 +231,7 @@ async fn read_opening(
         from.read_exact(&mut header).await?;
     }
     let Ok((PieceKind::Command, length)) = parse_piece_header(header) else {
-        return Err(invalid("the first piece is no command"));
+        return Err(invalid("the first frame is not a command"));
     };
     let mut command = vec![0; length];
     from.read_exact(&mut command).await?;

@@ -54,7 +54,7 @@ const CONTENDERS_MAX: usize = 4096;
 const CONTENDERS_IN_ALL_MAX: usize = 16 * CONTENDERS_MAX;
 
 fn overdue() -> RequestError {
-    RequestError::NoQuorum("the node did not answer in time".to_owned())
+    RequestError::NoQuorum("the node did not respond in time".to_owned())
 }
 
 pub(super) async fn protocol(
@@ -167,7 +167,7 @@ pub(super) async fn locks<B: Backend>(
         None => None,
     };
     let store = here.ok_or_else(|| {
-        let message = "this node keeps no store, so it cannot list locks";
+        let message = "this node stores no data, so it cannot list locks";
         Failure::new(Code::NotFound, message, "connect to a learner")
     })?;
     let (access, prefix) = (access.clone(), prefix.to_vec());

@@ -34,13 +34,14 @@ use views::{VIEWS_MAX, in_background};
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn stopping() -> Failure {
-    let hint = "connect to another node; `paxos-ctl top` changes nodes by itself";
+    let hint = "connect to another node; `paxos-ctl top` fails over automatically";
     Failure::new(Code::NoQuorum, "this node is stopping", hint)
 }
 
 fn evicted() -> Failure {
-    let message = "you have most of this node's views, and another user wants one";
-    Failure::new(Code::Busy, message, "close some, or connect to another node")
+    let message = "this view was closed to admit another user, because you have the most views \
+        open on this node";
+    Failure::new(Code::Busy, message, "close some views, or connect to another node")
 }
 
 /// The data source of one view. It returns only the data that the view's client is permitted to
@@ -164,7 +165,7 @@ pub(super) async fn serve<B: Backend>(
     }
     let permit = views.permits.take(access.tenant(), CancellationToken::new());
     let permit = permit.ok_or_else(|| {
-        let message = format!("{VIEWS_MAX} views are open at this node");
+        let message = format!("{VIEWS_MAX} views are already open on this node");
         Failure::new(Code::Busy, message, "close one, or connect to another node")
     })?;
     let query = TopQuery { no_color: query.no_color || output.wants_no_color(), ..query.clone() };

@@ -39,7 +39,7 @@ impl<B: Backend> Executor<B> {
         // point, it would block the other clients.
         let (samples, backend) = (Arc::clone(&self.samples), self.backend().clone());
         let gathering = tokio::spawn(async move { shared_census(&samples, &backend).await });
-        let late = || Failure::new(Code::Busy, "the users were not counted in time", "try again");
+        let late = || Failure::new(Code::Busy, "timed out collecting user statistics", "try again");
         let census = async { gathering.await.ok().flatten().ok_or_else(late) };
         let census = with_deadline(deadline, census, late).await?;
         let is_admin = *access.caller().visibility() == Visibility::Admin;

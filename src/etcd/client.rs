@@ -67,7 +67,7 @@ pub(crate) struct ResponseStream {
 }
 
 fn connector(files: &TlsFiles, protocol: &[u8]) -> Result<TlsConnector, String> {
-    let path = files.authorities.as_ref().ok_or("TLS needs the CA of etcd, in --cacert")?;
+    let path = files.authorities.as_ref().ok_or("TLS requires etcd's CA: pass --cacert")?;
     let verifier = Arc::new(tls::server_verifier(&Pem::read(path)?)?);
     let builder = ClientConfig::builder_with_provider(tls::provider());
     let builder =
@@ -114,14 +114,14 @@ async fn dial(endpoint: &str, files: &TlsFiles, protocol: &[u8]) -> Result<Diall
             peer: None,
         });
     }
-    const FORMS: &str = "write it as HOST:PORT, http://HOST:PORT, https://HOST:PORT or \
-                         unix://PATH, and name only one";
+    const FORMS: &str =
+        "expected a single endpoint: HOST:PORT, http://HOST:PORT, https://HOST:PORT or unix://PATH";
     let unusable = |why| Status::new(INVALID_ARGUMENT, why);
     let uri: hyper::Uri = endpoint.parse().map_err(|_| unavailable(FORMS))?;
     let connector = match uri.scheme_str() {
         None | Some("http") if *files == TlsFiles::default() => None,
         None | Some("https") => Some(connector(files, protocol).map_err(unusable)?),
-        Some("http") => return Err(unavailable("certificates are given, but it is not https")),
+        Some("http") => return Err(unavailable("certificates require an https endpoint")),
         Some(_) => return Err(unavailable(FORMS)),
     };
     let authority = uri.authority().filter(|it| !it.as_str().contains([',', '@']));
@@ -194,9 +194,10 @@ impl Client {
         let response = response.map_err(|error| broken(&error))?;
         match Status::of_headers(response.headers()) {
             Some(status) if status.code != OK => Err(status),
-            _ if !response.status().is_success() => {
-                Err(Status::new(INTERNAL, format!("the answer is HTTP {}", response.status())))
-            }
+            _ if !response.status().is_success() => Err(Status::new(
+                INTERNAL,
+                format!("unexpected response: HTTP {}", response.status()),
+            )),
             _ => {
                 let splitter = Splitter::new(Format::Grpc, RESPONSE_BYTES_MAX);
                 Ok(ResponseStream { body: response.into_body(), splitter })
@@ -213,7 +214,7 @@ impl Client {
         let mut responses = self.open(path, stream::iter([Format::Grpc.encode(request)])).await?;
         let response = responses.next().await?;
         responses.next::<A>().await?;
-        response.ok_or(Status::fixed(INTERNAL, "the answer has no message"))
+        response.ok_or(Status::fixed(INTERNAL, "the response has no message"))
     }
 }
 

@@ -29,7 +29,7 @@ impl Format {
             Format::Grpc => {
                 out.push(0);
                 out.extend(u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
-                message.encode(&mut out).expect("a vector grows");
+                message.encode(&mut out).expect("writing to a Vec cannot fail");
             }
             Format::Json => message.write(&[], &mut out),
         }
@@ -55,7 +55,7 @@ impl Raw {
 }
 
 fn invalid(why: impl std::fmt::Display) -> Status {
-    Status::new(INVALID_ARGUMENT, format!("the body is no request in JSON: {why}"))
+    Status::new(INVALID_ARGUMENT, format!("invalid JSON request: {why}"))
 }
 
 /// Splits an HTTP body into messages.
@@ -126,8 +126,8 @@ impl Splitter {
     pub(crate) fn end(&self) -> Result<(), Status> {
         match self.format {
             _ if self.input.is_empty() => Ok(()),
-            Format::Grpc => Err(Status::fixed(INTERNAL, "grpc: the message is cut off")),
-            Format::Json => Err(invalid("it is cut off")),
+            Format::Grpc => Err(Status::fixed(INTERNAL, "grpc: the message is truncated")),
+            Format::Json => Err(invalid("the body is truncated")),
         }
     }
 }

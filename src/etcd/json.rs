@@ -112,7 +112,7 @@ impl Json for String {
     }
 
     fn write(&self, _: Names, out: &mut Vec<u8>) {
-        serde_json::to_writer(out, self).expect("a vector takes all that is written");
+        serde_json::to_writer(out, self).expect("writing to a Vec cannot fail");
     }
 }
 

@@ -32,12 +32,12 @@ impl Listen {
             Some(Listen { address: local.as_deref().unwrap_or(address).parse().ok()?, is_tls })
         };
         let all = text.split(',').map(one).collect::<Option<Vec<Listen>>>().ok_or(
-            "write an address and a port, as 127.0.0.1:2379, or URLs with commas, as \
+            "use an address and port, such as 127.0.0.1:2379, or comma-separated URLs, such as \
              https://10.0.0.1:2379,http://127.0.0.1:2379",
         )?;
         let repeats = |at: usize| all[..at].iter().any(|earlier| earlier.overlaps(all[at]));
         if all.len() > PORTS_MAX || (1..all.len()).any(repeats) {
-            return Err(format!("list at most {PORTS_MAX} ports, none of which includes another"));
+            return Err(format!("list at most {PORTS_MAX} addresses, which must not overlap"));
         }
         Ok(all)
     }
@@ -94,12 +94,12 @@ fn network(text: &str) -> Result<RangeInclusive<u128>, String> {
         Some((number(address), bits.checked_sub(length.map_or(Ok(bits), str::parse).ok()?)?))
     };
     let (first, host_bits) =
-        parse().ok_or("write networks with commas, as 10.0.0.0/24,fd00::/64")?;
+        parse().ok_or("use comma-separated networks, such as 10.0.0.0/24,fd00::/64")?;
     let hosts = u128::MAX.unbounded_shr(u128::BITS - host_bits);
     if first & hosts != 0 {
         let start = Ipv6Addr::from_bits(first & !hosts).to_canonical();
         return Err(format!(
-            "the network of {text} begins at {start}: write that, or a host alone"
+            "{text} has host bits set: use the network address {start}, or omit the prefix length"
         ));
     }
     Ok(first..=first | hosts)
@@ -117,7 +117,9 @@ impl Networks {
             return Err(format!("list at most {NETWORKS_MAX} networks"));
         } else if networks.covers(&network("0.0.0.0/0")?) || networks.covers(&network("2000::/3")?)
         {
-            return Err("that is all addresses: name the clients' networks, or use TLS".to_owned());
+            return Err(
+                "this covers all addresses: list only the clients' networks, or use TLS".to_owned()
+            );
         }
         Ok(networks)
     }

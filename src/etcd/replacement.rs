@@ -36,7 +36,7 @@ impl CertificateFile {
         let fault = match self {
             CertificateFile::Server => server_fault(&all, now),
             CertificateFile::ClientCas if all.iter().any(|ca| ca.validity.contains(&now)) => None,
-            CertificateFile::ClientCas => Some("has no certificate that is valid now"),
+            CertificateFile::ClientCas => Some("has no currently valid certificate"),
         };
         fault.map_or(Ok(()), |fault| Err(file.error(fault)))
     }
@@ -57,7 +57,7 @@ fn server_fault(chain: &[CertFields<'_>], now: u64) -> Option<&'static str> {
     } else if !own.allows_servers() {
         Some("has an extendedKeyUsage without serverAuth")
     } else if !issuers.is_empty() && !issuers.iter().any(|ca| ca.validity.contains(&now)) {
-        Some("has an intermediate CA that is not valid now")
+        Some("has an intermediate CA that has expired or is not valid yet")
     } else {
         None
     }

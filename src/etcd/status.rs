@@ -79,7 +79,7 @@ impl Status {
     /// unless the message is that of `NO_LEADER`. On that message, the client closes all its
     /// watches. This status therefore has the same code as `NO_LEADER`, but a different message.
     pub(crate) const NOT_SERVED: Status =
-        Status::fixed(UNAVAILABLE, "paxos: the cluster serves no requests at this moment");
+        Status::fixed(UNAVAILABLE, "paxos: the cluster is not serving requests");
 
     pub(crate) const fn fixed(code: u8, message: &'static str) -> Status {
         Status { code, message: Cow::Borrowed(message) }
@@ -115,7 +115,7 @@ impl Status {
         headers.insert(const { HeaderName::from_static("grpc-status") }, code);
         if !self.message.is_empty() {
             let escaped = utf8_percent_encode(&self.message, ESCAPED).to_string();
-            let value = HeaderValue::try_from(escaped).expect("all else is escaped");
+            let value = HeaderValue::try_from(escaped).expect("invalid bytes are escaped");
             headers.insert("grpc-message", value);
         }
         headers

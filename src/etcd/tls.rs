@@ -83,7 +83,7 @@ impl Pem {
     /// Returns the file's certificates. Fails if there are none, or if any is malformed.
     pub(crate) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
         match CertificateDer::pem_slice_iter(self.text()).collect::<Result<Vec<_>, _>>() {
-            Ok(all) if all.is_empty() => Err(self.error("has no certificate in PEM")),
+            Ok(all) if all.is_empty() => Err(self.error("contains no PEM certificate")),
             Ok(all) if all.iter().all(|one| CertFields::of(one).is_some()) => Ok(all),
             _ => Err(self.error("has a damaged certificate")),
         }
@@ -107,7 +107,7 @@ impl Pem {
             lists.push(revoked_serials(&self.bytes));
         }
         let lists: Option<Vec<_>> = lists.into_iter().collect();
-        let lists = lists.ok_or_else(|| self.error("is no revocation list in PEM or DER"))?;
+        let lists = lists.ok_or_else(|| self.error("is not a PEM or DER revocation list"))?;
         Ok(lists.into_iter().flatten().collect())
     }
 }
@@ -119,7 +119,7 @@ pub(crate) fn identity(certificate: &Pem, key: &Pem) -> Result<Arc<SingleCertAnd
     let chain = certificate.certificates()?;
     // Discard the parser's error, which may quote part of the private key.
     let private = PrivateKeyDer::from_pem_slice(key.text());
-    let private = private.map_err(|_| key.error("has no private key in PEM without a password"))?;
+    let private = private.map_err(|_| key.error("contains no unencrypted PEM private key"))?;
     let private = provider().key_provider.load_private_key(private).map_err(|_| {
         key.error("has a key that is neither ECDSA, Ed25519, nor RSA of 2,048 to 8,192 bits")
     })?;
@@ -386,10 +386,10 @@ pub(crate) fn fault(error: &Error) -> Option<String> {
         Expired | ExpiredContext { .. } => "has expired",
         NotValidYet | NotValidYetContext { .. } => "is not valid yet; check the clocks",
         Revoked => "is revoked",
-        UnknownIssuer => "is not signed by one of the CAs that are valid now",
+        UnknownIssuer => "is not signed by a trusted, currently valid CA",
         BadSignature => {
-            "is not signed by one of the CAs that are valid now, or it or a CA has an RSA key \
-             below 2,048 bits"
+            "is not signed by a trusted, currently valid CA, or its chain has an RSA key below \
+             2,048 bits"
         }
         NotValidForName | NotValidForNameContext { .. } => {
             "does not have this host's name or address as a subjectAltName"
@@ -400,7 +400,7 @@ pub(crate) fn fault(error: &Error) -> Option<String> {
         BadEncoding => "is damaged",
         UnsupportedSignatureAlgorithmContext { .. } => "is signed with an old hash, such as SHA-1",
         UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            "has a kind of key, or a CA with one, that is not supported"
+            "or one of its CAs has an unsupported key type"
         }
         Other(other) if other.0.is::<ChainRejection>() => return Some(other.0.to_string()),
         Other(other) => other.0.downcast_ref().map_or(MALFORMED, fault_of_chain),
@@ -409,22 +409,25 @@ pub(crate) fn fault(error: &Error) -> Option<String> {
     Some(text.to_owned())
 }
 
-const MALFORMED: &str = "or one of its CAs has a field that breaks RFC 5280; sign it again";
+const MALFORMED: &str = "or one of its CAs has a field that violates RFC 5280; sign it again";
 
 fn fault_of_chain(error: &webpki::Error) -> &'static str {
     use webpki::Error::*;
     match error {
         UnsupportedCertVersion => {
-            "is of X.509 version 1; sign it again with -extfile and any extension"
+            "uses X.509 version 1; sign it again with -extfile and any extension"
         }
-        CaUsedAsEndEntity => "is that of a CA, and not among the CAs; sign it again with CA:FALSE",
+        CaUsedAsEndEntity => {
+            "is a CA certificate that is not in the CA file; sign it again with CA:FALSE"
+        }
         UnsupportedCriticalExtension => {
-            "or an intermediate has a critical extension that is not checked here, such as a \
-             policy; add that intermediate to the file of CAs, or sign it again without"
+            "or an intermediate has an unsupported critical extension, such as a policy; add that \
+             intermediate to the CA file, or sign it again without the extension"
         }
         NameConstraintViolation | UnsupportedNameType => {
-            "breaks the name constraints of a CA, or those are on directory names, mail addresses \
-             or URIs, which are not checked here; to trust it, add it to the file of CAs"
+            "violates the name constraints of a CA, or the constraints are of an unsupported type \
+             (directory names, email addresses or URIs); to trust the certificate, add it to the \
+             CA file"
         }
         EndEntityUsedAsCa => "is signed by a certificate without CA:TRUE",
         PathLenConstraintViolated => "has more intermediates than the pathlen of a CA allows",
@@ -432,7 +435,7 @@ fn fault_of_chain(error: &webpki::Error) -> &'static str {
         | MaximumPathBuildCallsExceeded
         | MaximumSignatureChecksExceeded
         | MaximumNameConstraintComparisonsExceeded => {
-            "has too many intermediates or names; add its issuer to the file of CAs"
+            "has too many intermediates or names; add its issuer to the CA file"
         }
         _ => MALFORMED,
     }

@@ -243,7 +243,7 @@ fn refusal(results: Vec<Result<(), AskError>>, old_keys_serve: bool) -> Option<S
         return None;
     }
     results.into_iter().find_map(|reply| match reply {
-        Err(AskError::Denied(reason)) => Some(format!("a node refuses them: {reason}")),
+        Err(AskError::Denied(reason)) => Some(format!("a node rejected the credentials: {reason}")),
         _ => None,
     })
 }
@@ -260,7 +260,7 @@ impl Cluster {
         let login = Login::open(ssh_config, None)?;
         metrics.keys_in_use(login.dates);
         metrics.serial_in_use(login.serial);
-        let trouble = Some("no node was asked yet".to_owned());
+        let trouble = Some("no node has been contacted yet".to_owned());
         let state = Mutex::new(ClusterHealth { has_connected: false, trouble });
         let ssh_config = ssh_config.to_owned();
         let (login, floor) = (ArcSwap::from_pointee(login), ArcSwap::default());
@@ -358,8 +358,8 @@ impl Cluster {
     ) -> Result<Told, Failure> {
         let started = Instant::now();
         let _permit = self.queries.wait_for(tenant, timeout / 2).await.ok_or_else(|| {
-            let message = "too many questions about the cluster wait at this sidecar";
-            Failure::new(Code::Busy, message, "ask again in a second, and less often")
+            let message = "too many cluster queries are waiting at this sidecar";
+            Failure::new(Code::Busy, message, "retry in a second, and query less often")
         })?;
         query_node(&self.client(), verb, timeout.saturating_sub(started.elapsed())).await
     }
@@ -495,7 +495,7 @@ impl Cluster {
         let trouble = match &result {
             Ok(reply) if reply.json["health"] == "no_quorum" => {
                 let why = reply.json["why"].as_str().unwrap_or("it has no quorum");
-                Some(format!("the cluster serves no requests: {why}"))
+                Some(format!("the cluster is not serving requests: {why}"))
             }
             Ok(_) => None,
             Err(failure) => Some(failure.message.clone()),
@@ -509,7 +509,7 @@ impl Cluster {
         let mut state = self.lock();
         if state.trouble != trouble {
             match &trouble {
-                None => info!("the cluster serves requests"),
+                None => info!("the cluster is serving requests"),
                 Some(trouble) => warn!("{trouble}"),
             }
         }
@@ -555,12 +555,12 @@ pub(crate) async fn query_json(
         }
         Ok::<Told, Failure>(reply)
     };
-    let late = |_| no_response("it took too long");
+    let late = |_| no_response("timed out");
     let reply = tokio::time::timeout(timeout, call).await.map_err(late)??;
     match reply.json.get("error") {
         None => Ok(reply),
         Some(error) => Err(serde_json::from_value(error.clone())
-            .unwrap_or_else(|_| no_response("its failure is of an unknown kind"))),
+            .unwrap_or_else(|_| no_response("unknown error type"))),
     }
 }
 
@@ -571,20 +571,20 @@ async fn read_response(command: &mut Command) -> Result<Told, Failure> {
             ChannelEvent::Stdout(bytes) if text.len() + bytes.len() <= RESPONSE_BYTES_MAX => {
                 text.extend_from_slice(&bytes);
             }
-            ChannelEvent::Stdout(_) => return Err(no_response("its answer is too long")),
+            ChannelEvent::Stdout(_) => return Err(no_response("the response is too large")),
             ChannelEvent::Stderr(_) => {}
             ChannelEvent::Exit(_) => break,
             ChannelEvent::Closed(reason) => return Err(no_response(&reason)),
         }
     }
     let json =
-        serde_json::from_slice(&text).map_err(|_| no_response("it did not answer in JSON"))?;
+        serde_json::from_slice(&text).map_err(|_| no_response("the response is not valid JSON"))?;
     Ok(Told { text: text.freeze(), json })
 }
 
 fn no_response(reason: &str) -> Failure {
-    let message = format!("the node did not answer: {reason}");
-    Failure::new(Code::NoQuorum, message, "ask again")
+    let message = format!("cannot query the node: {reason}");
+    Failure::new(Code::NoQuorum, message, "try again")
 }
 
 /// Builds the error for a command that no node accepted.
@@ -600,7 +600,7 @@ pub(crate) fn command_failure(error: AskError) -> Failure {
         AskError::Unreachable(reason) | AskError::Broken(reason) => Failure::new(
             Code::NoQuorum,
             format!("no node can be reached: {reason}"),
-            "check that nodes run, and that the network lets this machine reach them",
+            "check that the nodes are running and reachable from this machine",
         ),
     }
 }
@@ -616,7 +616,7 @@ mod tests {
             Probe::ALL.map(|probe| state.clone().report(probe).passed())
         };
         // The results are in the order liveness, readiness, startup.
-        assert_eq!(passed(false, Some("no node was asked yet")), [true, false, false]);
+        assert_eq!(passed(false, Some("no node has been contacted yet")), [true, false, false]);
         assert_eq!(passed(true, None), [true, true, true]);
         assert_eq!(passed(true, Some("no node can be reached")), [true, false, true]);
     }

@@ -59,7 +59,7 @@ fn parse_etags(text: &[u8], takes_weak: bool) -> Option<Revisions> {
 fn malformed(name: &str, text: &[u8]) -> Failure {
     Failure::usage(
         format!("{name} is \"{}\", which is neither * nor a list of ETags", printable(text)),
-        format!("send the ETag of an answer with its quotes, as in {name}: \"7\""),
+        format!("send the ETag of a response with its quotes, as in {name}: \"7\""),
     )
 }
 
@@ -116,8 +116,8 @@ impl Revisions {
             (true, []) => return Ok(write(key, Condition::Revision(NEVER))),
             (true, [revision]) => return Ok(write(key, Condition::unchanged_since(*revision))),
             _ if listed.len() > TXN_OPERATIONS_MAX => {
-                let hint = format!("name at most {TXN_OPERATIONS_MAX}");
-                return Err(Failure::usage("the condition names too many ETags", hint));
+                let hint = format!("list at most {TXN_OPERATIONS_MAX}");
+                return Err(Failure::usage("the condition has too many ETags", hint));
             }
             _ => {}
         }
@@ -152,7 +152,7 @@ pub(super) fn outcome(key: Bytes, txn: &Txn, result: &TxnResult) -> Result<Comma
         ([Op::Get(_)], _) => Err(Failure::new(
             Code::ConditionFailed,
             format!("the condition on \"{}\" did not hold; nothing was written", printable(&key)),
-            "read the key again, and retry with what it holds now",
+            "read the key again, and retry based on its current state",
         )),
         (_, Some(OpResult::Delete { count: 0, .. })) => Err(not_found(&key)),
         _ => Ok(CommandResult::Written { key, revision: result.revision }),

@@ -109,8 +109,8 @@ impl Values {
         if let Some((one, other)) = NEEDS.iter().find(|(a, b)| self.is_on(a) && !self.is_on(b)) {
             let [one, key] = [one, other].map(|flag| flag.replace('-', "_"));
             return Err(refused(
-                format!("{one} is set, and {key} is not"),
-                format!("give --{other}"),
+                format!("{one} is set, but {key} is not"),
+                format!("also set --{other}"),
             ));
         }
         let tls = self.file("etcd-cert").zip(self.file("etcd-key")).map(|(certificate, key)| {
@@ -125,18 +125,19 @@ impl Values {
         let is_external = listens.iter().any(|it| it.is_external() && !it.is_tls);
         if tls.is_some() && !is_external && networks.as_ref().is_some_and(|it| !it.has_loopback()) {
             return Err(self.given(TRUST_NETWORK).invalid(
-                "leave it out: it guards no port with TLS, and would shut the one on loopback",
+                "remove this setting: it does not apply to TLS ports, and would block the \
+                 loopback port",
             ));
         }
         let login = self.login(&listens)?;
         let names = self.given("etcd-client-cert-auth");
-        let trusts_names = parse_bool(names.text.as_bytes())
-            .ok_or_else(|| names.invalid("write true or false"))?;
+        let trusts_names =
+            parse_bool(names.text.as_bytes()).ok_or_else(|| names.invalid("use true or false"))?;
         let advertised = self.optional("etcd-advertise", |given| {
             let url = url(given, &given.text)?;
             let is_served = listens.iter().any(|it| url.starts_with(it.scheme()));
             is_served.then_some(url).ok_or_else(|| {
-                given.invalid("give --etcd-cert for https, or a port without TLS for http")
+                given.invalid("https requires --etcd-cert, and http requires a port without TLS")
             })
         })?;
         let members = self.members(advertised.as_ref())?;
@@ -157,13 +158,14 @@ impl Values {
         };
         let all = self.optional("etcd-listen", list)?.unwrap_or_default();
         let (flag, hint) = if all.iter().any(|it| it.is_tls) != has_certificate {
-            ("etcd-listen", "give https:// together with --etcd-cert and --etcd-key")
+            ("etcd-listen", "use https:// together with --etcd-cert and --etcd-key")
         } else if self.is_on(TRUST_NETWORK) && all.iter().all(|it| it.is_tls) {
-            (TRUST_NETWORK, "it guards only ports without TLS: leave it out, or listen on one")
+            (TRUST_NETWORK, "it applies only to ports without TLS: remove it, or add such a port")
         } else if !self.is_on(TRUST_NETWORK) && all.iter().any(|it| it.is_external() && !it.is_tls)
         {
-            let hint = "use a loopback address, as 127.0.0.1:2379, or TLS with --etcd-cert and \
-                        --etcd-key, or name the clients' network with --etcd-trust-network CIDR";
+            let hint = "use a loopback address such as 127.0.0.1:2379, enable TLS with \
+                --etcd-cert and --etcd-key, or trust the clients' network with \
+                --etcd-trust-network CIDR";
             ("etcd-listen", hint)
         } else {
             return Ok(all);
@@ -176,7 +178,7 @@ impl Values {
         match given.text.to_ascii_lowercase().as_str() {
             "off" | "false" | "no" | "0" => Ok(None),
             _ if !self.is_on("etcd-socket") && !self.is_on("etcd-listen") => {
-                Err(given.invalid("also give --etcd-listen or --etcd-socket"))
+                Err(given.invalid("also set --etcd-listen or --etcd-socket"))
             }
             "on" | "true" | "yes" | "1" | "" => Ok(Some(AwaitedImport { prefix: None })),
             _ => Ok(Some(AwaitedImport { prefix: Some(given.text) })),
@@ -193,19 +195,19 @@ impl Values {
         match (auth.text.as_str(), self.file("etcd-users"), self.file("token-file")) {
             ("token", Some(users), _) => Ok(AuthSetting::Users(users)),
             ("token", None, Some(token)) => Ok(AuthSetting::Token(token)),
-            ("none", Some(_), _) => Err(auth.invalid("leave it out, or leave out --etcd-users")),
+            ("none", Some(_), _) => Err(auth.invalid("remove either this setting or --etcd-users")),
             ("token" | "none", ..) if is_external && !has_ca => Err(refused(
-                "etcd_listen is no loopback address, and its clients need no proof: every machine \
-                 could use the sidecar's credentials",
-                "give --etcd-client-ca, --etcd-users or --token-file, and no --etcd-auth none",
+                "etcd_listen is not a loopback address, and clients are not authenticated: any \
+                 machine could use the sidecar's credentials",
+                "set --etcd-client-ca, --etcd-users or --token-file, without --etcd-auth none",
             )),
             ("token", ..) if listens.iter().any(|it| !(it.is_tls && has_ca)) => Err(refused(
-                "etcd_listen is set, and token_file is not: every process that reaches it could \
-                 use the sidecar's credentials",
-                "give --token-file FILE, use --etcd-socket, or say --etcd-auth none",
+                "etcd_listen is set, but token_file is not: any process that can reach the port \
+                 could use the sidecar's credentials",
+                "use --token-file FILE, --etcd-socket or --etcd-auth none",
             )),
             ("token" | "none", ..) => Ok(AuthSetting::None),
-            _ => Err(auth.invalid("write token or none")),
+            _ => Err(auth.invalid("use token or none")),
         }
     }
 
@@ -216,12 +218,13 @@ impl Values {
             urls.sort();
             urls.dedup();
             if urls.len() > MEMBERS_MAX || advertised.is_some_and(|own| !urls.contains(own)) {
-                let hint = format!("list at most {MEMBERS_MAX}, with the URL of --etcd-advertise");
+                let hint =
+                    format!("list at most {MEMBERS_MAX} URLs, including that of --etcd-advertise");
                 return Err(given.invalid(hint));
             }
             if urls.windows(2).any(|two| two[0].starts_with("https") != two[1].starts_with("https"))
             {
-                return Err(given.invalid("give all members https, or all http"));
+                return Err(given.invalid("use the same scheme (http or https) for all members"));
             }
             Ok(urls)
         })?;

@@ -116,7 +116,7 @@ fn target(path: &str) -> Result<Target, Failure> {
         Resource::Leader => Target::NodeQuery(Verb::Leader),
         Resource::Members => Target::NodeQuery(Verb::Members),
         Resource::Observed(what) => Target::Page(what),
-        Resource::Key(_) | Resource::Keys => unreachable!("these have routes"),
+        Resource::Key(_) | Resource::Keys => unreachable!("key requests are routed earlier"),
     })
 }
 
@@ -147,7 +147,7 @@ impl Service for Http {
                 Failure::new(Code::TooLarge, message, "split it; a value holds at most 1.5 MiB")
             }
             StatusCode::SERVICE_UNAVAILABLE => {
-                Failure::new(Code::Busy, why, "nothing was written; send it again in a second")
+                Failure::new(Code::Busy, why, "nothing was written; retry in a second")
             }
             StatusCode::UNSUPPORTED_MEDIA_TYPE | StatusCode::NOT_IMPLEMENTED => {
                 Failure::usage(why, "nothing was written; send the body without that header")
@@ -447,7 +447,8 @@ fn not_modified() -> Response {
 }
 
 fn tagged(mut response: Response, revision: u64) -> Response {
-    let tag = HeaderValue::try_from(format!("\"{revision}\"")).expect("digits are visible");
+    let tag =
+        HeaderValue::try_from(format!("\"{revision}\"")).expect("digits are valid in a header");
     response.headers_mut().insert(header::ETAG, tag);
     response
 }

@@ -70,7 +70,12 @@ fn at(query: &Query) -> Result<At, Failure> {
 pub(crate) fn read_put(parts: Parts<'_>) -> Result<HttpCall, Failure> {
     let query = Query::read(parts.query, &["revision", "lease", "ttl", "timeout"])?;
     let lease = match (query.get("lease"), query.get("ttl")) {
-        (Some(_), Some(_)) => return Err(Failure::usage("lease and ttl are given", "give one")),
+        (Some(_), Some(_)) => {
+            return Err(Failure::usage(
+                "lease and ttl cannot be used together",
+                "remove one of them",
+            ));
+        }
         (Some(id), None) => Attach::Lease(parse_lease(id)?),
         (None, Some(ttl)) => Attach::Ttl(parse_ttl(ttl, "ttl")?),
         (None, None) => Attach::None,
@@ -93,8 +98,8 @@ fn read_write(
     let has_precondition = precondition.is_some();
     let request = match (precondition, query.get("revision")) {
         (Some(_), Some(_)) => {
-            let message = "revision and a condition in a header are given";
-            return Err(Failure::usage(message, "give one of them"));
+            let message = "revision cannot be used together with a conditional header";
+            return Err(Failure::usage(message, "remove one of them"));
         }
         (None, Some(revision)) => {
             let revision = number(revision, "revision", 0, u64::MAX)?;
@@ -157,8 +162,8 @@ fn consistency(query: &Query) -> Result<Consistency, Failure> {
         None | Some(b"linearizable") => Ok(Consistency::Linearizable),
         Some(b"local") => Ok(Consistency::Local),
         Some(other) => Err(Failure::usage(
-            format!("\"{}\" is no consistency", printable(other)),
-            "write linearizable (the default) or local",
+            format!("invalid consistency \"{}\"", printable(other)),
+            "use linearizable (the default) or local",
         )),
     }
 }
@@ -170,8 +175,11 @@ pub(crate) fn limit(query: &Query, otherwise: Duration) -> Result<Duration, Fail
         // Do not pass on the error of `parse_timeout`. Its hint states the maximum timeout of the
         // command line, which is higher than the maximum over HTTP.
         _ => Err(Failure::usage(
-            format!("\"{}\" cannot be used as timeout", printable(text)),
-            format!("write it as 5s or 500ms; above zero, at most {}s", TIMEOUT_MAX.as_secs()),
+            format!("invalid timeout \"{}\"", printable(text)),
+            format!(
+                "use a positive duration of at most {}s, such as 5s or 500ms",
+                TIMEOUT_MAX.as_secs()
+            ),
         )),
     }
 }

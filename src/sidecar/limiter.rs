@@ -95,8 +95,8 @@ impl RequestLimiter {
             let count = self.permits.limit();
             Failure::new(
                 Code::Busy,
-                format!("{count} requests are in progress at this sidecar already"),
-                "nothing was changed; send it again in a second, or raise requests_max",
+                format!("{count} requests are already in progress at this sidecar"),
+                "nothing was changed; retry in a second, or raise requests_max",
             )
         })
     }

@@ -58,8 +58,8 @@ impl Listing<'_> {
                 // holds an incomplete JSON object.
                 Err(failure) => {
                     let message = format!("the list is incomplete: {}", failure.message);
-                    let hint = "list again and read the output at once, or in parts: --limit N \
-                                --after KEY";
+                    let hint = "list again and read the output without pausing, or in parts: \
+                        --limit N --after KEY";
                     let failure = Failure::new(failure.code, message, hint);
                     return Ok(send_failure(output, &failure, Format::Table).await.ok());
                 }

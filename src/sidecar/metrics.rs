@@ -125,8 +125,8 @@ impl Metrics {
         let r = &mut self.registry;
         crate::telemetry::resources::register(r, true);
         let build = Info::new(vec![("version", Build::own().version.clone())]);
-        r.register("build", "which program this is", build);
-        r.register("connected", "1 while a node is reached", self.connected.clone());
+        r.register("build", "version of this binary", build);
+        r.register("connected", "1 while connected to a node", self.connected.clone());
         r.register(
             "cluster_serves",
             "1 while the cluster serves requests",
@@ -137,14 +137,10 @@ impl Metrics {
             "1 if the newest credentials are in use",
             self.keys_last_reload_successful.clone(),
         );
-        r.register(
-            "keys_reloads",
-            "times that credentials were reloaded",
-            self.keys_reloads.clone(),
-        );
+        r.register("keys_reloads", "number of credential reloads", self.keys_reloads.clone());
         r.register(
             "certificate_start_timestamp_seconds",
-            "when the certificate in use began to be valid",
+            "when the certificate in use became valid",
             self.certificate_start.clone(),
         );
         r.register(
@@ -154,13 +150,17 @@ impl Metrics {
         );
         r.register(
             "requests_in_progress",
-            "requests not yet answered",
+            "requests in progress",
             self.requests_in_progress.clone(),
         );
-        r.register("awaits_import", "1 while etcd's API waits", self.awaits_import.clone());
+        r.register(
+            "awaits_import",
+            "1 while etcd's API is waiting for an import",
+            self.awaits_import.clone(),
+        );
         r.register(
             "etcd_last_reload_successful",
-            "0 while this file of etcd's port cannot be used",
+            "0 if the last reload of this file for etcd's API failed",
             self.etcd_reloads.clone(),
         );
         r.register(
@@ -168,9 +168,13 @@ impl Metrics {
             "serial number of the certificate in use",
             self.certificate_serial.clone(),
         );
-        r.register("etcd_file_checksum", "identifies the TLS file in use", self.etcd_files.clone());
-        r.register("requests", "requests answered, by interface and code", self.requests.clone());
-        r.register("request_seconds", "from request to answer", self.seconds.clone());
+        r.register(
+            "etcd_file_checksum",
+            "checksum of the TLS file in use",
+            self.etcd_files.clone(),
+        );
+        r.register("requests", "completed requests, by interface and code", self.requests.clone());
+        r.register("request_seconds", "time from request to response", self.seconds.clone());
     }
 
     /// Records that the latest credentials are in use. `dates` is the start and end of the

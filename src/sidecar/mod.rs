@@ -167,15 +167,16 @@ async fn finish(mut serving: JoinSet<()>, limiter: &RequestLimiter) {
     };
     match tokio::time::timeout(SHUTDOWN_TIMEOUT, ended).await {
         Ok(()) => info!("stopped"),
-        Err(_elapsed) => warn!("stopped before all requests in progress ended"),
+        Err(_elapsed) => warn!("stopped with requests still in progress"),
     }
 }
 
 /// Binds a Unix socket. Fails if another process is listening on it.
 fn bind<S>(path: &Path, bind: impl FnOnce(&Path) -> Result<S, SocketError>) -> Result<S, Failure> {
     if is_served(path) {
-        let message = format!("a process serves the socket {} already", path.display());
-        return Err(Failure::new(Code::Busy, message, "stop that process, or name another socket"));
+        let message =
+            format!("another process is already listening on the socket {}", path.display());
+        return Err(Failure::new(Code::Busy, message, "stop that process, or use another socket"));
     }
     bind(path).map_err(|error| Failure::of(Code::BadSettings, &error))
 }
@@ -204,7 +205,7 @@ async fn try_listen(address: SocketAddr) -> std::io::Result<TcpListener> {
 
 fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> Failure {
     let message = format!("cannot listen on {address}: {error}");
-    Failure::new(Code::Busy, message, "name an address of this machine that is free")
+    Failure::new(Code::Busy, message, "choose a free address and port on this machine")
 }
 
 #[cfg(test)]
@@ -223,6 +224,6 @@ mod tests {
         let _first = UnixStream::connect(&path).unwrap();
         assert!(is_served(&path));
         drop(listener);
-        assert!(!is_served(&path), "the file that a dead process left is no obstacle");
+        assert!(!is_served(&path), "a stale socket file is ignored");
     }
 }

@@ -59,9 +59,9 @@ pub const SETTINGS: &[Setting] = &[
         "ssh-config",
         "FILE",
         "/etc/paxos-client/ssh_config",
-        "names the nodes and the credentials; reloaded when these files change, and on SIGHUP",
+        "the SSH config with the nodes and credentials; reloaded on file changes and on SIGHUP",
     ),
-    setting("socket", "PATH", "/run/paxos/paxos.sock", "the socket for the program paxos"),
+    setting("socket", "PATH", "/run/paxos/paxos.sock", "the socket for the paxos command"),
     setting("api-socket", "PATH", "/run/paxos/http.sock", "the socket for the HTTP API"),
     setting("api-listen", "ADDRESS", OFF, "a loopback address for the HTTP API; needs token_file"),
     setting("etcd-socket", "PATH", OFF, "the socket for etcd's API, as gRPC and as JSON"),
@@ -69,38 +69,60 @@ pub const SETTINGS: &[Setting] = &[
         "etcd-listen",
         "ADDRESS",
         OFF,
-        "addresses or URLs for etcd's API: on loopback, or any with TLS or etcd_trust_network",
+        "addresses or URLs for etcd's API; non-loopback ones need TLS or etcd_trust_network",
     ),
     setting(
         TRUST_NETWORK,
         "CIDR",
         OFF,
-        "the only networks that ports without TLS serve; all traffic there is unencrypted",
+        "the networks allowed to connect to ports without TLS; their traffic is unencrypted",
     ),
     setting(
         "etcd-auth",
         "HOW",
         "token",
-        "token, or none to give the sidecar's rights to every process that reaches etcd_listen",
+        "authentication on etcd_listen: token, or none to give every client the sidecar's \
+         permissions",
     ),
-    setting("etcd-cert", "FILE", OFF, "a certificate, with which etcd_listen speaks TLS"),
-    setting("etcd-key", "FILE", OFF, "the key of that certificate"),
-    setting("etcd-client-ca", "FILE", OFF, "each client needs a certificate of one of these CAs"),
+    setting("etcd-cert", "FILE", OFF, "the server certificate; enables TLS on etcd_listen"),
+    setting("etcd-key", "FILE", OFF, "the private key for etcd_cert"),
+    setting(
+        "etcd-client-ca",
+        "FILE",
+        OFF,
+        "require client certificates signed by one of these CAs",
+    ),
     setting(
         "etcd-client-cert-auth",
         "BOOL",
         "true",
-        "whether the name in a client's certificate logs that user in, without its password",
+        "whether a client certificate authenticates the user named in it, without a password",
     ),
-    setting("etcd-client-crl", "FILE", OFF, "the client certificates that are revoked"),
-    setting("etcd-users", "FILE", OFF, "the users of etcd_listen, with rights and password files"),
-    setting("etcd-advertise", "URL", OFF, "the URL of etcd_listen in the list of members"),
-    setting("etcd-members", "URLS", OFF, "the URLs of all sidecars that advertise, with commas"),
+    setting("etcd-client-crl", "FILE", OFF, "the revocation list for client certificates"),
+    setting(
+        "etcd-users",
+        "FILE",
+        OFF,
+        "the users of etcd_listen, with their permissions and password files",
+    ),
+    setting(
+        "etcd-advertise",
+        "URL",
+        OFF,
+        "the URL to advertise for this sidecar in the member list",
+    ),
+    setting(
+        "etcd-members",
+        "URLS",
+        OFF,
+        "the advertised URLs of all sidecars, separated by commas",
+    ),
     setting(
         AWAIT_IMPORT,
         "PREFIX",
         OFF,
-        "wait for the port, and answer \"no leader\" until an import (of this prefix) is complete",
+        "wait until the port is free, and return \"no leader\" until an import (of PREFIX) is \
+         complete",
     ),
     setting(
         "token-file",
@@ -116,12 +138,17 @@ pub const SETTINGS: &[Setting] = &[
     ),
     setting("access", "WHO", "group", "who may open the sockets: owner, group or everyone"),
     setting("timeout", "DURATION", "5s", "the default timeout of an HTTP request; at most 60s"),
-    setting("requests-max", "N", "256", "the most requests in progress; further ones fail as busy"),
+    setting(
+        "requests-max",
+        "N",
+        "256",
+        "the maximum number of requests in progress; further requests fail as busy",
+    ),
     setting(
         "connections-max",
         "N",
         "256",
-        "the most connections to each socket and address; unless set, up to 8192 to etcd_listen",
+        "the connection limit per socket and address; if unset, etcd_listen allows up to 8192",
     ),
 ];
 
@@ -184,7 +211,7 @@ impl Values {
     pub(crate) fn read_file(&mut self, path: &Path) -> Result<(), Failure> {
         let hint = "write NAME: VALUE on each line; \"paxos sidecar --help\" lists the settings";
         let unusable = |reason: &dyn std::fmt::Display| {
-            let message = format!("the settings {} are not usable: {reason}", path.display());
+            let message = format!("cannot load the settings from {}: {reason}", path.display());
             Failure::new(Code::BadSettings, message, hint)
         };
         let text = encoding::read_to_string(path).map_err(|error| unusable(&error))?;
@@ -226,7 +253,7 @@ impl Values {
             let near = grammar::nearest(key, keys.iter().map(String::as_str));
             let list = "\"paxos sidecar --help\" lists the settings";
             let hint = near.map_or(list.to_owned(), |near| format!("did you mean {near}? {list}"));
-            let message = format!("{origin} is no setting of a sidecar");
+            let message = format!("{origin} is not a sidecar setting");
             return Err(Failure::new(Code::BadSettings, message, hint));
         };
         self.0.insert(setting.flag, SettingText { text, origin });
@@ -249,8 +276,8 @@ impl Values {
         let api_listen = match (api_listen, token_file) {
             (Some(address), Some(file)) => Some((address, file)),
             (Some(_), None) => {
-                let message = "api_listen is set, and token_file is not: every process on this \
-                               machine could use the sidecar's credentials";
+                let message = "api_listen is set, but token_file is not: any process on this \
+                    machine could use the sidecar's credentials";
                 return Err(Failure::new(
                     Code::BadSettings,
                     message,
@@ -297,7 +324,7 @@ impl Values {
     pub(super) fn given(&self, flag: &str) -> SettingText {
         self.0.get(flag).cloned().unwrap_or_else(|| {
             let setting = SETTINGS.iter().find(|setting| setting.flag == flag);
-            let setting = setting.expect("every setting asked for is in the table");
+            let setting = setting.expect("the flag is listed in SETTINGS");
             SettingText { text: setting.default.to_owned(), origin: setting.key() }
         })
     }
@@ -314,13 +341,13 @@ impl Values {
 
 impl SettingText {
     pub(super) fn invalid(&self, hint: impl Into<String>) -> Failure {
-        let message = format!("{} is {:?}, which cannot be used", self.origin, self.text);
+        let message = format!("invalid value {:?} for {}", self.text, self.origin);
         Failure::new(Code::BadSettings, message, hint)
     }
 }
 
 fn address(given: &SettingText) -> Result<SocketAddr, Failure> {
-    given.text.parse().map_err(|_| given.invalid("write an address and a port, as 127.0.0.1:7023"))
+    given.text.parse().map_err(|_| given.invalid("use an address and port, such as 127.0.0.1:7023"))
 }
 
 fn loopback(given: &SettingText) -> Result<SocketAddr, Failure> {
@@ -328,7 +355,9 @@ fn loopback(given: &SettingText) -> Result<SocketAddr, Failure> {
     if address.ip().is_loopback() {
         Ok(address)
     } else {
-        Err(given.invalid("use a loopback address, as 127.0.0.1:7080: HTTP is not encrypted"))
+        Err(given.invalid(
+            "use a loopback address such as 127.0.0.1:7080, because HTTP is not encrypted",
+        ))
     }
 }
 
@@ -337,14 +366,14 @@ fn access(given: &SettingText) -> Result<Access, Failure> {
         "owner" => Ok(Access::Owner),
         "group" => Ok(Access::Group),
         "everyone" => Ok(Access::Everyone),
-        _ => Err(given.invalid("write owner, group or everyone")),
+        _ => Err(given.invalid("use owner, group or everyone")),
     }
 }
 
 fn timeout(given: &SettingText) -> Result<Duration, Failure> {
     let parsed = parse_timeout(given.text.as_bytes()).ok();
     parsed.filter(|timeout| *timeout <= TIMEOUT_MAX).ok_or_else(|| {
-        given.invalid(format!("write a duration of at most {TIMEOUT_MAX:?}, as 5s or 500ms"))
+        given.invalid(format!("use a duration of at most {TIMEOUT_MAX:?}, such as 5s or 500ms"))
     })
 }
 
@@ -352,7 +381,7 @@ fn count(given: &SettingText) -> Result<usize, Failure> {
     /// A sanity limit, higher than the number of file descriptors that a process has.
     const COUNT_MAX: usize = 100_000;
     let count = given.text.parse().ok().filter(|count| (1..=COUNT_MAX).contains(count));
-    count.ok_or_else(|| given.invalid(format!("write a whole number from 1 to {COUNT_MAX}")))
+    count.ok_or_else(|| given.invalid(format!("use a whole number from 1 to {COUNT_MAX}")))
 }
 
 #[cfg(test)]
@@ -408,7 +437,7 @@ mod tests {
         ] {
             let failure = values(&[("token_file", "/t"), (key, text)]).unwrap_err();
             assert_eq!(failure.code, Code::BadSettings);
-            assert!(failure.message.starts_with(&format!("--{key} is ")), "{failure:?}");
+            assert!(failure.message.ends_with(&format!(" for --{key}")), "{failure:?}");
         }
         let failure = values(&[("api_listen", "127.0.0.1:1")]).unwrap_err();
         assert!(failure.hint.contains("token_file"), "{failure:?}");

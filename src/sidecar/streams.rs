@@ -65,7 +65,7 @@ impl KvClient for Running {
         let Context { cluster, limiter, unread, .. } = &self.context;
         *lock(&self.unprinted) = None;
         tokio::time::timeout(STALL_MAX, unread.wait_for_capacity()).await.map_err(|_| {
-            let hint = "connect again, and read the stream as it comes";
+            let hint = "reconnect, and read events as they arrive";
             Failure::new(Code::Interrupted, "the client reads the stream too slowly", hint)
         })?;
         let (call, limits) = (&mut request.into(), RequestLimits::of_stream(timeout));

@@ -65,7 +65,7 @@ pub(crate) fn resource(path: &str) -> Result<Resource, Failure> {
         Some(rest) if rest.starts_with('/') => Ok(Resource::Key(decode(&rest[1..], false)?)),
         _ => Err(Failure::new(
             Code::NotFound,
-            format!("there is nothing at {}", printable(path.as_bytes())),
+            format!("unknown path {}", printable(path.as_bytes())),
             "keys are under /v1/kv/, and the cluster under /v1/cluster/members and \
              /v1/cluster/leader",
         )),
@@ -91,14 +91,14 @@ impl Query {
                 let near = nearest(&shown, known.iter().copied());
                 let hint = match (near, known) {
                     (Some(near), _) => format!("did you mean {near}?"),
-                    (None, []) => "leave the query out".to_owned(),
-                    (None, known) => format!("there are {}", known.join(", ")),
+                    (None, []) => "remove the query string".to_owned(),
+                    (None, known) => format!("valid parameters: {}", known.join(", ")),
                 };
-                return Err(Failure::usage(format!("\"{shown}\" is no parameter here"), hint));
+                return Err(Failure::usage(format!("unknown parameter \"{shown}\""), hint));
             };
             if parameters.iter().any(|(other, _)| other == name) {
                 let message = format!("the parameter {name} is given twice");
-                return Err(Failure::usage(message, "give it once"));
+                return Err(Failure::usage(message, "specify it only once"));
             }
             parameters.push(((*name).to_owned(), decode(value, true)?));
         }
@@ -117,8 +117,8 @@ impl Query {
     pub(crate) fn switch(&self, name: &str) -> Result<bool, Failure> {
         let Some(value) = self.get(name) else { return Ok(false) };
         parse_bool(value).ok_or_else(|| {
-            let message = format!("\"{}\" is no value for {name}", printable(value));
-            Failure::usage(message, "write true or false")
+            let message = format!("invalid value \"{}\" for {name}", printable(value));
+            Failure::usage(message, "use true or false")
         })
     }
 }
@@ -130,7 +130,7 @@ pub(super) fn decode(text: &str, in_query: bool) -> Result<Vec<u8>, Failure> {
     };
     if !text.split('%').skip(1).all(is_digits) {
         let text = printable(text.as_bytes());
-        let message = format!("\"{text}\" has a percent sign without two digits");
+        let message = format!("invalid percent-encoding in \"{text}\"");
         return Err(Failure::usage(message, "write %25 for a percent sign"));
     }
     let plus = if in_query { " " } else { "+" };

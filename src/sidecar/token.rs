@@ -15,7 +15,7 @@ const SCHEME: &str = "bearer ";
 pub(super) async fn read(file: &Path) -> Result<Vec<u8>, Failure> {
     read_secret(file).await.map_err(|reason| {
         let message = format!("cannot use the token file {}: {reason}", file.display());
-        let hint = "write the token into the file, as on a line of its own";
+        let hint = "put the token in the file, on a single line";
         Failure::new(Code::BadSettings, message, hint)
     })
 }

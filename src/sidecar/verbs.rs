@@ -192,7 +192,7 @@ impl Verbs {
             let budget = &self.limiter.budget;
             let _value = read_value(&mut verb, stdin, Some(&budget.requests)).await?;
             let Verb::Data(DataCommand { client_request: mut call, raw, .. }) = verb else {
-                unreachable!("only requests about keys are calls")
+                unreachable!("`is_call` accepts only data commands")
             };
             let limits = RequestLimits::of_call(timeout, AS_TEXT);
             if matches!((&call.request, format), (Request::Get { .. }, Some(Format::Json))) {
@@ -299,9 +299,9 @@ impl Verbs {
 /// to any node.
 fn settings_of_a_node() -> Failure {
     Failure::usage(
-        "settings belong to one node, and a sidecar is connected to any of them",
-        "name the node: paxos -F SSH_CONFIG --to NODE config show; \"paxos sidecar --help\" lists \
-         the sidecar's own settings",
+        "settings are per node, and a sidecar may be connected to any node",
+        "specify the node: paxos -F SSH_CONFIG --to NODE config show; \"paxos sidecar --help\" \
+         lists the sidecar's own settings",
     )
 }
 
@@ -362,7 +362,7 @@ async fn relay(
                 ChannelEvent::Stderr(bytes) => send_stderr(output, bytes).await,
                 ChannelEvent::Exit(exit) => return Some(u8::try_from(exit).unwrap_or(1)),
                 ChannelEvent::Closed(reason) => {
-                    tracing::debug!(reason, "a command lost its node");
+                    tracing::debug!(reason, "lost the connection to the node during a command");
                     return None;
                 }
             };
@@ -374,7 +374,7 @@ async fn relay(
     tokio::select! {
         exit = passing => exit,
         () = receiving => {
-            tracing::warn!("cut off a program whose unread output no longer fits into memory");
+            tracing::warn!("disconnected a client whose unread output no longer fits in memory");
             output.cut_off();
             None
         }

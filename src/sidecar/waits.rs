@@ -86,8 +86,8 @@ impl WaitPermits {
 
     fn busy(&self) -> Failure {
         let message = format!(
-            "{} connections to this sidecar wait or stream already, and the rest of its \
-             connections_max is kept for renewals and releases",
+            "{} connections to this sidecar are already waiting or streaming, and the rest of \
+             connections_max is reserved for renewals and releases",
             self.count
         );
         Failure::new(

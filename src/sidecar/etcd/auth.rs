@@ -146,14 +146,18 @@ impl Authenticator {
                 let login = given.strip_prefix(b"Bearer ").unwrap_or(given);
                 self.user(at, login).await?.ok_or_else(|| {
                     let source = at.client_info.source;
-                    throttled!(warn, ?source, "refused a client: its login is wrong, or has ended");
+                    throttled!(
+                        warn,
+                        ?source,
+                        "refused a client: its auth token is invalid or has expired"
+                    );
                     Status::INVALID_TOKEN
                 })
             }
             (None, AuthMethod::Users(users), Some(name)) if self.trusts_names => {
                 users.named(name).ok_or_else(|| {
                     at.client_info
-                        .log_refusal(name, "the name in its certificate is not among the users");
+                        .log_refusal(name, "the name in its certificate is not a known user");
                     Status::DENIED
                 })
             }
@@ -176,10 +180,10 @@ pub(super) async fn authenticate(
         // client could otherwise flood the log by inventing names.
         let (tenant, why) = match &guard.method {
             AuthMethod::Users(users) if users.named(&name).is_some() => {
-                (&*name, "has another password")
+                (&*name, "sent the wrong password")
             }
-            AuthMethod::Users(_) => ("", "is not among the users"),
-            AuthMethod::Token(_) => ("", "gave a password that is not the token"),
+            AuthMethod::Users(_) => ("", "is not a known user"),
+            AuthMethod::Token(_) => ("", "sent a password that does not match the token"),
         };
         at.client_info.log_refusal(tenant, &format!("\"{}\" {why}", printable(name.as_bytes())));
         return Err(Status::WRONG_PASSWORD);

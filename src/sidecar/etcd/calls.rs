@@ -34,7 +34,7 @@ use std::time::Instant;
 const UNSUPPORTED_HINTS: [(&str, &str); 3] = [
     ("snapshot", "save a backup with: paxos-ctl backup FILE INVENTORY"),
     ("member", "edit the inventory, and run: paxos-ctl deploy INVENTORY"),
-    ("auth", "list users in the file of --etcd-users, or see: `paxos-ctl keys issue --help`"),
+    ("auth", "list users in the --etcd-users file, or see `paxos-ctl keys issue --help`"),
 ];
 
 const LATE: Status = Status::fixed(DEADLINE_EXCEEDED, "context deadline exceeded");
@@ -43,7 +43,7 @@ const LATE: Status = Status::fixed(DEADLINE_EXCEEDED, "context deadline exceeded
 /// file changes. The client reacts by reopening the streams, and the sidecar then checks its login
 /// again.
 const USER_CHANGED: Status =
-    Status::fixed(UNAVAILABLE, "paxos: the entry of this user has changed");
+    Status::fixed(UNAVAILABLE, "paxos: this user's configuration has changed");
 
 pub(super) async fn handle(
     connection: Arc<Connection>,
@@ -174,7 +174,7 @@ fn method_at(format: Format, path: &str) -> Result<Method, Status> {
     Method::ALL.iter().copied().find(fits).ok_or_else(|| {
         let lower = path.to_ascii_lowercase();
         match UNSUPPORTED_HINTS.iter().find(|(part, _)| lower.contains(part)) {
-            Some((_, hint)) => Status::new(UNIMPLEMENTED, format!("paxos: not served; {hint}")),
+            Some((_, hint)) => Status::new(UNIMPLEMENTED, format!("paxos: not supported; {hint}")),
             None if format == Format::Json && rest.is_none() => {
                 Status::fixed(NOT_FOUND, "Not Found")
             }
@@ -393,7 +393,7 @@ async fn serve_one(
             return Ok(format.encode(&status));
         }
         Method::Watch | Method::KeepAlive | Method::Observe | Method::HealthWatch => {
-            unreachable!("these are streams")
+            unreachable!("streaming methods are handled separately")
         }
     };
     serving.await

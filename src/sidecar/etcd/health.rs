@@ -27,7 +27,7 @@ impl Etcd {
     async fn is_ready(&self, consistency: Consistency) -> Result<(), Failure> {
         self.run(Arc::default(), consistency).await?;
         if let Some(message) = self.unready_reason() {
-            return Err(Failure::new(Code::NoQuorum, message, "ask again"));
+            return Err(Failure::new(Code::NoQuorum, message, "try again"));
         }
         Ok(())
     }

@@ -36,11 +36,11 @@ use tracing::{info, warn};
 /// migration's write downtime.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-const STALE: &str = "the import in the store was complete while etcd had this port, so it may be \
-                     a rehearsal or an earlier migration, and is not served. If etcd has the \
-                     current data, delete the imported prefix, and import again once etcd has \
-                     moved. If clients already write through other sidecars, delete nothing, and \
-                     start this sidecar without --etcd-await-import";
+const STALE: &str = "not serving the imported data: the import was already complete while etcd \
+    still had this port, so it may be a rehearsal or an earlier migration. If etcd has the \
+    current data, delete the imported prefix, and import again once etcd has moved. If clients \
+    already write through other sidecars, delete nothing, and start this sidecar without \
+    --etcd-await-import";
 
 /// The stale imports: those that were already complete when the sidecar last found etcd listening
 /// on one of the sidecar's ports.
@@ -130,7 +130,7 @@ impl StaleImports {
             write_file(file, text.as_bytes(), 0o600).map_err(|error| error.to_string())
         };
         if let Err(error) = saved {
-            warn!(file = %file.display(), error, "cannot save which imports are stale");
+            warn!(file = %file.display(), error, "cannot save the list of stale imports");
         }
     }
 
@@ -188,7 +188,7 @@ impl Etcd {
         ports: Vec<TcpPort>,
         mut imports: StaleImports,
     ) {
-        info!(prefix, "etcd's API answers \"no leader\" until an import from etcd is complete");
+        info!(prefix, "etcd's API returns \"no leader\" until an import from etcd is complete");
         let prefix = prefix.map(Bytes::from);
         let polling = async {
             let (mut logged, mut has_warned) = (None, false);

@@ -106,7 +106,7 @@ impl Etcd {
     pub(super) async fn alarm(&self, request: AlarmRequest) -> Result<AlarmResponse, Status> {
         let mut alarms = Vec::new();
         if request.action == ACTIVATE && request.alarm != 0 {
-            return Err(Status::fixed(UNIMPLEMENTED, "paxos: alarms cannot be raised by hand"));
+            return Err(Status::fixed(UNIMPLEMENTED, "paxos: alarms cannot be raised manually"));
         } else if request.action != DEACTIVATE && request.alarm <= NO_SPACE {
             let reply =
                 self.cluster.query(&self.tenant, Verb::Probe(Probe::Ready), TIMEOUT).await?;

@@ -318,12 +318,12 @@ impl Etcd {
     /// Returns the reason why the sidecar cannot serve calls yet, or `None` if it is ready.
     fn unready_reason(&self) -> Option<&'static str> {
         if self.awaits_import.load(Ordering::Acquire) {
-            return Some("this sidecar waits for an import from etcd");
+            return Some("this sidecar is waiting for an import from etcd");
         }
         // A sidecar that advertises itself as an etcd member must report the same cluster id as the
         // other sidecars. It therefore cannot serve calls until a node has sent it the id.
         let lacks_id = self.advertised_id.is_some() && self.cluster.floor().cluster.get().is_none();
-        lacks_id.then_some("no node has named the cluster's id yet")
+        lacks_id.then_some("no node has reported the cluster id yet")
     }
 
     fn header_at(&self, revision: u64) -> Option<Header> {

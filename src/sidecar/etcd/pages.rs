@@ -56,7 +56,7 @@ impl TxnPosition {
 
 fn too_many_large_reads() -> Failure {
     let message = format!(
-        "the operations of a transaction read more than {} MiB beside the largest of them",
+        "the transaction reads more than {} MiB, not counting its largest operation",
         FURTHER_BYTES_MAX >> 20
     );
     Failure::new(Code::TooLarge, message, "read large ranges one by one, at the same revision")

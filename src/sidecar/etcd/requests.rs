@@ -95,7 +95,7 @@ pub(super) fn delete(request: DeleteRequest) -> Result<Op, Status> {
 }
 
 fn compare(given: etcd::Compare) -> Result<Compare, Status> {
-    const UNKNOWN: Status = Status::fixed(INVALID_ARGUMENT, "paxos: unknown kind of compare");
+    const UNKNOWN: Status = Status::fixed(INVALID_ARGUMENT, "paxos: unknown comparison type");
     let keys = key_range(given.key, given.range_end)?;
     let relation = match given.result {
         0 => Relation::Equal,

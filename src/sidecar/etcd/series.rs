@@ -133,16 +133,16 @@ impl EtcdMetrics {
         let resident = resident_bytes().map(i64::cast_unsigned);
         let mut page = String::new();
         for (name, help, value) in [
-            ("etcd_server_has_leader", "1 while a quorum serves this sidecar", Some(serves.into())),
-            ("etcd_server_leader_changes_seen_total", "leaders that it has seen", Some(leaders)),
-            ("etcd_server_proposals_failed_total", "writes without an outcome", Some(failed)),
-            ("etcd_mvcc_db_total_size_in_bytes", "memory that the store takes", bytes),
-            ("etcd_server_quota_backend_bytes", "memory that the store may take", limit),
+            ("etcd_server_has_leader", "1 if this sidecar reaches a quorum", Some(serves.into())),
+            ("etcd_server_leader_changes_seen_total", "number of leaders seen", Some(leaders)),
+            ("etcd_server_proposals_failed_total", "writes with unknown outcome", Some(failed)),
+            ("etcd_mvcc_db_total_size_in_bytes", "memory used by the store", bytes),
+            ("etcd_server_quota_backend_bytes", "memory limit of the store", limit),
             ("process_resident_memory_bytes", "resident memory of this sidecar", resident),
         ] {
             page.extend(value.map(|value| format!("{}{name} {value}\n", family(name, help))));
         }
-        page + &family("grpc_server_handled_total", "calls that have ended") + &self.calls()
+        page + &family("grpc_server_handled_total", "completed gRPC calls") + &self.calls()
     }
 
     fn calls(&self) -> String {

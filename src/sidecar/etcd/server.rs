@@ -292,6 +292,6 @@ async fn serve_http(peer: &Peer, connection: &Arc<Connection>) {
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "a connection to etcd's API ended early");
+        tracing::debug!(%error, "a connection to etcd's API closed early");
     }
 }

@@ -27,8 +27,10 @@ const STALL_MAX: Duration = Duration::from_secs(2);
 /// The gRPC status for a stream that is closed to free its permit for another user. Clients retry
 /// after this status. etcd's `no leader` error is not used for this purpose, because it would make
 /// the official etcd client give up.
-pub(super) const EVICTED: Status =
-    Status::fixed(UNAVAILABLE, "paxos: the sidecar is full, and this user has its share");
+pub(super) const EVICTED: Status = Status::fixed(
+    UNAVAILABLE,
+    "paxos: the sidecar is at capacity, and this user has used up its share",
+);
 
 pub(super) struct UserResources {
     pub(super) etcd: Arc<Etcd>,

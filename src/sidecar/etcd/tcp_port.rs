@@ -105,7 +105,7 @@ impl TcpPort {
                 port.sockets.listener.get_or_init(|| listener);
             }
             Err(error) if may_wait && error.kind() == AddrInUse => {
-                warn!(%address, "another process has the port of etcd's API; waiting for it");
+                warn!(%address, "the port for etcd's API is in use; waiting until it is free");
                 port.began_with_etcd = port.holder().await == PortOwner::Etcd;
             }
             Err(error) => return Err(cannot_listen(address, &error)),
@@ -155,7 +155,7 @@ impl TcpPort {
             return Ok(listener);
         }
         let listener = try_listen(self.address).await?;
-        info!(address = %self.address, "took the port");
+        info!(address = %self.address, "listening on the port");
         Ok(self.sockets.listener.get_or_init(|| listener))
     }
 

@@ -87,9 +87,9 @@ fn report(client: SocketAddr, error: &io::Error) {
     match tls::fault_in(error) {
         Some(fault) => throttled!(warn, %client, "refused a client: its certificate {fault}"),
         None if error.kind() == io::ErrorKind::InvalidData => {
-            throttled!(warn, %client, %error, "a client speaks no TLS, or distrusts etcd_cert");
+            throttled!(warn, %client, %error, "a client does not use TLS or rejects etcd_cert");
         }
-        None => debug!(%client, %error, "a client left during its handshake"),
+        None => debug!(%client, %error, "a client disconnected during the TLS handshake"),
     }
 }
 
@@ -113,7 +113,7 @@ impl IdentifyingListener for TlsListener {
             while trust.changed().await.is_ok() {
                 let clients = trust.borrow().clients.clone();
                 if clients.is_some_and(|it| !it.still_trusts(&chain, since)) {
-                    let why = "its certificate is revoked, or its CA is gone";
+                    let why = "its certificate is revoked, or its CA is no longer trusted";
                     return throttled!(warn, ?client, "closed a connection: {why}");
                 }
             }

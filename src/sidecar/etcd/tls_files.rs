@@ -136,8 +136,8 @@ pub(super) fn open(
     metrics: &Metrics,
 ) -> Result<watch::Receiver<LoadedTls>, Failure> {
     let unusable = |why| {
-        let hint = "give --etcd-cert, --etcd-key and --etcd-client-ca the files that etcd has in \
-                    --cert-file, --key-file and --trusted-ca-file";
+        let hint = "set --etcd-cert, --etcd-key and --etcd-client-ca to the files that etcd uses \
+            as --cert-file, --key-file and --trusted-ca-file";
         Failure::new(Code::BadSettings, format!("cannot serve TLS: {why}"), hint)
     };
     let mut contents = Contents::read(files).map_err(unusable)?;
@@ -155,7 +155,7 @@ pub(super) fn open(
                 sender.send_replace(trust);
                 contents.publish(&checksums);
                 let file = contents.files.certificate.display();
-                tracing::info!(%file, "reloaded the files for TLS");
+                tracing::info!(%file, "reloaded the TLS files");
             }
         }
     });

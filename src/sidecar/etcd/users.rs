@@ -67,17 +67,17 @@ fn login(name: &str, delegation: Option<&Delegation>, password: &[u8]) -> String
 /// Parses an entry into the user's permissions and the path of the password file.
 fn parse(Entry { key, node, .. }: &Entry) -> Result<(Delegation, Option<PathBuf>), String> {
     let Value::Map(fields) = &node.value else {
-        return Err("write {rights: RIGHTS} or {rights: RIGHTS, password_file: FILE}".to_owned());
+        return Err("expected {rights: RIGHTS} or {rights: RIGHTS, password_file: FILE}".to_owned());
     };
     let (mut rights, mut file) = (None, None);
     for field in fields {
         let target = match field.key.as_str() {
             "rights" if rights.is_none() => &mut rights,
             "password_file" if file.is_none() => &mut file,
-            _ => return Err("an entry has only rights and password_file, each once".to_owned()),
+            _ => return Err("only rights and password_file are allowed, once each".to_owned()),
         };
         let Value::Scalar(scalar) = &field.node.value else {
-            return Err(format!("{} must be a text", field.key));
+            return Err(format!("{} must be a string", field.key));
         };
         *target = Some(scalar.text.as_str());
     }
@@ -86,7 +86,7 @@ fn parse(Entry { key, node, .. }: &Entry) -> Result<(Delegation, Option<PathBuf>
 }
 
 fn unusable(file: &Path, why: &dyn std::fmt::Display) -> Failure {
-    let message = format!("cannot use the users in {}: {why}", file.display());
+    let message = format!("cannot load the users from {}: {why}", file.display());
     let hint = "write NAME: {rights: RIGHTS, password_file: FILE} for each user";
     Failure::new(Code::BadSettings, one_line(&message), hint)
 }
@@ -101,8 +101,8 @@ async fn read(file: &Path) -> Result<Entries, Failure> {
     let entries = match parsed.value {
         Value::Map(entries) if entries.len() <= USERS_MAX => entries,
         // Reject an empty file, because it may be in the middle of being rewritten.
-        Value::Null => return Err(unusable(&"it is empty; {} admits nobody")),
-        _ => return Err(unusable(&format!("it is no mapping of at most {USERS_MAX} names"))),
+        Value::Null => return Err(unusable(&"the file is empty; write {} to allow no users")),
+        _ => return Err(unusable(&format!("expected a mapping of at most {USERS_MAX} users"))),
     };
     let mut users = BTreeMap::new();
     for entry in &entries {
@@ -140,7 +140,7 @@ async fn with_passwords(
                     listed.login = known.and_then(|(it, _)| it.login.clone());
                     // Do not log the path. An operator may have put the password itself into
                     // `password_file` by mistake.
-                    fault.get_or_insert(format!("line {line}: its password_file: {why}"));
+                    fault.get_or_insert(format!("line {line}: cannot use password_file: {why}"));
                 }
             }
         }
@@ -167,8 +167,9 @@ impl Users {
 
     async fn keep_reloading(self: Arc<Users>, mut entries: Entries) {
         let Etcd { metrics, stop, .. } = &*self.etcd;
-        let mut of_users = metrics.reloads("users", "the old users stay in force");
-        let mut of_passwords = metrics.reloads("passwords", "that user has no password meanwhile");
+        let mut of_users = metrics.reloads("users", "keeping the previous users");
+        let mut of_passwords =
+            metrics.reloads("passwords", "that user cannot log in by password until this is fixed");
         while stop.run_until_cancelled(tokio::time::sleep(RELOAD_INTERVAL)).await.is_some() {
             of_users(read(&self.file).await.map(|new| entries = new).err().map(|it| it.message));
             let (mut listed, mut fault) = with_passwords(&entries, &self.all.load_full()).await;

@@ -166,7 +166,7 @@ impl Watcher {
                 bytes = 0;
             }
             bytes += if self.plan.fragment { event.encoded_len() } else { 0 };
-            messages.last_mut().expect("one was added").push(event);
+            messages.last_mut().expect("a message was added above").push(event);
         }
         if !messages.is_empty() {
             self.last_message = Instant::now();

@@ -36,14 +36,14 @@ pub(super) fn lines(view: &View, columns: u16) -> Vec<Line<'static>> {
             queue.sort_by_key(|contender| contender.place);
             queue.iter().for_each(|contender| page.contender(contender));
             if queue.is_empty() {
-                page.remark("It is free, or no longer among the locks that the list shows.");
+                page.remark("This lock is free, or no longer among the listed locks.");
             }
         }
         Subject::Lease(id) => match leases.iter().find(|lease| lease.id == *id) {
             Some(lease) => page.lease(lease),
             None => {
                 page.field("lease", id);
-                page.remark("It has ended, or is no longer among the leases that the list shows.");
+                page.remark("This lease is gone, or no longer among the listed leases.");
             }
         },
     }
@@ -106,7 +106,7 @@ impl Page {
         key.lines.iter().for_each(|line| self.text(line));
         if key.shown_bytes < key.bytes {
             let shown = grouped(key.shown_bytes as u64);
-            self.remark(&format!("These are the first {shown} bytes; paxos get prints all."));
+            self.remark(&format!("Showing the first {shown} bytes; paxos get prints them all."));
         }
     }
 
@@ -133,6 +133,6 @@ impl Page {
             let user = holder.user.as_ref().map(|user| format!(" to {user}")).unwrap_or_default();
             self.field("granted", &format!("{} ago{user}", age(seconds)));
         }
-        holder.note.iter().for_each(|note| self.field("who says", note));
+        holder.note.iter().for_each(|note| self.field("note", note));
     }
 }

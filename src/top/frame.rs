@@ -35,17 +35,17 @@ const HELP: &str = "\
 ↑ ↓ PgUp PgDn      select a row, or scroll; also Home and End
 Enter, Esc         open the selected key, lock or lease; go back
 s, r               sort by the next column; reverse the order
-f, Space           freeze the view, or continue
-/                  type a prefix for keys and locks
-Ctrl-L             draw the screen again
+f, Space           freeze or unfreeze the view
+/                  filter keys and locks by prefix
+Ctrl-L             redraw the screen
 q, Ctrl-C          quit
 
-margin   nodes that may still fail without losing the quorum
-LAG      slots of the log that the member is behind
-RTT      round trip from the leader
-SYNC     mean time of a sync of the member's log
-CERT     time until its first certificate expires
-p99      time within which the nodes answered 99 % of the requests
+margin   how many more nodes can fail without losing the quorum
+LAG      how many log slots the member is behind
+RTT      round-trip time from the leader
+SYNC     mean time to sync the member's log to disk
+CERT     time until the member's next certificate expiry
+p99      99th percentile of request latency, measured on the nodes
 The first N contenders of a semaphore all hold it.";
 
 /// Draws the whole frame, and clamps the view's scroll positions to the content.
@@ -143,7 +143,7 @@ fn health_line(view: &View) -> Line<'static> {
     if let Some(failure) = &view.failure {
         let (since, why) = (time_of_day(view.refreshed_at), one_line(&failure.message));
         return Line::from(vec![
-            label("NO ANSWER", Color::Red),
+            label("NO RESPONSE", Color::Red),
             format!(" since {since}: {why}").into(),
         ]);
     }

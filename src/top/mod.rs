@@ -122,11 +122,11 @@ async fn event_loop<S: Screen>(
         (painter, view) = same;
         tokio::select! {
             () = &mut next => {
-                match next.as_mut().take_output().expect("it is done") {
+                match next.as_mut().take_output().expect("the future has completed") {
                     // The client's SSH key was rejected, for example after a revocation. Do not
                     // retry.
                     Err(failure) if failure.code == Code::Denied => {
-                        let what = "your key is no longer accepted, as after a revocation";
+                        let what = "your key is no longer accepted and may have been revoked";
                         let message = format!("{what}: {}", failure.message);
                         return Err(Failure { message, ..failure });
                     }
@@ -200,5 +200,5 @@ pub(crate) async fn json(source: &impl Source, query: &TopQuery) -> Result<Strin
         report: Report,
     }
     let output = JsonOutput { ok: true, report: source.report(query).await? };
-    Ok(serde_json::to_string(&output).expect("strings and numbers into memory cannot fail") + "\n")
+    Ok(serde_json::to_string(&output).expect("a report always serializes") + "\n")
 }

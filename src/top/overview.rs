@@ -75,8 +75,11 @@ fn problems(report: &Report, width: u16) -> Vec<Line<'static>> {
     }
     let expiries = report.samples().filter_map(|it| Some((certificate(it)?, &it.status.node)));
     if let Some((seconds, node)) = expiries.min().filter(|it| it.0 < CERTIFICATE_WARNING_SECONDS) {
-        let when =
-            if seconds > 0 { format!("ends in {}", expiry_text(seconds)) } else { "ended".into() };
+        let when = if seconds > 0 {
+            format!("expires in {}", expiry_text(seconds))
+        } else {
+            "has expired".into()
+        };
         rows.push(("cert", format!("a certificate of {node} {when}: paxos-ctl keys renew")));
     }
     rows.iter().flat_map(|(label, text)| wrapped(label, &one_line(text), width.into())).collect()
@@ -229,7 +232,7 @@ fn draw_graphs(view: &View, area: Rect, buffer: &mut Buffer) {
             continue;
         }
         let below = match failing.take() {
-            Some(rate) => format!(" {} fail ", count(rate.ceil())).not_dim().red().bold(),
+            Some(rate) => format!(" {} failed ", count(rate.ceil())).not_dim().red().bold(),
             None => most.map_or_else(String::new, |most| format!(" max {} ", text(most))).into(),
         };
         let block = Block::bordered().border_style(Style::new().dim());
@@ -250,7 +253,7 @@ fn store_line(report: &Report) -> Line<'static> {
     let Some((store, status)) =
         stores.max_by(|a, b| used_fraction(a.0).total_cmp(&used_fraction(b.0)))
     else {
-        return Line::raw("store: no node with a store answers");
+        return Line::raw("store: no learner is responding");
     };
     let filled = ((used_fraction(store) * BAR_COLUMNS as f64).ceil() as usize).min(BAR_COLUMNS);
     let revision = status.revision.map(|revision| format!("  revision {}", grouped(revision)));

@@ -18,8 +18,8 @@ use ratatui::widgets::{Paragraph, Widget};
 use std::cmp::Reverse;
 
 const LEGEND: [&str; 2] = [
-    "Phase 1 elects a leader: it sends Prepare, and a quorum answers Promise.",
-    "Phase 2 chooses slots: it sends Accept, and a quorum answers Accepted.",
+    "Phase 1 elects a leader: a node sends Prepare, and a quorum returns Promise.",
+    "Phase 2 chooses slots: the leader sends Accept, and a quorum returns Accepted.",
 ];
 
 /// Splits `area` into a header of `lines` rows and a body.

@@ -194,7 +194,7 @@ fn an_opened_key_is_asked_for_and_shown_whole() {
     let mut view = with_lists(view(), "web");
     view.press_all(b"3j\r");
     assert_eq!(view.query.key.as_deref(), Some(&b"services/web/2"[..]));
-    assert!(shown(&mut view, (80, 24)).contains(&"web".repeat(16)), "at once, from the list");
+    assert!(shown(&mut view, (80, 24)).contains(&"web".repeat(16)), "shown from the cached list");
     view.report.key = Some(KeyDetail {
         changes: vec![PastChange {
             revision: 812,
@@ -256,7 +256,7 @@ fn old_data_is_never_shown_as_healthy() {
     let mut view = view();
     view.update(Err(Failure::new(Code::NoQuorum, "node1: refused", "start it")));
     let frame = shown(&mut view, (80, 24));
-    assert!(frame.contains("NO ANSWER  since 12:00:10: node1: refused"), "{frame}");
+    assert!(frame.contains("NO RESPONSE  since 12:00:10: node1: refused"), "{frame}");
     assert!(!frame.contains("HEALTHY"), "{frame}");
 }
 
@@ -269,7 +269,7 @@ fn a_frozen_view_keeps_its_data_and_shows_that_answers_stop() {
     assert!(before.contains("FROZEN") && before == shown(&mut view, (80, 24)));
     view.update(Err(Failure::new(Code::NoQuorum, "connection refused", "start it")));
     let frame = shown(&mut view, (80, 24));
-    assert!(frame.contains("NO ANSWER  since 12:00:11"), "{frame}");
+    assert!(frame.contains("NO RESPONSE  since 12:00:11"), "{frame}");
     view.update(Ok(report(12)));
     assert_eq!(before, shown(&mut view, (80, 24)));
 }

@@ -14,9 +14,10 @@ use super::credentials::{self, Credentials};
 use super::delegate::Delegate;
 use super::floor::Floor;
 use super::metrics::Metrics;
+use super::node_query::query_node;
 use crate::client::Client;
 use crate::client::command::Command;
-use crate::client::endpoint::{AskError, ChannelEvent};
+use crate::client::endpoint::AskError;
 use crate::client::group::ConnectionGroup;
 use crate::client::members::Member;
 use crate::client::ssh_config::Node;
@@ -32,8 +33,6 @@ use crate::wire::show::probe::{Check, Probe, ProbeReport};
 use crate::wire::words::line::ParsedCommand;
 use crate::wire::words::request::{Format, Verb};
 use arc_swap::ArcSwap;
-use bytes::{Bytes, BytesMut};
-use serde_json::Value;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,6 +41,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
+pub use super::node_query::Told;
+pub(crate) use super::node_query::{command_failure, query_json};
 #[doc(hidden)]
 pub use crate::released::sidecar_calls::cluster::*;
 
@@ -64,10 +65,6 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum backoff before rejected credentials are retried. They are retried even if the files
 /// have not changed, because the nodes may not have loaded the signing CA yet.
 const REFUSED_WAIT_MAX: Duration = Duration::from_secs(60);
-
-/// The size limit for a node's response to a cluster query. It is large enough for `members` with
-/// thousands of nodes.
-const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// The maximum number of cluster queries (such as `status`) that run concurrently for clients. Each
 /// query uses one of the 32 SSH sessions that a node allows per connection. If the sessions ran
@@ -515,93 +512,6 @@ impl Cluster {
         }
         state.has_connected |= result.is_ok();
         state.trouble = trouble;
-    }
-}
-
-/// A node's JSON response.
-pub struct Told {
-    /// The response exactly as the node sent it.
-    pub text: Bytes,
-    /// The parsed response.
-    pub json: Value,
-}
-
-/// Runs a command on a node. The command must take no input and have a short response. If the node
-/// reports that it has no quorum, later requests go to another node.
-///
-/// # Errors
-/// The node's error, or `no_quorum` or `denied` if no node responds.
-async fn query_node(client: &Client, verb: Verb, timeout: Duration) -> Result<Told, Failure> {
-    query_json(
-        client,
-        &ParsedCommand { verb, timeout, format: Some(Format::Json) }.to_line(),
-        timeout,
-    )
-    .await
-}
-
-/// Runs a command line on a node and parses the response. The command line must request JSON
-/// output.
-pub(crate) async fn query_json(
-    client: &Client,
-    line: &[u8],
-    timeout: Duration,
-) -> Result<Told, Failure> {
-    let call = async {
-        let mut command = client.command(line, timeout).await.map_err(command_failure)?;
-        let reply = read_response(&mut command).await?;
-        if reply.json["health"] == "no_quorum" {
-            client.fail_over_from(&command);
-        }
-        Ok::<Told, Failure>(reply)
-    };
-    let late = |_| no_response("timed out");
-    let reply = tokio::time::timeout(timeout, call).await.map_err(late)??;
-    match reply.json.get("error") {
-        None => Ok(reply),
-        Some(error) => Err(serde_json::from_value(error.clone())
-            .unwrap_or_else(|_| no_response("unknown error type"))),
-    }
-}
-
-async fn read_response(command: &mut Command) -> Result<Told, Failure> {
-    let mut text = BytesMut::new();
-    loop {
-        match command.channel.next().await {
-            ChannelEvent::Stdout(bytes) if text.len() + bytes.len() <= RESPONSE_BYTES_MAX => {
-                text.extend_from_slice(&bytes);
-            }
-            ChannelEvent::Stdout(_) => return Err(no_response("the response is too large")),
-            ChannelEvent::Stderr(_) => {}
-            ChannelEvent::Exit(_) => break,
-            ChannelEvent::Closed(reason) => return Err(no_response(&reason)),
-        }
-    }
-    let json =
-        serde_json::from_slice(&text).map_err(|_| no_response("the response is not valid JSON"))?;
-    Ok(Told { text: text.freeze(), json })
-}
-
-fn no_response(reason: &str) -> Failure {
-    let message = format!("cannot query the node: {reason}");
-    Failure::new(Code::NoQuorum, message, "try again")
-}
-
-/// Builds the error for a command that no node accepted.
-pub(crate) fn command_failure(error: AskError) -> Failure {
-    match error {
-        AskError::Denied(reason) => Failure::new(
-            Code::Denied,
-            format!("no node accepts the sidecar's key: {reason}"),
-            "\"paxos-ctl keys diagnose KEYFILE\" explains why; put a new certificate into the \
-             sidecar's Secret",
-        ),
-        AskError::Unsendable(reason) => Failure::usage(reason, "use a shorter command"),
-        AskError::Unreachable(reason) | AskError::Broken(reason) => Failure::new(
-            Code::NoQuorum,
-            format!("no node can be reached: {reason}"),
-            "check that the nodes are running and reachable from this machine",
-        ),
     }
 }
 

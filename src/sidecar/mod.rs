@@ -39,6 +39,7 @@ mod keys;
 mod limiter;
 mod lists;
 pub mod metrics;
+mod node_query;
 mod pages;
 mod routes;
 pub mod settings;

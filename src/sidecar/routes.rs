@@ -18,13 +18,15 @@ use crate::wire::words::recipe::{Recipe, RequestOrRecipe};
 use bytes::Bytes;
 use std::time::Duration;
 
+type Parser = fn(Parts<'_>) -> Result<Routed, Failure>;
+
 /// An HTTP method and path, and the function that parses its requests.
 pub(super) struct Route {
     pub(super) method: &'static str,
     path: &'static str,
     /// Whether a slash and a key follow the path.
     has_key: bool,
-    pub(super) read: fn(Parts<'_>) -> Result<Routed, Failure>,
+    pub(super) read: Parser,
 }
 
 impl Route {
@@ -62,9 +64,7 @@ const LEASES: &str = "/v1/lease";
 /// Returns the routes for a command. The match is exhaustive, so a new command does not compile
 /// until its routes are defined.
 fn routes_of(kind: Kind) -> Vec<Route> {
-    use Source::{Body, Literal, Parameter, Path, Prefix};
-    let at = |method, path, read| Route { method, path, has_key: false, read };
-    let under = |method, path, read| Route { method, path, has_key: true, read };
+    use Source::{Body, Parameter, Path, Prefix};
     match kind {
         Kind::Put => vec![under("PUT", KEYS, |parts| read_put(parts).map(Routed::Call))],
         Kind::Get => vec![under("GET", KEYS, |parts| read_get(parts).map(Routed::Call))],
@@ -95,15 +95,7 @@ fn routes_of(kind: Kind) -> Vec<Route> {
         // `undo` has no route. It is meant for interactive use, and collecting the changes to
         // revert could use up the sidecar's memory.
         Kind::Undo => Vec::new(),
-        Kind::Lease => vec![
-            at("POST", LEASES, |parts| {
-                parse_as(Kind::Lease, &[Literal("grant"), Parameter("ttl")], &[], GRANT, parts)
-            }),
-            at("GET", LEASES, |parts| lease(&[Literal("list")], parts)),
-            under("GET", LEASES, |parts| lease(&[Literal("show"), Path], parts)),
-            under("PUT", LEASES, |parts| lease(&[Literal("renew"), Path], parts)),
-            under("DELETE", LEASES, |parts| lease(&[Literal("revoke"), Path], parts)),
-        ],
+        Kind::Lease => lease_routes(),
         Kind::Compact => vec![at("POST", "/v1/compact", |parts| {
             parse_as(Kind::Compact, &[Parameter("revision")], &[], &[], parts)
         })],
@@ -132,6 +124,29 @@ fn routes_of(kind: Kind) -> Vec<Route> {
             parse_as(Kind::Import, &[], &[], &["with_leased"], parts)
         })],
     }
+}
+
+fn lease_routes() -> Vec<Route> {
+    use Source::{Literal, Parameter, Path};
+    vec![
+        at("POST", LEASES, |parts| {
+            parse_as(Kind::Lease, &[Literal("grant"), Parameter("ttl")], &[], GRANT, parts)
+        }),
+        at("GET", LEASES, |parts| lease(&[Literal("list")], parts)),
+        under("GET", LEASES, |parts| lease(&[Literal("show"), Path], parts)),
+        under("PUT", LEASES, |parts| lease(&[Literal("renew"), Path], parts)),
+        under("DELETE", LEASES, |parts| lease(&[Literal("revoke"), Path], parts)),
+    ]
+}
+
+/// Returns a route that matches exactly `path`.
+fn at(method: &'static str, path: &'static str, read: Parser) -> Route {
+    Route { method, path, has_key: false, read }
+}
+
+/// Returns a route that matches `path` followed by a slash and a key.
+fn under(method: &'static str, path: &'static str, read: Parser) -> Route {
+    Route { method, path, has_key: true, read }
 }
 
 /// Returns the routes that match `path` (one per method), and the decoded key from the path.

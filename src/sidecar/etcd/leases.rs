@@ -95,7 +95,10 @@ impl Etcd {
             let may_read = is_open && has_capacity && renewing.len() < RENEWALS_MAX;
             tokio::select! {
                 Some(renewed) = renewing.next() => sink.send(&renewed?)?,
-                next = async { sink.account.wait_for_capacity().await; input.next().await }, if may_read => {
+                next = async {
+                    sink.account.wait_for_capacity().await;
+                    input.next().await
+                }, if may_read => {
                     let Some(lease) = next? else {
                         is_open = false;
                         continue;

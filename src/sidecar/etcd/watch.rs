@@ -111,8 +111,13 @@ pub(super) async fn serve(
                 }
             }
             () = sink.account.wait_for_capacity(), if may_retry => stream.retry(),
-            _ = timer.tick(), if matches!(stream.progress, Progress::Requested) => stream.pick_target(),
-            next = async { sink.account.wait_for_capacity().await; input.next().await }, if is_open => {
+            _ = timer.tick(), if matches!(stream.progress, Progress::Requested) => {
+                stream.pick_target();
+            }
+            next = async {
+                sink.account.wait_for_capacity().await;
+                input.next().await
+            }, if is_open => {
                 match next? {
                     Some(request) => Box::pin(stream.request(request, input)).await?,
                     // The client has closed its sending side, but its watches continue. A JSON

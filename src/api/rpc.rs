@@ -361,16 +361,14 @@ impl<B: Backend> Calls<B> {
             self.enter(Call { id, bytes, name, writes, started, overdue, role, size }, has_more);
         if is_poll && self.lock().polls > POLLS_MAX {
             let message = format!("this connection already has {POLLS_MAX} watches");
-            return self
-                .end(ticket, Err(Failure::new(Code::Busy, message, "use another connection")));
+            return self.end(ticket, Err(Failure::new(Code::Busy, message, "add a connection")));
         }
         if let Err(failure) = admitted {
             return self.end(ticket, Err(failure));
         }
         if frame.waited > timeout && !is_poll {
-            let message = "the request timed out waiting for earlier requests on its connection";
-            let hint =
-                "nothing was changed; send fewer requests at a time, and read their responses";
+            let message = "timed out waiting for earlier requests on this connection";
+            let hint = "nothing was changed; send fewer at a time, and read the responses";
             self.access.caller().activity().refused(Resource::Buffers);
             return self.end(ticket, Err(Failure::new(Code::Busy, message, hint)));
         }

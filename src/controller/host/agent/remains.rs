@@ -27,7 +27,7 @@ pub(crate) const SURVEY_VERSION: &str = "survey-version";
 
 /// The time limit for reading a log. A node also reads its log at startup, so this equals the
 /// startup time that a node is allowed in a Kubernetes pod.
-const READ_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// How long to wait for the child process to exit after killing it. A hung disk can delay the exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);

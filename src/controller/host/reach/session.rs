@@ -8,13 +8,14 @@ use super::bootstrap::{Bootstrap, LoginError, unreadable};
 use super::connect_error::ConnectError;
 use super::login::Login;
 use super::remote_process::{Destination, RemoteProcess};
+use crate::controller::host::agent::remains::READ_TIMEOUT;
 use crate::controller::host::error::HostError;
 use crate::controller::host::executable::binary_info;
 use crate::controller::host::protocol::{AGENT, Answer, Call, Hello, PROTOCOL, Reply};
 use crate::controller::host::sidecar::call::Task;
 use crate::controller::host::wait::poll_until;
 use crate::controller::host::watch::Watched;
-use crate::controller::host::{Layout, NodePaths, system};
+use crate::controller::host::{Layout, NodePaths, names, system};
 use crate::wire::agent_frame::read_frame;
 use rand::RngExt;
 use std::io;
@@ -30,6 +31,10 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// key revocation makes these calls on every host, and one hung host must not delay the revocation
 /// for long.
 const QUICK_CALL_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The timeout for calls that read a node's whole write-ahead log. It is longer than the agent's
+/// own limit, so that the agent can still report that it timed out.
+const SURVEY_TIMEOUT: Duration = READ_TIMEOUT.saturating_add(CALL_TIMEOUT);
 
 /// How long to retry a login that the sshd rejected because too many logins were in progress.
 const LOGIN_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -164,19 +169,7 @@ impl Session {
         call: &Call,
     ) -> Result<Option<Reply>, HostError> {
         let Some(Session::Agent(agent)) = session else { return Ok(None) };
-        let limit = match call {
-            Call::Find { .. }
-            | Call::Acquire(..)
-            | Call::Renew(_)
-            | Call::Release(_)
-            | Call::Reload(_)
-            | Call::Status(_) => QUICK_CALL_TIMEOUT,
-            Call::Sidecar(call) if matches!(call.action, Task::Look(_)) => QUICK_CALL_TIMEOUT,
-            // Restarting a sidecar takes longer: it must stop, be started by systemd, and connect
-            // to a node.
-            Call::Sidecar(_) => 2 * CALL_TIMEOUT,
-            _ => CALL_TIMEOUT,
-        };
+        let limit = timeout_for(call);
         let resolved = agent.home.as_deref().and_then(|home| call.resolved(home));
         let response: io::Result<Answer> = agent.exchange(resolved.as_ref().unwrap_or(call), limit);
         let (ref paths, what) = call.subject();
@@ -188,6 +181,28 @@ impl Session {
                 Err(error)
             }
         }
+    }
+}
+
+/// Returns how long to wait for the agent's response to `call`.
+fn timeout_for(call: &Call) -> Duration {
+    match call {
+        Call::Survey(_) => SURVEY_TIMEOUT,
+        // The cluster version is not a real file. The agent reads the node's log to find it.
+        Call::Find { files, .. } if files.iter().any(|name| name == names::CLUSTER_VERSION) => {
+            SURVEY_TIMEOUT
+        }
+        Call::Find { .. }
+        | Call::Acquire(..)
+        | Call::Renew(_)
+        | Call::Release(_)
+        | Call::Reload(_)
+        | Call::Status(_) => QUICK_CALL_TIMEOUT,
+        Call::Sidecar(call) if matches!(call.action, Task::Look(_)) => QUICK_CALL_TIMEOUT,
+        // Restarting a sidecar takes longer: it must stop, be started by systemd, and connect
+        // to a node.
+        Call::Sidecar(_) => 2 * CALL_TIMEOUT,
+        _ => CALL_TIMEOUT,
     }
 }
 
@@ -230,5 +245,23 @@ fn greet(
         // The agent may just be slow, so a timeout must not be treated as a missing binary.
         Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(agent.explain(&error)),
         Err(error) => Ok(Err(agent.explain(&error))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_that_read_the_log_wait_longer_than_the_agent() {
+        let paths = NodePaths::in_test(Path::new("/d"));
+        let find = |name: &str| Call::Find {
+            paths: paths.clone(),
+            executable: None,
+            files: vec![name.to_owned()],
+        };
+        assert!(timeout_for(&Call::Survey(paths.clone())) > READ_TIMEOUT);
+        assert!(timeout_for(&find(names::CLUSTER_VERSION)) > READ_TIMEOUT);
+        assert_eq!(timeout_for(&find(names::SETTINGS)), QUICK_CALL_TIMEOUT);
     }
 }

@@ -103,8 +103,8 @@ impl Checker {
         if let Some((path, at)) =
             given.as_ref().filter(|(path, _)| !has_home && path.starts_with("~"))
         {
-            let wanted =
-                "an absolute path where root installs, whose account for nodes has no home";
+            let wanted = "an absolute path for a system-wide installation, because the node's \
+                account has no home directory";
             self.invalid(at.clone(), "paxos_data_dir", path.display().to_string(), wanted);
         }
         let (data_dir, directory_at) = match given {
@@ -133,8 +133,8 @@ impl Checker {
                 Plugin::Kubectl
             }
             _ => {
-                let wanted = "local, ssh, paramiko, smart or kubernetes.core.kubectl; nodes are \
-                              reached in no other way";
+                let wanted = "local, ssh, paramiko, smart or kubernetes.core.kubectl; other \
+                    connection plugins are not supported";
                 self.invalid(at, name, scalar.text, wanted);
                 Plugin::Ssh(SSH_NAMES)
             }
@@ -146,7 +146,7 @@ impl Checker {
     fn host_address(&mut self, host: &Host, name_count: usize) -> Option<(String, FileLine)> {
         let (address, at) = self.text_option(host, &HOST[..name_count])?;
         if address.chars().any(|c| c.is_whitespace() || c.is_control()) {
-            self.invalid(at, HOST[0], address, "a host name or an address, without blanks");
+            self.invalid(at, HOST[0], address, "a host name or an address, without spaces");
             return None;
         }
         Some((address, at))
@@ -183,7 +183,7 @@ impl Checker {
             match shell_words::split(&text) {
                 Ok(split) => args.extend(split),
                 Err(_unbalanced) => {
-                    let wanted = "words as in a shell, with balanced quotes";
+                    let wanted = "shell arguments with balanced quotes";
                     self.invalid(at, name, text, wanted);
                 }
             }
@@ -206,13 +206,13 @@ impl Checker {
         if let Some(OptionValue { name, scalar, at }) = self.option(host, &BECOME_METHOD)
             && !["sudo", "ansible.builtin.sudo", "ansible.legacy.sudo"].contains(&&*scalar.text)
         {
-            let wanted = "sudo; no other way to become root is known here";
+            let wanted = "sudo; other methods are not supported";
             self.invalid(at, name, scalar.text, wanted);
         }
         if let Some(OptionValue { name, scalar, at }) = self.option(host, &BECOME_USER)
             && scalar.text != "root"
         {
-            self.invalid(at, name, scalar.text, "root; nodes get an account of their own");
+            self.invalid(at, name, scalar.text, "root; nodes run under a dedicated account");
         }
         true
     }
@@ -279,7 +279,7 @@ mod tests {
             (", ansible_ssh_port: 0", "ansible_ssh_port is \"0\", but must be a port"),
             (", ansible_ssh_common_args: \"-J 'a\"", "with balanced quotes"),
             (", ansible_host: [a]", "ansible_host is \"a list\", but must be a single value"),
-            (", ansible_host: a b", "without blanks"),
+            (", ansible_host: a b", "without spaces"),
             (", ansible_user: no", "so write it in quotes"),
             (", paxos_data_dir: ~/", "an absolute path"),
             (", paxos_data_dir: ~/../data", "an absolute path"),

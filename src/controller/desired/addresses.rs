@@ -39,8 +39,8 @@ impl Checker {
         let is_ip = ip.parse::<std::net::IpAddr>().is_ok();
         if bare.is_empty() || (!is_ip && bare.contains([':', ' ', '/', '@'])) {
             let wanted = match variable {
-                "paxos_address" => "a host name or an IP address; the port goes into paxos_port",
-                _ => "a host name or an IP address; the port goes into ansible_port",
+                "paxos_address" => "a host name or an IP address; set the port with paxos_port",
+                _ => "a host name or an IP address; set the port with ansible_port",
             };
             self.invalid(at.clone(), variable, address, wanted);
         }
@@ -111,7 +111,7 @@ impl Checker {
         let address = port.map(|port| host_port("127.0.0.1", port));
         let address = address.or_else(|| listen_address(&text, HTTP_PORT));
         if address.is_none() {
-            let wanted = "IP:PORT, a port of 127.0.0.1, or off";
+            let wanted = "IP:PORT, a port on 127.0.0.1, or off";
             self.warn(at, Fault::NoEffect { variable: "paxos_http", value: text, wanted });
         }
         address
@@ -138,7 +138,7 @@ mod tests {
                 "all:\n  vars: {{paxos_cluster: c}}\n  hosts:\n    n1:\n      paxos_id: 1\n      \
                  paxos_http: {value}\n"
             );
-            Topology::of(&text).expect("it is in order")
+            Topology::of(&text).expect("the inventory is valid")
         };
         for (value, expected) in [
             ("0.0.0.0:80", Some("0.0.0.0:80")),
@@ -153,8 +153,8 @@ mod tests {
             assert_eq!(topology.nodes[0].http.as_deref(), expected, "{value}");
             assert_eq!(topology.warnings.len(), usize::from(expected.is_none()), "{value}");
         }
-        let note = "i.yaml:6: paxos_http is \"db1:7023\", which has no effect; write IP:PORT, a \
-                    port of 127.0.0.1, or off";
+        let note = "i.yaml:6: paxos_http is \"db1:7023\", which has no effect; use IP:PORT, a \
+            port on 127.0.0.1, or off";
         assert_eq!(read("db1:7023").warnings, [note]);
     }
 }

@@ -112,7 +112,7 @@ impl Checker {
         for (_, other) in
             DEPENDENCIES.into_iter().filter(|(one, other)| has(one) && !is_met(*other))
         {
-            self.missing(host, other, "another variable of its etcd port needs this one");
+            self.missing(host, other, "another of the host's etcd variables requires it");
         }
         let mut port = EtcdPort::default();
         for variable in [CERT, KEY, CLIENT_CA, CLIENT_CRL] {
@@ -137,7 +137,7 @@ impl Checker {
         port.users = host.variables.get(USERS).map(|setting| self.sidecar_users(setting));
         let is_for_all = |it: &Listen| it.is_external() && it.is_tls && !has(CLIENT_CA);
         if is_open && (has(USERS) || port.ports.iter().any(is_for_all)) {
-            let wanted = "left out: users, and clients on other hosts, need a proof";
+            let wanted = "unset, because etcd users and remote clients must authenticate";
             self.parsed(host, ETCD_AUTH, wanted, |_text| None::<()>);
         }
         port
@@ -166,17 +166,18 @@ impl Checker {
             self.parsed(
                 host,
                 variable,
-                "left out beside paxos_sidecar_etcd_listen",
+                "unset when paxos_sidecar_etcd_listen is set",
                 |_| None::<()>,
             );
         }
         port.ports = Listen::list(&text, is_tls).unwrap_or_default();
         if port.ports.is_empty() || port.ports.iter().any(|it| it.address.port() < PORT_MIN) {
-            let wanted = "up to 8 URLs such as https://10.0.0.1:2379, with ports from 1024 on, \
-                          none of which includes another";
+            let wanted = "up to 8 non-overlapping URLs such as https://10.0.0.1:2379, with ports \
+                of 1024 or higher";
             self.invalid(at, LISTEN, text, wanted);
         } else if port.ports.iter().any(|it| it.is_tls) != is_tls {
-            let wanted = "with an https:// URL if, and only if, paxos_sidecar_etcd_cert is set";
+            let wanted = "a list that has an https:// URL if paxos_sidecar_etcd_cert is set, and \
+                none otherwise";
             self.invalid(at, LISTEN, text, wanted);
         }
         port.listen = Some(Vec::from_iter(port.ports.iter().map(Listen::to_string)).join(","));
@@ -185,13 +186,16 @@ impl Checker {
     fn trusted_networks(&mut self, host: &Host, ports: &[Listen]) -> Option<String> {
         let Some((text, at)) = self.list_variable(host, TRUST_NETWORK) else {
             if ports.iter().any(|it| it.is_external() && !it.is_tls) {
-                self.missing(host, TRUST_NETWORK, "name the networks that may use it unencrypted");
+                self.missing(host, TRUST_NETWORK, "list the networks that may connect without TLS");
             }
             return None;
         };
         let wanted = match Networks::parse(&text) {
-            Err(_) => "networks such as 10.0.0.0/24, by their first address, and not all addresses",
-            Ok(_) if ports.iter().all(|it| it.is_tls) => "left out: there is no port without TLS",
+            Err(_) => {
+                "network addresses such as 10.0.0.0/24, with no host bits set and not covering \
+                 all addresses"
+            }
+            Ok(_) if ports.iter().all(|it| it.is_tls) => "unset, because all ports use TLS",
             Ok(_) => return Some(text),
         };
         self.invalid(at, TRUST_NETWORK, text, wanted);
@@ -250,16 +254,17 @@ impl Checker {
             let offer = (spec.rights.clone(), users.map(Vec::from_iter));
             let (other, expected) = first.get_or_insert_with(|| (&host.name, offer.clone()));
             if offer != *expected {
-                let wanted = "on hosts with equal rights and users only: clients move among them";
+                let wanted = "set only on hosts with the same rights and users, because clients \
+                    fail over between them";
                 self.invalid(at, ADVERTISE, format!("{other} and {}", host.name), wanted);
             } else if !spec.etcd.authenticates_clients() && !spec.is_open {
-                let wanted = "set only with users or a client CA at each port, or with \
-                              paxos_sidecar_etcd_auth: none: each host makes its own token";
+                let wanted = "set only with users or a client CA on every port, or with \
+                    paxos_sidecar_etcd_auth: none, because each host generates a different token";
                 self.invalid(at, ADVERTISE, advertised.clone().unwrap_or_default(), wanted);
             } else if urls.len() > MEMBERS_MAX {
                 self.invalid(at, ADVERTISE, format!("on {} hosts", urls.len()), "on at most 64");
             } else if urls.iter().filter(|url| advertised.as_ref() == Some(url)).count() > 1 {
-                let wanted = "another URL for each host";
+                let wanted = "a different URL for each host";
                 self.invalid(at, ADVERTISE, advertised.clone().unwrap_or_default(), wanted);
             }
             spec.etcd.members.clone_from(&urls);

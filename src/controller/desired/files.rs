@@ -103,7 +103,7 @@ fn paths(folder: &Path, name: &str) -> Result<Vec<PathBuf>, Box<Problem>> {
 fn collect(folder: &Path, levels: usize, found: &mut Vec<PathBuf>) -> Result<(), Box<Problem>> {
     let unreadable = |error: std::io::Error| problem(folder, Fault::Unreadable(error.to_string()));
     if levels == 0 {
-        let what = "levels of folders";
+        let what = "levels of nested directories";
         return Err(problem(folder, Fault::Limit { what, max: FOLDER_DEPTH_MAX }));
     }
     let entries: Result<Vec<_>, _> = std::fs::read_dir(folder).map_err(unreadable)?.collect();

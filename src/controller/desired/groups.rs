@@ -458,19 +458,19 @@ all:
     #[test]
     fn problems_have_their_line() {
         let table = [
-            ("all:\n  host: {}\n", 2, "nothing else"),
-            ("all:\n  hosts: {}\n  ansible_user: ops\n", 3, "nothing else"),
+            ("all:\n  host: {}\n", 2, "unexpected key"),
+            ("all:\n  hosts: {}\n  ansible_user: ops\n", 3, "unexpected key"),
             ("all:\n  hosts: [a]\n", 2, "must be a mapping"),
-            ("all:\n  hosts:\n    n[2:1]:\n", 3, "no range"),
+            ("all:\n  hosts:\n    n[2:1]:\n", 3, "invalid host range"),
             ("all:\n  children: {a: {children: {b: {children: {a: }}}}}\n", 2, "descendant"),
             ("- a\n", 1, "must be a mapping"),
             ("all:\n  hosts: {a: b: c}\n", 2, "not YAML"),
-            ("all:\n  hosts: {a: , a: }\n", 2, "\"a\" stands here a second time"),
+            ("all:\n  hosts: {a: , a: }\n", 2, "duplicate key \"a\""),
         ];
         for (text, line, part) in table {
             let (_, problems) = read(&sources(text));
             let first = problems.first().map(|problem| (problem.line, problem.to_string()));
-            let Some((at, message)) = first else { panic!("{text:?} was taken") };
+            let Some((at, message)) = first else { panic!("{text:?} was accepted") };
             assert_eq!((at, message.contains(part)), (line, true), "{text:?}: {message}");
         }
     }

@@ -36,13 +36,13 @@ pub(crate) fn new_inventory(cluster: &str, args: &[String]) -> Result<String, Fa
     let mut seen = BTreeSet::new();
     for arg in args {
         let target = parse(arg).ok_or_else(|| {
-            let hint = "write [USER@]HOST[:PORT], with brackets around an IPv6 address";
-            Failure::usage(format!("{arg:?} is no host"), hint)
+            let hint = "use [USER@]HOST[:PORT], with brackets around an IPv6 address";
+            Failure::usage(format!("{arg:?} is not a valid host"), hint)
         })?;
         let port = target.port.unwrap_or(SSH_PORT);
         if !seen.insert((target.host.to_ascii_lowercase(), port)) {
-            let hint = "one host runs one node of a cluster; name each once";
-            return Err(Failure::usage(format!("{arg:?} is there twice"), hint));
+            let hint = "list each host once; a host runs only one node of a cluster";
+            return Err(Failure::usage(format!("{arg:?} is listed twice"), hint));
         }
         targets.push(target);
     }
@@ -51,8 +51,8 @@ pub(crate) fn new_inventory(cluster: &str, args: &[String]) -> Result<String, Fa
     match Desired::from_sources(&sources, Path::new("/")) {
         Ok(_) => Ok(sources.text),
         Err(error) => {
-            let hint = "name the cluster with --cluster, in lower-case letters and digits, and \
-                        the hosts as ssh knows them";
+            let hint = "give --cluster a name of lower-case letters and digits, and specify the \
+                hosts as you would for ssh";
             Err(Failure::usage(error.to_string(), hint))
         }
     }
@@ -62,7 +62,7 @@ fn write(cluster: &str, targets: &[HostArgument]) -> String {
     let mut text = format!(
         "# Hosts of cluster {cluster}. Next: paxos-ctl plan FILE, then paxos-ctl deploy FILE.\n\
          all:\n  vars:\n    paxos_cluster: {cluster}\n    \
-         # Becomes root there, by sudo without a password, unless the user is root.\n    \
+         # Become root with passwordless sudo, unless the user is root.\n    \
          ansible_become: true\n    \
          paxos_settings:\n      \
          # How far back \"paxos history\" and \"paxos undo\" reach.\n      \
@@ -90,7 +90,7 @@ fn write(cluster: &str, targets: &[HostArgument]) -> String {
         let before = targets[..index].iter().filter(|other| is_at(other, host)).count();
         if let Some(port) = u16::try_from(before).ok().filter(|before| *before > 0) {
             text.push_str(&format!(
-                "      # Nodes at one address need ports of their own. If other hosts cannot\n\
+                "      # Nodes that share an address need unique ports. If other hosts cannot\n\
                  \x20     # reach it, set paxos_address.\n      paxos_port: {}\n",
                 PORT_DEFAULT.saturating_add(port)
             ));
@@ -213,7 +213,7 @@ mod tests {
         ];
         assert_eq!(of.collect::<Vec<_>>(), expected);
         let error = generate(&["db1", "db1:22"]).unwrap_err();
-        assert_eq!(error, "\"db1:22\" is there twice");
+        assert_eq!(error, "\"db1:22\" is listed twice");
     }
 
     #[test]
@@ -232,10 +232,10 @@ mod tests {
             ["", "-oProxyCommand=x", "a b", "a:ssh", "a:0", "@a", "a@", "[::1", "x'y", "a\nb"]
         {
             let error = generate(&[arg]).unwrap_err();
-            assert!(error.ends_with("is no host"), "{arg:?}: {error}");
+            assert!(error.ends_with("is not a valid host"), "{arg:?}: {error}");
         }
         let error = generate(&["db1", "ops@DB1"]).unwrap_err();
-        assert_eq!(error, "\"ops@DB1\" is there twice");
+        assert_eq!(error, "\"ops@DB1\" is listed twice");
         let args = ["db1".to_owned()];
         assert!(new_inventory("No Name", &args).is_err());
     }

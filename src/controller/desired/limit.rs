@@ -40,7 +40,7 @@ impl Topology {
             chosen.retain(|name| matching_term.contains(name) == keeps);
         }
         if chosen.is_empty() {
-            let message = format!("--limit {pattern} leaves no node");
+            let message = format!("--limit {pattern} selects no nodes");
             Err(Failure::new(Code::NotFound, message, "see the inventory for names and groups"))
         } else {
             Ok(chosen)
@@ -61,7 +61,7 @@ impl Topology {
         if found.is_empty() {
             let names = self.nodes.iter().map(|node| node.name.as_str());
             let names = names.collect::<Vec<_>>().join(", ");
-            let message = format!("--limit: \"{part}\" fits no node and no group");
+            let message = format!("--limit: \"{part}\" does not match any node or group");
             Err(Failure::new(Code::NotFound, message, format!("the nodes are {names}")))
         } else {
             Ok(found)

@@ -26,8 +26,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const ACCOUNTS: &str = "paxos_accounts";
 pub(super) const USER_CAS: &str = "paxos_user_cas";
 
-const RIGHTS: &str = "admin, write, read, write:PREFIX, read:PREFIX, compact or backup; several \
-                      with commas between them";
+const RIGHTS: &str = "admin, write, read, write:PREFIX, read:PREFIX, compact or backup, or a \
+    comma-separated list of these";
 
 /// The accounts that an entry of `paxos_accounts` applies to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,8 +86,8 @@ impl Checker {
                 logins.accounts.insert(host.name.clone(), accounts);
             } else if !accounts.is_empty() {
                 self.warnings.push(format!(
-                    "{ACCOUNTS} has no effect for {}: only a node that root installs on a host \
-                     serves its accounts",
+                    "{ACCOUNTS} has no effect for {}: only a node installed by root serves the \
+                     host's accounts",
                     host.name
                 ));
             }
@@ -186,7 +186,12 @@ impl Checker {
             let has_key = |it: &&CaPrincipal| listed.iter().any(|new| new.key == it.key);
             if let Some(other) = all.iter().find(has_key) {
                 let (what, value) = (format!("{USER_CAS}: {}", entry.key), other.ca.clone());
-                self.invalid(at, &what, format!("the key of {value}"), "another key for each name");
+                self.invalid(
+                    at,
+                    &what,
+                    format!("the key of {value}"),
+                    "a different key for each name",
+                );
             }
             all.extend(listed);
         }
@@ -221,8 +226,8 @@ impl Checker {
             let at = (at.0.clone(), *line);
             let is_odd = |c: char| c.is_whitespace() || c.is_control() || "*?".contains(c);
             if principal.is_empty() || principal.contains(is_odd) || is_own_principal(principal) {
-                let wanted = "exact names without blanks or wildcards, and none that begins with \
-                              node:, person: or right:";
+                let wanted = "exact names without spaces or wildcards that do not start with \
+                    node:, person: or right:";
                 self.invalid(at.clone(), &what, principal.clone(), wanted);
             }
             let what = format!("{what}: {principal}");
@@ -246,12 +251,13 @@ impl Checker {
         match (PublicKey::from_openssh(&bare), bare.split(' ').next().unwrap_or_default()) {
             (Ok(key), _) if is_verifiable(&key) => return Some(key),
             (_, kind @ ("ssh-rsa" | "ssh-dss")) => {
-                let wanted = "Ed25519 or ECDSA, for nodes cannot verify other kinds; let these \
-                              people log in at the hosts, and give them rights with paxos_accounts";
+                let wanted = "Ed25519 or ECDSA, because nodes cannot verify other key types; \
+                    instead, let these users log in to the hosts, and grant them permissions with \
+                    paxos_accounts";
                 self.invalid(at, what, kind.to_owned(), wanted);
             }
             _ => {
-                let wanted = "the one line of the CA's .pub file, of the kind Ed25519 or ECDSA";
+                let wanted = "the line from the CA's .pub file, with an Ed25519 or ECDSA key";
                 self.invalid(at, what, "something else".to_owned(), wanted);
             }
         }

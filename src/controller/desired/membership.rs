@@ -113,7 +113,7 @@ impl GroupHierarchy {
             parents.remove(name);
             let depth = order.depth(name);
             if depth > GROUP_DEPTH_MAX {
-                let what = "levels of groups in groups";
+                let what = "levels of nested groups";
                 return Err((name.to_owned(), Fault::Limit { what, max: GROUP_DEPTH_MAX }));
             }
             let mut above = order.ancestors.get(name).cloned().unwrap_or_default();

@@ -426,18 +426,19 @@ impl Checker {
 
     fn id(&mut self, host: &Host) -> Option<(u64, FileLine)> {
         if !host.variables.contains_key("paxos_id") {
-            let hint = "give each host a number of its own that never changes and is never reused";
+            let hint = "give each host a unique number that never changes and is never reused";
             self.missing(host, "paxos_id", hint);
             return None;
         }
-        self.number(host, "paxos_id", 1..=u64::MAX, "a whole number from 1 on")
+        self.number(host, "paxos_id", 1..=u64::MAX, "a whole number, 1 or higher")
     }
 
     /// Reports a missing variable. Also lists any encrypted files that were skipped, because they
     /// may define it.
     fn missing(&mut self, host: &Host, variable: &'static str, hint: &'static str) {
         let hint = if host.is_group {
-            "Ansible gives its variables to the group with the same name; rename one"
+            "Ansible assigns the host's variables to the group with the same name; rename the \
+             host or the group"
         } else {
             hint
         };

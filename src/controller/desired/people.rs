@@ -72,7 +72,8 @@ impl Checker {
             let key = person.bare_key();
             match holders.get(&key) {
                 Some(other) => {
-                    let wanted = "another key for each name: rights are found by the key";
+                    let wanted =
+                        "a different key for each name, because permissions are looked up by key";
                     let value = format!("the key of {other}");
                     let variable = format!("{PEOPLE}: {}", person.name);
                     self.invalid((file.clone(), entry.line), &variable, value, wanted);
@@ -160,7 +161,7 @@ impl PlainKey {
     pub(crate) fn line(&self) -> Result<String, String> {
         let PlainKey { name, rights, key } = self;
         if name.contains(char::is_whitespace) {
-            return Err(format!("{name:?} is no name; use letters, digits and . _ @ + -"));
+            return Err(format!("invalid name {name:?}; use letters, digits and . _ @ + -"));
         }
         // Remove whitespace from the permissions, because the file uses spaces to separate fields.
         let rights: String = rights.split_whitespace().collect();
@@ -170,7 +171,7 @@ impl PlainKey {
                 listed.check_algorithm().map_err(|error| error.to_string())?;
                 Ok(line)
             }
-            _ => Err("it has no name, or a line break in it".to_owned()),
+            _ => Err("the entry has no name or contains a line break".to_owned()),
         }
     }
 
@@ -180,7 +181,7 @@ impl PlainKey {
     /// The same as for [`PlainKey::line`].
     pub(crate) fn listed(&self) -> Result<ListedKey, String> {
         let listed = ListedKey::parse(&self.line()?)?;
-        listed.ok_or_else(|| "it has no name".to_owned())
+        listed.ok_or_else(|| "the entry has no name".to_owned())
     }
 }
 

@@ -43,7 +43,7 @@ const IN_KUBECONFIG: [&str; 17] = [
     "ansible_kubectl_validate_certs",
 ];
 
-const NAME_WANTED: &str = "a name of Kubernetes: lower-case letters, digits and \"-\"";
+const NAME_WANTED: &str = "a Kubernetes name: lower-case letters, digits and \"-\"";
 
 impl Checker {
     /// Reads the pod settings of a host. `address` is the value of `ansible_host`, which Ansible
@@ -126,7 +126,7 @@ mod tests {
             (", ansible_kubectl_namespace: a/b", "ansible_kubectl_namespace is \"a/b\""),
             (", ansible_kubectl_container: A", "ansible_kubectl_container is \"A\""),
             (", ansible_kubectl_token: secret", "ansible_kubectl_token has no effect here"),
-            (", ansible_kubectl_server: 'https://x'", "name it with ansible_kubectl_kubeconfig"),
+            (", ansible_kubectl_server: 'https://x'", "set ansible_kubectl_kubeconfig"),
             (", paxos_data_dir: ~/data", "an absolute path"),
         ] {
             let error = node(variables).unwrap_err();

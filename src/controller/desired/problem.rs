@@ -30,38 +30,40 @@ impl fmt::Display for Problem {
 
 /// The kinds of mistake in an inventory.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[expect(missing_docs, reason = "the text of each error says what its fields are")]
+#[expect(missing_docs, reason = "each error message explains its fields")]
 pub enum Fault {
     /// The file cannot be read.
-    #[error("cannot read it: {0}; give the path of an inventory file")]
+    #[error("cannot read the file: {0}; give the path of an inventory file")]
     Unreadable(String),
     /// The file is not valid YAML, or exceeds a limit.
     #[error(transparent)]
     Yaml(#[from] YamlFault),
     /// A mapping has a duplicate key.
-    #[error("\"{0}\" stands here a second time; remove one")]
+    #[error("duplicate key \"{0}\"; remove one")]
     Twice(String),
     /// A size or nesting limit is exceeded.
-    #[error("more than {max} {what}, which is the limit; split it up, or check it for a slip")]
+    #[error("more than {max} {what}, which is the limit; split it up, or check for a mistake")]
     Limit {
         /// What there are too many of, as a plural noun for the message.
         what: &'static str,
         max: usize,
     },
     /// The inventory is encrypted.
-    #[error("ansible-vault encrypted this file; run `ansible-vault view` and use its output")]
+    #[error(
+        "this file is encrypted with ansible-vault; run `ansible-vault view` and use its output"
+    )]
     EncryptedFile,
     /// A value has the wrong YAML type.
-    #[error("{what} is {found}, but must be {wanted}; mend it")]
+    #[error("{what} is {found}, but must be {wanted}")]
     Shape { what: String, found: &'static str, wanted: &'static str },
     /// A group may hold `hosts`, `children` and `vars` only.
-    #[error("group {group} has {key:?}; a group holds hosts, children and vars, nothing else")]
+    #[error("unexpected key {key:?} in group {group}; use only hosts, children and vars")]
     GroupKey { group: String, key: String },
     /// The groups form a cycle.
-    #[error("group {0} is its own descendant; take one of the children away")]
+    #[error("group {0} is its own descendant; remove a child group to break the cycle")]
     GroupLoop(String),
     /// A host range is malformed.
-    #[error("\"{0}\" is no range of hosts; write node[1:5] or node[a:e]")]
+    #[error("invalid host range \"{0}\"; use node[1:5] or node[a:e]")]
     Range(String),
     /// The inventory has too many hosts.
     #[error("more than {0} hosts; check the ranges")]
@@ -80,14 +82,14 @@ pub enum Fault {
     })]
     UnknownGroup { name: String, nearest: Option<String> },
     /// An entry of `paxos_people` is invalid.
-    #[error("paxos_people: {name} is not usable: {reason}; mend it")]
+    #[error("paxos_people: invalid entry {name}: {reason}")]
     Person { name: String, reason: String },
     /// A variable has an invalid value.
     #[error("{variable} is {value:?}, but must be {wanted}")]
     Value { variable: String, value: String, wanted: &'static str },
     /// A warning that an invalid value is ignored. It is not an error, because the first release
     /// accepted any value, and inventories written for that release must keep working.
-    #[error("{variable} is {value:?}, which has no effect; write {wanted}")]
+    #[error("{variable} is {value:?}, which has no effect; use {wanted}")]
     NoEffect { variable: &'static str, value: String, wanted: &'static str },
     /// A setting is invalid. The message starts with the name of the variable that contains it.
     #[error("{0}")]
@@ -97,21 +99,23 @@ pub enum Fault {
     SetElsewhere { key: String, instead: &'static str },
     /// A value contains a Jinja template, which only Ansible can expand.
     #[error(
-        "{variable} is the template {value:?}; templates are not filled in here, write the value"
+        "{variable} is the template {value:?}; templates are not supported, so use a literal value"
     )]
     Template { variable: String, value: String },
     /// A value that only Ansible can decrypt.
-    #[error("{variable} is encrypted with ansible-vault, which is not read here; write the value")]
+    #[error(
+        "{variable} is encrypted with ansible-vault, which is not supported; use a plain value"
+    )]
     Encrypted { variable: String },
     /// A variable of Ansible's kubectl plugin is unsupported, and belongs in a kubeconfig file
     /// instead.
     #[error(
-        "{variable} has no effect here; write what it says into a kubeconfig file, and name it \
-         with ansible_kubectl_kubeconfig"
+        "{variable} has no effect here; move the setting to a kubeconfig file, and set \
+         ansible_kubectl_kubeconfig to its path"
     )]
     NotInKubeconfig { variable: &'static str },
     /// A value contains a character that is not valid UTF-8.
-    #[error("{variable} is {value:?}, with a letter that is not UTF-8; save the file as UTF-8")]
+    #[error("{variable} is {value:?}, which is not valid UTF-8; save the file as UTF-8")]
     LostLetter {
         variable: String,
         /// The value, with replacement characters for the invalid bytes.
@@ -119,8 +123,8 @@ pub enum Fault {
     },
     /// A required variable is missing, and may be defined in an encrypted file that was skipped.
     #[error(
-        "ansible-vault encrypted this file, so it was passed over; \
-         if it has {variable}, write that into a plain file"
+        "skipped this file because it is encrypted with ansible-vault; if it sets {variable}, \
+         move that variable to an unencrypted file"
     )]
     PassedOver { variable: &'static str },
     /// A required variable is missing.
@@ -131,7 +135,7 @@ pub enum Fault {
     NoNodes,
     /// No nodes were found, and `hosts`, `vars` or `children` appears where a group name is
     /// expected.
-    #[error("\"{0}\" stands here as if it were a group; put it under all:")]
+    #[error("found \"{0}\" where a group name is expected; put it under all:")]
     NotInGroup(&'static str),
     /// The inventory contains hosts of more than one cluster.
     #[error(
@@ -141,40 +145,44 @@ pub enum Fault {
     SeveralClusters { host: String, cluster: String, other_host: String, other: String },
     /// A node or cluster name is not usable in certificate principals and file paths.
     #[error(
-        "\"{0}\" cannot name a {1}; use lower-case letters, digits, \"-\" and \".\", at most 63, \
-         beginning with a letter or a digit"
+        "invalid {1} name \"{0}\"; use at most 63 lower-case letters, digits, \"-\" and \".\", \
+         starting with a letter or a digit"
     )]
     Name(String, &'static str),
     /// Two nodes have the same ID.
-    #[error("hosts {first} and {second} both have paxos_id {id}; give each an id of its own")]
+    #[error("hosts {first} and {second} both have paxos_id {id}; give each a unique id")]
     IdTwice { id: u64, first: String, second: String },
     /// A proposer ID is outside the range 0 to 99.
     #[error(
-        "proposer id {id} of host {host} is above 99; \
-         set paxos_proposer_id to a free one of 0 to 99"
+        "proposer id {id} of host {host} is above 99; set paxos_proposer_id to an unused id from \
+         0 to 99"
     )]
     ProposerId { host: String, id: u64 },
     /// Two proposers have the same proposer ID.
     #[error(
-        "hosts {first} and {second} both have proposer id {id}; \
-         set paxos_proposer_id of one to a free one of 0 to 99"
+        "hosts {first} and {second} both have proposer id {id}; give one of them an unused \
+         paxos_proposer_id from 0 to 99"
     )]
     ProposerIdTwice { id: u8, first: String, second: String },
     /// Two nodes have the same address and port.
-    #[error("hosts {first} and {second} both have the address {address}; set paxos_port of one")]
+    #[error(
+        "hosts {first} and {second} both have the address {address}; set paxos_port for one of \
+         them"
+    )]
     AddressTwice { address: String, first: String, second: String },
     /// Two nodes on the same host use the same directory.
     #[error(
-        "hosts {first} and {second} both use the directory {directory}; set paxos_data_dir of one"
+        "hosts {first} and {second} both use the directory {directory}; set paxos_data_dir for \
+         one of them"
     )]
     DirectoryTwice { directory: String, first: String, second: String },
     /// A cluster-wide variable has different values on different hosts.
-    #[error("host {host} has another {variable} than {other_host}; set it once, under all: vars:")]
+    #[error(
+        "host {host} has a different {variable} than {other_host}; set it once, under all: vars:"
+    )]
     Differs { host: String, variable: &'static str, other_host: String },
     /// The quorum sizes are invalid.
-    #[error(
-        "{0}; mend paxos_quorum_phase1 and paxos_quorum_phase2, or leave both out for majorities"
-    )]
+    #[error("{0}; fix paxos_quorum_phase1 and paxos_quorum_phase2, or omit both to use majorities")]
     Quorum(QuorumError),
     /// No host has a required role.
     #[error("no host is {role}; put at least one into the group {group}")]
@@ -211,7 +219,7 @@ impl From<InventoryError> for Failure {
         Failure::new(
             Code::BadSettings,
             message,
-            "mend the inventory and try again; nothing was changed",
+            "fix the inventory and try again; nothing was changed",
         )
     }
 }

@@ -87,7 +87,8 @@ impl Checker {
                 && let Some(first) = system_wide.insert(sidecar.host.connection.clone(), &host.name)
             {
                 let value = format!("{first} and {}", host.name);
-                let wanted = "different machines: root installs one sidecar for each cluster";
+                let wanted = "different machines, because a machine can have only one system-wide \
+                    sidecar per cluster";
                 self.invalid((self.file.clone(), host.line), SIDECARS, value, wanted);
             }
             sidecars.push((host, sidecar));
@@ -110,17 +111,22 @@ impl Checker {
         let port = port.and_then(|(port, _)| u16::try_from(port).ok());
         let etcd = self.etcd_port(host, port, is_open);
         let unix_group = if directory.is_some() {
-            let wanted = "left out: without root, only the user who logs in may use the sidecar";
+            let wanted =
+                "unset, because a sidecar installed without root serves only the login user";
             self.parsed(host, GROUP, wanted, |_text| None)
         } else {
             self.parsed(host, GROUP, "the name of a group on the host", |text| {
                 is_unix_name(text).then(|| text.to_owned())
             })
         };
-        let wanted = "IP:PORT or a port of 127.0.0.1, from 1024 on; or off";
+        let wanted = "IP:PORT, a port on 127.0.0.1, or off; the port must be 1024 or higher";
         let http = self.parsed(host, HTTP, wanted, http_address).flatten();
         if !host.variables.contains_key(RIGHTS) {
-            self.missing(host, RIGHTS, "say what its applications may do, such as write:/service/");
+            self.missing(
+                host,
+                RIGHTS,
+                "set the permissions of its applications, such as write:/service/",
+            );
         }
         let settings = host.variables.get(SETTINGS).and_then(|it| {
             let read = extra_settings(&it.value, it.line);
@@ -140,11 +146,12 @@ impl Checker {
     fn check_names(&mut self, host: &Host, cluster: &str) {
         let here = (self.file.clone(), host.line);
         if !is_node_name(&host.name) || !is_person_name(&key_name(&host.name)) {
-            let wanted = "a name of at most 56 small letters, digits and . _ -";
+            let wanted = "a name of at most 56 lower-case letters, digits and . _ -";
             self.invalid(here.clone(), "the host of a sidecar", host.name.clone(), wanted);
         }
         if cluster == "sidecar" {
-            let wanted = "another name: its nodes and all sidecars would share /run/paxos-sidecar";
+            let wanted = "a different name, because its nodes would share /run/paxos-sidecar with \
+                all sidecars";
             self.invalid(here, "paxos_cluster", cluster.to_owned(), wanted);
         }
         let wanted = "the cluster of this inventory's nodes";
@@ -162,7 +169,8 @@ impl Checker {
         let given = self.path(host, DIRECTORY, *connection == Connection::Local);
         let base = match (connection, given) {
             (Connection::Kubectl(_), _) => {
-                let wanted = "local or ssh for a sidecar; a pod gets one from its manifest";
+                let wanted =
+                    "local or ssh for a sidecar; a pod's sidecar is defined in its manifest";
                 let at = (self.file.clone(), host.line);
                 self.invalid(at, "ansible_connection", connection.to_string(), wanted);
                 return None;
@@ -171,7 +179,7 @@ impl Checker {
             (Connection::Local, Some((path, _))) => path,
             (Connection::Ssh(login), Some((path, at))) => {
                 if login.becomes_root || login.user.as_deref() == Some("root") {
-                    let wanted = "left out where root installs";
+                    let wanted = "unset when installing as root";
                     self.invalid(at, DIRECTORY, path.display().to_string(), wanted);
                 } else if !path.is_absolute() {
                     self.invalid(at, DIRECTORY, path.display().to_string(), "an absolute path");
@@ -180,7 +188,11 @@ impl Checker {
             }
             (Connection::Ssh(_), None) => {
                 if *layout == Layout::Own && !host.variables.contains_key(DIRECTORY) {
-                    self.missing(host, DIRECTORY, "without root, name a directory of the user");
+                    self.missing(
+                        host,
+                        DIRECTORY,
+                        "to install without root, set it to a directory that the login user owns",
+                    );
                 }
                 return None;
             }
@@ -234,13 +246,13 @@ fn extra_settings(value: &Value, line: u64) -> Result<BTreeMap<String, String>, 
         (Some(fault), _) => return Err(fault),
         (None, Value::Map(entries)) => &entries[..],
         (None, Value::Null) => &[],
-        (None, _) => return Err(wrong(line, "write a mapping from settings to values")),
+        (None, _) => return Err(wrong(line, "expected a mapping from settings to values")),
     };
     let (mut values, mut settings) = (Values::default(), BTreeMap::new());
     for entry in entries {
         let key = entry.key.escape_debug().to_string();
         let Value::Scalar(scalar) = &entry.node.value else {
-            return Err(wrong(entry.line, &format!("give {key} a single value")));
+            return Err(wrong(entry.line, &format!("{key} must be a single value")));
         };
         let known = values.set(&key, scalar.text.clone(), key.clone());
         known.map_err(|it| wrong(entry.line, &format!("{}; {}", it.message, it.hint)))?;
@@ -314,12 +326,12 @@ mod tests {
             ("paxos_sidecar_etcd_cert: c", "an absolute path on that host"),
             ("paxos_sidecar_etcd_advertise: \"db1:2379\"", "https://HOST:PORT"),
             ("paxos_sidecar_etcd_advertise: \"https://db1:1\"", "with users or a client CA"),
-            ("paxos_sidecar_etcd_auth: none, paxos_sidecar_users: {}", "need a proof"),
+            ("paxos_sidecar_etcd_auth: none, paxos_sidecar_users: {}", "must authenticate"),
             ("paxos_sidecar_users: {a: {rights: read, password: x}}", "rights or password_file"),
             ("paxos_sidecar_users: {a: {}}", "admin, write, read"),
             ("paxos_sidecar_http: db1", "IP:PORT"),
             ("paxos_sidecar_dir: ~/x", "an absolute path"),
-            ("paxos_sidecar_dir: /x, ansible_become: true", "where root installs"),
+            ("paxos_sidecar_dir: /x, ansible_become: true", "when installing as root"),
             ("paxos_data_dir: /x", "paxos_sidecar_dir"),
             ("paxos_cluster: other", "the cluster of this inventory"),
             ("paxos_sidecar_right: read", "did you mean paxos_sidecar_rights?"),

@@ -105,7 +105,7 @@ impl Checker {
         if is_whole && path.components().count() > 1 && plain && !climbs {
             return Some((path, at));
         }
-        let wanted = "an absolute path, without \"..\", line breaks or blanks at its ends";
+        let wanted = "an absolute path without \"..\", line breaks, or leading or trailing spaces";
         self.invalid(at, variable, text, wanted);
         None
     }

@@ -58,7 +58,7 @@ impl Cluster {
     }
 
     pub(crate) fn unknown_node(&self, name: &str) -> Failure {
-        let message = format!("{name} is no node of cluster {}", self.topology.cluster);
+        let message = format!("{name} is not a node of cluster {}", self.topology.cluster);
         let hint = format!("its nodes are {}", self.node_names().join(", "));
         Failure::new(Code::NotFound, message, hint)
     }

@@ -173,7 +173,7 @@ fn leave_to_kubernetes(node: &NodeSpec, of_node: &mut NodeFacts) {
 fn must_be_accepted(node: &NodeSpec, settings: &str) -> Result<(), Failure> {
     Loaded::parse(settings.as_bytes(), &Environment::default()).map(drop).map_err(|problems| {
         let what: Vec<String> = problems.into_iter().map(|problem| problem.what).collect();
-        let message = format!("{} would refuse its settings: {}", node.name, what.join("; "));
+        let message = format!("invalid settings for {}: {}", node.name, what.join("; "));
         Failure::new(Code::BadSettings, message, "correct the inventory")
     })
 }
@@ -186,8 +186,9 @@ fn check_http_port(node: &NodeSpec, all: &[NodeSpec]) -> Result<(), Failure> {
         other.host == node.host && other.listen.iter().any(|listen| overlaps(http, listen))
     };
     let Some(other) = all.iter().find(conflicts) else { return Ok(()) };
-    let message = format!("paxos_http of {} has the SSH port of {}", node.name, other.name);
-    Err(Failure::new(Code::BadSettings, message, "give it another port in the inventory"))
+    let message =
+        format!("paxos_http of {} conflicts with the SSH port of {}", node.name, other.name);
+    Err(Failure::new(Code::BadSettings, message, "choose a different port in the inventory"))
 }
 
 /// Refuses to replace a node that is still running at a different location than the inventory
@@ -199,7 +200,7 @@ fn must_not_run_elsewhere(cluster: &Cluster, replaced: &[String]) -> Result<(), 
     if running.is_empty() {
         return Ok(());
     }
-    let message = format!("{}, so it is not replaced; nothing was changed", listed(&running));
+    let message = format!("{}, so it cannot be replaced; nothing was changed", listed(&running));
     let hint = "use the inventory that the cluster was deployed with, or stop the node there first";
     Err(Failure::new(Code::BadSettings, message, hint))
 }
@@ -221,12 +222,13 @@ fn must_not_be_a_second_cluster(
         return Ok(());
     };
     let message = format!(
-        "the keys in {} belong to the cluster {} of other pods ({}); nothing was changed",
+        "the keys in {} belong to a cluster {} that runs in other pods ({}); nothing was changed",
         cluster.keys_dir.display(),
         cluster.topology.cluster,
         first.to_command("get pod")
     );
-    let hint = "for a second cluster, keep those keys and name another directory with --keys-dir";
+    let hint =
+        "to deploy a second cluster, keep those keys and choose another directory with --keys-dir";
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 
@@ -238,7 +240,7 @@ fn inspect_leaving(
     let known = options.remove.iter().filter_map(|name| recorded_paths(cluster, name));
     let known: Vec<NodePaths> = known.collect();
     let found = in_parallel(&known, |paths| match paths.connection {
-        Connection::Kubectl(_) => Err("Kubernetes starts its pod again".to_owned()),
+        Connection::Kubectl(_) => Err("Kubernetes would restart its pod".to_owned()),
         _ => match owner(cluster, paths).map_err(|error| error.to_string())? {
             (found, Owner::ThisNode) => Ok(found),
             (_, Owner::OtherNode(_)) => Ok(HostState::default()),
@@ -353,7 +355,7 @@ fn mark_incompatible(cluster: &Cluster, facts: &mut Facts, version: u16) {
         found.incompatible = build.as_ref().filter(|build| !build.runs(version)).map(|build| {
             let (oldest, newest) = build.cluster_versions;
             format!(
-                "runs clusters of version {oldest} to {newest} ({}), and the cluster is at \
+                "supports cluster versions {oldest} to {newest} ({}), but the cluster is at \
                  version {version}",
                 build.version
             )

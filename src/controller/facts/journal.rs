@@ -172,7 +172,7 @@ pub fn runs(keys_dir: &Path) -> io::Result<Vec<Run>> {
             // The journal belongs to another user, for example after `sudo`. Continue with the
             // remaining journals.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                let detail = Some("this run is another user's".to_owned());
+                let detail = Some("this run belongs to another user".to_owned());
                 runs.push(Run { outcome: "unreadable", detail, ..summary(id, &[]) });
                 continue;
             }

@@ -138,7 +138,7 @@ pub(crate) fn supports_reload(cluster: &Cluster, executable: &Path) -> bool {
 pub(crate) fn lacks_call_backs(cluster: &Cluster, executable: &Path) -> Option<String> {
     let marked = &cluster.topology.nodes.iter().find(|node| node.dials_out())?.name;
     let is_known = capabilities(cluster, executable).has(Capability::DialsOut);
-    (!is_known).then(|| format!("does not know paxos_dials_out, which is set for {marked}"))
+    (!is_known).then(|| format!("does not support paxos_dials_out, which is set for {marked}"))
 }
 
 /// Returns whether the installed settings and the `wanted` settings agree on every value that
@@ -175,7 +175,7 @@ pub(crate) fn settings(
     node: &NodeSpec,
 ) -> Result<String, Failure> {
     settings_text(&cluster.topology, state, node).map_err(|error| {
-        let message = format!("the settings of {} cannot be written down: {error}", node.name);
+        let message = format!("cannot generate the settings of {}: {error}", node.name);
         let hint = "use a data directory whose path is plain text";
         Failure::new(Code::BadSettings, message, hint)
     })
@@ -217,7 +217,7 @@ mod tests {
         };
         for (there, wanted, expected) in [
             (Some(with("")), with("log_level: debug\n"), true),
-            (Some(with("connections_max: 99\n")), with("# anew\n"), true),
+            (Some(with("connections_max: 99\n")), with("# comment\n"), true),
             (Some(with("")), with("http: 0.0.0.0:80\n"), false),
             (Some("cluster: c\n".to_owned()), with(""), false),
             (None, with(""), false),

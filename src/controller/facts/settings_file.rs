@@ -116,12 +116,16 @@ mod tests {
         let before = text(&all, None);
         assert!(before.contains("n2") && before.contains("127.0.0.1:3"), "{before}");
         let state = state(&all, &[]);
-        assert_eq!(text(&all, Some(&state)), before, "forming changes nothing");
+        assert_eq!(
+            text(&all, Some(&state)),
+            before,
+            "forming the cluster must not change the settings"
+        );
         let mut fewer = all.clone();
         fewer.nodes.pop();
         assert_eq!(text(&fewer, Some(&state)), before);
         assert_ne!(text(&fewer, None), before);
-        assert!(!before.contains("http"), "programs of the first release refuse that: {before}");
+        assert!(!before.contains("http"), "the first release rejects this key: {before}");
         let mut other = all.clone();
         other.nodes[0].http = Some("0.0.0.0:80".to_owned());
         assert_eq!(text(&other, None), format!("{before}http: 0.0.0.0:80\n"));

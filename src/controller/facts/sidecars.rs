@@ -54,7 +54,7 @@ pub(crate) fn folder(cluster: &Cluster) -> PathBuf {
 }
 
 fn unusable(path: &Path, error: &dyn std::fmt::Display) -> Failure {
-    let message = format!("cannot use the record of a sidecar, {}: {error}", path.display());
+    let message = format!("cannot use the sidecar record {}: {error}", path.display());
     let hint = "correct its permissions, or delete it: the next deployment writes it again";
     Failure::new(Code::BadSettings, message, hint)
 }
@@ -72,7 +72,7 @@ fn records(cluster: &Cluster) -> Result<Vec<Record>, Failure> {
         let record: Record = serde_saphyr::from_str(&text).map_err(|e| unusable(&path, &e))?;
         let SidecarPaths { name, cluster: of, .. } = &record.paths;
         if *of != cluster.topology.cluster || !is_node_name(name) {
-            return Err(unusable(&path, &"it is not of this cluster"));
+            return Err(unusable(&path, &"it does not belong to this cluster"));
         }
         records.push(record);
     }

@@ -223,7 +223,7 @@ pub struct ClusterState {
 
 /// Why the state cannot be used.
 #[derive(Debug, Error)]
-#[expect(missing_docs, reason = "the text of each error says what its fields are")]
+#[expect(missing_docs, reason = "each error message explains its fields")]
 pub enum StateError {
     /// The file cannot be read or written.
     #[error("cannot {what} the controller's state {path}: {reason}; {}", self.hint())]
@@ -232,7 +232,7 @@ pub enum StateError {
     #[error("the controller's state {path} is not usable: {reason}; {}", self.hint())]
     Malformed { path: PathBuf, reason: String },
     /// The recorded nodes do not form a valid genesis.
-    #[error("no genesis can be made of the cluster's nodes: {0}")]
+    #[error("cannot create the cluster's initial configuration (genesis): {0}")]
     Genesis(String),
 }
 
@@ -240,9 +240,11 @@ impl Advise for StateError {
     fn hint(&self) -> String {
         match self {
             Self::File { .. } => "check its owner and the disk".into(),
-            Self::Malformed { .. } => "restore it from a backup. Do not delete it: it is what \
-                                       keeps a second genesis from being handed out"
-                .into(),
+            Self::Malformed { .. } => {
+                "restore the file from a backup. Do not delete it: it prevents the cluster from \
+                 being initialised twice"
+                    .into()
+            }
             Self::Genesis(_) => "correct the inventory".into(),
         }
     }
@@ -252,8 +254,9 @@ impl Founder {
     /// Parses the node's voter generation. Returns `None` if the node is not an acceptor.
     pub fn voter(&self) -> Result<Option<VoterGeneration>, StateError> {
         let Some(text) = &self.generation else { return Ok(None) };
-        let wrong =
-            |error| StateError::Genesis(format!("the generation of {}: {error}", self.name));
+        let wrong = |error| {
+            StateError::Genesis(format!("invalid voter generation for {}: {error}", self.name))
+        };
         Ok(Some(VoterGeneration(u64::from_str_radix(text, 16).map_err(wrong)?)))
     }
 }
@@ -275,7 +278,10 @@ impl ClusterState {
             )));
         }
         if state.cluster != cluster {
-            return Err(malformed(format!("it is of cluster {}, not {cluster}", state.cluster)));
+            return Err(malformed(format!(
+                "it belongs to cluster {}, not {cluster}",
+                state.cluster
+            )));
         }
         state.genesis().map_err(|error| malformed(error.to_string()))?;
         let removed = std::fs::read_to_string(directory.join(REMOVED)).unwrap_or_default();

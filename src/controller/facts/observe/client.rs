@@ -77,18 +77,18 @@ impl NodeClient {
     pub fn new(keys: &ClusterKeys, cluster: &str) -> Result<NodeClient, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
-            let message = format!("cannot start the program's event loop: {error}");
+            let message = format!("cannot start the event loop: {error}");
             Failure::new(Code::Internal, message, "check the limits of open files and threads")
         })?;
         let (key, certificate) = keys.person(OPERATOR)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         if certificate.valid_before() <= now.as_secs() {
             let message = "the operator's certificate has expired";
-            return Err(Failure::new(Code::BadSettings, message, "deploy again: it is renewed"));
+            return Err(Failure::new(Code::BadSettings, message, "deploy again to renew it"));
         }
         if certificate.valid_after() > now.as_secs() {
             let message =
-                "the operator's certificate is not valid yet by the clock of this machine";
+                "the operator's certificate is not valid yet according to this machine's clock";
             let hint = ctl_hint!("set the clock if it is wrong; otherwise: {}", "keys renew");
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
@@ -239,7 +239,7 @@ fn read_status(output: CommandOutput) -> NodeResponse {
     serde_json::from_slice(&output.stdout).map_err(|error| {
         let text = if output.stdout.is_empty() { &output.stderr } else { &output.stdout };
         let text = String::from_utf8_lossy(&text[..text.len().min(300)]).trim().to_owned();
-        format!("its answer is not a status ({error}): {text}")
+        format!("invalid status response ({error}): {text}")
     })
 }
 

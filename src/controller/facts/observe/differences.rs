@@ -28,7 +28,7 @@ pub(crate) fn to_table(differences: &[Difference]) -> String {
     }
     let rows = differences.iter().map(|Difference { name, in_cluster, in_inventory }| {
         let or = |text: &Option<String>, none: &str| text.as_deref().unwrap_or(none).to_owned();
-        [name.clone(), or(in_cluster, "no member"), or(in_inventory, "not named")]
+        [name.clone(), or(in_cluster, "not a member"), or(in_inventory, "not listed")]
     });
     let table =
         crate::wire::show::report::table(["NAME", "IN THE CLUSTER", "IN THE INVENTORY"], rows);

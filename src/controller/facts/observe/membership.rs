@@ -189,7 +189,7 @@ mod tests {
         .into();
         assert_eq!(voteless(&responses, Some("node1")), ["node3"]);
         let none = [""; 0];
-        assert_eq!(voteless(&responses, Some("node3")), none, "it did not answer");
+        assert_eq!(voteless(&responses, Some("node3")), none, "node3 did not respond");
         assert_eq!(voteless(&responses, None), none);
     }
 

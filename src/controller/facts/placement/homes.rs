@@ -250,8 +250,8 @@ impl Elsewhere {
                     format!("run paxos-ctl with {variable}{}", as_user(user))
                 }
                 None => format!(
-                    "move the data back to {}, or set paxos_data_dir to where it is; then run \
-                     paxos-ctl again{}",
+                    "move the data back to {}, or set paxos_data_dir to its current location; \
+                     then run paxos-ctl again{}",
                     expected.display(),
                     as_user(user)
                 ),
@@ -293,11 +293,11 @@ impl fmt::Display for Elsewhere {
             }
             Location::User(user) => {
                 let run = if one { "runs" } else { "run" };
-                write!(f, "{names} {run} as user {user}, and this is {}", ownership::this_user())
+                write!(f, "{names} {run} as user {user}, but you are {}", ownership::this_user())
             }
             Location::Unseen => {
-                let answer = if one { "answers" } else { "answer" };
-                write!(f, "{names} {answer}, but no process on this machine is it")
+                let respond = if one { "responds" } else { "respond" };
+                write!(f, "{names} {respond}, but no matching process was found on this machine")
             }
         }
     }

@@ -101,7 +101,7 @@ impl fmt::Display for Stray {
         let what = match self.evidence {
             Evidence::Runs => "runs",
             Evidence::HasData => "has its data",
-            Evidence::Unknown => "may still run",
+            Evidence::Unknown => "may still be running",
         };
         write!(f, "{} {what} {}", self.name, self.location)
     }

@@ -28,7 +28,7 @@ pub(crate) fn binary_info(path: &Path) -> io::Result<BinaryInfo> {
     static CACHE: LazyLock<Mutex<Cache>> = LazyLock::new(Mutex::default);
     let metadata = fs::metadata(path)?;
     let (length, modified) = (metadata.len(), metadata.modified().ok());
-    let mut cache = CACHE.lock().expect("no holder of this lock panics");
+    let mut cache = CACHE.lock().expect("the lock is not poisoned");
     if let Some((cached_length, cached_time, binary_info)) = cache.get(path)
         && (*cached_length, *cached_time) == (length, modified)
     {
@@ -96,7 +96,7 @@ pub(crate) const MACHINES: [(&str, u16); 6] = [
 /// `architecture`.
 pub(crate) fn arch_mismatch(header: &[u8; ELF_HEADER_BYTES], architecture: &str) -> Option<String> {
     if !header.starts_with(b"\x7fELF") {
-        return Some("is no program for Linux".to_owned());
+        return Some("is not a Linux binary".to_owned());
     }
     let (_, wanted) = MACHINES.iter().find(|(name, _)| *name == architecture)?;
     let number = match header[5] {
@@ -108,8 +108,8 @@ pub(crate) fn arch_mismatch(header: &[u8; ELF_HEADER_BYTES], architecture: &str)
         return None;
     }
     let known = MACHINES.iter().find(|(_, known)| *known == number);
-    let name = known.map_or("another machine", |(name, _)| name);
-    Some(format!("is for {name}, and the host is {architecture}"))
+    let name = known.map_or("another architecture", |(name, _)| name);
+    Some(format!("is built for {name}, but the host is {architecture}"))
 }
 
 #[cfg(test)]
@@ -119,17 +119,17 @@ mod tests {
     #[test]
     fn a_program_for_another_machine_is_not_sent() {
         let mut header = [0; ELF_HEADER_BYTES];
-        assert_eq!(arch_mismatch(&header, "x86_64").as_deref(), Some("is no program for Linux"));
+        assert_eq!(arch_mismatch(&header, "x86_64").as_deref(), Some("is not a Linux binary"));
         header[..6].copy_from_slice(b"\x7fELF\x02\x01");
         header[18] = 62;
         assert_eq!(arch_mismatch(&header, "x86_64"), None);
         let aarch64 = arch_mismatch(&header, "aarch64");
-        assert_eq!(aarch64.as_deref(), Some("is for x86_64, and the host is aarch64"));
-        assert_eq!(arch_mismatch(&header, "a machine of tomorrow"), None, "it may well run it");
+        assert_eq!(aarch64.as_deref(), Some("is built for x86_64, but the host is aarch64"));
+        assert_eq!(arch_mismatch(&header, "future architecture"), None, "it may be compatible");
         header[18] = 243;
         assert_eq!(
             arch_mismatch(&header, "s390x").as_deref(),
-            Some("is for riscv64, and the host is s390x")
+            Some("is built for riscv64, but the host is s390x")
         );
     }
 

@@ -21,7 +21,7 @@ use crate::wire::show::report::StatusReport;
 use std::path::{Path, PathBuf};
 
 /// Describes [`Host::fetch_executable`] in error and progress messages.
-pub(crate) const FETCH: &str = "copy its program";
+pub(crate) const FETCH: &str = "download its binary";
 
 /// A machine or pod that runs nodes or sidecars.
 pub(crate) trait Host: Send + Sync {
@@ -50,7 +50,12 @@ pub(crate) trait Host: Send + Sync {
         _running: Option<u32>,
         _to: &Path,
     ) -> Result<(), HostError> {
-        Err(HostError::new(paths, FETCH, "this kind of host does not give it out", "keep your own"))
+        Err(HostError::new(
+            paths,
+            FETCH,
+            "this type of host does not support downloads",
+            "keep your own copy of the binary",
+        ))
     }
 
     /// Returns the output of `uname -m` on an SSH host. Returns `None` for other kinds of host, or
@@ -90,7 +95,7 @@ pub(crate) fn unexpected(
     what: impl Into<String>,
     response: &Answer,
 ) -> HostError {
-    let reason = format!("the agent answered something else: {response:?}");
+    let reason = format!("unexpected response from the agent: {response:?}");
     HostError::new(paths, what, reason, REPORT_DEFECT)
 }
 
@@ -105,9 +110,9 @@ impl dyn Host + '_ {
             // the installation step will report it.
             Err(_) if paths.connection == Connection::Local && !paths.executable().exists() => None,
             Err(error) => {
-                let reason = format!("the executable cannot be read here: {error}");
-                let hint = "give the path of the program with paxos_binary";
-                return Err(HostError::new(paths, "look at the host", reason, hint));
+                let reason = format!("cannot read the local executable: {error}");
+                let hint = "set paxos_binary to the path of the binary";
+                return Err(HostError::new(paths, "inspect the host", reason, hint));
             }
             Ok(checked) => checked.map(|(digest, _version)| digest),
         };
@@ -184,9 +189,9 @@ impl dyn Host + '_ {
     pub fn status(&self, paths: &NodePaths) -> Result<StatusReport, HostError> {
         let text = ask!(self, Call::Status(paths.clone()), Answer::Line(text) => text)?;
         serde_json::from_str(&text).map_err(|error| {
-            let reason = format!("it answered something else than a status: {error}");
-            let hint = "see that the node and paxos-ctl are of one version";
-            HostError::new(paths, "ask it how it is", reason, hint)
+            let reason = format!("invalid status response: {error}");
+            let hint = "check that the node and paxos-ctl have the same version";
+            HostError::new(paths, "query its status", reason, hint)
         })
     }
 

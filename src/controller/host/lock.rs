@@ -200,7 +200,7 @@ impl Locks {
     }
 
     fn held(&self) -> MutexGuard<'_, BTreeMap<PathBuf, HostLock>> {
-        self.0.lock().expect("no holder of this lock panics")
+        self.0.lock().expect("the lock is not poisoned")
     }
 }
 
@@ -354,12 +354,12 @@ mod tests {
         let (_folder, path) = lock_file();
         let first = take(&path, "a", 1).unwrap();
         age(&path, TTL.as_secs() - 5);
-        assert!(take(&path, "b", 2).is_err(), "it may only be late");
+        assert!(take(&path, "b", 2).is_err(), "the lock has not expired yet");
         age(&path, TTL.as_secs() + 1);
         let second = take(&path, "b", 2).unwrap();
         assert!(!first.renew().unwrap());
         first.release();
-        assert!(second.renew().unwrap(), "the first lets go of what it had, and of no more");
+        assert!(second.renew().unwrap(), "a former holder must not release the new lock");
     }
 
     #[test]
@@ -426,7 +426,7 @@ mod tests {
         }
         let link = path.with_file_name("link");
         std::os::unix::fs::symlink(&path, &link).unwrap();
-        assert!(HostLock::acquire(&link, &holder("a"), 1).is_err(), "a link leads somewhere");
+        assert!(HostLock::acquire(&link, &holder("a"), 1).is_err(), "symlinks are rejected");
     }
 
     #[test]
@@ -445,12 +445,12 @@ mod tests {
         assert_ne!(Some(&process), line.process.as_ref());
         line.process = Some(process.clone());
         fs::write(&path, serde_json::to_vec(&content).unwrap()).unwrap();
-        assert!(take(&path, "b", 2).is_err(), "it lives");
+        assert!(take(&path, "b", 2).is_err(), "the holder is still running");
         child.kill().unwrap();
         child.wait().unwrap();
         take(&path, "b", 2).unwrap();
         let elsewhere = Process { namespace: "pid:[1]".into(), ..process.clone() };
-        assert!(!elsewhere.is_gone(), "nobody here can tell");
+        assert!(!elsewhere.is_gone(), "processes in other namespaces are not visible");
         assert!(Process { boot: "before".to_owned(), ..elsewhere }.is_gone());
         assert!(Process { began: 1, pid: std::process::id(), ..process }.is_gone());
     }

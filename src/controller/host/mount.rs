@@ -78,7 +78,7 @@ pub(crate) fn noexec(directory: &Path) -> Option<String> {
     let mount = Mount::of(directory).ok()?;
     mount.noexec.then(|| {
         format!(
-            "the file system under {} is mounted noexec, so no program there can be run",
+            "the file system of {} is mounted noexec, so binaries there cannot be run",
             directory.display()
         )
     })
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn virtual_file_systems_are_not_treated_as_disks() {
+    fn unknown_file_systems_count_as_disks_and_missing_paths_fail() {
         let proc = Mount::of(Path::new("/proc")).unwrap();
         assert_eq!(
             (proc.name.as_str(), proc.kind),

@@ -35,12 +35,14 @@ pub(crate) async fn run_on_node(
                 },
             }
             if collected.stdout.len() + collected.stderr.len() > RESPONSE_BYTES_MAX {
-                return Err(format!("its answer has more than {RESPONSE_BYTES_MAX} bytes"));
+                return Err(format!("the response is larger than {RESPONSE_BYTES_MAX} bytes"));
             }
         }
     };
     match tokio::time::timeout(limit, stream).await {
         Ok(result) => result,
-        Err(_elapsed) => Err(format!("it did not answer within {limit:?}")),
+        Err(_elapsed) => {
+            Err(format!("it did not respond within {}", crate::advice::rounded(limit)))
+        }
     }
 }

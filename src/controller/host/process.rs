@@ -357,12 +357,12 @@ mod tests {
         assert!(!identity.is_process(other_program.0.id()));
         for stranger in [other_settings.0.id(), other_program.0.id(), 1, u32::MAX] {
             fs::write(&identity.pid_file, stranger.to_string()).unwrap();
-            assert_eq!(identity.find(), Some(ours.0.id()), "an old pid file is not believed");
+            assert_eq!(identity.find(), Some(ours.0.id()), "a stale pid file is ignored");
             assert!(!identity.signal(stranger, Signal::KILL).unwrap());
         }
         fs::remove_file(&identity.pid_file).unwrap();
-        assert_eq!(identity.find(), Some(ours.0.id()), "a lost pid file is no loss");
-        assert!(identity.is_process(ours.0.id()), "nobody was signalled");
+        assert_eq!(identity.find(), Some(ours.0.id()), "found without a pid file");
+        assert!(identity.is_process(ours.0.id()), "no process was signalled");
     }
 
     /// A deployment inspects a process immediately after starting it, when `exec` may still be in
@@ -430,7 +430,7 @@ mod tests {
         };
         let supervisor = start("node");
         fs::write(folder.path().join("paxos.pid"), supervisor.0.id().to_string()).unwrap();
-        assert_eq!(identity.find_beneath(), Some(supervisor.0.id()), "nobody else is there");
+        assert_eq!(identity.find_beneath(), Some(supervisor.0.id()), "it has no child yet");
         let node = start(SUPERVISED);
         assert_eq!(identity.find(), Some(supervisor.0.id()));
         assert_eq!(identity.find_beneath(), Some(node.0.id()));

@@ -40,13 +40,13 @@ impl Program {
     /// `paxos` binary.
     pub fn of(file: &Path) -> Result<Program, Failure> {
         let unable = |error: io::Error| {
-            let message = format!("cannot read the program {}: {error}", file.display());
-            Failure::new(Code::NotFound, message, "give the path of a paxos program: --binary FILE")
+            let message = format!("cannot read the binary {}: {error}", file.display());
+            Failure::new(Code::NotFound, message, "give the path of a paxos binary: --binary FILE")
         };
         let bytes = crate::files::bounded::read_executable(file).map_err(unable)?;
         let Some(Build { version, cluster_versions }) = Build::of(&bytes) else {
-            let message = format!("{} is not a paxos program", file.display());
-            let hint = "give a paxos or paxos-ctl that was built for the hosts";
+            let message = format!("{} is not a paxos binary", file.display());
+            let hint = "use a paxos or paxos-ctl binary that was built for the hosts";
             return Err(Failure::new(Code::BadSettings, message, hint));
         };
         let sum = hex(&sha256(file).map_err(unable)?);
@@ -69,7 +69,7 @@ impl Program {
         let path = self.path(keys_dir);
         let unable = |error: io::Error| {
             let message = format!("cannot keep a copy of {}: {error}", file.display());
-            let hint = format!("make room where the keys are: {}", keys_dir.display());
+            let hint = format!("free up disk space for the keys directory {}", keys_dir.display());
             Failure::new(Code::Internal, message, hint)
         };
         let folder = path.parent().unwrap_or(keys_dir);
@@ -104,7 +104,7 @@ impl Program {
         if Program::of(&path)?.sum == self.sum {
             return Ok(());
         }
-        let what = format!("{} is another program than its name says", path.display());
+        let what = format!("the contents of the binary {} do not match its name", path.display());
         Err(Failure::new(Code::Corrupt, what, "remove it and upgrade again"))
     }
 

@@ -160,7 +160,7 @@ mod tests {
         fs::create_dir(paths.path(names::KEYS)).unwrap();
         fs::write(paths.path(names::SETTINGS), "a: 1\n").unwrap();
         let is = |settings, keys| Outdated { settings, keys };
-        assert_eq!(outdated(&paths).unwrap(), is(false, false), "nothing is known of it");
+        assert_eq!(outdated(&paths).unwrap(), is(false, false), "nothing is recorded yet");
         note_keys(&paths).unwrap();
         assert_eq!(Sums::recorded(&paths).unwrap().map(|_| ()), None, "it was never started");
         note(&paths).unwrap();
@@ -171,7 +171,7 @@ mod tests {
         fs::write(paths.path(names::SETTINGS), "a: 2\n").unwrap();
         assert_eq!(outdated(&paths).unwrap(), is(true, true));
         note_keys(&paths).unwrap();
-        assert_eq!(outdated(&paths).unwrap(), is(true, false), "settings want a restart");
+        assert_eq!(outdated(&paths).unwrap(), is(true, false), "settings need a restart");
         note(&paths).unwrap();
         assert_eq!(outdated(&paths).unwrap(), is(false, false));
     }
@@ -198,6 +198,6 @@ mod tests {
         write("log_level: debug\n");
         let whole = sum(&paths, &[names::SETTINGS.to_owned()]).unwrap();
         Sums { settings: whole, ..Sums::now(&paths).unwrap() }.write(&paths).unwrap();
-        assert!(!outdated(&paths).unwrap().settings, "a note of the first release");
+        assert!(!outdated(&paths).unwrap().settings, "recorded by the first release");
     }
 }

@@ -238,7 +238,7 @@ pub fn take_directory(path: &Path, account: Account) -> io::Result<Confined> {
     }
     let directory = Confined::open(path)?;
     directory.take(account).map_err(|error| {
-        let message = format!("{error}; give paxos_data_dir a directory of its own");
+        let message = format!("{error}; set paxos_data_dir to a dedicated directory");
         io::Error::new(error.kind(), message)
     })?;
     Ok(directory.owned_by(Some(account)))
@@ -370,10 +370,10 @@ mod tests {
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
         fs::write(path.join("thesis.tex"), "x").unwrap();
         take_directory(&path, account).unwrap();
-        assert!(take_directory(&path, other).is_err(), "there is something of another's in it");
+        assert!(take_directory(&path, other).is_err(), "it contains another user's files");
         let link = folder.path().join("link");
         symlink(&path, &link).unwrap();
-        assert!(take_directory(&link, account).is_err(), "a link leads somewhere");
+        assert!(take_directory(&link, account).is_err(), "symlinks are rejected");
     }
 
     #[test]

@@ -187,7 +187,7 @@ pub fn drop_in(cluster: &str, directory: &Path, listen: &[String]) -> Option<Str
         return None;
     }
     let mut text = format!("{MARK}, which writes it anew.\n");
-    let mut line = |line: &str| writeln!(text, "{line}").expect("a string takes everything");
+    let mut line = |line: &str| writeln!(text, "{line}").expect("writing to a String cannot fail");
     if elsewhere {
         let path = directory.to_string_lossy();
         let below = |folders: &[&str]| folders.iter().any(|folder| directory.starts_with(folder));
@@ -258,7 +258,10 @@ mod tests {
         ] {
             assert!(text.lines().any(|found| found == line), "{line}:\n{text}");
         }
-        assert!(!text.contains("append:"), "root opens that, and follows links");
+        assert!(
+            !text.contains("append:"),
+            "systemd would open the file as root and follow symlinks"
+        );
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// Calls `poll` until it returns a value or `limit` has passed. `poll` is called at least once, and
 /// one last time after the deadline.
-#[expect(clippy::disallowed_methods, reason = "it sleeps between looks, not for a condition")]
+#[expect(clippy::disallowed_methods, reason = "this sleep is the polling interval")]
 pub fn poll_until<T, E>(
     limit: Duration,
     interval: Duration,
@@ -73,7 +73,7 @@ pub(crate) fn check_stop_signal(grace: Duration) -> Result<(), Failure> {
     let mut stop = stop();
     let Some(stop) = stop.as_mut().filter(|stop| stop.at.elapsed() >= grace) else { return Ok(()) };
     stop.has_ended_wait = true;
-    let message = format!("stopped by {} while it waited for nodes", stop.signal);
+    let message = format!("stopped by {} while waiting for nodes", stop.signal);
     Err(Failure::new(Code::Interrupted, message, ctl_hint!("continue with: {}", "resume")))
 }
 
@@ -141,13 +141,13 @@ pub fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync)
                     let at = next.fetch_add(1, Ordering::Relaxed);
                     let Some(item) = items.get(at) else { return };
                     let result = work(item);
-                    *results[at].lock().expect("no holder of this lock panics") = Some(result);
+                    *results[at].lock().expect("the lock is not poisoned") = Some(result);
                 }
             });
         }
     });
     let take = |result: Mutex<Option<R>>| {
-        result.into_inner().ok().flatten().expect("every item was worked on")
+        result.into_inner().ok().flatten().expect("every item was processed")
     };
     results.into_iter().map(take).collect()
 }

@@ -135,25 +135,25 @@ impl Call {
             Call::Receive { paths, name, .. } | Call::ReceivePart { paths, name, .. } => {
                 return (paths, format!("write {name}").into());
             }
-            Call::Find { paths, .. } | Call::Probe(paths) => (paths, "look at the host"),
-            Call::EnsureNodeKey { paths, .. } => (paths, "make its key"),
-            Call::NextNodeKey { paths, .. } => (paths, "make its next key"),
-            Call::SettleNodeKey(paths) => (paths, "keep its next key only"),
+            Call::Find { paths, .. } | Call::Probe(paths) => (paths, "inspect the host"),
+            Call::EnsureNodeKey { paths, .. } => (paths, "generate its key"),
+            Call::NextNodeKey { paths, .. } => (paths, "generate its next key"),
+            Call::SettleNodeKey(paths) => (paths, "switch to its next key"),
             Call::Adopt { paths, .. } => (paths, "install the executable"),
             Call::Start(paths) => (paths, "start it"),
             Call::Halt(paths, Halt::Gently) => (paths, "stop it"),
-            Call::Halt(paths, Halt::AtOnce) => (paths, "end it"),
+            Call::Halt(paths, Halt::AtOnce) => (paths, "kill it"),
             Call::Reload(paths) => (paths, "reload its keys"),
-            Call::Status(paths) => (paths, "ask it how it is"),
-            Call::Survey(paths) => (paths, "read what its log holds"),
+            Call::Status(paths) => (paths, "query its status"),
+            Call::Survey(paths) => (paths, "read its write-ahead log"),
             Call::LogTail(paths, _) => (paths, "read its log"),
-            Call::Acquire(paths, _) => (paths, "keep other controllers out"),
+            Call::Acquire(paths, _) => (paths, "lock the host"),
             Call::Renew(paths) => (paths, "continue"),
-            Call::Release(paths) => (paths, "let others in"),
-            Call::Remove(paths) => (paths, "remove what it keeps"),
-            Call::Listen { paths, .. } => (paths, "listen for it"),
-            Call::Unlisten(paths) => (paths, "listen no longer"),
-            Call::Dial { paths, .. } => (paths, "log in at the others"),
+            Call::Release(paths) => (paths, "unlock the host"),
+            Call::Remove(paths) => (paths, "remove its files"),
+            Call::Listen { paths, .. } => (paths, "start a test listener"),
+            Call::Unlisten(paths) => (paths, "stop the test listener"),
+            Call::Dial { paths, .. } => (paths, "log in to the other nodes"),
         };
         (paths, what.into())
     }

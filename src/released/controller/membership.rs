@@ -32,9 +32,9 @@ impl Membership {
             let up = others.iter().filter(|other| answers(other)).count();
             let needed = needed.min(others.len());
             if up < needed {
-                let (s, verb) = if up == 1 { ("", "answers") } else { ("s", "answer") };
+                let (s, verb) = if up == 1 { ("", "responds") } else { ("s", "respond") };
                 return Err(format!(
-                    "without {name} only {up} {role}{s} {verb}, and {needed} must"
+                    "without {name} only {up} {role}{s} {verb} (required: {needed})"
                 ));
             }
         }
@@ -80,14 +80,14 @@ mod tests {
         type Row<'a> = (Membership, &'a str, &'a [&'a str], Result<(), &'a str>);
         let table: Vec<Row<'_>> = vec![
             (members((2, 2), &three), "n2", &["n1", "n3"], Ok(())),
-            (members((2, 2), &three), "n2", &["n1", "n2"], Err("only 1 acceptor answers")),
-            (members((3, 1), &three), "n2", &["n1"], Err("only 1 acceptor answers, and 2 must")),
+            (members((2, 2), &three), "n2", &["n1", "n2"], Err("only 1 acceptor responds")),
+            (members((3, 1), &three), "n2", &["n1"], Err("1 acceptor responds (required: 2)")),
             (members((3, 1), &three), "n2", &["n1", "n3"], Ok(())),
             (members((4, 2), &five), "n1", &["n2", "n3", "n4", "n5"], Ok(())),
-            (members((4, 2), &five), "n1", &["n2", "n3", "n4"], Err("only 3 acceptors answer")),
+            (members((4, 2), &five), "n1", &["n2", "n3", "n4"], Err("only 3 acceptors respond")),
             (members((1, 1), &[("n1", "pal")]), "n1", &[], Ok(())),
             (members((2, 2), &two), "n1", &["n2"], Ok(())),
-            (members((2, 2), &two), "n1", &[], Err("only 0 acceptors answer, and 1 must")),
+            (members((2, 2), &two), "n1", &[], Err("only 0 acceptors respond (required: 1)")),
             (members((2, 2), &apart), "p1", &["p2"], Ok(())),
             (members((2, 2), &apart), "p1", &["a1", "a2", "a3"], Err("0 proposers")),
             (members((2, 2), &apart), "a1", &["a2", "a3"], Ok(())),

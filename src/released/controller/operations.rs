@@ -47,8 +47,13 @@ pub trait Host: Send + Sync {
         _running: Option<u32>,
         _to: &Path,
     ) -> Result<(), HostError> {
-        let reason = "this kind of host does not give it out";
-        Err(HostError::of(error::HostError::new(paths, FETCH, reason, "keep your own")))
+        let reason = "this type of host does not support downloads";
+        Err(HostError::of(error::HostError::new(
+            paths,
+            FETCH,
+            reason,
+            "keep your own copy of the binary",
+        )))
     }
 
     /// Returns the output of `uname -m` on the host. Returns `None` if the host is unreachable or
@@ -143,7 +148,7 @@ macro_rules! released_host {
         impl Host for $host {
             fn call(&self, call: Call) -> Result<Answer, HostError> {
                 let answer = interface::Host::call(self, call.current()).map_err(HostError::of)?;
-                Ok(Answer::of(answer).expect("a released call has a released answer"))
+                Ok(Answer::of(answer).expect("a released call has a released response"))
             }
 
             fn receive_executable(

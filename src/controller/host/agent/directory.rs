@@ -32,7 +32,7 @@ fn inspect(paths: &NodePaths, nearest: &Path) -> Result<DirectoryState, String> 
     let directory = &paths.directory;
     let writable = |path: &Path| {
         access(path, Access::WRITE_OK | Access::EXEC_OK)
-            .map_err(|error| format!("{} cannot be written: {error}", path.display()))
+            .map_err(|error| format!("cannot write to {}: {error}", path.display()))
     };
     let mut found = fs::symlink_metadata(directory);
     let is_own = !matches!(paths.layout, Layout::System { .. });
@@ -45,7 +45,7 @@ fn inspect(paths: &NodePaths, nearest: &Path) -> Result<DirectoryState, String> 
         return writable(nearest).map(|()| DirectoryState::Free);
     };
     if !found.is_dir() {
-        return Err(format!("{} is no directory", directory.display()));
+        return Err(format!("{} is not a directory", directory.display()));
     }
     writable(directory)?;
     let is_owner = |account: Account| account.user == found.uid();
@@ -80,7 +80,11 @@ fn start_blocker(paths: &NodePaths, nearest: &Path) -> Option<String> {
             let above = nearest.ancestors().skip(usize::from(nearest == paths.directory));
             let above = above.filter(|path| *path != Path::new(system::STATE));
             let closed = above.into_iter().find(|path| !may_enter(path, account))?;
-            Some(format!("the account {} may not enter {}", system::ACCOUNT, closed.display()))
+            Some(format!(
+                "the account {} has no permission to enter {}",
+                system::ACCOUNT,
+                closed.display()
+            ))
         }
     }
 }
@@ -119,7 +123,7 @@ mod tests {
         };
         assert_eq!(state_of(&deep, Layout::Own), DirectoryState::Free);
         fs::create_dir_all(&deep).unwrap();
-        assert_eq!(state_of(&deep, system_layout()), DirectoryState::Free, "an empty one is taken");
+        assert_eq!(state_of(&deep, system_layout()), DirectoryState::Free, "it is empty");
         fs::write(deep.join("thesis.tex"), "x").unwrap();
         assert_eq!(state_of(&deep, Layout::Own), DirectoryState::Held);
         let me = fs::metadata(&deep).unwrap().uid();
@@ -136,7 +140,7 @@ mod tests {
         symlink(&deep, &link).unwrap();
         assert!(
             matches!(state_of(&link, system_layout()), DirectoryState::Unusable(_)),
-            "a link leads somewhere"
+            "symlinks are rejected"
         );
         assert_eq!(state_of(&link, Layout::Own), DirectoryState::Held);
         if !rustix::process::geteuid().is_root() {

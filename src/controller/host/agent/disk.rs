@@ -180,6 +180,6 @@ mod tests {
         assert_eq!(left, [link, young, others[0], others[1]]);
         let paths = NodePaths::in_test(folder.path());
         let left = remove(&paths).unwrap();
-        assert_eq!(left, [link, others[0], others[1]].map(path), "with all that is the node's");
+        assert_eq!(left, [link, others[0], others[1]].map(path), "only unrelated files remain");
     }
 }

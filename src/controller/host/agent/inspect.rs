@@ -86,7 +86,7 @@ pub(crate) fn find(
         node_key,
         files,
         held,
-        outdated: context(paths, "see what it runs with", outdated)?,
+        outdated: context(paths, "check its active settings and keys", outdated)?,
         other_user,
     })
 }
@@ -128,8 +128,11 @@ pub(crate) fn status(paths: &NodePaths) -> Result<String, HostError> {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     };
     query().map_err(|reason| {
-        let hint = ctl_hint!("see whether it runs, and its log: `{}`", "logs" + paths.node);
-        HostError::new(paths, "ask it how it is", reason.to_string(), hint)
+        let hint = ctl_hint!(
+            "check that the node is running, and read its log: `{}`",
+            "logs" + paths.node
+        );
+        HostError::new(paths, "query its status", reason.to_string(), hint)
     })
 }
 

@@ -21,11 +21,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 fn prepare(paths: &NodePaths) -> Result<Confined, HostError> {
     if !matches!(paths.layout, Layout::System { .. }) {
         let made = private_directory(&paths.directory).and_then(|()| paths.open());
-        return context(paths, "make its directory", made);
+        return context(paths, "create its directory", made);
     }
-    let account = context(paths, "lay the host out", system::prepare(paths))?;
+    let account = context(paths, "prepare the host", system::prepare(paths))?;
     let taken = system::take_directory(&paths.directory, account);
-    context(paths, format!("take {}", paths.directory.display()), taken)
+    context(paths, format!("take ownership of {}", paths.directory.display()), taken)
 }
 
 /// Creates a directory and its missing parents, accessible only to their owner.
@@ -36,21 +36,21 @@ pub(super) fn private_directory(path: &Path) -> io::Result<()> {
 /// Opens the keys directory inside the node's data directory, creating both if necessary.
 fn keys(paths: &NodePaths) -> Result<Confined, HostError> {
     let made = prepare(paths)?.make_folder(names::KEYS);
-    context(paths, format!("make {}", paths.path(names::KEYS).display()), made)
+    context(paths, format!("create {}", paths.path(names::KEYS).display()), made)
 }
 
 pub(crate) fn ensure_node_key(paths: &NodePaths, comment: &str) -> Result<String, HostError> {
     let key = node_key::ensure(&keys(paths)?, comment);
-    Ok(certify::public_line(&context(paths, "make its key", key)?))
+    Ok(certify::public_line(&context(paths, "generate its key", key)?))
 }
 
 pub(crate) fn next_node_key(paths: &NodePaths, comment: &str) -> Result<String, HostError> {
     let key = node_key::ensure_next(&keys(paths)?, comment);
-    Ok(certify::public_line(&context(paths, "make its next key", key)?))
+    Ok(certify::public_line(&context(paths, "generate its next key", key)?))
 }
 
 pub(crate) fn settle_node_key(paths: &NodePaths) -> Result<(), HostError> {
-    context(paths, "keep its next key only", node_key::settle(&keys(paths)?))
+    context(paths, "switch to its next key", node_key::settle(&keys(paths)?))
 }
 
 /// A placeholder file that reserves disk space in the keys directory.
@@ -78,7 +78,7 @@ pub(crate) fn receive(
 ) -> Result<(), HostError> {
     check_certificate_dates(paths, name, bytes)?;
     let directory = prepare(paths)?;
-    context(paths, "note what it runs with", started::note_first(paths))?;
+    context(paths, "record its active settings and keys", started::note_first(paths))?;
     let write = || {
         let path = paths.path(name);
         let (above, file) = no_follow::split(&path)?;
@@ -122,8 +122,9 @@ fn check_certificate_dates(paths: &NodePaths, name: &str, bytes: &[u8]) -> Resul
         Some(new) if now >= new.end && old.is_some_and(|old| old.contains(&now)) => "has expired",
         _ => return Ok(()),
     };
-    let reason = format!("by the clock of its host the new certificate {reason}");
-    let hint = ctl_hint!("set the clock that is wrong, here or there, then: `{}`", "deploy");
+    let reason = format!("the new certificate {reason} according to the host's clock");
+    let hint =
+        ctl_hint!("correct the clock on this machine or on the host, then run `{}`", "deploy");
     Err(HostError::new(paths, format!("write {name}"), reason, hint))
 }
 
@@ -143,7 +144,8 @@ pub(crate) fn receive_part(
         let mut file = directory.append(name)?;
         let length = file.metadata()?.len();
         if length != offset {
-            let message = format!("it has {length} bytes, and byte {offset} comes next");
+            let message =
+                format!("the file has {length} bytes, but the next chunk starts at {offset}");
             return Err(io::Error::other(message));
         }
         io::Write::write_all(&mut file, bytes)?;
@@ -158,8 +160,8 @@ pub(crate) fn receive_executable(
     source: &Path,
     watched: &Watched,
 ) -> Result<(), HostError> {
-    check_not_noexec(paths, "install the program")?;
-    context(paths, "make its directory", private_directory(&paths.directory))?;
+    check_not_noexec(paths, "install the binary")?;
+    context(paths, "create its directory", private_directory(&paths.directory))?;
     let target = paths.path(names::EXECUTABLE);
     let temporary = paths.path(&format!(".{}.new", names::EXECUTABLE));
     let copy = || -> io::Result<()> {
@@ -192,7 +194,7 @@ pub(crate) fn adopt(paths: &NodePaths, executable: &Path) -> Result<(), HostErro
     if paths.layout == Layout::Own {
         return Ok(());
     }
-    context(paths, "make it the current version", system::adopt(executable))
+    context(paths, "activate the new binary", system::adopt(executable))
 }
 
 /// Fails if the node's binary would be on a file system that is mounted with `noexec`.

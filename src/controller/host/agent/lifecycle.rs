@@ -114,7 +114,7 @@ fn unit_context<T>(paths: &NodePaths, what: &str, result: io::Result<T>) -> Resu
 /// Starts the node and returns its pid.
 pub(crate) fn start(paths: &NodePaths) -> Result<u32, HostError> {
     check_not_noexec(paths, "start it")?;
-    context(paths, "note what it is started with", started::note(paths))?;
+    context(paths, "record its settings and keys", started::note(paths))?;
     if paths.layout == Layout::Own {
         restore_owner(&paths.directory, &names::ALL);
     }
@@ -134,7 +134,7 @@ pub(crate) fn halt(paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
     let Some(pid) = found else {
         return match paths.open() {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                context(paths, "see whether it runs", Err(error))
+                context(paths, "check whether it is running", Err(error))
             }
             _ => Ok(Halted::WasNotRunning),
         };
@@ -142,7 +142,7 @@ pub(crate) fn halt(paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
     if !is_stopping {
         let what = format!("signal process {pid}");
         if let Some(user) = ownership::other_user(pid) {
-            let reason = format!("it runs as user {user}, and this is {}", ownership::this_user());
+            let reason = format!("it runs as user {user}, but you are {}", ownership::this_user());
             return Err(HostError::new(paths, what, reason, format!("run paxos-ctl as {user}")));
         }
         if !context(paths, what, identity.signal(pid, signal))? {
@@ -175,8 +175,8 @@ pub(crate) fn reload(paths: &NodePaths) -> Result<Option<u32>, HostError> {
         Ok(Some(false)) => Ok(None),
         Ok(None) => {
             let reason = format!(
-                "process {pid} is of a version that reads them at its start only, and would be \
-                 ended by the signal"
+                "process {pid} runs a version that reads keys only at startup, so the reload \
+                 signal would kill it"
             );
             let hint = ctl_hint!("`{}`", "restart" + paths.node);
             Err(HostError::new(paths, "reload its keys", reason, hint))
@@ -188,8 +188,8 @@ pub(crate) fn reload(paths: &NodePaths) -> Result<Option<u32>, HostError> {
 /// Stops the node and its supervisor, and removes the node's files. Returns the paths that were
 /// kept because they do not belong to the node.
 pub(crate) fn remove(paths: &NodePaths) -> Result<Vec<PathBuf>, HostError> {
-    unit_context(paths, "take its unit away", service::remove_unit(paths))?;
-    context(paths, "end what still runs of it", service::kill(paths, KILL_TIMEOUT))?;
+    unit_context(paths, "remove its systemd unit", service::remove_unit(paths))?;
+    context(paths, "kill its remaining processes", service::kill(paths, KILL_TIMEOUT))?;
     if let Ok(directory) = paths.open() {
         remove_scratch(&directory, Duration::ZERO);
     }
@@ -204,9 +204,9 @@ pub(crate) fn remove(paths: &NodePaths) -> Result<Vec<PathBuf>, HostError> {
         let removed = unless_missing(fs::remove_file(&path));
         context(paths, format!("remove {}", path.display()), removed)?;
     }
-    let was_last = context(paths, "remove what no cluster uses any more", system::remove_shared())?;
+    let was_last = context(paths, "remove unused shared files", system::remove_shared())?;
     if let Some((systemd, _)) = paths.unit().filter(|_| was_last) {
-        unit_context(paths, "take its unit away", systemd.remove_template())?;
+        unit_context(paths, "remove its systemd unit", systemd.remove_template())?;
     }
     Ok(left)
 }

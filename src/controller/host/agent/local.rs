@@ -129,9 +129,12 @@ impl LocalHost {
         if context(paths, format!("renew the lock {}", path.display()), renewed)? {
             return Ok(());
         }
-        let reason = "another controller took its host over, on purpose or because this one was \
-                      silent for too long";
-        let hint = ctl_hint!("see what it does: `{}`; then do this again", "status");
+        let reason = "another controller took over the host's lock, either by force or because \
+            the lock expired";
+        let hint = ctl_hint!(
+            "check what the other controller is doing with `{}`, then try again",
+            "status"
+        );
         Err(HostError::new(paths, "continue", reason, hint))
     }
 
@@ -158,7 +161,7 @@ pub(crate) fn context<T, E: Error + 'static>(
         let is_disk_full = causes.into_iter().any(is_out_of_space);
         let denied = is_denied.then(|| ownership::hint(paths)).flatten();
         let hint = denied.unwrap_or_else(|| {
-            "check the owner of the directories and the space on the disk, and try again".to_owned()
+            "check the directories' ownership and the free disk space, then try again".to_owned()
         });
         HostError { is_disk_full, ..HostError::new(paths, what, error.to_string(), hint) }
     })
@@ -210,7 +213,7 @@ mod tests {
         assert_eq!((mode("keys/bundle"), mode("keys/node_key")), (0o600, 0o600));
         fs::remove_file(paths.path("keys/node_key")).unwrap();
         let lost = host().find(&paths, &wanted).unwrap();
-        assert_eq!(lost.node_key, None, "its public half alone is no key");
+        assert_eq!(lost.node_key, None, "the private key is missing");
         assert_ne!(host().ensure_node_key(&paths, "n1").unwrap(), public);
         let other = folder.path().join("other");
         fs::write(&other, vec![8; CHUNK_BYTES + 3]).unwrap();
@@ -232,14 +235,14 @@ mod tests {
         fs::remove_file(paths.path("thesis.tex")).unwrap();
         assert!(host().remove(&paths).unwrap().is_empty());
         assert!(!paths.directory.exists());
-        assert!(host().remove(&paths).unwrap().is_empty(), "twice is fine");
+        assert!(host().remove(&paths).unwrap().is_empty(), "removal is idempotent");
     }
 
     /// Runs `act` and returns its result. Panics if `act` hangs.
     fn with_timeout<T: Send + 'static>(act: impl FnOnce() -> T + Send + 'static) -> T {
         let (sender, outcome) = std::sync::mpsc::sync_channel(1);
         std::thread::spawn(move || sender.send(act()));
-        outcome.recv_timeout(Duration::from_secs(10)).expect("it hangs")
+        outcome.recv_timeout(Duration::from_secs(10)).expect("the operation timed out")
     }
 
     /// Runs the host operations that need no node process, and returns the name and result of each.

@@ -97,13 +97,13 @@ pub(crate) fn hint(paths: &NodePaths) -> Option<String> {
     let (directory, me) = (paths.directory.display(), this_user());
     Some(if found.uid() == rustix::process::geteuid().as_raw() {
         format!(
-            "files there belong to another user, as after a sudo; give them back: sudo chown -R \
-             {me} {directory}"
+            "some files belong to another user, possibly after a run with sudo; restore their \
+             ownership: sudo chown -R {me} {directory}"
         )
     } else {
         format!(
-            "{} belongs to {}, and this is {me}: run paxos-ctl as that user, or give the \
-             directory back: sudo chown -R {me} {directory}",
+            "{} belongs to {}, but you are {me}; run paxos-ctl as that user, or take ownership: \
+             sudo chown -R {me} {directory}",
             path.display(),
             user_name(found.uid())
         )

@@ -175,7 +175,7 @@ mod tests {
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].address, address);
         assert_eq!(found[0].process.as_ref().map(|(pid, _)| *pid), Some(std::process::id()));
-        assert_eq!(found[0].node, None, "it is no node");
+        assert_eq!(found[0].node, None, "it is not a node");
         let by_name = format!("localhost:{}", socket.local_addr().unwrap().port());
         assert_eq!(port_conflicts(&[by_name], "n1").len(), 1);
         drop(socket);
@@ -190,7 +190,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let settings = folder.path().join("paxos/c/n1/config.yaml");
         let is = |cluster: &str, node: &str| Some((cluster.to_owned(), node.to_owned()));
-        assert_eq!(cluster_and_node(&settings), is("c", "n1"), "they cannot be read");
+        assert_eq!(cluster_and_node(&settings), is("c", "n1"), "the settings file is missing");
         fs::create_dir_all(settings.parent().unwrap()).unwrap();
         fs::write(&settings, "cluster: d\nnode: n2\nid: 2\nlisten: []\n").unwrap();
         assert_eq!(cluster_and_node(&settings), is("d", "n2"));

@@ -34,8 +34,8 @@ pub(crate) fn probe(paths: &NodePaths) -> Result<Probed, HostError> {
     let mount = Mount::of(&nearest).ok();
     let is_usable = !matches!(directory, DirectoryState::Unusable(_));
     let disk = Disk::of(nearest.clone(), is_usable).map_err(|error| {
-        let what = format!("look at the disk under {}", nearest.display());
-        HostError::new(paths, what, error.to_string(), "see that the directory can be read there")
+        let what = format!("inspect the disk of {}", nearest.display());
+        HostError::new(paths, what, error.to_string(), "check that the directory is readable")
     })?;
     Ok(Probed {
         came,
@@ -173,7 +173,7 @@ mod tests {
         let syncs = probed.disk.syncs.unwrap().unwrap();
         assert!(syncs.count >= 1 && syncs.p99_micros <= syncs.max_micros, "{syncs:?}");
         assert!(probed.disk.free_bytes > 0 && probed.memory.is_some());
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0, "its file is gone");
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0, "the scratch file is removed");
         assert!(probed.caller.unwrap().starts_with("ssh-ed25519 "));
     }
 

@@ -43,11 +43,11 @@ pub(crate) fn survey<T: DeserializeOwned>(
 ) -> Result<T, HostError> {
     let failed = |reason: String| {
         let hint = format!(
-            "if it runs, stop it; if its program is older than paxos-ctl, use the paxos-ctl of its \
-             version; only if its log is damaged, name {} among the lost",
+            "stop the node if it is running; if its binary is older than paxos-ctl, use the \
+             matching version of paxos-ctl; add {} to --lost only if its log is damaged",
             paths.node
         );
-        HostError::new(paths, "read what its log holds", reason, hint)
+        HostError::new(paths, "read its write-ahead log", reason, hint)
     };
     let mut command = Command::new(paths.executable());
     command.arg(subcommand).arg(paths.path(names::SETTINGS));
@@ -57,16 +57,16 @@ pub(crate) fn survey<T: DeserializeOwned>(
         // Use a working directory that the node's account may enter.
         command.current_dir(&paths.directory).uid(account.user).gid(account.group);
     }
-    let child = command.spawn().map_err(|error| {
-        failed(format!("{} cannot be run: {error}", paths.executable().display()))
-    })?;
+    let child = command
+        .spawn()
+        .map_err(|error| failed(format!("cannot run {}: {error}", paths.executable().display())))?;
     read_response(child, READ_TIMEOUT).map_err(failed)
 }
 
 /// Waits up to `limit` for the child's response, and then kills the child.
 fn read_response<T: DeserializeOwned>(mut child: Child, limit: Duration) -> Result<T, String> {
     let (Some(output), Some(errors)) = (child.stdout.take(), child.stderr.take()) else {
-        return Err("its program has no pipes".to_owned());
+        return Err("cannot capture the output of the node's binary".to_owned());
     };
     let (mut output, stderr_tail) = (TimedReader::new(output), StderrCollector::new(errors));
     let deadline = Instant::now() + limit;
@@ -82,9 +82,12 @@ fn read_response<T: DeserializeOwned>(mut child: Child, limit: Duration) -> Resu
     response.map_err(|error| match stderr_tail.text() {
         message if !message.is_empty() => message,
         _ if error.kind() == io::ErrorKind::TimedOut => {
-            format!("its program did not read the log within {limit:?}")
+            format!(
+                "the node's binary did not finish reading within {}",
+                crate::advice::rounded(limit)
+            )
         }
-        _ => format!("its program gave another answer: {error}"),
+        _ => format!("unexpected response from the node's binary: {error}"),
     })
 }
 

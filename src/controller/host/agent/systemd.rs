@@ -159,7 +159,7 @@ impl Systemd {
             ended.then(|| state.last_pid()).transpose()
         };
         poll_until(SPAWN_TIMEOUT, POLL_INTERVAL, poll)?.ok_or_else(|| {
-            let message = format!("systemd started no process of {name} within {SPAWN_TIMEOUT:?}");
+            let message = format!("systemd did not start {name} within {SPAWN_TIMEOUT:?}");
             io::Error::other(message)
         })
     }
@@ -255,7 +255,7 @@ impl Systemd {
         if poll_until(SYSTEMCTL_TIMEOUT, POLL_INTERVAL, || child.try_wait())?.is_none() {
             let _ended_already = child.kill();
             let _status = child.wait();
-            let message = format!("{command_line} did not end within {SYSTEMCTL_TIMEOUT:?}");
+            let message = format!("{command_line} timed out after {SYSTEMCTL_TIMEOUT:?}");
             return Err(io::Error::new(io::ErrorKind::TimedOut, message));
         }
         let Output { status, stdout, stderr } = child.wait_with_output()?;
@@ -308,7 +308,7 @@ impl UnitState {
         let by_systemd = self.last_code == EXITED && self.last_status >= STATUS_OF_SYSTEMD;
         if by_systemd || self.last_pid == 0 {
             let message = format!(
-                "systemd could not run the program (it is {}, status {})",
+                "systemd could not run the binary (unit state {}, status {})",
                 self.active, self.last_status
             );
             return Err(io::Error::other(message));
@@ -540,7 +540,7 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
         assert!(drop_ins.join("override.conf").exists() && !drop_ins.join(unit::DROP_IN).exists());
         host.set_state(&["ActiveState=inactive"]);
         host.systemd.forget("c").unwrap();
-        assert!(host.calls().is_empty(), "twice is fine");
+        assert!(host.calls().is_empty(), "removal is idempotent");
         host.systemd.remove_template().unwrap();
         host.systemd.remove_template().unwrap();
         assert_eq!(host.calls(), ["daemon-reload"]);

@@ -97,7 +97,7 @@ impl TestListener {
                 // The thread is still resolving a host name, so detach it. It exits when the lookup
                 // finishes.
                 test_listener.thread = None;
-                Err(format!("it did not listen within {} s", BIND_TIMEOUT.as_secs()))
+                Err(format!("timed out after {} s", BIND_TIMEOUT.as_secs()))
             }
         }
     }
@@ -197,7 +197,7 @@ fn serve(
 static LISTENERS: Mutex<BTreeMap<String, TestListener>> = Mutex::new(BTreeMap::new());
 
 fn listeners() -> MutexGuard<'static, BTreeMap<String, TestListener>> {
-    LISTENERS.lock().expect("no holder of this lock panics")
+    LISTENERS.lock().expect("the lock is not poisoned")
 }
 
 /// Starts a test listener on the node's addresses. Returns the public key, in OpenSSH format, of
@@ -209,9 +209,9 @@ pub(crate) fn listen(
 ) -> Result<String, HostError> {
     let opened = TestListener::open(&paths.listen, &paths.node, cluster, callers);
     let test_listener = opened.map_err(|reason| {
-        let hint = "find the process that listens there (ss -ltnp), and check that paxos_listen \
-                    names addresses of this host";
-        HostError::new(paths, "listen for it", reason, hint)
+        let hint = "find the process that uses the port (ss -ltnp), and check that the addresses \
+            in paxos_listen belong to this host";
+        HostError::new(paths, "start a test listener", reason, hint)
     })?;
     let ca = test_listener.ca().to_owned();
     // Drop the old listener after releasing the mutex, because stopping it takes a moment.

@@ -56,7 +56,7 @@ pub(super) fn event_loop() -> io::Result<tokio::runtime::Runtime> {
 pub fn dial_all(paths: &NodePaths, to: &[Dial]) -> Result<Vec<Dialled>, HostError> {
     let unable = |reason| {
         let hint = "check the limits of open files and threads on that host";
-        HostError::new(paths, "log in at the others", reason, hint)
+        HostError::new(paths, "log in to the other nodes", reason, hint)
     };
     let runtime = event_loop().map_err(|e| unable(format!("cannot start an event loop: {e}")))?;
     let caller = CLIENT_KEY.as_ref().map_err(|reason| unable(reason.clone()))?;
@@ -111,7 +111,7 @@ async fn try_one(
                 Err(_late) => {
                     connection.cut();
                     loses_large_packets = true;
-                    Outcome::Broken("small packets pass, and large ones are lost".to_owned())
+                    Outcome::Broken("small packets arrive, but large ones are lost".to_owned())
                 }
             }
         }
@@ -137,7 +137,7 @@ fn classify_error(error: &DialError, known: bool, may_log_in: bool) -> Outcome {
         }
         DialError::Timeout { stage: "connecting", .. } => Outcome::Silent,
         DialError::Timeout { stage, .. } => {
-            Outcome::Broken(format!("it did not finish {stage} within {DIAL_TIMEOUT:?}"))
+            Outcome::Broken(format!("timed out after {DIAL_TIMEOUT:?} during {stage}"))
         }
         DialError::Host { .. } if !known => Outcome::Answered,
         DialError::Host { reason, .. } => Outcome::Stranger(reason.clone()),
@@ -252,10 +252,10 @@ mod tests {
         let right = dial_to(port, test_listener.ca());
         assert_eq!(outcome(right.clone()), Outcome::LoggedIn);
         let other = Dial { principal: host_principal("n3", "c"), ..right.clone() };
-        assert!(matches!(outcome(other), Outcome::Stranger(_)), "it is the stand-in of n2");
+        assert!(matches!(outcome(other), Outcome::Stranger(_)), "the listener is for n2");
         let stranger = certify::new_key("").unwrap();
         let other = dial_to(port, &certify::public_line(stranger.public_key()));
-        assert!(matches!(outcome(other), Outcome::Stranger(_)), "somebody else signed for it");
+        assert!(matches!(outcome(other), Outcome::Stranger(_)), "a different CA signed its key");
         let without_ca = Dial { ca_keys: Vec::new(), ..right.clone() };
         assert_eq!(outcome(without_ca), Outcome::Answered);
         let taken = TestListener::open(listen, "n3", "c", &callers);
@@ -267,7 +267,7 @@ mod tests {
         assert!((0..100).any(is_refused), "{:?}", outcome(right.clone()));
         let again = TestListener::open(listen, "n2", "c", &[]).unwrap();
         let closed = dial_to(port, again.ca());
-        assert!(matches!(outcome(closed.clone()), Outcome::Denied(_)), "nobody may log in");
+        assert!(matches!(outcome(closed.clone()), Outcome::Denied(_)), "no key is authorised");
         let without_keys = Dial { test_listener: false, ..closed };
         assert_eq!(outcome(without_keys), Outcome::Recognised);
     }
@@ -295,7 +295,7 @@ mod tests {
                 let event = tokio::time::timeout(DIAL_TIMEOUT, channel.next()).await;
                 assert!(matches!(event, Ok(Closed(_) | Exit(1..))), "{event:?}");
             }
-            assert!(connection.subsystem("paxos-consensus").await.is_err(), "it is no node");
+            assert!(connection.subsystem("paxos-consensus").await.is_err(), "it is not a node");
         });
     }
 
@@ -305,7 +305,7 @@ mod tests {
         let port = silent.local_addr().unwrap().port();
         let started = Instant::now();
         assert!(matches!(outcome(dial_to(port, "")), Outcome::Broken(_)));
-        assert!(started.elapsed() < DIAL_TIMEOUT * 3, "it has an end");
+        assert!(started.elapsed() < DIAL_TIMEOUT * 3, "the attempt must time out");
     }
 
     #[test]

@@ -213,13 +213,13 @@ impl Bootstrap {
         if !fault.is_empty() {
             let reason = format!("{user} cannot become root: {}", fault.trim());
             let hint = format!(
-                "let {user} use sudo without a password on that host, or log in as one who may"
+                "let {user} use sudo without a password on that host, or log in as a user who can"
             );
             return Err(ConnectError::new(reason, hint).into());
         }
         if machine.system != "Linux" {
-            let reason = format!("it runs {}, and nodes run on Linux", machine.system);
-            return Err(ConnectError::new(reason, "take the host out of the inventory").into());
+            let reason = format!("the host runs {}, but nodes require Linux", machine.system);
+            return Err(ConnectError::new(reason, "remove the host from the inventory").into());
         }
         let found = (!found.is_empty()).then(|| PathBuf::from(found));
         Ok(Bootstrap { ssh, machine, found })
@@ -242,8 +242,11 @@ impl Bootstrap {
         if directory == "closed" {
             let user = &self.machine.user;
             return Err(ConnectError::new(
-                format!("{user} may not enter {log}, so nothing is known of what is there"),
-                format!("log in as the owner of {log}, or give {user} a paxos_data_dir of its own"),
+                format!("{user} has no permission to enter {log}, so its contents are unknown"),
+                format!(
+                    "log in as the owner of {log}, or set paxos_data_dir to a directory that \
+                     {user} owns"
+                ),
             ));
         }
         Ok((directory == "yes", log == "yes"))
@@ -270,8 +273,8 @@ impl Bootstrap {
         if let Some(mismatch) = arch_mismatch(&header, architecture) {
             let reason = format!("{} {mismatch}", source.display());
             let hint = format!(
-                "put {} of the same release beside it, or give the host a program with \
-                 paxos_binary",
+                "put {} from the same release in the same directory, or set paxos_binary for this \
+                 host",
                 release::file_name(architecture)
             );
             return Err(ConnectError::new(reason, hint));
@@ -299,15 +302,15 @@ impl Bootstrap {
             "ok" => Ok(()),
             "noexec" => Err(ConnectError::new(
                 format!(
-                    "no program can be run in {}: its file system is mounted noexec",
+                    "cannot run binaries in {}: its file system is mounted noexec",
                     path.parent().unwrap_or(path).display()
                 ),
-                "mount it without noexec; without root, paxos_data_dir may name a directory on \
-                 another file system",
+                "mount it without noexec; or, when installing without root, set paxos_data_dir to \
+                 a directory on another file system",
             )),
             _failed => Err(ConnectError::new(
                 format!("cannot write {}: {}", path.display(), self.ssh.last_error_line()),
-                "see that there is space on the host and the directory can be written",
+                "check that the host has free disk space and that the directory is writable",
             )),
         }
     }
@@ -315,17 +318,22 @@ impl Bootstrap {
     /// Downloads the executable `self.found` to the local file `to`. The script then exits.
     pub(super) fn download(mut self, to: &Path) -> Result<(), ConnectError> {
         let failed = |reason: String| ConnectError::new(reason, "try again");
-        let path = self.found.take().ok_or_else(|| failed("there is none".to_owned()))?;
+        let path = self.found.take().ok_or_else(|| failed("no binary is installed".to_owned()))?;
         let sum = self.request(&format!("get {FETCHED_BYTES_MAX} - {}", path.display()))?;
         let _watchdog = self.ssh.kill_after(TRANSFER_TIMEOUT);
         let here = |error| failed(format!("cannot write {}: {error}", to.display()));
         let mut file = File::create(to).map_err(here)?;
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
         let copied = self.ssh.output.copy_to(&mut file, FETCHED_BYTES_MAX, deadline);
-        copied.map_err(|error| failed(format!("{} did not arrive: {error}", path.display())))?;
+        copied.map_err(|error| {
+            failed(format!("the transfer of {} failed: {error}", path.display()))
+        })?;
         if hex(&sha256(to).map_err(here)?) != sum {
             let text = self.ssh.last_error_line();
-            return Err(failed(format!("{} did not arrive whole: {text}", path.display())));
+            return Err(failed(format!(
+                "the copy of {} is incomplete or corrupt: {text}",
+                path.display()
+            )));
         }
         Ok(())
     }
@@ -350,7 +358,7 @@ impl Bootstrap {
 /// Returns the error for an executable that cannot be read on this machine.
 pub(super) fn unreadable(source: &Path, error: &io::Error) -> ConnectError {
     let reason = format!("cannot read {}: {error}", source.display());
-    ConnectError::new(reason, "give the path of the program with paxos_binary")
+    ConnectError::new(reason, "set paxos_binary to the path of the binary")
 }
 
 #[cfg(test)]
@@ -363,7 +371,7 @@ mod tests {
         let script = script();
         assert!(!script.contains(['\'', '!']), "single quotes enclose it, and csh expands !");
         assert!(!script.contains('\n'), "csh ends a word at the end of its line");
-        assert!(!script.contains(r"\\"), "fish makes one of two");
+        assert!(!script.contains(r"\\"), "fish collapses double backslashes");
         let greeting = format!("say \"{GREETING}\"");
         assert!(SCRIPT.contains(&greeting));
     }

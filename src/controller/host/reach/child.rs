@@ -40,7 +40,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 static RUNNING: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 
 fn running() -> MutexGuard<'static, BTreeSet<u32>> {
-    RUNNING.lock().expect("no holder of this lock panics")
+    RUNNING.lock().expect("the lock is not poisoned")
 }
 
 /// Returns a command that runs `program` with SIGINT ignored.
@@ -70,11 +70,11 @@ impl Tethered {
     /// # Errors
     /// Returns a description of the failure if the child failed or did not exit in time.
     pub fn must_have_succeeded(&mut self) -> Result<(), String> {
-        let failed = |error| format!("cannot be waited for: {error}");
+        let failed = |error| format!("has an unknown exit status: {error}");
         let ended = poll_until(EXIT_TIMEOUT, POLL_INTERVAL, || self.0.try_wait().map_err(failed))?;
-        let Some(status) = ended else { return Err("does not end".to_owned()) };
+        let Some(status) = ended else { return Err("did not exit in time".to_owned()) };
         running().remove(&self.0.id());
-        if status.success() { Ok(()) } else { Err(format!("ended with {status}")) }
+        if status.success() { Ok(()) } else { Err(format!("failed with {status}")) }
     }
 
     /// Waits for the child to exit.
@@ -136,6 +136,6 @@ mod tests {
         let tethered = Tethered::new(child);
         assert!(running().contains(&tethered.id()));
         drop(tethered);
-        assert_eq!(output.read(&mut [0]).unwrap(), 0, "nobody holds its output any more");
+        assert_eq!(output.read(&mut [0]).unwrap(), 0, "the output pipe is closed");
     }
 }

@@ -10,10 +10,10 @@ use std::io;
 
 /// The hint for a missing `ssh`.
 pub(crate) const NO_CLIENT: &str = "install the OpenSSH client (the package openssh-client in \
-    Debian and Ubuntu, openssh-clients in Fedora), and see that it is on the PATH";
+    Debian and Ubuntu, openssh-clients in Fedora), and make sure that it is on the PATH";
 
 /// The hint for a missing `kubectl`.
-pub(crate) const NO_KUBECTL: &str = "install kubectl, and see that it is on the PATH";
+pub(crate) const NO_KUBECTL: &str = "install kubectl, and make sure that it is on the PATH";
 
 /// The reason why `ssh` exited. It is inferred from standard error, because `ssh` reports it
 /// nowhere else.
@@ -110,9 +110,9 @@ impl ConnectError {
                 let line = stderr.lines().find(|line| line.starts_with("Offending"));
                 let line = line.map_or(String::new(), |line| format!(" ({})", line.trim()));
                 ConnectError::new(
-                    format!("its host key is not the one that known_hosts has{line}"),
-                    "ask the host's administrator whether it was installed again; only if so, \
-                     replace its line in known_hosts by the key that they give you",
+                    format!("its host key does not match the one in known_hosts{line}"),
+                    "ask the host's administrator whether the host was reinstalled; only if it \
+                     was, replace its line in known_hosts with the key that they give you",
                 )
             }
             SshExit::HostKeyRevoked => {
@@ -120,29 +120,29 @@ impl ConnectError {
                 ConnectError::new("its host key is marked as revoked in known_hosts", hint)
             }
             SshExit::HostKeyUnknown => {
-                let hint = "get its host key from whoever runs it, or log in once and compare the \
-                            fingerprint";
-                ConnectError::new("known_hosts has no key of it", or_try(hint))
+                let hint = "get the host key from the host's administrator, or log in once and \
+                    compare the fingerprint";
+                ConnectError::new("its host key is not in known_hosts", or_try(hint))
             }
             SshExit::NoClient => ConnectError::new(format!("cannot run {SSH}"), NO_CLIENT),
             SshExit::Denied => {
-                let hint = "see that the user and the key are the right ones (ansible_user, \
-                            ansible_ssh_private_key_file, ssh-add -l), and that this works";
+                let hint = "check the user and the key (ansible_user, \
+                    ansible_ssh_private_key_file, ssh-add -l), and test the login";
                 ConnectError::new(last, or_try(hint))
             }
             SshExit::UnknownName => {
-                ConnectError::new(last, "mend ansible_host, or the name in ~/.ssh/config")
+                ConnectError::new(last, "fix ansible_host, or the name in ~/.ssh/config")
             }
             SshExit::Unreachable => {
-                let hint = "see that the host is up and its sshd can be reached";
+                let hint = "check that the host is up and its sshd is reachable";
                 ConnectError::new(last, or_try(hint))
             }
             SshExit::Silent => {
                 let reason = format!("the connection ended: {error}");
-                ConnectError::new(reason, or_try("see whether this works"))
+                ConnectError::new(reason, or_try("test the connection"))
             }
             SshExit::Throttled | SshExit::Other => {
-                ConnectError::new(format!("ssh ended: {last}"), or_try("see whether this works"))
+                ConnectError::new(format!("ssh ended: {last}"), or_try("test the connection"))
             }
         }
     }
@@ -157,39 +157,42 @@ impl ConnectError {
             return ConnectError::new(format!("cannot run {KUBECTL}"), NO_KUBECTL);
         }
         let Some(last) = last_line(stderr) else {
-            let hint = format!("see whether the pod runs: {}", pod.to_command("get pod"));
+            let hint = format!("check that the pod is running: {}", pod.to_command("get pod"));
             return ConnectError::new(format!("the connection ended: {error}"), hint);
         };
         let hint = if lacks_program(stderr) {
             format!(
-                "container {container} has no {PROGRAM}: use the image of this project there, or \
-                 name the node's container with ansible_kubectl_container"
+                "container {container} has no {PROGRAM}: use the paxos image, or set \
+                 ansible_kubectl_container to the node's container"
             )
         } else if has(&["(NotFound)", " not found in pod", "is not valid for pod"]) {
             "correct ansible_kubectl_pod, ansible_kubectl_namespace or ansible_kubectl_container; \
-             a pod must be there before it is deployed to"
+             the pod must exist before you deploy to it"
                 .to_owned()
         } else if has(&["container not found", "not running", "terminated with exit code"]) {
             format!(
-                "see why container {container} does not run: {}",
+                "find out why container {container} is not running: {}",
                 pod.to_command("describe pod")
             )
         } else if has(&["(Forbidden)"]) {
-            "have the cluster's administrator let you create pods/exec and get pods/log there"
+            "ask the Kubernetes administrator for permission to create pods/exec and get pods/log"
                 .to_owned()
         } else if stderr.contains("context ") && stderr.contains("does not exist") {
             "correct ansible_kubectl_context; kubectl config get-contexts lists them".to_owned()
         } else {
-            format!("see whether this works: {}", pod.to_command("get pod"))
+            format!("test the connection: {}", pod.to_command("get pod"))
         };
-        ConnectError::new(format!("{KUBECTL} ended: {last}"), hint)
+        ConnectError::new(format!("{KUBECTL} failed: {last}"), hint)
     }
 
     /// Builds the error for a successful login whose shell only printed a message and did not run
     /// the command.
     pub(crate) fn of_login_shell(printed: &str) -> ConnectError {
         ConnectError::new(
-            format!("the account's login shell ran no command and printed \"{}\"", printed.trim()),
+            format!(
+                "the account's login shell did not run the command, and printed \"{}\"",
+                printed.trim()
+            ),
             "give the account a login shell that runs commands (chsh), or use another account",
         )
     }
@@ -242,18 +245,18 @@ mod tests {
             (
                 "exec: \"/usr/bin/paxos\": stat /usr/bin/paxos: no such file or directory: unknown",
                 "/usr/bin/paxos",
-                "the image of this project",
+                "the paxos image",
             ),
             (
                 "executable file `/usr/bin/paxos` not found in $PATH: No such file or directory",
                 "/usr/bin/paxos",
-                "the image of this project",
+                "the paxos image",
             ),
-            ("error: stat /k: no such file or directory", "stat /k", "see whether this works"),
+            ("error: stat /k: no such file or directory", "stat /k", "test the connection"),
             (
                 "getting credentials: exec: \"aws\": executable file not found in $PATH",
                 "getting credentials",
-                "see whether this works",
+                "test the connection",
             ),
             ("error: context \"x\" does not exist", "context", "ansible_kubectl_context"),
             (
@@ -262,7 +265,7 @@ mod tests {
                 "create pods/exec",
             ),
             ("command terminated with exit code 137", "137", "describe pod"),
-            ("something new", "kubectl ended: something new", "get pod paxos-0"),
+            ("something new", "kubectl failed: something new", "get pod paxos-0"),
             ("", "the connection ended", "get pod paxos-0"),
         ] {
             let found = ConnectError::of_pod(&pod, stderr, &error);
@@ -275,7 +278,7 @@ mod tests {
     fn each_common_refusal_has_a_remedy_of_its_own() {
         let error = io::Error::from(io::ErrorKind::UnexpectedEof);
         let cases = [
-            ("Host key verification failed.", "known_hosts has no key of it", "fingerprint"),
+            ("Host key verification failed.", "its host key is not in known_hosts", "fingerprint"),
             ("ops@db1: Permission denied (publickey).", "Permission denied", "ansible_user"),
             ("ssh: Could not resolve hostname db1: x", "resolve hostname db1", "ansible_host"),
             ("ssh: connect to host db1 port 2222: Connection refused", "refused", "is up"),

@@ -71,7 +71,7 @@ impl HostPool {
                 Connection::Kubectl(pod) => Arc::new(PodHost::new(pod.clone(), watched)),
             }
         };
-        let mut hosts = self.hosts.lock().expect("no holder of this lock panics");
+        let mut hosts = self.hosts.lock().expect("the lock is not poisoned");
         hosts.entry(paths.connection.clone()).or_insert_with(new).clone()
     }
 }
@@ -89,7 +89,7 @@ impl Host for HostPool {
 
     fn receive_executable(&self, paths: &NodePaths, source: &Path) -> Result<(), HostError> {
         let receive = || self.host(paths).receive_executable(paths, source);
-        self.watched.during(&paths.node, "send the program", receive)
+        self.watched.during(&paths.node, "upload the binary", receive)
     }
 
     fn fetch_executable(
@@ -120,6 +120,7 @@ impl Host for HostPool {
     }
 
     fn examine(&self, paths: &NodePaths, source: &Path) -> Result<Examined, Unexamined> {
-        self.watched.during(&paths.node, "look at it", || self.host(paths).examine(paths, source))
+        self.watched
+            .during(&paths.node, "inspect the host", || self.host(paths).examine(paths, source))
     }
 }

@@ -156,7 +156,7 @@ impl Login {
     pub(crate) fn forbids_forwarding(&self, port: u16) -> bool {
         type Results = HashMap<(Login, u16), Arc<OnceLock<bool>>>;
         static KNOWN: LazyLock<Mutex<Results>> = LazyLock::new(Mutex::default);
-        let mut known = KNOWN.lock().expect("no holder of this lock panics");
+        let mut known = KNOWN.lock().expect("the lock is not poisoned");
         let result = Arc::clone(known.entry((self.clone(), port)).or_default());
         drop(known);
         let is_refusal = |errors: String| errors.contains("administratively prohibited");
@@ -203,7 +203,7 @@ impl Login {
     pub fn is_behind_another(&self) -> Result<bool, String> {
         static KNOWN: LazyLock<Mutex<HashMap<Login, Result<bool, String>>>> =
             LazyLock::new(Mutex::default);
-        let mut known = KNOWN.lock().expect("no holder of this lock panics");
+        let mut known = KNOWN.lock().expect("the lock is not poisoned");
         known.entry(self.clone()).or_insert_with(|| self.query_proxy()).clone()
     }
 
@@ -289,7 +289,7 @@ pub(crate) mod tests {
     fn a_host_whose_name_looks_like_an_option_is_a_host() {
         let login = Login { host: "-oProxyCommand=touch x".to_owned(), ..login() };
         assert_eq!(login.words().iter().rev().nth(1).map(|arg| arg == "--"), Some(true));
-        assert_eq!(login.is_behind_another().ok(), None, "ssh takes no such name");
+        assert_eq!(login.is_behind_another().ok(), None, "ssh rejects this host name");
     }
 
     #[test]

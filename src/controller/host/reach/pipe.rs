@@ -117,7 +117,7 @@ impl TimedReader {
             line.extend_from_slice(&rest[..end.unwrap_or(rest.len())]);
             self.at += end.map_or(rest.len(), |end| end + 1);
             if line.len() > LINE_BYTES_MAX {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "an endless line"));
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "line too long"));
             }
             if end.is_some() {
                 return Ok(String::from_utf8_lossy(&line).into_owned());
@@ -161,7 +161,7 @@ impl StderrCollector {
             let _dropped_last = until_the_end;
             let mut buffer = [0; 4096];
             while let Ok(read @ 1..) = from.read(&mut buffer) {
-                let mut text = text.lock().expect("no holder of this lock panics");
+                let mut text = text.lock().expect("the lock is not poisoned");
                 text.extend_from_slice(&buffer[..read]);
                 let over = text.len().saturating_sub(STDERR_BYTES_MAX);
                 text.drain(..over);
@@ -171,7 +171,7 @@ impl StderrCollector {
     }
 
     pub(crate) fn text(&self) -> String {
-        let text = self.text.lock().expect("no holder of this lock panics");
+        let text = self.text.lock().expect("the lock is not poisoned");
         without_private_keys(String::from_utf8_lossy(&text).trim()).into_owned()
     }
 

@@ -57,7 +57,7 @@ impl Host for PodHost {
                 let reason =
                     "the kernel protects the first process of a container from that signal";
                 let hint = self.pod.to_command("delete --force --grace-period=0 pod");
-                Err(HostError::new(&paths, "end it", reason, hint))
+                Err(HostError::new(&paths, "kill it", reason, hint))
             }
             Call::Start(paths) => self.wait_for_node(&paths, "start it", None).map(Answer::Pid),
             Call::LogTail(paths, lines) => {
@@ -88,7 +88,7 @@ impl PodHost {
         let call = Call::Find { paths: paths.clone(), executable: None, files: Vec::new() };
         match self.agent.call(call)? {
             Answer::Found(found) => Ok(*found),
-            response => Err(unexpected(paths, "look at the pod", &response)),
+            response => Err(unexpected(paths, "inspect the pod", &response)),
         }
     }
 
@@ -132,7 +132,7 @@ impl PodHost {
             };
             last = match found.running.or(found.waiting) {
                 Some(pid) if old.is_none() || found.began != old => return Ok(Some(pid)),
-                Some(_) => "the same process still runs".to_owned(),
+                Some(_) => "the old process is still running".to_owned(),
                 None => format!("its container does not run {PROGRAM} node --config {SETTINGS}"),
             };
             // Give up if the container stays reachable but no new node process appears. For
@@ -146,8 +146,8 @@ impl PodHost {
         let next = poll_until(RESTART_TIMEOUT, POLL_INTERVAL, poll)?;
         next.ok_or_else(|| {
             failed(&format!(
-                "no node runs in the pod after {} s: {last}",
-                RESTART_TIMEOUT.as_secs()
+                "no node is running in the pod after {}: {last}",
+                crate::advice::rounded(RESTART_TIMEOUT)
             ))
         })
     }

@@ -105,18 +105,18 @@ impl Host for RemoteHost {
         self.with_sidecar(at, paths, |session, login| {
             let (private, program) = (!paths.is_system_wide(), paths.program());
             Session::put(session, login, private, source, &program, SIDECAR_AGENT, |_, _| {})
-                .map_err(|error| error.on_host(&paths.as_node(at), "install the program"))
+                .map_err(|error| error.on_host(&paths.as_node(at), "install the binary"))
         })
     }
 
     fn architecture(&self, paths: &NodePaths) -> Option<String> {
         // Ignore a connection error, because the next call reports it.
-        let session = self.connected(paths, "look at the host").ok()?;
+        let session = self.connected(paths, "inspect the host").ok()?;
         session.as_ref()?.architecture().map(str::to_owned)
     }
 
     fn missing_addresses(&self, paths: &NodePaths) -> Result<Vec<String>, HostError> {
-        let mut session = self.connected(paths, "look at the host")?;
+        let mut session = self.connected(paths, "inspect the host")?;
         let reply = Session::exchange(&mut session, &Reply::address_query(paths))?;
         Ok(reply.map_or_else(Vec::new, |reply| reply.missing_addresses))
     }
@@ -138,15 +138,15 @@ impl RemoteHost {
 
     /// Makes the next call connect, even if the last attempt has just failed.
     pub(super) fn try_again(&self) {
-        *self.failed.lock().expect("no holder of this lock panics") = None;
+        *self.failed.lock().expect("the lock is not poisoned") = None;
     }
 
     fn session(&self) -> MutexGuard<'_, Option<Session>> {
-        self.session.lock().expect("no holder of this lock panics")
+        self.session.lock().expect("the lock is not poisoned")
     }
 
     fn connect(&self, paths: &NodePaths) -> Result<Session, ConnectError> {
-        let mut failed = self.failed.lock().expect("no holder of this lock panics");
+        let mut failed = self.failed.lock().expect("the lock is not poisoned");
         if let Some((at, error)) = failed.as_ref()
             && at.elapsed() < TRY_AGAIN_AFTER
         {
@@ -185,9 +185,9 @@ impl RemoteHost {
         work: impl FnOnce(&mut Option<Session>, &Login) -> Result<T, HostError>,
     ) -> Result<T, HostError> {
         let unreached = |error: ConnectError| error.on_host(&paths.as_node(at), "reach its host");
-        let no_pod = || ConnectError::new("it is a pod", "give it a sidecar in its manifest");
+        let no_pod = || ConnectError::new("it is a pod", "add a sidecar to the pod's manifest");
         let login = at.login().ok_or_else(no_pod).map_err(unreached)?;
-        let mut kept = self.sidecar.lock().expect("no holder of this lock panics");
+        let mut kept = self.sidecar.lock().expect("the lock is not poisoned");
         let open =
             || Session::over_ssh(login, !paths.is_system_wide(), &[paths.program()], SIDECAR_AGENT);
         let own = kept.take().filter(|(program, _)| *program == paths.program());
@@ -211,7 +211,7 @@ impl RemoteHost {
                     let inspected = shell.look(&about.paths.settings_directory());
                     inspected.map(|it| SidecarState { lacks_program: it.0, ..Default::default() })
                 }
-                _ => Err(ConnectError::new("its program is not installed", "deploy again")),
+                _ => Err(ConnectError::new("its binary is not installed", "deploy again")),
             };
             // Close this session now, unless another sidecar task follows immediately. If it stayed
             // open, OpenSSH could multiplex later sessions to this host over its connection, and
@@ -251,7 +251,7 @@ impl RemoteHost {
     }
 
     fn holders(&self) -> MutexGuard<'_, BTreeMap<PathBuf, (NodePaths, LockOwner)>> {
-        self.holders.lock().expect("no holder of this lock panics")
+        self.holders.lock().expect("the lock is not poisoned")
     }
 
     /// Records a lock so that it is reacquired after reconnecting. `was_held` is false if the lock
@@ -314,8 +314,9 @@ impl RemoteHost {
         };
         if self.inspect_by_shell(paths)?.directory {
             let (executable, directory) = (paths.executable(), paths.directory.display());
-            let reason = format!("{} is gone, though {directory} is there", executable.display());
-            let hint = "deploy again: it puts the program back; then do this again";
+            let reason =
+                format!("{} is missing, although {directory} exists", executable.display());
+            let hint = "deploy again to reinstall the binary, then retry this command";
             return Err(HostError::new(paths, what, reason, hint));
         }
         Ok(none)
@@ -330,7 +331,7 @@ impl RemoteHost {
         let inspected = bootstrap.look(&paths.directory);
         let (directory, log) = inspected.map_err(|error| {
             *session = None;
-            error.on_host(paths, "look at the host")
+            error.on_host(paths, "inspect the host")
         })?;
         Ok(HostState { directory, log, ..HostState::default() })
     }
@@ -361,7 +362,7 @@ impl RemoteHost {
         if let Session::Shell(_) = session.insert(connected) {
             let installed =
                 Session::install(&mut session, &self.target, paths, &source, &self.watched);
-            installed.map_err(failed(FailedAt::Program, "run the program there"))?;
+            installed.map_err(failed(FailedAt::Program, "run the binary on the host"))?;
         }
         Ok(())
     }

@@ -75,7 +75,10 @@ impl RemoteProcess {
         let pipes = (child.stdin.take(), child.stdout.take(), child.stderr.take());
         let child = Tethered::new(child);
         let (input @ Some(_), Some(output), Some(errors)) = pipes else {
-            return Err(ConnectError::new(format!("{program} has no pipes"), REPORT_DEFECT));
+            return Err(ConnectError::new(
+                format!("cannot open pipes to {program}"),
+                REPORT_DEFECT,
+            ));
         };
         let (output, stderr_tail) = (TimedReader::new(output), StderrCollector::new(errors));
         Ok(RemoteProcess {
@@ -150,8 +153,8 @@ impl RemoteProcess {
                 Destination::Host(login) => format!("{} true", login.to_command()),
                 Destination::Pod(pod) => pod.to_command("get pod"),
             };
-            let hint = format!("see whether it answers you: {command}");
-            return ConnectError::new("it did not answer in time", hint);
+            let hint = format!("test the connection: {command}");
+            return ConnectError::new("timed out waiting for a response", hint);
         }
         match &self.target {
             Destination::Host(login) => {
@@ -169,7 +172,7 @@ impl RemoteProcess {
     /// Returns the last line of the process's standard error.
     pub(super) fn last_error_line(&self) -> String {
         let text = self.stderr_tail.text();
-        text.lines().last().unwrap_or("it did not say why").to_owned()
+        text.lines().last().unwrap_or("no error message").to_owned()
     }
 }
 

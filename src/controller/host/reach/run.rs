@@ -64,7 +64,7 @@ pub fn run(on: &Connection, sudo: bool, line: &str) -> Result<CommandOutput, Str
             shell
         }
     };
-    let ran = capture(&mut command).map_err(|error| format!("cannot run it: {error}"))?;
+    let ran = capture(&mut command).map_err(|error| format!("cannot run the command: {error}"))?;
     match (on.login(), ran.exit) {
         (Some(_), Some(SSH_FAILED)) => Err(String::from_utf8_lossy(&ran.stderr).trim().to_owned()),
         _ => Ok(ran),
@@ -72,17 +72,18 @@ pub fn run(on: &Connection, sudo: bool, line: &str) -> Result<CommandOutput, Str
 }
 
 fn run_in_pod(pod: &Pod, sudo: bool, line: &str) -> Result<CommandOutput, String> {
-    let args = shell_words::split(line).map_err(|error| format!("cannot run it: {error}"))?;
+    let args =
+        shell_words::split(line).map_err(|error| format!("cannot run the command: {error}"))?;
     if sudo {
-        return Err("a pod has no sudo; leave --sudo away".to_owned());
+        return Err("sudo is not available in a pod; omit --sudo".to_owned());
     }
     let ran = capture(Command::new(KUBECTL).args(pod.exec(&args)));
     let ran = ran.map_err(|error| format!("cannot run {KUBECTL}: {error}; {NO_KUBECTL}"))?;
     let stderr = String::from_utf8_lossy(&ran.stderr);
     if ran.exit != Some(0) && lacks_program(&stderr) {
         return Err(format!(
-            "{}\nthe image has paxos and no shell or other program; for these: {} --image=busybox \
-             --target={}",
+            "{}\nthe image contains only paxos, with no shell; to run other programs: {} \
+             --image=busybox --target={}",
             stderr.trim(),
             pod.to_command("debug --stdin --tty"),
             pod.container

@@ -108,13 +108,13 @@ impl Session {
         watched: &Watched,
     ) -> Result<PathBuf, ConnectError> {
         let Destination::Host(login) = target else {
-            let reason = "the program there comes with the image";
+            let reason = "a pod's binary is part of its image";
             return Err(ConnectError::new(reason, "change the image of the pod"));
         };
         let (digest, version) = binary_info(source).map_err(|error| unreadable(source, &error))?;
         let version = version.ok_or_else(|| {
-            let reason = format!("{} is not a paxos program", source.display());
-            let hint = "give the path of a paxos program for the host with paxos_binary";
+            let reason = format!("{} is not a paxos binary", source.display());
+            let hint = "set paxos_binary to the path of a paxos binary for the host";
             ConnectError::new(reason, hint)
         })?;
         let executable = match paths.layout {
@@ -163,7 +163,7 @@ impl Session {
         Ok(Session::exchange(session, call)?.map(|reply| reply.response))
     }
 
-    /// Like [`Session::ask`], but returns the full `Reply`.
+    /// Like [`Session::request`], but returns the full `Reply`.
     pub(super) fn exchange(
         session: &mut Option<Session>,
         call: &Call,
@@ -224,7 +224,7 @@ pub(super) fn log_in(
             opened => opened.map(Some).map_err(ConnectError::from),
         }
     })?;
-    logged_in.ok_or_else(|| rejected.expect("it tried at least once"))
+    logged_in.ok_or_else(|| rejected.expect("at least one login was attempted"))
 }
 
 /// Reads the agent's `Hello`. Returns `Ok(Err(_))` if the executable did not start as an agent.
@@ -237,10 +237,10 @@ fn greet(
         Ok(Hello { protocol: PROTOCOL, .. }) => Ok(Ok(Box::new(agent))),
         Ok(Hello { protocol, version }) => {
             let reason = format!(
-                "paxos {version} is installed there and speaks protocol {protocol} to \
-                 controllers; this paxos-ctl speaks {PROTOCOL}"
+                "the host has paxos {version}, which uses agent protocol {protocol}, but this \
+                 paxos-ctl uses protocol {PROTOCOL}"
             );
-            Err(ConnectError::new(reason, format!("use the paxos-ctl of version {version}")))
+            Err(ConnectError::new(reason, format!("use paxos-ctl version {version}")))
         }
         // The agent may just be slow, so a timeout must not be treated as a missing binary.
         Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(agent.explain(&error)),

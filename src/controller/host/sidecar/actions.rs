@@ -36,7 +36,7 @@ pub(crate) fn execute(
     let unable = |what: &'static str| move |error| failure(paths, what, &error);
     match action {
         Task::Look(setup) => inspect(paths, setup.as_ref()).map_err(unable("inspect it")),
-        Task::Prepare { owner } => prepare(paths, owner).map_err(unable("make its key")),
+        Task::Prepare { owner } => prepare(paths, owner).map_err(unable("generate its key")),
         Task::Install { files, reload, refresh } => {
             let before = Report::of(paths).filter(|_| *reload);
             let changed = install(paths, files).map_err(unable("write its files"))?;
@@ -209,11 +209,11 @@ impl Expected {
             || Some(report.reloads) < self.reloads
             || self.certificate.as_ref().is_some_and(|certificate| !report.uses(certificate))
         {
-            return Some("it has its new keys, and still uses the old ones".to_owned());
+            return Some("it has received new keys, but still uses the old ones".to_owned());
         }
         self.tls_checksums.iter().find_map(|(name, installed)| {
             let differs = report.tls_checksums.get(*name)? != installed;
-            differs.then(|| format!("it has a new {name}, and still serves the old one"))
+            differs.then(|| format!("it has a new {name}, but still serves the old one"))
         })
     }
 }
@@ -242,13 +242,13 @@ fn wait_for_node(paths: &SidecarPaths) -> Result<(), Failure> {
             Ok(report.is_connected.then_some(()))
         }
         None if paths.identity().find().is_none() => {
-            Err(not_working(paths, "it exited after its start"))
+            Err(not_working(paths, "it exited right after starting"))
         }
         None => Ok(None),
     };
     poll_until(WAIT_TIMEOUT, POLL_INTERVAL, poll)?.ok_or_else(|| {
-        let why = trouble.as_deref().unwrap_or("it does not answer");
-        not_working(paths, &format!("it reached no node within {WAIT_TIMEOUT:?}: {why}"))
+        let why = trouble.as_deref().unwrap_or("it does not respond");
+        not_working(paths, &format!("it could not reach any node within {WAIT_TIMEOUT:?}: {why}"))
     })
 }
 

@@ -36,7 +36,7 @@ fn account(paths: &SidecarPaths, name: &str) -> io::Result<Option<Account>> {
     let user = system::make_account(ACCOUNT, "/nonexistent")?.user;
     let entry = Command::new("getent").args(["group", name]).output()?.stdout;
     let group = String::from_utf8_lossy(&entry).split(':').nth(2).and_then(|id| id.parse().ok());
-    let message = format!("the host has no group {name}, which paxos_sidecar_group names");
+    let message = format!("the host has no group {name} (set in paxos_sidecar_group)");
     Ok(Some(Account { user, group: group.ok_or_else(|| io::Error::other(message))? }))
 }
 

@@ -264,6 +264,6 @@ mod tests {
         let advice = |errno: Errno, are_used_up| advice_by(&errno.into(), || are_used_up, "usual");
         assert!(advice(Errno::NOSPC, true).contains("no free inodes"));
         assert_eq!([advice(Errno::NOSPC, false), advice(Errno::IO, true)], ["usual"; 2]);
-        assert!(!lacks_inodes("/proc/missing".as_ref()), "it has no fixed number of them");
+        assert!(!lacks_inodes("/proc/missing".as_ref()), "procfs has no inode limit");
     }
 }

@@ -65,7 +65,7 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Truncates a file to zero in steps. After an error, closing the file frees the remainder.
-#[expect(clippy::disallowed_methods, reason = "a pause in which the disk is left to the log")]
+#[expect(clippy::disallowed_methods, reason = "sleeps to leave disk bandwidth for the log")]
 fn shrink(file: &File) -> io::Result<()> {
     while let left @ 1.. = file.metadata()?.len() {
         file.set_len(left.saturating_sub(STEP_BYTES))?;

@@ -78,8 +78,8 @@ pub fn watched_reader() -> Watched {
     Watched {
         name: "log-reader".to_owned(),
         limit: READER_STEP_MAX,
-        next: "look at the disk of the data directory (dmesg, iostat); peers that lag ask other \
-               nodes meanwhile",
+        next: "check the disk of the data directory (dmesg, iostat); meanwhile, lagging peers \
+            catch up from other nodes",
     }
 }
 
@@ -251,7 +251,7 @@ pub enum LogError {
         mode: u32,
     },
     /// The cluster's name does not fit in a segment's header.
-    #[error("the cluster's name has {bytes} bytes; {}", self.hint())]
+    #[error("the cluster name is too long ({bytes} bytes); {}", self.hint())]
     NameTooLong {
         /// The name's length in bytes.
         bytes: usize,
@@ -270,7 +270,7 @@ pub enum LogError {
     },
     /// This release does not support the file's format version.
     #[error(
-        "{} has layout version {found}, this program knows {known}; {}",
+        "{} has layout version {found}, but this binary supports version {known}; {}",
         path.display(), self.hint()
     )]
     Version {
@@ -282,7 +282,7 @@ pub enum LogError {
         known: u32,
     },
     /// An intact record that cannot be decoded.
-    #[error("{} holds at byte {offset} what this program cannot read: {error}", path.display())]
+    #[error("this version cannot read {} at byte {offset}: {error}", path.display())]
     Record {
         /// The file.
         path: PathBuf,
@@ -292,7 +292,7 @@ pub enum LogError {
         error: DecodeError,
     },
     /// Intact records that contradict each other.
-    #[error("the log in {} contradicts itself: {error}; {}", path.display(), self.hint())]
+    #[error("the log in {} is inconsistent: {error}; {}", path.display(), self.hint())]
     Contradiction {
         /// The directory.
         path: PathBuf,
@@ -300,7 +300,7 @@ pub enum LogError {
         error: ReplayError,
     },
     /// No chosen value is known for this slot, or only a snapshot holds it.
-    #[error("the log holds no chosen value of slot {slot}; {}", self.hint())]
+    #[error("the log has no chosen value for slot {slot}; {}", self.hint())]
     Missing {
         /// The slot.
         slot: Slot,
@@ -313,20 +313,20 @@ impl Advise for LogError {
             Self::Io { source, path, .. } => {
                 files::advice(source, path, "check the disk and the directory's owner").into()
             }
-            Self::InUse { .. } => "stop that one first".into(),
+            Self::InUse { .. } => "stop that process first".into(),
             Self::Foreign { .. } => "give this node a directory of its own".into(),
             Self::Exposed { path, .. } => format!("run: chmod 700 {}", path.display()),
-            Self::NameTooLong { bytes_max, .. } => format!("use at most {bytes_max}"),
+            Self::NameTooLong { bytes_max, .. } => format!("use at most {bytes_max} bytes"),
             Self::Corrupt { .. } => {
                 "never repair it, because votes may be missing: move log/ out of the data \
-                 directory, and have the node begin anew: `paxos-ctl deploy --replace NODE`"
+                 directory, and replace the node: `paxos-ctl deploy --replace NODE`"
                     .into()
             }
             Self::Version { .. } => "run the version that wrote it".into(),
             Self::Contradiction { .. } => REPORT_DEFECT.into(),
             Self::Missing { .. } => "a snapshot or a peer may have it".into(),
             Self::Record { .. } => {
-                "leave the log as it is, and run the version of the program that wrote it".into()
+                "leave the log as it is, and run the version that wrote it".into()
             }
         }
     }

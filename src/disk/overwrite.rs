@@ -21,7 +21,7 @@ const NOT_COMPRESSED: IFlags = IFlags::from_bits_retain(0x400);
 pub(super) fn in_place(directory: &Path) {
     if let Err(error) = set_attribute(directory) {
         let directory = directory.display();
-        warn!(%directory, %error, "cannot turn off copy-on-write; a full disk will stop deletions");
+        warn!(%directory, %error, "cannot disable copy-on-write; deletes will fail on a full disk");
     }
 }
 

@@ -248,7 +248,7 @@ impl Engine for MemoryEngine {
         let mut after = None;
         let computed = ComputedValue(|row: Option<&[u8]>| Row::clone(after.insert(make(row))));
         let before = self.spaces[Space::Keys as usize].insert(key, computed);
-        let after = after.expect("every insert makes its value");
+        let after = after.expect("insert always computes the value");
         let lengths = [before.as_ref().map(|row| row.len()), Some(after.len())];
         self.count_change(Space::Keys, key.len(), lengths);
         (before, after)

@@ -20,9 +20,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 const SPARE_BYTES: u64 = 32 << 20;
 
 /// The error message for a client whose view was revoked.
-pub(crate) const VIEW_REVOKED: &str = "this read was ended: it was the oldest of several slow reads, \
-                                     and the old data that they kept took too much memory, or \
-                                     the node replaced its store";
+pub(crate) const VIEW_REVOKED: &str = "this read was cancelled: either it was the oldest of \
+    several slow reads that kept too much old data in memory, or the node replaced its store";
 
 /// The registry of a store's revocable views. It is shared by the store and all of its views.
 #[derive(Debug, Default)]

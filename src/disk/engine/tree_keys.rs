@@ -122,8 +122,8 @@ impl TreeKeys {
     fn filled(count: usize, bytes: usize, fill: impl FnOnce(&mut [Mark], &mut [u8])) -> TreeKeys {
         let text_at = 1 + (count + 1) * size_of::<Mark>();
         let mut keys: Arc<[u8]> = std::iter::repeat_n(0, text_at + bytes).collect();
-        let (start, text) = Arc::get_mut(&mut keys).expect("it is new").split_at_mut(text_at);
-        start[0] = u8::try_from(count).expect("a node has a few keys");
+        let (start, text) = Arc::get_mut(&mut keys).expect("not shared yet").split_at_mut(text_at);
+        start[0] = u8::try_from(count).expect("a tree node has fewer than 256 keys");
         fill(start[1..].as_chunks_mut().0, text);
         TreeKeys(keys)
     }

@@ -143,7 +143,7 @@ impl Entries {
         }
         let path = || segment_path(&self.directory, segment);
         let damaged = |why: &str| LogError::Corrupt { path: path(), offset, why: why.to_owned() };
-        let at = chunk.find(segment, offset).ok_or_else(|| damaged("the record is cut short"))?;
+        let at = chunk.find(segment, offset).ok_or_else(|| damaged("the record is truncated"))?;
         let bytes = read_frame(&chunk.bytes, at).map_err(damaged)?;
         let record = decode_record(&bytes).map_err(|error| LogError::Record {
             path: path(),
@@ -153,7 +153,7 @@ impl Entries {
         match record {
             Record::Accepted(vote) if vote.slot == slot => Ok(vote.entry),
             Record::Learned { slot: found, entry } if found == slot => Ok(entry),
-            _ => Err(damaged("another record is where this slot's was")),
+            _ => Err(damaged("the record at this offset does not match the slot")),
         }
     }
 

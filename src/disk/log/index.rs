@@ -216,7 +216,7 @@ mod tests {
             if slot.0.is_multiple_of(slots) {
                 index.apply(&Record::TruncationPoint(Slot(slot.0 - 9)), |_| 0);
                 assert_eq!((index.chosen.len(), index.open.len()), (10, 0));
-                assert!(index.chosen.capacity() < 100, "room for {}", index.chosen.capacity());
+                assert!(index.chosen.capacity() < 100, "capacity is {}", index.chosen.capacity());
             }
         }
         assert_eq!(index.chosen(), Slot(rounds * slots));

@@ -116,12 +116,12 @@ impl FrameLocation {
     const WAITING: u64 = 1 << 63;
 
     pub(super) fn waiting(position: LogPosition) -> FrameLocation {
-        assert!(position.0 < FrameLocation::WAITING, "2⁶³ records are never written");
+        assert!(position.0 < FrameLocation::WAITING, "the log position must be below 2⁶³");
         FrameLocation(position.0 | FrameLocation::WAITING)
     }
 
     pub(super) fn on_disk(segment: u64, offset: u64) -> FrameLocation {
-        assert!(segment < 1 << 31 && offset < 1 << 32, "a log has under 2³¹ segments of 1 GiB");
+        assert!(segment < 1 << 31 && offset < 1 << 32, "segment number or offset out of range");
         FrameLocation(segment << 32 | offset)
     }
 
@@ -276,7 +276,7 @@ pub(super) fn prepare_directory(directory: &Path) -> Result<(), LogError> {
         builder.recursive(true).mode(DIRECTORY_MODE).create(directory).map_err(failed("create"))?;
         if let Some(parent) = directory.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             let synced = File::open(parent).and_then(|parent| parent.sync_all());
-            synced.map_err(failed("make durable"))?;
+            synced.map_err(failed("sync"))?;
         }
     }
     let permissions = std::fs::metadata(directory).map_err(failed("inspect"))?.permissions();
@@ -479,7 +479,7 @@ impl LocationIndex {
             found.push(match location.position() {
                 Some(position) => {
                     let at = self.waiting.binary_search_by_key(&position, |(it, _)| *it);
-                    let at = at.expect("what is not in a file waits in memory");
+                    let at = at.expect("an unwritten record is still in memory");
                     EntrySource::Waiting(self.waiting[at].1.clone())
                 }
                 None => EntrySource::OnDisk(*location),

@@ -115,7 +115,7 @@ impl SharedLog {
     }
 
     fn state(&self) -> MutexGuard<'_, QueueState> {
-        self.state.lock().expect("a thread that panics with the log in hand ends the process")
+        self.state.lock().expect("a panic while holding this lock aborts the process")
     }
 
     /// Queues records, the first at position `end`. Returns the new end.
@@ -227,8 +227,8 @@ impl SharedLog {
             };
             tracing::error!(
                 %error,
-                "a file of the log cannot be read back; a snapshot will replace it. Do not restart \
-                 this node while its status reports the damage, and have its disk checked"
+                "a log file cannot be read back; a snapshot will replace it. Do not restart this \
+                 node while its status reports the damage, and check its disk"
             );
             self.sync();
         }

@@ -60,7 +60,7 @@ struct ReaderState {
 
 impl LogReadQueue {
     fn state(&self) -> MutexGuard<'_, ReaderState> {
-        self.state.lock().expect("a thread that panics with the log in hand ends the process")
+        self.state.lock().expect("a panic while holding this lock aborts the process")
     }
 
     /// Queues a request, which replaces the peer's earlier one.
@@ -218,7 +218,7 @@ impl ReaderThread {
     /// disk hangs.
     pub(crate) fn join(self) {
         if self.ended.recv_timeout(JOIN_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
-            tracing::warn!("the log ends while a read for a peer hangs; check the disk");
+            tracing::warn!("closing the log while a read for a peer is stuck; check the disk");
             return;
         }
         // This cannot fail, because a panic in the reader aborts the process.

@@ -64,9 +64,9 @@ mod tests {
         };
         assert!(after(60_000, 1 << 30), "nothing is known yet");
         assert!(after(500, 100_000));
-        assert!(after(8, 0), "that is too short to tell");
+        assert!(after(8, 0), "the interval is too short to measure");
         assert!(!after(500, 0), "no client writes");
         assert!(after(500, 1 << 20));
-        assert!(!after(500, 4 << 20), "the peer would hardly gain");
+        assert!(!after(500, 4 << 20), "the peer would barely catch up");
     }
 }

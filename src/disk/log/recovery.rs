@@ -54,7 +54,7 @@ pub(super) fn replay(
     if let Some(last) = last {
         replayed.last = Some(last.finish()?);
         storage.sync_directory(directory).map_err(|source| LogError::Io {
-            action: "make durable the names in",
+            action: "sync the directory",
             path: directory.to_owned(),
             source,
         })?;
@@ -138,7 +138,7 @@ fn missing(directory: &Path, number: u64) -> LogError {
     LogError::Corrupt {
         path: segment_path(directory, number),
         offset: 0,
-        why: "the file is missing, but later ones are there".into(),
+        why: "the file is missing, but later segments exist".into(),
     }
 }
 

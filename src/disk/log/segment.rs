@@ -381,7 +381,7 @@ pub(super) fn frames(
     let frames_end = BLOCK_HEADER_BYTES + header.frames_bytes as usize;
     let padding_end = block.len().saturating_sub(TRAILER_BYTES);
     if block.len() != header.block_bytes as usize || frames_end > padding_end {
-        return Err((0, "the block's lengths do not agree"));
+        return Err((0, "the block's length fields are inconsistent"));
     }
     // Cap the allocation: a block cannot contain more frames than bytes.
     let mut frames = Vec::with_capacity((header.records as usize).min(block.len()));
@@ -394,13 +394,13 @@ pub(super) fn frames(
         at = next;
     }
     if frames.len() != header.records as usize {
-        return Err((at, "the block holds another number of records than it says"));
+        return Err((at, "the number of records does not match the block's header"));
     }
     if block[frames_end..padding_end].iter().any(|&byte| byte != 0) {
         return Err((frames_end, "the padding is not zero"));
     }
     if block[padding_end..] != trailer(seed, offset, block.len()) {
-        return Err((padding_end, "the block's end is not as it was written"));
+        return Err((padding_end, "the block's trailer is invalid"));
     }
     Ok(frames)
 }
@@ -412,11 +412,11 @@ pub(super) fn frames(
 pub(super) fn read_frame(bytes: &Bytes, at: usize) -> Result<Bytes, &'static str> {
     let start = at + FRAME_HEADER_BYTES;
     if start > bytes.len() {
-        return Err("a record's length lies beyond the end");
+        return Err("a record's header is truncated");
     }
     let end = start.saturating_add(read_u32(bytes, at) as usize);
     if end > bytes.len() {
-        return Err("a record is longer than what is left");
+        return Err("a record is longer than the remaining data");
     }
     let record = bytes.slice(start..end);
     if crc32c::crc32c(&record) != read_u32(bytes, at + 4) && !planted!(ChecksumsIgnored) {
@@ -451,14 +451,14 @@ pub(super) fn classify_tail(seed: u64, offset: u64, tail: &[u8]) -> Tail {
         return Tail::Clean;
     }
     let Some((header, _)) = tail.split_first_chunk::<BLOCK_HEADER_BYTES>() else {
-        return Tail::Damaged("too little room is left for a block");
+        return Tail::Damaged("the remaining space is too small for a block");
     };
     let Some(header_fields) = BlockHeader::decode(header, seed, offset) else {
         return match written {
             // The header itself is torn: nothing after it was written.
             1..=BLOCK_HEADER_BYTES => Tail::Torn(written),
             _ if has_block(seed, offset, &tail[..written]) => {
-                Tail::Damaged("a block is missing before later ones")
+                Tail::Damaged("a block is missing, but later blocks exist")
             }
             // The sector with the header was not persisted, but later sectors of the block were.
             _ if is_pattern(seed, offset, header) && written <= BLOCK_BYTES_MAX => {

@@ -99,7 +99,7 @@ impl SegmentReader {
         }
         file.read(&mut page, 0).map_err(|error| failed("read", error))?;
         let header = SegmentHeader::decode(&page).map_err(|error| match error {
-            HeaderError::NotASegment => damaged("it does not begin as a log segment does"),
+            HeaderError::NotASegment => damaged("the file is not a log segment"),
             HeaderError::Version(found) => {
                 LogError::Version { path: path.clone(), found, known: FORMAT_VERSION }
             }
@@ -111,10 +111,10 @@ impl SegmentReader {
             return Err(LogError::Foreign { path, found, wanted });
         }
         if header.number != number {
-            return Err(damaged("the file has another segment's name"));
+            return Err(damaged("the file name does not match the segment number in its header"));
         }
         if header.bytes != bytes {
-            return Err(damaged("the file's length is not the one in its header"));
+            return Err(damaged("the file's length does not match its header"));
         }
         let ahead = usize::try_from(bytes).map_or(READ_AHEAD_BYTES, |b| b.min(READ_AHEAD_BYTES));
         let (offset, position) = (HEADER_BYTES as u64, header.first);
@@ -207,7 +207,7 @@ impl SegmentReader {
             return self.end(may_be_torn, "the block's header does not match its checksum");
         };
         if u64::from(header.block_bytes) > space || header.first != self.position {
-            return self.end(may_be_torn, "the block does not follow the one before it");
+            return self.end(may_be_torn, "the block is out of sequence or too long");
         }
         let mut block = vec![0; header.block_bytes as usize];
         let Some((block_start, rest)) = block.split_first_chunk_mut::<BLOCK_HEADER_BYTES>() else {
@@ -266,7 +266,7 @@ impl SegmentReader {
         let tail = match self.header.is_sparse {
             false => classify_tail(seed, offset, &tail),
             true if sparse::needs_mark(&self.header, self.horizon, offset) => {
-                Tail::Damaged("the block before it lacks its mark")
+                Tail::Damaged("the previous block is missing its mark")
             }
             true => sparse::classify_tail(seed, offset, &tail, (self.horizon - offset) as usize),
         };
@@ -318,7 +318,7 @@ impl SegmentReader {
             });
         }
         if let Some((offset, block)) = self.last_block {
-            file.write(&block, offset).map_err(failed("write again the last records of"))?;
+            file.write(&block, offset).map_err(failed("rewrite the last records of"))?;
         }
         file.sync().map_err(failed("sync"))?;
         Ok(Segment { file, path, header: self.header, offset: self.offset, horizon: self.horizon })

@@ -107,7 +107,7 @@ fn prepare(shared: &Arc<SharedLog>, writer: &Writer) -> Option<Preparation> {
 }
 
 /// Starts deleting obsolete segments, if there are any.
-#[expect(clippy::disallowed_methods, reason = "a pause in which the disk is left to the writer")]
+#[expect(clippy::disallowed_methods, reason = "sleeps to leave disk bandwidth for the writer")]
 fn delete(shared: &Arc<SharedLog>, writer: &mut Writer) -> Option<JoinHandle<()>> {
     let (mut removal, shared) = (writer.removal()?, Arc::clone(shared));
     let delete = move || {
@@ -118,8 +118,8 @@ fn delete(shared: &Arc<SharedLog>, writer: &mut Writer) -> Option<JoinHandle<()>
                 Err(error) => {
                     tracing::warn!(
                         %error,
-                        "could not delete old files of the log; they take room until the node \
-                         starts again; check the owner of the directory"
+                        "could not delete old log files; they use disk space until the node \
+                         restarts; check the owner of the directory"
                     );
                     return;
                 }
@@ -136,10 +136,10 @@ fn die(failure: &Failure) -> ! {
     let (next, path) = (crate::disk::files::advice(error, path, "check the disk"), path.display());
     // Also print to standard error, because the tracing output may be redirected or already closed.
     eprintln!(
-        "fatal: could not {action} {path}: {error}; this process ends, for the log may have lost \
-         what was written; {next}, then start the node again"
+        "fatal: could not {action} {path}: {error}; aborting because the log may have lost \
+         writes; {next}, then start the node again"
     );
-    tracing::error!(%path, %error, "could not {action} the log; the process ends");
+    tracing::error!(%path, %error, "could not {action} the log; aborting");
     std::process::abort();
 }
 
@@ -150,9 +150,7 @@ pub(crate) struct AbortOnPanic;
 impl Drop for AbortOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!(
-                "fatal: a thread that uses the disk panicked; this process ends; {REPORT_DEFECT}"
-            );
+            eprintln!("fatal: a disk I/O thread panicked; aborting; {REPORT_DEFECT}");
             std::process::abort();
         }
     }

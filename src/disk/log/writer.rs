@@ -275,7 +275,8 @@ impl Writer {
                 self.shared.set_has_space(false);
                 self.shared.metrics.disk_full.set(1);
                 tracing::error!(
-                    "no room for the log; nothing is accepted until there is, nothing is lost"
+                    "no disk space for the log; this node accepts no writes until space is freed; \
+                     no data is lost"
                 );
                 on_event(LogEvent::Full);
             }
@@ -287,7 +288,7 @@ impl Writer {
                     self.full = false;
                     self.shared.set_has_space(true);
                     self.shared.metrics.disk_full.set(0);
-                    tracing::info!("there is room for the log again");
+                    tracing::info!("disk space for the log is available again");
                     on_event(LogEvent::Room);
                 }
                 on_event(LogEvent::Durable { position, took });

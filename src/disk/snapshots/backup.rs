@@ -129,7 +129,7 @@ pub(crate) fn store_in(
     file: Arc<dyn Handle>,
 ) -> Result<(Store<MemoryEngine>, u64), SnapshotError> {
     let loaded = read_whole(path, file, Purpose::Load)?.loaded;
-    let why = "it has no data: it comes from a node without a store".to_owned();
+    let why = "it has no data, because it comes from a node that is not a learner".to_owned();
     let store =
         loaded.store.ok_or(SnapshotError::Corrupt { path: path.to_owned(), offset: 0, why });
     Ok((store?, loaded.digest))

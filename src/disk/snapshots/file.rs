@@ -301,7 +301,7 @@ fn begin_block(kind: u8, out: &mut Vec<u8>) -> usize {
 
 fn finish_block(begin: usize, out: &mut [u8]) {
     let (header, content) = out[begin..].split_at_mut(BLOCK_HEADER_BYTES);
-    let length = u32::try_from(content.len()).expect("a block has a few mebibytes");
+    let length = u32::try_from(content.len()).expect("a block is at most a few MiB");
     header[..4].copy_from_slice(&length.to_le_bytes());
     header[4..].copy_from_slice(&crc32c::crc32c(content).to_le_bytes());
 }

@@ -95,7 +95,7 @@ impl SnapshotFolder {
     ) -> Result<(), SnapshotError> {
         let path = self.path(slot);
         let renamed = self.storage.rename(&self.directory.join(name), &path);
-        renamed.map_err(failed("name", &path))?;
+        renamed.map_err(failed("rename a file to", &path))?;
         if planted!(SnapshotNameNotSynced) {
             return Ok(());
         }
@@ -103,7 +103,7 @@ impl SnapshotFolder {
             if !may_replace {
                 self.remove(&path);
             }
-            failed("make durable", &path)(source)
+            failed("sync", &path)(source)
         })
     }
 
@@ -122,7 +122,7 @@ impl SnapshotFolder {
         let kept = self.directory.join(DISCARDED);
         self.remove(&kept);
         if let Err(error) = self.storage.link(&self.path(slot), &kept) {
-            tracing::warn!(%error, "no copy of the damaged store is kept");
+            tracing::warn!(%error, "could not keep a copy of the damaged store");
         }
     }
 
@@ -142,9 +142,7 @@ impl SnapshotFolder {
         if later.is_empty() {
             Ok(())
         } else {
-            self.storage
-                .sync_directory(&self.directory)
-                .map_err(failed("make durable", &self.directory))
+            self.storage.sync_directory(&self.directory).map_err(failed("sync", &self.directory))
         }
     }
 
@@ -165,7 +163,7 @@ impl SnapshotFolder {
                     break;
                 }
                 Err(error @ SnapshotError::Corrupt { .. }) => {
-                    tracing::error!(%error, "a snapshot is damaged; have this node's disk checked");
+                    tracing::error!(%error, "a snapshot is damaged; check this node's disk");
                     damaged.push((slot, error));
                 }
                 Err(error) => return Err(error),
@@ -202,7 +200,7 @@ impl SnapshotFolder {
         };
         let path = self.path(slot);
         if let Err(error) = self.storage.link(&path, &path.with_extension(DAMAGED)) {
-            tracing::warn!(%error, "no copy of the damaged snapshot is kept");
+            tracing::warn!(%error, "could not keep a copy of the damaged snapshot");
         }
         write_head(self, loaded.head.clone(), PIECE_BYTES)?;
         Ok(Some(loaded))

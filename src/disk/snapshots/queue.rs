@@ -70,7 +70,7 @@ pub(crate) struct SnapshotQueue {
 
 impl SnapshotQueue {
     fn state(&self) -> MutexGuard<'_, SnapshotQueueState> {
-        self.state.lock().expect("a thread that panics with the queue in hand ends the process")
+        self.state.lock().expect("a panic while holding this lock aborts the process")
     }
 
     pub(crate) fn push_snapshot(&self, snapshot: Snapshot) {

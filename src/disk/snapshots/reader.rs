@@ -65,7 +65,7 @@ pub enum SnapshotError {
     },
     /// This release does not support the file's format version.
     #[error(
-        "{} has layout version {found}, this program knows {LAYOUT_VERSION}; {}",
+        "{} has layout version {found}, but this binary supports version {LAYOUT_VERSION}; {}",
         path.display(), self.hint()
     )]
     Layout {
@@ -76,7 +76,7 @@ pub enum SnapshotError {
     },
     /// This release does not support the snapshot's cluster version.
     #[error(
-        "{} is of a cluster at version {found}, this program runs clusters of version {} to {}; {}",
+        "{} has cluster version {found}, but this binary supports cluster versions {} to {}; {}",
         path.display(), .runs.0, .runs.1, self.hint()
     )]
     ClusterVersion {
@@ -108,9 +108,9 @@ impl Advise for SnapshotError {
             Self::Io { source, path, .. } => {
                 advice(source, path, "check the disk, its free space, and the file's owner").into()
             }
-            Self::Corrupt { .. } => "use a snapshot of another node".into(),
+            Self::Corrupt { .. } => "use a snapshot from another node".into(),
             Self::Layout { .. } => "run the version that wrote it".into(),
-            Self::ClusterVersion { .. } => "run a newer program".into(),
+            Self::ClusterVersion { .. } => "run a newer version".into(),
             Self::Foreign { .. } => "give this node a directory of its own".into(),
             Self::Directory(error) => error.hint(),
         }
@@ -229,11 +229,11 @@ impl SnapshotReader {
     /// Returns the contents that were read.
     pub(crate) fn finish(self) -> Result<Contents, SnapshotError> {
         if !self.is_complete {
-            return Err(self.damaged(self.offset, "the file ends too early"));
+            return Err(self.damaged(self.offset, "the file is truncated"));
         }
         let (path, offset) = (self.path, self.offset);
         let damaged = |why: &str| SnapshotError::Corrupt { path, offset, why: why.to_owned() };
-        let Some(head) = self.head else { return Err(damaged("the file has no head")) };
+        let Some(head) = self.head else { return Err(damaged("the file has no header")) };
         let FileHead { cluster, time, cluster_version, has_store, point, counted } = head;
         let bundles = published(&self.rows);
         let has_rows = has_store && self.purpose != Purpose::Head;
@@ -268,7 +268,7 @@ impl SnapshotReader {
             return Err(SnapshotError::Layout { path: self.path.clone(), found });
         }
         if start != file_start(LAYOUT_VERSION) {
-            return Err(self.damaged(0, "the file does not begin as a snapshot does"));
+            return Err(self.damaged(0, "the file is not a snapshot"));
         }
         self.offset = START_BYTES as u64;
         Ok(())
@@ -287,7 +287,7 @@ impl SnapshotReader {
         let length = read_u32(&start, 0) as usize;
         let block_end = content_at + length as u64;
         if length == 0 || length > BLOCK_BYTES_MAX || block_end > self.file_bytes {
-            return Err(self.damaged(self.offset, "the length of a block cannot be right"));
+            return Err(self.damaged(self.offset, "invalid block length"));
         }
         let kind = start[BLOCK_HEADER_BYTES];
         if self.purpose == Purpose::Head && kind != HEAD && kind != Space::Bundles as u8 {
@@ -306,8 +306,8 @@ impl SnapshotReader {
         let body_at = content_at + 1;
         match (kind, &self.head) {
             (HEAD, None) => self.take_head(body_at, &block[1..])?,
-            (HEAD, Some(_)) => return Err(self.damaged(self.offset, "this is a second head")),
-            (_, None) => return Err(self.damaged(self.offset, "the head is missing")),
+            (HEAD, Some(_)) => return Err(self.damaged(self.offset, "duplicate header")),
+            (_, None) => return Err(self.damaged(self.offset, "the header is missing")),
             (END, Some(_)) => self.take_end(block_end, &block[1..])?,
             (TIME, Some(_)) => self.take_time(body_at, &block[1..])?,
             (HISTORY, Some(_)) => self.take_history(body_at, &block[1..])?,
@@ -325,7 +325,7 @@ impl SnapshotReader {
                 return Err(SnapshotError::Foreign { path: path(), found: head.cluster, wanted });
             }
             if slot != head.point.slot {
-                return Err(self.damaged(at, "this is the snapshot of another slot"));
+                return Err(self.damaged(at, "the snapshot is for a different slot"));
             }
         }
         if !Build::own().runs(head.cluster_version) {
@@ -340,7 +340,7 @@ impl SnapshotReader {
         let index = SPACES.iter().position(|space| *space as u8 == kind);
         let Some(index) = index.filter(|at| *at >= self.space_index && self.history.is_none())
         else {
-            return Err(self.damaged(at, "rows of this kind do not belong here"));
+            return Err(self.damaged(at, "unexpected block type"));
         };
         let is_same_space = index == self.space_index;
         let space = SPACES[index];
@@ -350,14 +350,14 @@ impl SnapshotReader {
         while !left.is_empty() {
             let row_at = at + (rows.len() - left.len()) as u64;
             let Some((row, rest)) = split_first(left) else {
-                return Err(self.damaged(row_at, "a row is longer than what is left"));
+                return Err(self.damaged(row_at, "a row extends past the end of its block"));
             };
             let key = split_first(row).filter(|(key, value)| has_layout(space, key, value));
             let Some((key, _)) = key else {
-                return Err(self.damaged(row_at, "this is no row of a store"));
+                return Err(self.damaged(row_at, "invalid store row"));
             };
             if last.is_some_and(|last| last >= key) {
-                return Err(self.damaged(row_at, "the rows are not in the order of their keys"));
+                return Err(self.damaged(row_at, "the rows are not sorted by key"));
             }
             self.totals.add(space, row);
             (last, left) = (Some(key), rest);
@@ -373,7 +373,7 @@ impl SnapshotReader {
             let taken = split_first(left).filter(|(row, _)| history.add(row, is_kept).is_some());
             let Some((row, rest)) = taken else {
                 let row_at = at + (rows.len() - left.len()) as u64;
-                return Err(self.damaged(row_at, "this is no row of a history"));
+                return Err(self.damaged(row_at, "invalid history row"));
             };
             self.totals.add_history(row);
             left = rest;
@@ -384,16 +384,16 @@ impl SnapshotReader {
     fn take_time(&mut self, at: u64, body: &[u8]) -> Result<(), SnapshotError> {
         let seconds = body.try_into().ok().map(u64::from_le_bytes);
         let seconds = seconds.filter(|seconds| *seconds < YEAR_10000 && self.taken.is_none());
-        self.taken = Some(seconds.ok_or_else(|| self.damaged(at, "this is no time of a backup"))?);
+        self.taken = Some(seconds.ok_or_else(|| self.damaged(at, "invalid backup timestamp"))?);
         Ok(())
     }
 
     fn take_end(&mut self, end: u64, body: &[u8]) -> Result<(), SnapshotError> {
         if *body != self.totals.encode() {
-            return Err(self.damaged(self.offset, "the rows are not those that were written"));
+            return Err(self.damaged(self.offset, "the rows do not match the recorded totals"));
         }
         if end != self.file_bytes {
-            return Err(self.damaged(end, "the file goes on after its end"));
+            return Err(self.damaged(end, "unexpected data after the end of the snapshot"));
         }
         self.is_complete = true;
         Ok(())

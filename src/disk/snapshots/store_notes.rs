@@ -103,9 +103,9 @@ impl StoreNotes {
             let written = file.write(&self.encode(), 0).and_then(|()| file.sync());
             written.map_err(failed("write", &path))?;
             let renamed = folder.storage.rename(&folder.directory.join(WRITTEN), &path);
-            renamed.map_err(failed("name", &path))?;
+            renamed.map_err(failed("rename a file to", &path))?;
         }
-        folder.storage.sync_directory(&folder.directory).map_err(failed("make durable", &path))
+        folder.storage.sync_directory(&folder.directory).map_err(failed("sync", &path))
     }
 }
 

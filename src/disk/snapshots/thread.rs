@@ -188,7 +188,7 @@ impl Thread {
     /// Joins the thread. Gives up after `JOIN_TIMEOUT` if the disk hangs.
     fn join(self) {
         if self.ended.recv_timeout(JOIN_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
-            tracing::warn!("the node ends while a snapshot is written or read; check the disk");
+            tracing::warn!("stopping while a snapshot read or write is stuck; check the disk");
             return;
         }
         // This cannot fail, because a panic in the thread aborts the process.

@@ -122,7 +122,7 @@ impl Writing {
         let store = self.snapshot.as_ref().and_then(|snapshot| snapshot.store.as_ref());
         if let Some(bytes @ RESERVED_FROM_BYTES..) = store.map(bytes_min) {
             file.allocate(bytes)
-                .map_err(failed("make room for", &folder.directory.join(self.name)))?;
+                .map_err(failed("allocate disk space for", &folder.directory.join(self.name)))?;
             // Drop the copy that is kept for a retry, but only if the disk space was really
             // allocated. Some file systems cannot preallocate.
             self.snapshot.take_if(|_| file.length().is_ok_and(|length| length >= bytes));
@@ -178,7 +178,7 @@ impl Receiving {
         let file = folder.create(RECEIVED)?;
         if folder.keeps_store {
             // Preallocate the file, so that a full disk is detected at the start of the transfer.
-            file.allocate(file_bytes).map_err(failed("make room for", &path))?;
+            file.allocate(file_bytes).map_err(failed("allocate disk space for", &path))?;
         }
         let reader = folder.reader(path, slot, Arc::clone(&file), file_bytes);
         Ok(Receiving { slot, file_bytes, next: 0, since, file, reader })
@@ -192,7 +192,7 @@ impl Receiving {
         pace: Pace,
     ) -> Result<bool, SnapshotError> {
         if bytes.len() as u64 > self.file_bytes - self.next {
-            return Err(refused(folder, self.next, "a piece goes beyond the end of the file"));
+            return Err(refused(folder, self.next, "a chunk extends past the end of the file"));
         }
         for bytes in bytes.chunks(pace.write_bytes()) {
             write(folder, RECEIVED, &*self.file, bytes, self.next)?;
@@ -220,7 +220,7 @@ fn write(
     if planted!(SnapshotNotSynced) {
         return Ok(());
     }
-    file.sync().map_err(failed("make durable", &path))
+    file.sync().map_err(failed("sync", &path))
 }
 
 impl SnapshotWorker {
@@ -289,7 +289,7 @@ impl SnapshotWorker {
             self.sender.remove_between(slot.previous(), slot);
         }
         if let Err(error) = self.write_notes() {
-            tracing::debug!(%error, "the next step tries again");
+            tracing::debug!(%error, "could not write the store's metadata; will retry");
         }
         self.remove_old(now);
         self.sender.scrub(now);
@@ -330,7 +330,7 @@ impl SnapshotWorker {
                     // A snapshot of the damaged store remains on disk, and a restart may load it.
                     // This is tolerable, because the node detects the damage again when it compares
                     // its store's digest with those of its peers.
-                    tracing::warn!(%error, "a snapshot of the damaged store stays on the disk");
+                    tracing::warn!(%error, "a snapshot of the damaged store remains on disk");
                 }
                 self.folder.remove_unfinished(WRITTEN);
                 return Some(SnapshotEvent::Cleared);
@@ -338,7 +338,8 @@ impl SnapshotWorker {
             RebuildStep::Done { base, applied } => {
                 self.sender.remove_between(base, applied);
                 if let Err(error) = self.folder.storage.sync_directory(&self.folder.directory) {
-                    tracing::warn!(%error, "after a power cut the store may be built again");
+                    tracing::warn!(%error, "sync failed; a power loss may cause another store \
+                        rebuild");
                 }
             }
             RebuildStep::LoadOwn { from } => {
@@ -349,7 +350,8 @@ impl SnapshotWorker {
                 }
                 let held = self.sender.slots().rev().take_while(|slot| *slot >= from);
                 let unread = |error: &SnapshotError| {
-                    tracing::error!(%error, "the store must come from a peer, or with a restart");
+                    tracing::error!(%error, "cannot rebuild the store; it needs a peer's copy or \
+                        a restart");
                 };
                 let mut valid =
                     held.filter_map(|slot| self.folder.load(slot).inspect_err(unread).ok());
@@ -469,7 +471,7 @@ impl SnapshotWorker {
         let loaded = reader.finish()?.loaded;
         if self.folder.keeps_store {
             if loaded.store.is_none() {
-                return Err(refused(&self.folder, 0, "it comes from a node without a store"));
+                return Err(refused(&self.folder, 0, "it comes from a node that stores no data"));
             }
             // The notes record that this store was copied from a peer. Write them before installing
             // the snapshot, so that a crash cannot leave the snapshot without that record.

@@ -42,8 +42,8 @@ struct VerbLabels {
 impl ApiMetrics {
     pub(super) fn register(&self, r: &mut Registry) {
         register(r, "api_sessions", "sessions being served", &self.sessions);
-        register(r, "api_requests", "requests answered, by verb and code", &self.requests);
-        register(r, "api_request_seconds", "from request to answer", &self.seconds);
+        register(r, "api_requests", "requests completed, by verb and code", &self.requests);
+        register(r, "api_request_seconds", "time from request to response", &self.seconds);
         let help = "when a backup was last confirmed to this node; 0 if never";
         register(r, "last_backup_timestamp_seconds", help, &self.last_backup);
     }

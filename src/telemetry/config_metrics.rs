@@ -47,15 +47,15 @@ impl ConfigMetrics {
     }
 
     pub(super) fn register(&self, r: &mut Registry) {
-        let successful = "1 while the settings file as it was read last is in force";
+        let successful = "1 if the last reload of the settings file succeeded";
         r.register("config_last_reload_successful", successful, self.successful.clone());
-        let timestamp = "when settings were taken up last, in seconds since 1970";
+        let timestamp = "when settings were last applied, as Unix time";
         r.register(
             "config_last_reload_timestamp_seconds",
             timestamp,
             self.timestamp_seconds.clone(),
         );
-        r.register("config_reloads", "settings read again, by result", self.reloads.clone());
+        r.register("config_reloads", "reloads of the settings, by result", self.reloads.clone());
     }
 }
 

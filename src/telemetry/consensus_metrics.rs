@@ -116,44 +116,44 @@ impl ConsensusMetrics {
         register(
             r,
             "quorum_margin",
-            "nodes that can still fail; negative: so many are missing",
+            "nodes that can fail without loss of quorum; if negative, nodes needed to regain it",
             &self.quorum_margin,
         );
         register(r, "members", "members of the cluster", &self.members);
-        register(r, "members_up", "members reached, this one included", &self.members_up);
-        register(r, "is_leader", "1 while this node leads", &self.is_leader);
+        register(r, "members_up", "reachable members, including this node", &self.members_up);
+        register(r, "is_leader", "1 while this node is the leader", &self.is_leader);
         register(r, "leader_changes", "times a new leader was seen", &self.leader_changes);
-        register(r, "elections_started", "phase 1 begun here", &self.elections_started);
-        register(r, "elections_won", "phase 1 completed here", &self.elections_won);
-        register(r, "preemptions", "times a higher ballot ended the lead", &self.preemptions);
+        register(r, "elections_started", "elections started by this node", &self.elections_started);
+        register(r, "elections_won", "elections won by this node", &self.elections_won);
+        register(r, "preemptions", "times preempted by a higher ballot", &self.preemptions);
         register(r, "ballot_number", "number of the highest ballot known", &self.ballot_number);
-        register(r, "chosen_slot", "end of the chosen prefix", &self.chosen_slot);
-        register(r, "applied_slot", "end of what is applied", &self.applied_slot);
+        register(r, "chosen_slot", "slot up to which all slots are chosen", &self.chosen_slot);
+        register(r, "applied_slot", "last applied slot", &self.applied_slot);
         register(
             r,
             "applied_lag_slots",
-            "slots known chosen and not applied here",
+            "slots known to be chosen but not yet applied on this node",
             &self.applied_lag,
         );
         register(r, "revision", "the store's revision", &self.revision);
         register(r, "keys", "keys in the store", &self.keys);
-        register(r, "store_bytes", "memory that the store takes", &self.store_bytes);
-        register(r, "store_bytes_max", "memory that it may take", &self.store_bytes_max);
+        register(r, "store_bytes", "memory used by the store", &self.store_bytes);
+        register(r, "store_bytes_max", "memory limit of the store", &self.store_bytes_max);
         register(r, "slots_in_flight", "slots proposed, not yet chosen", &self.slots_in_flight);
-        register(r, "fenced", "1 if the acceptor forgot a pledge: it votes no more", &self.fenced);
-        register(r, "requests_pending", "requests not yet answered", &self.requests_pending);
-        register(r, "proposals", "commands proposed here", &self.proposals);
-        register(r, "read_rounds", "rounds that confirmed the lead for reads", &self.read_rounds);
-        register(r, "reads_confirmed", "linearizable reads answered here", &self.reads_confirmed);
-        register(r, "messages_refused", "messages of peers refused", &self.messages_refused);
+        register(r, "fenced", "1 if the acceptor lost log records and cannot vote", &self.fenced);
+        register(r, "requests_pending", "requests awaiting a response", &self.requests_pending);
+        register(r, "proposals", "commands proposed by this node", &self.proposals);
+        register(r, "read_rounds", "rounds that confirmed leadership for reads", &self.read_rounds);
+        register(r, "reads_confirmed", "linearizable reads served here", &self.reads_confirmed);
+        register(r, "messages_refused", "peer messages rejected", &self.messages_refused);
         register(
             r,
             "commit_seconds",
-            "from proposing a run of slots to all chosen",
+            "time from proposing a batch of slots until all are chosen",
             &self.commit_seconds,
         );
-        register(r, "apply_seconds", "applying one batch of slots", &self.apply_seconds);
-        register(r, "election_seconds", "from campaign to leading", &self.election_seconds);
+        register(r, "apply_seconds", "time to apply one batch of slots", &self.apply_seconds);
+        register(r, "election_seconds", "time taken to win an election", &self.election_seconds);
         self.phases.register(r);
         self.snapshots.register(r);
         self.timeouts.register(r);
@@ -163,7 +163,7 @@ impl ConsensusMetrics {
 
 impl AutopilotMetrics {
     fn register(&self, r: &mut Registry) {
-        let replaced = "dead acceptors replaced by the autopilot while this node led";
+        let replaced = "dead acceptors replaced by the autopilot while this node was the leader";
         register(r, "autopilot_replacements", replaced, &self.replacements);
         let reported = "dead acceptors that the autopilot would have replaced, in dry runs";
         register(r, "autopilot_dry_runs", reported, &self.dry_runs);
@@ -175,19 +175,19 @@ impl TimeoutMetrics {
         register(
             r,
             "election_timeout_seconds",
-            "silence after which a leader is given up, now",
+            "current timeout after which a silent leader is presumed dead",
             &self.election,
         );
         register(
             r,
             "heartbeat_interval_seconds",
-            "longest time between heartbeats of a leader, now",
+            "current maximum interval between a leader's heartbeats",
             &self.heartbeat,
         );
         register(
             r,
             "request_timeout_seconds",
-            "time after which a request to other nodes is repeated or given up, now",
+            "current timeout after which a request to other nodes is retried or abandoned",
             &self.request,
         );
     }

@@ -63,26 +63,30 @@ pub(crate) struct CoordinationMetrics {
 impl CoordinationMetrics {
     pub(super) fn register(&self, r: &mut Registry) {
         for (name, help, gauge) in [
-            ("history_bytes", "memory that the history takes", &self.history_bytes),
-            ("history_bytes_max", "memory that it may take", &self.history_bytes_max),
-            ("history_seconds", "age of its oldest change", &self.history_seconds),
-            ("history_short", "whether memory keeps it below five minutes", &self.history_short),
+            ("history_bytes", "memory used by the history", &self.history_bytes),
+            ("history_bytes_max", "memory limit of the history", &self.history_bytes_max),
+            ("history_seconds", "age of the oldest change in the history", &self.history_seconds),
+            (
+                "history_short",
+                "1 if the memory limit keeps the history under five minutes",
+                &self.history_short,
+            ),
             (
                 "history_oldest_revision",
-                "the first that can be read",
+                "oldest revision that can be read",
                 &self.history_oldest_revision,
             ),
-            ("watchers", "watches at this node", &self.watchers),
+            ("watchers", "watches on this node", &self.watchers),
             ("watchers_lagging", "watches more than five seconds behind", &self.watchers_lagging),
             ("leases", "leases in the cluster", &self.leases),
         ] {
             register(r, name, help, gauge);
         }
-        register(r, "leases_expired", "leases that ran out", &self.leases_expired);
+        register(r, "leases_expired", "leases that expired", &self.leases_expired);
         register(
             r,
             "quota_used_ratio",
-            "used fraction of the fullest quota, or of each",
+            "used fraction of the fullest quota, or of each quota",
             &self.quotas.0,
         );
     }

@@ -41,15 +41,15 @@ impl Default for GossipMetrics {
 
 impl GossipMetrics {
     pub(super) fn register(&self, r: &mut Registry) {
-        register(r, "gossip_nodes", "nodes without a vote that reported their state", &self.nodes);
-        register(r, "gossip_messages_sent", "messages of gossip sent", &self.sent);
-        register(r, "gossip_sent_bytes", "size of these messages", &self.sent_bytes);
-        register(r, "gossip_messages_received", "messages of gossip received", &self.received);
-        register(r, "gossip_received_bytes", "size of these messages", &self.received_bytes);
+        register(r, "gossip_nodes", "non-voting nodes that reported their state", &self.nodes);
+        register(r, "gossip_messages_sent", "gossip messages sent", &self.sent);
+        register(r, "gossip_sent_bytes", "bytes of gossip sent", &self.sent_bytes);
+        register(r, "gossip_messages_received", "gossip messages received", &self.received);
+        register(r, "gossip_received_bytes", "bytes of gossip received", &self.received_bytes);
         register(
             r,
             "gossip_messages_dropped",
-            "messages of gossip dropped because there was no room",
+            "gossip messages dropped because a queue was full",
             &self.dropped,
         );
     }

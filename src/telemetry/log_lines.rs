@@ -187,7 +187,7 @@ mod tests {
             if text.contains(&format!("\n{}\n", LINES_MAX - 1)) {
                 break text;
             }
-            assert!(std::time::Instant::now() < until, "{} bytes came", text.len());
+            assert!(std::time::Instant::now() < until, "received {} bytes", text.len());
         };
         assert!(text.starts_with("0\n"), "the oldest lines are kept");
         assert!(text.contains(" log lines were dropped: the log is too slow\n"), "{text}");

@@ -29,13 +29,13 @@ pub struct LogMetrics {
 
 impl LogMetrics {
     pub(super) fn register(&self, r: &mut Registry) {
-        register(r, "log_sync_seconds", "making one block of the log durable", &self.sync_seconds);
+        register(r, "log_sync_seconds", "time to make one log block durable", &self.sync_seconds);
         register(r, "log_written_bytes", "bytes written to the log", &self.written_bytes);
         register(r, "log_records", "records written to the log", &self.records);
         register(r, "log_queued_bytes", "bytes that are not durable yet", &self.queued_bytes);
         register(r, "log_segments", "segment files of the log", &self.segments);
         register(r, "log_bytes", "size of the segment files", &self.bytes);
-        register(r, "log_disk_full", "1 while the disk has no room", &self.disk_full);
-        register(r, "log_unreadable", "Entries that could not be read back", &self.unreadable);
+        register(r, "log_disk_full", "1 while the disk is full", &self.disk_full);
+        register(r, "log_unreadable", "entries that could not be read back", &self.unreadable);
     }
 }

@@ -29,7 +29,7 @@ pub enum LogFormat {
 #[derive(Debug, Error)]
 pub enum LoggingError {
     /// The filter does not parse.
-    #[error("{FILTER_VARIABLE}=\"{filter}\" is no log filter ({reason}); {}", self.hint())]
+    #[error("invalid log filter {FILTER_VARIABLE}=\"{filter}\" ({reason}); {}", self.hint())]
     Filter {
         /// The filter as given.
         filter: String,
@@ -37,10 +37,10 @@ pub enum LoggingError {
         reason: String,
     },
     /// The thread that writes the lines cannot be started.
-    #[error("cannot start the thread that writes the log: {0}; {hint}", hint = self.hint())]
+    #[error("cannot start the logging thread: {0}; {hint}", hint = self.hint())]
     Thread(std::io::Error),
     /// Logging has already been set up.
-    #[error("logging is set up already; {}", self.hint())]
+    #[error("logging is already set up; {}", self.hint())]
     Twice,
 }
 
@@ -48,8 +48,8 @@ impl Advise for LoggingError {
     fn hint(&self) -> String {
         match self {
             Self::Filter { .. } => format!("try {FILTER_VARIABLE}=info"),
-            Self::Thread(_) => "check the limit of threads".into(),
-            Self::Twice => "set it up once, at the start of the program".into(),
+            Self::Thread(_) => "check the thread limit".into(),
+            Self::Twice => "set it up only once, at startup".into(),
         }
     }
 }
@@ -129,7 +129,8 @@ pub fn check(filter: &str) -> Result<(), String> {
     let odd = filter.split(',').map(str::trim).find(|part| !part.contains('=') && !is_level(part));
     if let Some(word) = odd {
         return Err(format!(
-            "{word:?} is no level; write off, error, warn, info, debug or trace, or TARGET=LEVEL"
+            "invalid log level {word:?}; use off, error, warn, info, debug or trace, or \
+             TARGET=LEVEL"
         ));
     }
     EnvFilter::try_new(without_spaces(filter)).map(|_| ()).map_err(|error| error.to_string())
@@ -155,7 +156,7 @@ mod tests {
     fn a_bad_filter_is_named() {
         assert!(parse_filter("warn,paxos_ssh::node=debug").is_ok());
         let error = parse_filter("paxos=loud").unwrap_err().to_string();
-        assert!(error.starts_with("PAXOS_LOG=\"paxos=loud\" is no log filter"), "{error}");
+        assert!(error.starts_with("invalid log filter PAXOS_LOG=\"paxos=loud\""), "{error}");
     }
 
     #[test]

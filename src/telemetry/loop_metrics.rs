@@ -23,7 +23,7 @@ struct LoopLabels {
 impl LoopMetrics {
     pub(super) fn register(&self, r: &mut Registry) {
         register(r, "loop_stalled", "loops that are blocked now", &self.stalled);
-        register(r, "loop_stalls", "times a loop stood still, by loop", &self.stalls);
+        register(r, "loop_stalls", "times a loop was blocked, by loop", &self.stalls);
     }
 
     /// Creates the stall counter for the loop called `name`, so that the counter is exported with

@@ -70,7 +70,7 @@ impl Metrics {
             node: node.to_owned(),
             version: env!("CARGO_PKG_VERSION"),
         };
-        registry.register("build", "which program this is", Info::new(build));
+        registry.register("build", "cluster, node and version of this process", Info::new(build));
         registry.register_collector(Box::new(Process::new()));
         let metrics = Metrics {
             consensus: ConsensusMetrics::default(),

@@ -36,17 +36,17 @@ impl Default for PeerMetrics {
 
 impl PeerMetrics {
     pub(super) fn register(&self, r: &mut Registry) {
-        register(r, "peer_up", "1 while the member is reached", &self.up);
+        register(r, "peer_up", "1 while the member is reachable", &self.up);
         register(
             r,
             "peer_suspected",
-            "1 while the member is connected and does not answer",
+            "1 while the member is connected but not responding",
             &self.suspected,
         );
         register(
             r,
             "peer_round_trip_seconds",
-            "smoothed round trip to the member; 0 until it is measured",
+            "smoothed round-trip time to the member; 0 until it is measured",
             &self.round_trip,
         );
     }

@@ -79,17 +79,27 @@ impl Default for PhaseMetrics {
 
 impl PhaseMetrics {
     pub(super) fn register(&self, r: &mut Registry) {
-        register(r, "phase1_seconds", "from Prepare to a quorum of promises", &self.phase1_seconds);
-        register(r, "phase2_seconds", "from Accept to a quorum of votes", &self.phase2_seconds);
+        register(
+            r,
+            "phase1_seconds",
+            "time from Prepare to a quorum of promises",
+            &self.phase1_seconds,
+        );
+        register(
+            r,
+            "phase2_seconds",
+            "time from Accept to a quorum of votes",
+            &self.phase2_seconds,
+        );
         register(r, "promises", "ballots that the acceptor promised", &self.promises);
         register(r, "votes", "slots for which the acceptor voted", &self.votes);
         register(
             r,
             "refusals",
-            "requests that the acceptor refused for a higher promise, by phase",
+            "requests that the acceptor refused because it had promised a higher ballot, by phase",
             &self.refusals,
         );
-        register(r, "campaigns", "phase 1 begun here, by cause", &self.campaigns);
+        register(r, "campaigns", "elections started by this node, by cause", &self.campaigns);
     }
 
     /// Returns the counters of rejected requests for phase 1 and phase 2.

@@ -32,7 +32,7 @@ impl Collector for Process {
         let started = self.started.as_secs_f64();
         gauge(e, "start_time_seconds", "when this process started, as Unix time", started)?;
         if let Some(bytes) = resident_bytes() {
-            gauge(e, "resident_memory_bytes", "memory of this process", bytes)?;
+            gauge(e, "resident_memory_bytes", "resident memory of this process", bytes)?;
         }
         if let Some(count) = open_descriptors() {
             gauge(e, "open_fds", "open file descriptors of this process", count)?;

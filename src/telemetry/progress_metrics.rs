@@ -34,23 +34,23 @@ impl ProgressMetrics {
     pub(super) fn register(&self, r: &mut Registry) {
         let help = "1 while slow reads or writes make this node degraded";
         register(r, "service_slow", help, &self.service_slow);
-        let help = "the time of the last health probe, or of the one in flight if that is longer";
+        let help = "duration of the last health probe, or of the probe in progress if longer";
         register(r, "probe_seconds", help, &self.probe.0);
-        let help = "for how long the store has lacked a chosen slot";
+        let help = "how long a chosen slot has been waiting to be applied";
         register(r, "applied_lag_seconds", help, &self.applied_lag);
-        let help = "at the leader: bytes of chosen entries that the slowest follower lacks";
+        let help = "on the leader: bytes of chosen entries that the slowest follower is missing";
         register(r, "follower_lag_bytes", help, &self.follower_lag_bytes);
-        let help = "nodes that can fail if the cluster has no other fault";
+        let help = "node failures that the cluster tolerates when it is otherwise healthy";
         register(r, "quorum_margin_configured", help, &self.configured_margin);
         let help = "members that are running in two processes at once";
         register(r, "members_duplicated", help, &self.members_duplicated);
-        let help = "members that answer, and to which large messages do not get through";
+        let help = "members that respond but are not receiving large messages";
         register(r, "lanes_stalled", help, &self.lanes_stalled);
-        let help = "1 if the log's syncs take far longer than at the other acceptors";
+        let help = "1 if log syncs take far longer than on the other acceptors";
         register(r, "log_disk_slow", help, &self.disk_slow);
-        let help = "1 if the node's thread has been held up for half of the last seconds";
+        let help = "1 if the node's thread was delayed for half of the last few seconds";
         register(r, "processor_short", help, &self.processor_short);
-        let help = "acceptors that could not vote for a value now, as far as this node knows";
+        let help = "acceptors that currently cannot vote, as far as this node knows";
         register(r, "acceptors_missing", help, &self.acceptors_missing);
     }
 }

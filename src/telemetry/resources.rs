@@ -66,6 +66,6 @@ pub(crate) fn register(registry: &mut Registry, is_sidecar: bool) {
             FULL.get_or_create_owned(&[("pool", name)]);
         }
     }
-    let help = "times that a tenant was refused, had to wait or lost a place, by pool";
+    let help = "times that a tenant was refused, had to wait or was evicted, by pool";
     registry.register("pool_full", help, FULL.clone());
 }

@@ -47,23 +47,23 @@ impl SnapshotMetrics {
         register(
             r,
             "snapshot_timestamp_seconds",
-            "when that slot was applied, as Unix time",
+            "when the last slot in the newest snapshot was applied, as Unix time",
             &self.taken,
         );
         register(r, "snapshot_bytes", "size of the newest snapshot", &self.bytes);
-        register(r, "snapshot_write_seconds", "writing one snapshot", &self.write_seconds);
+        register(r, "snapshot_write_seconds", "time to write one snapshot", &self.write_seconds);
         register(
             r,
             "snapshot_failures",
-            "snapshots that could not be written or taken over",
+            "snapshots that could not be written or installed",
             &self.failures,
         );
-        register(r, "snapshots_installed", "snapshots taken over from peers", &self.installed);
-        register(r, "snapshot_sent_bytes", "snapshots sent to peers", &self.sent_bytes);
+        register(r, "snapshots_installed", "snapshots installed from peers", &self.installed);
+        register(r, "snapshot_sent_bytes", "snapshot bytes sent to peers", &self.sent_bytes);
         register(
             r,
             "snapshot_received_bytes",
-            "snapshots received from peers",
+            "snapshot bytes received from peers",
             &self.received_bytes,
         );
         register(r, "log_first_slot", "first slot that the log holds", &self.log_first_slot);
@@ -76,13 +76,13 @@ impl SnapshotMetrics {
         register(
             r,
             "stores_discarded",
-            "stores of this node that differed from a majority",
+            "times this node discarded its store because it differed from the majority",
             &self.stores_discarded,
         );
         register(
             r,
             "single_store",
-            "1 on a leader if the logs drop entries and fewer than two stores answer",
+            "1 on the leader if logs are being truncated and fewer than two learners respond",
             &self.single_store,
         );
     }

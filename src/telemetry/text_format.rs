@@ -65,7 +65,7 @@ mod tests {
                     family = (name, "");
                 }
                 ["#", "TYPE", name, kind] => {
-                    assert_eq!(name, family.0, "HELP and TYPE are of one family");
+                    assert_eq!(name, family.0, "HELP and TYPE have the same metric name");
                     assert!(["counter", "gauge", "histogram", "untyped"].contains(&kind), "{line}");
                     family = (name, kind);
                 }
@@ -80,7 +80,7 @@ mod tests {
             }
         }
         let shown = page.lines().filter(|line| !line.starts_with('#')).count();
-        assert_eq!(samples, shown, "none is lost");
+        assert_eq!(samples, shown, "no sample is lost");
         assert!(text.contains("# TYPE paxos_leader_changes_total counter\n"), "{text}");
         let build = "# TYPE paxos_build_info gauge\n\
                      paxos_build_info{cluster=\"a \\\"b\\\"\\\\\\n\",node=\"node1\"";

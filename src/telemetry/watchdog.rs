@@ -15,6 +15,7 @@
 //! supervisor can see the stall in the node's health and decide to restart the node.
 
 use super::metrics::LoopMetrics;
+use crate::advice::rounded;
 use std::fmt;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -113,27 +114,27 @@ impl Work {
     pub fn describe(self) -> &'static str {
         match self {
             Work::Idle => "waiting for work",
-            Work::Waiting => "waiting for what comes next",
-            Work::News => "taking in news of its disk, clock and links",
-            Work::Message => "taking in a peer's message",
-            Work::Request => "taking in a client's request",
-            Work::Ticking => "letting the protocol's clock tick",
-            Work::Answering => "sending and answering what a batch brought about",
+            Work::Waiting => "waiting for the next event",
+            Work::News => "handling disk, clock and link events",
+            Work::Message => "handling a peer's message",
+            Work::Request => "handling a client's request",
+            Work::Ticking => "running the protocol's timers",
+            Work::Answering => "sending the messages and responses of a batch",
             Work::Publishing => "publishing its status",
             Work::Writing => "writing a block of the log",
-            Work::Syncing => "making the log durable",
-            Work::NewSegment => "beginning a new segment of the log",
+            Work::Syncing => "syncing the log to disk",
+            Work::NewSegment => "starting a new log segment",
             Work::Reading => "reading the log for a peer",
             Work::Snapshot => "writing or reading a part of a snapshot",
-            Work::NoRoom => "waiting for room on the disk",
+            Work::NoRoom => "waiting for free disk space",
             Work::Dialling => "connecting to the peer",
-            Work::Sending => "sending to the peer, which takes nothing",
-            Work::Admitting => "letting a connection in",
+            Work::Sending => "sending to a peer that is not reading",
+            Work::Admitting => "accepting a connection",
             Work::Crowded => {
-                "waiting for one of the connections to end, as many as allowed are open"
+                "waiting for a connection to close, because the connection limit is reached"
             }
-            Work::Pausing => "pausing after accepting failed",
-            Work::Panicked => "unwinding from a panic; it does not turn again",
+            Work::Pausing => "pausing after failing to accept a connection",
+            Work::Panicked => "unwinding from a panic; the loop will not run again",
         }
     }
 }
@@ -378,23 +379,23 @@ impl StalledLoop {
 fn log(change: &StallEvent) {
     match change {
         StallEvent::Paused(slept) => warn!(
-            ?slept,
-            "the whole process stood still: it was stopped or suspended, or the machine is \
-             overloaded; look at the machine's load"
+            slept = %rounded(*slept),
+            "the whole process stalled: it was stopped or suspended, or the machine is \
+             overloaded; check the machine's load"
         ),
         StallEvent::Stalled(Stall { name, lasts, work, next }) => {
             let doing = work.describe();
-            warn!(loop_name = name, since = ?lasts, doing, next, "a loop is blocked");
+            warn!(loop_name = name, since = %rounded(*lasts), doing, next, "a loop is blocked");
         }
         StallEvent::Stuck(Stall { name, lasts, work, next }) => {
             let doing = work.describe();
             error!(
-                loop_name = name, since = ?lasts, doing, next,
+                loop_name = name, since = %rounded(*lasts), doing, next,
                 "a loop is still blocked; the process keeps running in case it recovers"
             );
         }
         StallEvent::Recovered { name, stood } => {
-            warn!(loop_name = name, ?stood, "a loop that stood still turns again");
+            warn!(loop_name = name, stood = %rounded(*stood), "a blocked loop is running again");
         }
     }
 }
@@ -528,9 +529,9 @@ mod tests {
     fn a_stall_and_its_end_are_each_reported_once() {
         let f = fixture();
         f.beat.busy(Work::Syncing);
-        assert_eq!(f.run(2_000), [], "the limit is not over yet");
+        assert_eq!(f.run(2_000), [], "the limit is not exceeded yet");
         assert_eq!(f.run(2_250), [StallEvent::Stalled(stall(2_250, Work::Syncing))]);
-        assert_eq!(f.run(5_000), [], "it was said already");
+        assert_eq!(f.run(5_000), [], "the stall was already reported");
         assert_eq!(f.watchdog.stalls(), [stall(5_000, Work::Syncing)]);
         assert_eq!(f.counted("disk"), (1, 1));
         f.beat.busy(Work::Writing);
@@ -539,7 +540,7 @@ mod tests {
         assert_eq!(f.watchdog.stalls(), []);
         assert_eq!(f.counted("disk"), (1, 0));
         f.run(9_000);
-        assert_eq!(f.counted("disk"), (2, 1), "the next stall counts anew");
+        assert_eq!(f.counted("disk"), (2, 1), "the next stall is counted separately");
     }
 
     #[test]
@@ -552,8 +553,8 @@ mod tests {
         f.beat.idle();
         assert_eq!(f.run(600_000), []);
         f.beat.busy(Work::Writing);
-        assert_eq!(f.run(602_000), [], "what counts is the turn, not the wait before it");
-        assert_eq!(f.run(602_250).len(), 1, "but it took work and does not come back");
+        assert_eq!(f.run(602_000), [], "idle time before an iteration does not count");
+        assert_eq!(f.run(602_250).len(), 1, "the iteration has now exceeded the limit");
         f.beat.idle();
         assert!(matches!(f.run(602_500)[..], [StallEvent::Recovered { .. }]));
     }
@@ -599,7 +600,7 @@ mod tests {
         f.clock.store(31_000, Ordering::SeqCst);
         assert_eq!(f.watchdog.changes(), [StallEvent::Paused(Duration::from_secs(30))]);
         assert_eq!(f.watchdog.stalls(), []);
-        assert_eq!(f.run(33_000), [], "it has its whole limit from then on");
+        assert_eq!(f.run(33_000), [], "the time limit restarts after the pause");
         assert!(matches!(f.run(33_250)[..], [StallEvent::Stalled(_)]));
 
         let fresh = fixture();
@@ -647,7 +648,7 @@ mod tests {
         let watcher = watchdog.start().unwrap();
         let until = Instant::now() + Duration::from_secs(60);
         while watchdog.stalls().is_empty() {
-            assert!(Instant::now() < until, "nobody looks");
+            assert!(Instant::now() < until, "timed out waiting for the watchdog");
             std::thread::yield_now();
         }
         drop(watcher);

@@ -53,31 +53,29 @@ macro_rules! counters {
 counters! {
     /// Connections accepted.
     accepted,
-    /// Errors of accept, such as no more file descriptors.
+    /// Failures to accept a connection, such as running out of file descriptors.
     accept_errors,
     /// Connections that authenticated.
     authenticated,
     /// Keys and certificates that were refused.
     refused_keys,
-    /// Connections of members that were let in although their certificate had expired.
+    /// Connections from members that were accepted although their certificate had expired.
     overdue_members,
-    /// Connections cut because the key or certificate at their far end was revoked, or is not
-    /// believed any more for another reason.
+    /// Connections closed because the remote key or certificate is revoked or no longer trusted.
     disowned,
-    /// Connections that ended before they authenticated.
+    /// Connections that closed before they authenticated.
     unauthenticated_ended,
-    /// Connections cut because too many had not authenticated, or one took too long.
+    /// Connections closed because too many were unauthenticated, or authentication timed out.
     unauthenticated_cut,
-    /// Connections closed at once because there were too many.
+    /// Connections closed immediately because the connection limit was reached.
     connections_refused,
-    /// Requests of authenticated clients that are not offered: forwarding, unknown subsystems and
-    /// so on.
+    /// Unsupported requests from authenticated clients, such as forwarding or unknown subsystems.
     refused_requests,
     /// Channels closed because their client ignored flow control.
     stdin_overflows,
-    /// Links of peers cut because of what they sent.
+    /// Links from peers closed because of a protocol error.
     peer_protocol_errors,
-    /// Messages of gossip refused because a peer sent too many.
+    /// Gossip messages refused because a peer sent too many.
     gossip_refused,
     /// Frames received from peers.
     frames_received,
@@ -95,9 +93,9 @@ counters! {
     links_up,
     /// Links to peers that went down.
     links_down,
-    /// Dials of peers that failed.
+    /// Failed attempts to connect to peers.
     dials_failed,
-    /// Times that the keys of a link to a peer were exchanged anew.
+    /// Times that a link to a peer was rekeyed.
     rekeys,
 }
 

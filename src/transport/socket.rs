@@ -374,7 +374,7 @@ mod tests {
         socket.flush().await.unwrap();
 
         let full = tokio::time::timeout(Duration::from_millis(20), socket.write_all(&[2; 1])).await;
-        assert!(full.is_err(), "the bound did not hold");
+        assert!(full.is_err(), "the buffer limit was exceeded");
 
         // A pending read alone must be enough to drain the write buffer.
         let reading = tokio::spawn(async move {
@@ -439,7 +439,7 @@ mod tests {
             socket.read_exact(&mut byte).await.unwrap();
             assert_eq!(byte, [n]);
         }
-        assert!(started.elapsed() >= THROTTLE_PAUSE * 4, "read without pause");
+        assert!(started.elapsed() >= THROTTLE_PAUSE * 4, "reads were not throttled");
     }
 
     #[tokio::test]

@@ -108,7 +108,7 @@ impl Drop for Callbacks {
 impl Callbacks {
     fn verify_host(&self, proof: &PublicKeyOrCertificate) -> Result<(), String> {
         let PublicKeyOrCertificate::Certificate(certificate) = proof else {
-            return Err("it shows a bare key where a host certificate is needed".to_string());
+            return Err("it presented a bare key instead of a host certificate".to_string());
         };
         if let Some(path) = self.revoked.revoked_by(certificate) {
             return Err(format!("its host key is revoked by RevokedHostKeys {}", path.display()));
@@ -230,7 +230,7 @@ impl Handler for Callbacks {
         _session: &mut Session,
     ) -> Result<(), russh::Error> {
         if let Some(inbox) = self.shared.forget(id) {
-            inbox.close("the channel ended");
+            inbox.close("the channel was closed");
         }
         Ok(())
     }

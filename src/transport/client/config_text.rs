@@ -91,7 +91,7 @@ impl Subject {
 
     fn check(self, text: &str) -> Result<(), Unwritable> {
         if text.contains(char::is_control) {
-            Err(self.refuse(text, "a line end or another control character"))
+            Err(self.refuse(text, "a newline or another control character"))
         } else {
             Ok(())
         }
@@ -148,7 +148,7 @@ pub struct Unbalanced;
 
 impl fmt::Display for Unbalanced {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("its quotes do not match")
+        f.write_str("it has unbalanced quotes")
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::proxy::{ProxyProcess, Stream};
 use super::{DialError, Endpoint, unused_login};
+use crate::advice::rounded;
 use crate::files::pod::is_in_pod;
 use crate::names;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -141,7 +142,7 @@ async fn look_up<T>(
 ) -> Result<T, DialError> {
     let limit = limit.mul_f64(LOOK_UP_SHARE);
     let silent = |_| {
-        let what = format!("the name service did not answer within {limit:?}");
+        let what = format!("name resolution timed out after {}", rounded(limit));
         Err(io::Error::new(io::ErrorKind::TimedOut, what))
     };
     let lookup = tokio::time::timeout(limit, lookup).await.unwrap_or_else(silent);
@@ -207,11 +208,11 @@ mod tests {
         let limit = Duration::from_millis(50);
         let unknown = async { Err::<(), _>(io::Error::other("Name or service not known")) };
         let message = look_up("paxos-9.paxos", limit, unknown).await.unwrap_err().to_string();
-        assert!(message.starts_with("no address for paxos-9.paxos: Name or service"), "{message}");
+        assert!(message.starts_with("cannot resolve paxos-9.paxos: Name or"), "{message}");
         let silent = std::future::pending::<io::Result<()>>();
         let message = look_up("paxos-9.paxos", limit, silent).await.unwrap_err().to_string();
         assert!(
-            message.contains("no address") && message.contains("did not answer within 40ms"),
+            message.contains("cannot resolve") && message.contains("timed out after 40ms"),
             "{message}"
         );
     }

@@ -34,7 +34,7 @@ pub enum CredentialsError {
         source: io::Error,
     },
     /// A file does not have the expected content.
-    #[error("{path} holds no {what} ({reason}); {}", self.hint())]
+    #[error("{path} contains no valid {what} ({reason}); {}", self.hint())]
     Malformed {
         /// The expected content, such as "certificate".
         what: &'static str,
@@ -58,11 +58,11 @@ pub enum CredentialsError {
         path: PathBuf,
     },
     /// There is neither a key file nor an agent.
-    #[error("there is no key to dial with: no IdentityFile in the ssh_config and no SSH_AUTH_SOCK")]
+    #[error("no key to log in with: no IdentityFile in the ssh_config and no SSH_AUTH_SOCK")]
     NoKey,
     /// The known-hosts files list no CA for the host.
     #[error(
-        "{path} has no @cert-authority line for {host}, so the host cannot be checked; {}",
+        "{path} has no @cert-authority line for {host}, so the host cannot be verified; {}",
         self.hint()
     )]
     NoCa {
@@ -78,18 +78,18 @@ impl Advise for CredentialsError {
         match self {
             Self::Read { .. } => "check the path in the ssh_config".into(),
             Self::Malformed { what: SIGNING_KEY, .. } => {
-                "make one with ssh-keygen -t ed25519, or give a security key to ssh-add".into()
+                "create one with ssh-keygen -t ed25519, or load a security key with ssh-add".into()
             }
             Self::Malformed { .. } | Self::NoKey | Self::NoCa { .. } => {
                 ctl_hint!("print a new ssh_config with {}", "ssh-config")
             }
             Self::Exposed { path, .. } => format!(
-                "do: chmod 600 {} (for a mounted Secret, set defaultMode: 0400 instead, and \
+                "run: chmod 600 {} (for a mounted Secret, set defaultMode: 0400 instead, and \
                  fsGroup to the group of the process)",
                 path.display()
             ),
             Self::Encrypted { path, .. } => {
-                format!("start an ssh-agent and do: ssh-add {}", path.display())
+                format!("start an ssh-agent and run: ssh-add {}", path.display())
             }
         }
     }
@@ -290,7 +290,7 @@ fn read_known_hosts(
         }
         let key = fields.collect::<Vec<_>>().join(" ");
         let key = PublicKey::from_openssh(&key)
-            .map_err(|error| malformed("key of a host or its CA", known_hosts, &error))?;
+            .map_err(|error| malformed("host key or host CA key", known_hosts, &error))?;
         list.push(key);
     }
     Ok(())

@@ -1,5 +1,6 @@
 //! The errors from dialling a node and from opening a channel.
 
+use crate::advice::rounded;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,10 +9,10 @@ use std::time::Duration;
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
     /// The address is not of the form `host:port`.
-    #[error("\"{0}\" is no address; give host:port, such as node1.example:7022 or [::1]:7022")]
+    #[error("invalid address \"{0}\"; use host:port, such as node1.example:7022 or [::1]:7022")]
     Address(String),
     /// Name resolution failed or timed out.
-    #[error("no address for {host}: {source}; check the name, and the name service")]
+    #[error("cannot resolve {host}: {source}; check the host name and DNS")]
     Resolve {
         /// The host name.
         host: String,
@@ -20,8 +21,8 @@ pub enum DialError {
     },
     /// The TCP connection failed at every address.
     #[error(
-        "cannot connect to {target}: {}; \
-         check that the node runs and that the network lets this through",
+        "cannot connect to {target}: {}; check that the node is running and that no firewall \
+         blocks the connection",
         attempts_text(attempts)
     )]
     Connect {
@@ -32,7 +33,8 @@ pub enum DialError {
     },
     /// The dial timed out.
     #[error(
-        "{target} did not finish {stage} within {limit:?}; it is overloaded, stopped, or cut off"
+        "{target} did not finish {stage} within {}; it is overloaded, stopped or unreachable",
+        rounded(*limit)
     )]
     Timeout {
         /// The node that was dialled.
@@ -51,7 +53,7 @@ pub enum DialError {
         reason: String,
     },
     /// The host disconnected before authentication began.
-    #[error("{target} ended the connection: {reason}")]
+    #[error("{target} closed the connection: {reason}")]
     TurnedAway {
         /// The node that was dialled.
         target: String,
@@ -75,7 +77,7 @@ pub enum DialError {
         reason: String,
     },
     /// The proxy command could not be started.
-    #[error("cannot reach {target}: cannot run {program}: {source}; see that it is on the PATH")]
+    #[error("cannot reach {target}: cannot run {program}: {source}; check that it is on the PATH")]
     Program {
         /// The node that was dialled.
         target: String,
@@ -114,7 +116,7 @@ impl DialError {
 #[derive(Debug, thiserror::Error)]
 pub enum ChannelError {
     /// The connection or the channel is gone.
-    #[error("the connection to {target} is gone: {reason}")]
+    #[error("the connection to {target} was lost: {reason}")]
     Gone {
         /// The node that was dialled.
         target: String,

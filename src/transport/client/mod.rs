@@ -465,7 +465,7 @@ impl Connection {
         let from_russh = |error: russh::Error| match error {
             russh::Error::ChannelOpenFailure(_) => ChannelError::Refused {
                 target: self.target.clone(),
-                what: "one more channel on this connection".to_string(),
+                what: "any more channels on this connection".to_string(),
             },
             other => gone(other.to_string()),
         };

@@ -85,7 +85,7 @@ impl ProxyProcess {
     pub(crate) fn start(args: &[String], host: &str, port: u16) -> io::Result<ProxyProcess> {
         let filled = |arg: &String| fill(arg, host, port);
         let mut args = args.iter().map(filled);
-        let nothing = || io::Error::new(io::ErrorKind::InvalidInput, "no program is named");
+        let nothing = || io::Error::new(io::ErrorKind::InvalidInput, "the proxy command is empty");
         let mut command = Command::new(args.next().ok_or_else(nothing)?);
         command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.kill_on_drop(true).spawn()?;
@@ -95,7 +95,7 @@ impl ProxyProcess {
                 let login = Some(LoginAttempt::begin(host, port));
                 Ok(ProxyProcess { process: Some((child, output)), input, login, stderr })
             }
-            _ => Err(io::Error::other("the program has no pipes")),
+            _ => Err(io::Error::other("cannot open pipes to the proxy command")),
         }
     }
 

@@ -74,7 +74,7 @@ pub(super) async fn until_offer(call_backs: &CallBacks, peer: NodeId, is_offered
 pub(super) async fn request(call_backs: &CallBacks, peer: NodeId) -> io::Result<TcpStream> {
     until_offer(call_backs, peer, true).await;
     let open = call_backs.open_ticket(peer);
-    let mut open = open.ok_or_else(|| io::Error::other("too many tickets are open"))?;
+    let mut open = open.ok_or_else(|| io::Error::other("too many call-backs are pending"))?;
     let (mut offers, mut used) = (call_backs.offers.subscribe(), None::<Replies>);
     loop {
         // Send the ticket again whenever the peer opens a new link. The previous link may have been
@@ -136,7 +136,7 @@ impl Caller {
         let call_backs = Arc::clone(&self.call_backs);
         let permit = Arc::clone(&self.unfinished).try_acquire_owned();
         let Some(unfinished) = permit.ok().filter(|_| *call_backs.dials_out.borrow()) else {
-            return debug!(%peer, "a ticket is not answered");
+            return debug!(%peer, "ignoring a call-back request");
         };
         let call = async move {
             let mut stream = tokio::time::timeout(limit, TcpStream::connect(peer)).await??;
@@ -144,7 +144,7 @@ impl Caller {
             stream.write_all(ticket.line().as_bytes()).await?;
             let call = OutgoingCallBack { stream, peer, runtime: Handle::current(), unfinished };
             let taken = call_backs.server.get().and_then(|server| server.try_send(call).ok());
-            taken.ok_or_else(|| io::Error::other("the server takes no connection"))
+            taken.ok_or_else(|| io::Error::other("the server is not accepting connections"))
         };
         tokio::spawn(async move {
             if let Err(error) = call.await {

@@ -9,6 +9,7 @@ use super::PeerAddress;
 use super::call_back::{DialMode, race, request, until_offer};
 use super::inbound::{check_hello, our_hello};
 use super::routes::Routes;
+use crate::advice::rounded;
 use crate::paxos::ballot::NodeId;
 use crate::transport::call_backs::CallBacks;
 use crate::transport::client::called_back::log_in_on;
@@ -189,7 +190,8 @@ impl LinkContext {
                 biased;
                 () = unoffered => Err(None),
                 outcome = tokio::time::timeout(limit, login) => {
-                    outcome.unwrap_or_else(|_| Err(format!("it took {limit:?}"))).map_err(Some)
+                    let timed_out = |_| Err(format!("timed out after {}", rounded(limit)));
+                    outcome.unwrap_or_else(timed_out).map_err(Some)
                 }
             }
         };
@@ -243,7 +245,7 @@ impl LinkContext {
             Err(_) => {
                 connection.cut();
                 let text =
-                    "it let us in, but did not greet us in time; it is overloaded or stopped";
+                    "timed out waiting for its hello after login; it is overloaded or stopped";
                 Err(LinkFailure::other(format!("{endpoint}: {text}")))
             }
         }
@@ -266,7 +268,7 @@ impl LinkContext {
         let mut unread = Bytes::new();
         let first = read_frame(&channel, &mut unread).await?;
         if first.kind != FrameKind::Hello {
-            return Err("its first frame is no hello".to_string());
+            return Err("its first frame is not a hello".to_string());
         }
         let theirs = frame::decode_hello(&first.body).map_err(|e| e.to_string())?;
         check_hello(&ours, &theirs, peer)?;

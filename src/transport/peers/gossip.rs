@@ -91,7 +91,7 @@ impl GossipLimiter {
 /// Returns an error message if the partly received frame exceeds the size limit for gossip.
 pub(super) fn size_error(decoder: &FrameDecoder) -> Option<String> {
     let bytes = decoder.awaited();
-    let text = format!("a message of gossip has {bytes} bytes; {GOSSIP_BYTES_MAX} are allowed");
+    let text = format!("gossip message too large: {bytes} bytes, limit is {GOSSIP_BYTES_MAX}");
     (bytes > GOSSIP_BYTES_MAX).then_some(text)
 }
 
@@ -217,13 +217,13 @@ impl GossipLink {
         let OpenLink { connection, channel, changes, .. } = match opened {
             Ok(link) => link,
             // The failure is harmless, because gossip will pick another partner.
-            Err(failure) => return debug!(peer, error = failure.text, "no connection for gossip"),
+            Err(failure) => return debug!(peer, error = failure.text, "gossip connection failed"),
         };
         let why = tokio::select! {
             why = self.exchange(&channel, settings.send_timeout) => why,
             why = until_untrusted(&context, &connection, changes) => why,
         };
-        debug!(peer, why, "connection for gossip closed");
+        debug!(peer, why, "gossip connection closed");
         connection.cut();
     }
 
@@ -241,7 +241,7 @@ impl GossipLink {
             };
             match tokio::time::timeout(IDLE_MAX, next).await {
                 Err(_elapsed) => return "it is idle".to_owned(),
-                Ok(Ok(None)) => return "the node stops".to_owned(),
+                Ok(Ok(None)) => return "the node is stopping".to_owned(),
                 Ok(Ok(Some(body))) => {
                     let frame = framed(&body);
                     self.context.counters.frames_sent.increment();
@@ -249,7 +249,7 @@ impl GossipLink {
                     match tokio::time::timeout(limit, channel.write.data_bytes(frame)).await {
                         Ok(Ok(())) => {}
                         Ok(Err(error)) => return error.to_string(),
-                        Err(_elapsed) => return "the peer takes nothing".to_owned(),
+                        Err(_elapsed) => return "timed out sending to the peer".to_owned(),
                     }
                 }
                 Ok(Err(ChannelEvent::Closed(reason))) => return reason,
@@ -274,7 +274,7 @@ impl GossipLink {
         self.context.counters.bytes_received.add(bytes.len() as u64);
         while let Some(frame) = decoder.next(&mut bytes).map_err(|error| error.to_string())? {
             if frame.kind != FrameKind::Message || limiter.is_too_fast() {
-                return Err("the peer sends what was not asked for".to_owned());
+                return Err("the peer sent an unexpected frame or too many frames".to_owned());
             }
             self.context.counters.frames_received.increment();
             if let Some(replies) = self.replies.upgrade() {

@@ -136,7 +136,7 @@ impl Link {
                     let theirs = frame::decode_hello(&frame.body).map_err(|e| e.to_string())?;
                     self.greet(&theirs, context)?;
                 }
-                kind => return Err(format!("a {kind:?} frame has no place here")),
+                kind => return Err(format!("unexpected {kind:?} frame")),
             }
         }
         // Reject an oversized gossip frame as soon as its length is known. The decoder would
@@ -210,7 +210,7 @@ pub(super) fn our_hello(local: &LocalNode) -> Hello {
 pub(super) fn check_hello(ours: &Hello, theirs: &Hello, certified: NodeId) -> Result<(), String> {
     if theirs.node != certified.0 {
         let claimed = NodeId(theirs.node);
-        return Err(format!("it claims to be {claimed}, but its certificate says {certified}"));
+        return Err(format!("it claims to be {claimed}, but its certificate is for {certified}"));
     }
     if !ours.cluster.is_empty() && !theirs.cluster.is_empty() && ours.cluster != theirs.cluster {
         let (here, there) = (&ours.cluster, loggable(&theirs.cluster));
@@ -219,7 +219,8 @@ pub(super) fn check_hello(ours: &Hello, theirs: &Hello, certified: NodeId) -> Re
     if ours.common_protocol(theirs).is_none() {
         let (a, b) = (ours.protocol, theirs.protocol);
         return Err(format!(
-            "it speaks the protocol versions {} to {}, and this node {} to {}; upgrade the older",
+            "it supports protocol versions {} to {}, but this node supports {} to {}; upgrade the \
+             older node",
             b.0, b.1, a.0, a.1
         ));
     }

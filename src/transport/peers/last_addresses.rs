@@ -88,7 +88,7 @@ impl LastAddresses {
     fn write(&self) {
         while let Some(text) = self.take_change() {
             if let Err(error) = write_file(&self.file, text.as_bytes(), 0o600) {
-                warn!(%error, "after a restart this node will need the name service to find peers");
+                warn!(%error, "cannot save peer addresses; DNS will be needed after a restart");
             }
         }
     }

@@ -24,6 +24,7 @@ use super::outbox::Outbox;
 use super::presence::{Exchange, find_replacement};
 use super::routes::{at_source, until_at_source};
 use super::writer::{UNUSED, Writer};
+use crate::advice::rounded;
 use crate::paxos::ballot::NodeId;
 use crate::telemetry::watchdog::{Beat, Watched, Work};
 use crate::transport::Lane;
@@ -77,8 +78,8 @@ pub(crate) fn watched(peer: &str, lane: Lane) -> Watched {
     Watched {
         name: format!("link {peer} {lane}"),
         limit: LINK_STEP_MAX,
-        next: "look at that peer (`paxos status` there) and at the network to it; the link is \
-               dialled anew by itself",
+        next: "check that peer (`paxos status` there) and the network to it; the link reconnects \
+            automatically",
     }
 }
 
@@ -259,7 +260,8 @@ impl LinkTask {
                 let address = || configured.address.clone();
                 self.last = (!link.is_call_back()).then(|| (address(), address()));
                 self.replacement = Some(link);
-                "the link led to a copy of the peer, and the peer itself responds again".to_owned()
+                "the link was connected to a clone of the peer, and the original is responding \
+                 again".to_owned()
             }
             why = keep_offering(&self.context, &self.outbox, !call_back), if may_offer => why,
             why = until_untrusted(&self.context, &connection, changes) => why,
@@ -285,7 +287,7 @@ impl LinkTask {
         address: Option<SocketAddr>,
     ) -> Option<OpenLink> {
         let (peer, lane) = (self.peer, self.lane);
-        info!(peer = %self.name(), ?lane, ?held, error = why, "link down");
+        info!(peer = %self.name(), ?lane, held = %rounded(held), error = why, "link down");
         let down = LinkDown { refused: false, error: why };
         self.context.events.link_down(peer, lane, down);
         for pause in PROBES {
@@ -298,7 +300,7 @@ impl LinkTask {
                 Err(failure) if failure.shows_death(address) => {
                     let down = LinkDown { refused: true, error: failure.text };
                     let (peer_name, error) = (self.name(), &down.error);
-                    info!(peer = %peer_name, ?lane, error, "the peer no longer listens");
+                    info!(peer = %peer_name, ?lane, error, "the peer is no longer listening");
                     self.context.events.link_down(peer, lane, down);
                     return None;
                 }
@@ -360,7 +362,7 @@ impl LinkTask {
             self.last = None;
             return Ok(link);
         }
-        info!(peer = %peer.name, ?lane, address, "found the peer where it logged in from");
+        info!(peer = %peer.name, ?lane, address, "found the peer at the address it logged in from");
         self.last = Some((peer.address, address));
         Ok(link)
     }

@@ -131,7 +131,7 @@ impl Peers {
     pub fn send(&self, to: NodeId, lane: Lane, body: Bytes) {
         if body.len() > BODY_BYTES_MAX {
             let bytes = body.len();
-            error!(%to, bytes, "a message over the frame limit was dropped; it should be in parts");
+            error!(%to, bytes, "dropped a message over the frame limit; it should have been split");
             self.context.counters.frames_dropped_full.increment();
             return;
         }

@@ -17,6 +17,7 @@
 //!   time out while it is queued behind snapshot data.
 
 use super::outbox::Outbox;
+use crate::advice::rounded;
 use crate::telemetry::watchdog::{Beat, Work};
 use crate::transport::Lane;
 use crate::transport::client::channel::RawChannel;
@@ -170,7 +171,7 @@ impl<'a> Writer<'a> {
                 self.while_confirmed(writing, limit, beat).await
             };
             written
-                .ok_or_else(|| format!("the peer took nothing of what was sent for {limit:?}"))?
+                .ok_or_else(|| format!("the peer has not read any data for {}", rounded(limit)))?
                 .map_err(|error| error.to_string())?;
             if self.is_receipt_due() {
                 self.request_receipt(&[]);

@@ -10,6 +10,7 @@
 //! Each signature opens a new connection and blocks the thread. Only the controller signs, so nodes
 //! are not affected.
 
+use crate::advice::rounded;
 use russh::keys::ssh_key::public::KeyData;
 use russh::keys::ssh_key::{Signature, SigningKey};
 use russh::keys::{PrivateKey, PublicKey};
@@ -85,7 +86,7 @@ impl Agent {
             Some((&IDENTITIES_ANSWER, list)) => identities(list),
             _ => None,
         };
-        let keys = keys.ok_or_else(|| failed(socket, "does not list its keys"))?;
+        let keys = keys.ok_or_else(|| failed(socket, "did not list its keys"))?;
         Ok(Agent { socket: socket.to_owned(), keys })
     }
 
@@ -112,7 +113,7 @@ impl AgentKey {
         let mut request = vec![SIGN_REQUEST];
         for field in [&key, message] {
             let length =
-                u32::try_from(field.len()).map_err(|_| refused("takes no such message"))?;
+                u32::try_from(field.len()).map_err(|_| refused("cannot sign this much data"))?;
             request.extend(length.to_be_bytes());
             request.extend(field);
         }
@@ -129,7 +130,7 @@ impl AgentKey {
             _ => None,
         };
         let Some(Ok(signature)) = signature else {
-            return Err(refused("answers with what is no signature"));
+            return Err(refused("returned a malformed signature"));
         };
         match self.key.key_data().verify(message, &signature) {
             Ok(()) => Ok(signature),
@@ -175,9 +176,9 @@ fn send_request(socket: &Path, request: &[u8], limit: Duration) -> Result<Vec<u8
     let result = exchange(&mut agent, request, limit);
     result.map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
-            failed(socket, &format!("did not answer within {limit:?}"))
+            failed(socket, &format!("did not respond within {}", rounded(limit)))
         }
-        _ => failed(socket, &format!("cannot be asked: {error}")),
+        _ => failed(socket, &format!("cannot be queried: {error}")),
     })
 }
 
@@ -190,7 +191,7 @@ fn exchange(agent: &mut UnixStream, request: &[u8], limit: Duration) -> io::Resu
     read_until(agent, &mut length, deadline)?;
     let length = u32::from_be_bytes(length);
     if length > RESPONSE_BYTES_MAX {
-        return Err(io::Error::other(format!("an answer of {length} bytes")));
+        return Err(io::Error::other(format!("response too large ({length} bytes)")));
     }
     let mut response = vec![0; length as usize];
     read_until(agent, &mut response, deadline)?;
@@ -298,7 +299,7 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             let socket = agent(folder.path(), vec![response]);
             let why = Agent::look(&socket).unwrap_err();
-            assert!(why.contains("does not list its keys"), "{why}");
+            assert!(why.contains("did not list its keys"), "{why}");
         }
         let folder = tempfile::tempdir().unwrap();
         let why = Agent::look(&folder.path().join("none")).unwrap_err();
@@ -324,8 +325,8 @@ mod tests {
         for (response, why) in [
             (signed(b"that"), "does not match this key"),
             (vec![FAILURE], "did not sign"),
-            (vec![SIGN_RESPONSE, 0, 0], "no signature"),
-            (vec![SIGN_RESPONSE, 0, 0, 0, 1, 7], "no signature"),
+            (vec![SIGN_RESPONSE, 0, 0], "malformed signature"),
+            (vec![SIGN_RESPONSE, 0, 0, 0, 1, 7], "malformed signature"),
         ] {
             let last_error = sign_with(response).unwrap_err();
             assert!(last_error.contains(why), "{last_error}");

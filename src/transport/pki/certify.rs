@@ -98,7 +98,7 @@ impl PersonGrant {
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
     /// The SSH library returned an error.
-    #[error("cannot make {what}: {reason}; {}", self.hint())]
+    #[error("cannot create {what}: {reason}; {}", self.hint())]
     Library {
         /// A description of the key or certificate.
         what: String,
@@ -114,10 +114,10 @@ pub enum IssueError {
         reason: String,
     },
     /// The name is not a valid name for a person or application.
-    #[error("{0:?} is no name for a person or application; {hint}", hint = self.hint())]
+    #[error("invalid name {0:?} for a person or application; {hint}", hint = self.hint())]
     Name(String),
     /// The list of source addresses is invalid, so no client could use the certificate.
-    #[error("the source addresses are not usable: {0}")]
+    #[error("invalid source addresses: {0}")]
     Source(String),
     /// A file could not be written.
     #[error("cannot write {path}: {source}; {}", self.hint())]
@@ -135,13 +135,13 @@ pub enum IssueError {
 impl Advise for IssueError {
     fn hint(&self) -> String {
         match self {
-            Self::Library { .. } => "check the key that signs".into(),
-            Self::Refused { .. } => "see ssh-add -l, and confirm it where you are asked".into(),
+            Self::Library { .. } => "check the signing key".into(),
+            Self::Refused { .. } => "check ssh-add -l, and confirm the request if prompted".into(),
             Self::Name(_) => {
                 "use up to 64 letters, digits and . _ @ + -, starting with a letter or digit".into()
             }
-            Self::Write { .. } => "check the directory and the space on the disk".into(),
-            Self::Source(_) => "give addresses or networks, such as 10.0.0.0/8".into(),
+            Self::Write { .. } => "check the directory and the free disk space".into(),
+            Self::Source(_) => "use addresses or networks, such as 10.0.0.0/8".into(),
             Self::Load(error) => error.hint(),
         }
     }
@@ -181,13 +181,13 @@ pub fn with_passphrase(
 
 /// Formats a public key as in a `.pub` file, including the trailing newline.
 pub fn public_line(key: &PublicKey) -> String {
-    let line = key.to_openssh().expect("a key that was parsed or made can be written");
+    let line = key.to_openssh().expect("a valid key can be encoded");
     format!("{}\n", line.trim_end())
 }
 
 /// Formats a certificate as in a `-cert.pub` file, including the trailing newline.
 pub fn certificate_line(certificate: &Certificate) -> String {
-    let line = certificate.to_openssh().expect("a certificate that was signed can be written");
+    let line = certificate.to_openssh().expect("a signed certificate can be encoded");
     format!("{}\n", line.trim_end())
 }
 

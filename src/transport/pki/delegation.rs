@@ -24,9 +24,9 @@ pub(crate) struct Delegation {
 impl Delegation {
     pub(crate) fn new(user: &str, rights: Rights) -> Result<Delegation, String> {
         let user = LoginName::new(user.as_bytes()).filter(|_| !user.contains(char::is_control));
-        let user = user.ok_or("a name has 1 to 64 bytes, and no control characters")?;
+        let user = user.ok_or("a name must be 1 to 64 bytes long, without control characters")?;
         if rights.to_string().len() > PERMISSIONS_BYTES_MAX {
-            return Err(format!("the rights of a user have at most {PERMISSIONS_BYTES_MAX} bytes"));
+            return Err(format!("a user's permissions must fit in {PERMISSIONS_BYTES_MAX} bytes"));
         }
         Ok(Delegation { user, rights })
     }

@@ -72,17 +72,17 @@ impl Presented {
         let text = text.trim();
         if text.contains("PRIVATE KEY-----") {
             let key = PrivateKey::from_openssh(text);
-            let key = key.map_err(|error| format!("it holds no private key: {error}"))?;
+            let key = key.map_err(|error| format!("invalid private key: {error}"))?;
             return Ok(Presented::Key(key.public_key().clone()));
         }
         if text.split_whitespace().next().is_some_and(|kind| kind.contains("-cert-v01@")) {
             let certificate = Certificate::from_openssh(text);
             let certificate =
-                certificate.map_err(|error| format!("it holds no certificate: {error}"))?;
+                certificate.map_err(|error| format!("invalid certificate: {error}"))?;
             return Ok(Presented::Certificate(Box::new(certificate)));
         }
         let key = PublicKey::from_openssh(text);
-        key.map(Presented::Key).map_err(|error| format!("it holds no key: {error}"))
+        key.map(Presented::Key).map_err(|error| format!("invalid key: {error}"))
     }
 }
 

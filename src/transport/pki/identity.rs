@@ -376,7 +376,7 @@ impl Trust {
         let wrong = || Refusal::WrongPrincipal {
             key_id: key_id(),
             found: certificate.valid_principals().to_vec(),
-            wanted: format!("one {person}NAME, and {permission}WORD for each right"),
+            wanted: format!("one {person}NAME, and {permission}WORD for each permission"),
         };
         let mut names = Vec::new();
         let mut words = Vec::new();
@@ -563,11 +563,11 @@ impl ListedKey {
         let mut word = || words.next().unwrap_or_default();
         let (name, rights, key) = (word(), word(), word());
         if !is_person_name(name) {
-            return Err(format!("{name:?} is no name; use letters, digits and . _ @ + -"));
+            return Err(format!("invalid name {name:?}; use letters, digits and . _ @ + -"));
         }
         let rights = rights.parse().map_err(|error| format!("{name}: {error}"))?;
         let key =
-            PublicKey::from_openssh(key).map_err(|e| format!("{name}: no public key: {e}"))?;
+            PublicKey::from_openssh(key).map_err(|e| format!("{name}: invalid public key: {e}"))?;
         Ok(Some(ListedKey { name: name.to_owned(), rights, key }))
     }
 

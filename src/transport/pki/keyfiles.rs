@@ -78,7 +78,7 @@ pub enum TrustError {
 impl Advise for TrustError {
     fn hint(&self) -> String {
         match self {
-            Self::Read { .. } => "deploy again: what is missing is made or delivered anew".into(),
+            Self::Read { .. } => "deploy again to recreate or deliver the missing files".into(),
             Self::Exposed { path, .. } => format!(
                 "run: chmod 600 {} (for a mounted Secret, set defaultMode: 0400 instead, and \
                  fsGroup to the group of the process)",
@@ -270,10 +270,10 @@ impl PrivateKeyFault {
                 TrustError::Exposed { path: path.to_owned(), mode }
             }
             PrivateKeyFault::Malformed(error) => {
-                TrustError::malformed(path, format!("no private key: {error}"))
+                TrustError::malformed(path, format!("invalid private key: {error}"))
             }
             PrivateKeyFault::Encrypted => {
-                TrustError::malformed(path, "it has a passphrase, and a node cannot ask for it")
+                TrustError::malformed(path, "it has a passphrase, and a node cannot prompt for one")
             }
         }
     }

@@ -77,8 +77,8 @@ pub enum ReloadError {
     },
     /// The root key in the directory has been replaced and revoked.
     #[error(
-        "{path} holds a root key that was replaced and revoked, so these files come from an old \
-         copy of the cluster's keys; deliver the newest: `paxos-ctl keys resume`"
+        "{path} contains a root key that was replaced and revoked, so these files come from an \
+         old copy of the cluster's keys; deliver the newest keys: `paxos-ctl keys resume`"
     )]
     RevokedRoot {
         /// The file.
@@ -86,8 +86,8 @@ pub enum ReloadError {
     },
     /// The root key in the directory is not trusted.
     #[error(
-        "{path} holds another root key than this process began with; if that is meant, restart \
-         the node, else deliver the cluster's own: `paxos-ctl deploy`"
+        "the root key in {path} has changed since this process started; if that is intended, \
+         restart the node; otherwise deliver the cluster's own root key: `paxos-ctl deploy`"
     )]
     OtherRoot {
         /// The file.
@@ -172,12 +172,11 @@ impl Keyring {
         let trust = Trust::load_with_bundle(bundle, directory)?;
         let active = SignedBundle { epoch: trust.epoch(), text: signed.clone() };
         if let Some(problem) = &problem {
-            error!(epoch = trust.epoch(), problem, "starts with the bundle that was kept");
+            error!(epoch = trust.epoch(), problem, "starting with the saved trust bundle");
         }
         save_bundle(&kept, &signed);
         let (keys, early) = last_valid::choose(directory, keys, None, SystemTime::now());
-        let early =
-            early.inspect(|error| error!(%error, "starts with the certificates that were kept"));
+        let early = early.inspect(|error| error!(%error, "starting with the saved certificates"));
         let problem = problem.or(early.map(|error| error.to_string()));
         let expiry = Labelled::new("certificate", ["host", "peer"]);
         show_expiry(&expiry, &keys);
@@ -296,7 +295,7 @@ impl Keyring {
         save_bundle(&self.kept, &signed);
         self.activate(Trust::clone(&active).with_bundle(bundle), signed);
         self.from_log.fetch_add(1, Ordering::Relaxed);
-        info!(epoch, "the trust bundle in the log is active");
+        info!(epoch, "activated a trust bundle from the log");
     }
 
     fn activate(&self, trust: Trust, signed: String) {
@@ -329,7 +328,7 @@ impl Keyring {
         metrics.add_levels("trust", move || levels.levels(SystemTime::now()));
         metrics.register(
             "certificate_expiry_timestamp_seconds",
-            "when the certificate ends, as Unix time",
+            "when the certificate expires, as Unix time",
             self.expiry.clone(),
         );
     }
@@ -341,7 +340,7 @@ impl Keyring {
             ("reloads", "successful reloads of the key files", count(&self.reloads)),
             (
                 "reloads_refused",
-                "failed loads of the key files, at the start or later",
+                "failed loads of the key files, at startup or later",
                 count(&self.refused),
             ),
             (
@@ -366,12 +365,12 @@ impl Keyring {
             ("bundle_revocations", "revocations in the active trust bundle", number(revocations)),
             (
                 "host_certificate_remaining_seconds",
-                "until the certificate expires that this node shows to clients and peers",
+                "time until expiry of the certificate that this node presents as a server",
                 host.remaining_seconds,
             ),
             (
                 "peer_certificate_remaining_seconds",
-                "until the certificate runs out that proves this node to those it dials",
+                "time until expiry of the certificate with which this node logs in to peers",
                 peer.remaining_seconds,
             ),
         ]
@@ -395,7 +394,7 @@ fn newest(
         Err(error) => return Ok((kept, Some(error.to_string()))),
     };
     if kept.0.cluster_id != delivered.0.cluster_id {
-        warn!("the bundle that was kept is another cluster's, and is passed over");
+        warn!("ignoring the saved trust bundle, because it belongs to another cluster");
         return Ok((delivered, None));
     }
     let problem = match kept.0.may_become(&delivered.0) {
@@ -414,7 +413,7 @@ fn load_saved(path: &Path, root: &PublicKey) -> Option<Signed> {
         Ok(kept) => Some(kept),
         Err(TrustError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => None,
         Err(error) => {
-            warn!(%error, "the bundle that was kept is passed over");
+            warn!(%error, "ignoring the saved trust bundle");
             None
         }
     }
@@ -425,7 +424,7 @@ fn save_bundle(path: &Path, signed: &str) {
         return;
     }
     if let Err(error) = write_file(path, signed.as_bytes(), 0o600) {
-        warn!(%error, "the bundle is in use, and will not be remembered after a restart");
+        warn!(%error, "cannot save the active trust bundle; it will be forgotten at a restart");
     }
 }
 

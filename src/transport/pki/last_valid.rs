@@ -9,6 +9,7 @@ use super::checks::check_dates;
 use super::keyfiles::{HOST_CERTIFICATE, NodeKeys, PEER_CERTIFICATE, TrustError, certificate_in};
 use super::node_key::private_for;
 use super::refusal::Refusal;
+use crate::advice::rounded;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -38,9 +39,9 @@ pub(super) fn choose(
     let is_valid = |keys: &NodeKeys| dates(keys, now).iter().all(|(_, dates)| dates.is_ok());
     let Some(before) = before.filter(is_valid) else { return (delivered, None) };
     let reason = format!(
-        "by the clock of this host it is not valid for another {} s, so the node keeps its valid \
-         certificates; set the clock that is wrong, here or where it was signed",
-        wait.as_secs()
+        "by this host's clock it is not valid for another {}, so the node keeps its valid \
+         certificates; correct the clock on this host or on the host that signed it",
+        rounded(wait)
     );
     (before, Some(TrustError::malformed(&directory.join(name), reason)))
 }
@@ -58,7 +59,7 @@ fn save_copies(directory: &Path, keys: &NodeKeys) {
         let is_kept = std::fs::read_to_string(&path).is_ok_and(|kept| kept == line);
         // A failure is tolerated, because the directory may be a read-only Kubernetes Secret.
         if !is_kept && let Err(error) = write_file(&path, line.as_bytes(), 0o644) {
-            debug!(%error, "no copy of the certificate is kept");
+            debug!(%error, "cannot save a copy of the certificate");
         }
     }
 }

@@ -160,7 +160,7 @@ impl Login for ClientLogin {
     fn verify(&self, trust: &Trust, time: SystemTime) -> Result<(), String> {
         match self.credential.verify(trust, self.source, time) {
             Ok(principal) if principal == self.principal => Ok(()),
-            Ok(_) => Err("its certificate now has another name or other rights".to_owned()),
+            Ok(_) => Err("its certificate now maps to a different name or permissions".to_owned()),
             Err(refusal) => Err(refusal.to_string()),
         }
     }

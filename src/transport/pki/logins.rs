@@ -74,7 +74,7 @@ impl Accounts {
     pub(crate) fn parse(text: &str) -> Result<Accounts, String> {
         let mut accounts = Accounts::default();
         for line in lines(text) {
-            let wrong = || format!("the line {line:?} is not understood");
+            let wrong = || format!("invalid line {line:?}");
             match line.split(' ').collect::<Vec<_>>()[..] {
                 ["all", NONE] => accounts.hides_status = true,
                 ["all", words] => {
@@ -116,7 +116,7 @@ impl CaPrincipal {
     pub(crate) fn parse_all(text: &str) -> Result<Vec<CaPrincipal>, String> {
         let parse = |line: &str| {
             let [ca, principal, rights, key] = line.splitn(4, ' ').collect::<Vec<_>>()[..] else {
-                return Err(format!("the line {line:?} is not understood"));
+                return Err(format!("invalid line {line:?}"));
             };
             let key = PublicKey::from_openssh(key).map_err(|error| format!("{ca}: {error}"))?;
             let (ca, principal) = (ca.to_owned(), principal.to_owned());
@@ -159,7 +159,7 @@ pub(crate) fn certificate_user(ca: &str, key_id: &str) -> String {
             name.push(character);
         } else {
             for byte in character.encode_utf8(&mut [0; 4]).bytes() {
-                write!(name, "%{byte:02X}").expect("a string takes everything");
+                write!(name, "%{byte:02X}").expect("writing to a string cannot fail");
             }
         }
     }

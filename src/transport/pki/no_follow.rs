@@ -193,7 +193,7 @@ impl Confined {
         // Limit the read itself, because the file may grow while it is being read.
         if file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
             let message =
-                format!("it has more than {FILE_BYTES_MAX} bytes, so paxos did not write it");
+                format!("it is larger than {FILE_BYTES_MAX} bytes, so paxos did not write it");
             Err(io::Error::new(io::ErrorKind::FileTooLarge, message))
         } else {
             Ok((bytes, mode & 0o777))
@@ -363,7 +363,7 @@ pub fn split(path: &Path) -> io::Result<(&Path, &str)> {
 /// Checks that `name` is a single path component.
 fn component(name: &str) -> io::Result<&Path> {
     if name.is_empty() || name.contains('/') || name == ".." || name == "." {
-        Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{name:?} is no name")))
+        Err(io::Error::new(io::ErrorKind::InvalidInput, format!("invalid file name {name:?}")))
     } else {
         Ok(Path::new(name))
     }
@@ -389,7 +389,7 @@ fn wrong_file_type(found: FileType) -> io::Error {
         FileType::RegularFile => "a file",
         _ => "a pipe, a socket or a device",
     };
-    io::Error::other(format!("it is {what}, which paxos never makes; remove it"))
+    io::Error::other(format!("it is {what}, which paxos never creates here; remove it"))
 }
 
 #[cfg(test)]

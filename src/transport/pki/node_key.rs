@@ -44,7 +44,7 @@ pub(super) fn private_for(
         Err(error) if !is_missing(&error) => return Err(error),
         _ => {}
     }
-    let reason = format!("it is for another key than {NODE_KEY}");
+    let reason = format!("it does not match the key in {NODE_KEY}");
     Err(TrustError::malformed(&directory.path_of(name), reason))
 }
 
@@ -146,7 +146,7 @@ pub fn settle(directory: &Confined) -> Result<(), IssueError> {
         for name in [HOST_CERTIFICATE, PEER_CERTIFICATE] {
             let certificate = certificate_in(directory, name)?;
             if certificate.public_key() != key.public_key().key_data() {
-                let reason = format!("it is for another key than {NEXT_NODE_KEY}");
+                let reason = format!("it does not match the key in {NEXT_NODE_KEY}");
                 return Err(TrustError::malformed(&directory.path_of(name), reason).into());
             }
         }
@@ -194,8 +194,8 @@ mod tests {
         let in_use = || {
             let line = line_in_use(confined).unwrap().unwrap();
             let key = PublicKey::from_openssh(line.trim()).unwrap();
-            assert_eq!(ensure(confined, "n").unwrap(), key, "a deployment is told the same");
-            assert_eq!(line_in_use(confined).unwrap().unwrap(), line, "and changes nothing");
+            assert_eq!(ensure(confined, "n").unwrap(), key, "a deployment gets the same key");
+            assert_eq!(line_in_use(confined).unwrap().unwrap(), line, "the key is unchanged");
             key
         };
         // Returns the keys that a starting node would use for its two certificates.
@@ -210,10 +210,10 @@ mod tests {
         assert_eq!(ensure_next(confined, "n").unwrap(), next, "once");
         assert_ne!(next, old);
         assert_eq!((in_use(), starts()), (old.clone(), (old.clone(), old.clone())));
-        assert!(settle(confined).is_err(), "nobody vouches for it yet");
+        assert!(settle(confined).is_err(), "the new key has no certificate yet");
         certify(directory, &signer, &next, HOST_CERTIFICATE);
         assert_eq!((in_use(), starts()), (next.clone(), (next.clone(), old.clone())));
-        assert!(settle(confined).is_err(), "the other one is needed still");
+        assert!(settle(confined).is_err(), "the second certificate is still missing");
         certify(directory, &signer, &next, PEER_CERTIFICATE);
         let both = (next.clone(), next.clone());
         assert_eq!((in_use(), starts()), (next.clone(), both.clone()));
@@ -237,6 +237,6 @@ mod tests {
         fs::remove_file(directory.join(NEXT_NODE_KEY)).unwrap();
         settle(confined).unwrap();
         let left = fs::read_dir(directory).unwrap().count();
-        assert_eq!(left, 4, "two halves of a key, two certificates");
+        assert_eq!(left, 4, "a key pair and two certificates");
     }
 }

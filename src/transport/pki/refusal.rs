@@ -4,6 +4,7 @@
 //! an attacker cannot find out which part of a forged certificate to improve.
 
 use super::rights::RightsError;
+use crate::advice::rounded;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -12,8 +13,8 @@ use std::time::Duration;
 pub enum Refusal {
     /// The signer is not a CA that we trust.
     #[error(
-        "certificate {key_id:?} is signed by {ca}, \
-         which is no {role} CA of cluster {cluster}; issue it with this cluster's keys"
+        "certificate {key_id:?} is signed by {ca}, which is not a trusted {role} CA of cluster \
+         {cluster}; issue it with this cluster's keys"
     )]
     UnknownCa {
         /// The certificate's key id.
@@ -29,7 +30,9 @@ pub enum Refusal {
     #[error("certificate {0:?} has a bad signature; it was altered: issue it again")]
     BadSignature(String),
     /// A host certificate was presented instead of a user certificate, or vice versa.
-    #[error("certificate {key_id:?} is of type {found}, want {wanted}; use the other certificate")]
+    #[error(
+        "certificate {key_id:?} is of type {found}, expected {wanted}; use the other certificate"
+    )]
     WrongType {
         /// The certificate's key id.
         key_id: String,
@@ -40,7 +43,8 @@ pub enum Refusal {
     },
     /// The certificate lacks the required principal, or has a principal that is not allowed.
     #[error(
-        "certificate {key_id:?} names {found:?}, want {wanted}; issue it again for this cluster"
+        "certificate {key_id:?} has principals {found:?}, expected {wanted}; issue it again for \
+         this cluster"
     )]
     WrongPrincipal {
         /// The certificate's key id.
@@ -51,7 +55,7 @@ pub enum Refusal {
         wanted: String,
     },
     /// The permissions in the certificate cannot be parsed.
-    #[error("certificate {key_id:?} grants what is not understood: {source}")]
+    #[error("certificate {key_id:?} has invalid permissions: {source}")]
     WrongRights {
         /// The certificate's key id.
         key_id: String,
@@ -60,7 +64,8 @@ pub enum Refusal {
     },
     /// The certificate is not valid yet.
     #[error(
-        "certificate {key_id:?} is not valid for another {wait:?}; compare the machines' clocks"
+        "certificate {key_id:?} is not valid for another {}; compare the machines' clocks",
+        rounded(*wait)
     )]
     NotYetValid {
         /// The certificate's key id.
@@ -69,7 +74,7 @@ pub enum Refusal {
         wait: Duration,
     },
     /// The certificate has expired.
-    #[error("certificate {key_id:?} expired {since:?} ago; issue a new one")]
+    #[error("certificate {key_id:?} expired {} ago; issue a new one", rounded(*since))]
     Expired {
         /// The certificate's key id.
         key_id: String,
@@ -78,7 +83,7 @@ pub enum Refusal {
     },
     /// The certificate has a critical option that we do not know or cannot enforce.
     #[error(
-        "certificate {key_id:?} has the critical option {option:?}, which is not honoured here"
+        "certificate {key_id:?} has the critical option {option:?}, which is not supported here"
     )]
     CriticalOption {
         /// The certificate's key id.
@@ -88,7 +93,7 @@ pub enum Refusal {
     },
     /// The certificate may not be used from this address.
     #[error(
-        "certificate {key_id:?} may be used from {allowed} only, and was used from {source_ip}"
+        "certificate {key_id:?} may be used from {allowed} only, but was used from {source_ip}"
     )]
     WrongSource {
         /// The certificate's key id.
@@ -99,7 +104,7 @@ pub enum Refusal {
         source_ip: IpAddr,
     },
     /// The key or certificate was revoked.
-    #[error("{0} is revoked; issue a new key and certificate if that was not meant")]
+    #[error("{0} is revoked; if that was not intended, issue a new key and certificate")]
     Revoked(String),
     /// A signature or key of a kind that is not accepted.
     #[error("{what} uses {algorithm}, which is not accepted; use an ed25519 key")]

@@ -75,19 +75,20 @@ pub struct Rights {
 pub enum RightsError {
     /// The permission is not recognized.
     #[error(
-        "{0:?} is no right; use admin, write, read, write:PREFIX, read:PREFIX, compact or backup"
+        "unknown permission {0:?}; use admin, write, read, write:PREFIX, read:PREFIX, compact or \
+         backup"
     )]
     Unknown(String),
     /// The prefix is empty, as in `write:`. This is rejected because it could mean no keys or all
     /// keys.
-    #[error("{0:?} has an empty prefix; write the word alone to cover every key")]
+    #[error("{0:?} has an empty prefix; use plain read or write to cover every key")]
     EmptyPrefix(String),
     /// The permission contains a comma, whitespace or a control character, which would make a
     /// one-line list ambiguous.
-    #[error("{0:?} holds a comma, white space or a control character; choose another prefix")]
+    #[error("{0:?} contains a comma, whitespace or a control character; choose another prefix")]
     Unprintable(String),
     /// The list is empty.
-    #[error("no right is given; use admin, write, read, write:PREFIX or read:PREFIX")]
+    #[error("no permission given; use admin, write, read, write:PREFIX or read:PREFIX")]
     Nothing,
 }
 
@@ -157,7 +158,7 @@ impl Rights {
                     (format!("all keys that begin with {prefix}"), format!("{verb}{kind}:{prefix}"))
                 }
             };
-            Some(format!("the * in {word} is no wildcard; for {keys}, use {permission}"))
+            Some(format!("the * in {word} is not a wildcard; for {keys}, use {permission}"))
         };
         self.words().iter().filter_map(warning).collect()
     }

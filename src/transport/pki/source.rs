@@ -55,7 +55,7 @@ impl FromStr for AddressList {
 }
 
 fn parse_block(text: &str) -> Result<Block, String> {
-    let wrong = || format!("{text:?} is neither an address nor a block such as 10.0.0.0/8");
+    let wrong = || format!("{text:?} is neither an address nor a network such as 10.0.0.0/8");
     let (address, bits) = match text.split_once('/') {
         Some((address, bits)) => (address, Some(bits.parse::<u32>().map_err(|_| wrong())?)),
         None => (text, None),

@@ -98,7 +98,7 @@ fn verify_next(
     let bundle = Bundle::verify_by_any(signed, &before.roots(pinned));
     let bundle = bundle.map_err(|error| error.to_string())?;
     if bundle.epoch != epoch {
-        return Err(format!("it was published as epoch {epoch}, and has {}", bundle.epoch));
+        return Err(format!("it was published as epoch {epoch}, but has epoch {}", bundle.epoch));
     }
     before.may_become(&bundle).map_err(|error| error.to_string())?;
     Ok((bundle, signed.to_owned()))

@@ -179,7 +179,7 @@ pub enum BundleError {
         root: String,
     },
     /// The text cannot be parsed.
-    #[error("line {line} of the trust bundle is not understood: {reason}; {}", self.hint())]
+    #[error("line {line} of the trust bundle is invalid: {reason}; {}", self.hint())]
     Malformed {
         /// The line number, starting at 1.
         line: usize,
@@ -194,13 +194,13 @@ pub enum BundleError {
 impl Advise for BundleError {
     fn hint(&self) -> String {
         match self {
-            Self::Unsigned => "have it signed by the root key again".into(),
+            Self::Unsigned => "sign it again with the root key".into(),
             Self::Forged { .. } => {
                 "it was altered, or belongs to another cluster: deliver the cluster's own bundle \
                  again"
                     .into()
             }
-            Self::Malformed { .. } => "deliver it again, or update".into(),
+            Self::Malformed { .. } => "deliver the bundle again, or upgrade paxos".into(),
             Self::Signing(_) => "check the key".into(),
         }
     }
@@ -211,8 +211,8 @@ impl Advise for BundleError {
 pub enum Replay {
     /// A newer bundle is active.
     #[error(
-        "the bundle has epoch {epoch}, and the one that is active here has epoch {active}; \
-         deliver the newest: `paxos-ctl keys resume`"
+        "the bundle has epoch {epoch}, but this node's active bundle has epoch {active}; deliver \
+         the newest bundle: `paxos-ctl keys resume`"
     )]
     Older {
         /// The epoch of the offered bundle.
@@ -223,8 +223,8 @@ pub enum Replay {
     /// A different bundle with the same epoch is active. This happens if there are two copies of
     /// the cluster's keys directory, and the outdated copy was used to sign one of the bundles.
     #[error(
-        "another bundle of epoch {epoch} is active here, so there are two sets of the cluster's \
-         keys; find the newest, and make a bundle of a higher epoch with it"
+        "another bundle of epoch {epoch} is active on this node, so there are two copies of the \
+         cluster's keys; find the newest copy, and use it to sign a bundle with a higher epoch"
     )]
     Twice {
         /// The epoch of both bundles.
@@ -232,7 +232,7 @@ pub enum Replay {
     },
     /// The bundle belongs to another cluster that has the same root key.
     #[error(
-        "the bundle, of epoch {epoch}, is another cluster's; deliver this cluster's own: \
+        "the bundle (epoch {epoch}) belongs to another cluster; deliver this cluster's bundle: \
          `paxos-ctl keys resume`"
     )]
     OtherCluster {
@@ -310,7 +310,7 @@ impl Bundle {
         line(format_args!("epoch {}", self.epoch));
         for Ca { role, stage, key } in &self.ca_keys {
             let key = PublicKey::new(key.key_data().clone(), "").to_openssh();
-            let key = key.expect("a key that was parsed or made can be written");
+            let key = key.expect("a valid key can be encoded");
             line(format_args!("authority {role} {} {}", stage.name(), key.trim_end()));
         }
         for revocation in &self.revocations {
@@ -367,7 +367,8 @@ impl Bundle {
         }
         if parse(&text)? != plain {
             return Err(BundleError::Signing(
-                "a name or key id in it holds white space that the format cannot keep".to_owned(),
+                "a name or key id contains whitespace that the bundle format cannot store"
+                    .to_owned(),
             ));
         }
         Ok(text)
@@ -441,28 +442,30 @@ fn signatures_in(text: &str) -> Vec<SshSig> {
 fn parse(text: &str) -> Result<Bundle, BundleError> {
     let mut lines = text.lines().enumerate().map(|(index, line)| (index + 1, line));
     let mut field = |name: &str| {
-        let (number, line) = lines.next().ok_or_else(|| malformed(1, "it ends too early"))?;
+        let (number, line) = lines.next().ok_or_else(|| malformed(1, "unexpected end of file"))?;
         let value = line.strip_prefix(name).and_then(|rest| rest.strip_prefix(' '));
         let value = value.filter(|value| !value.is_empty() && !value.contains(char::is_whitespace));
-        value.map(|value| (number, value)).ok_or_else(|| malformed(number, format!("want {name}")))
+        value
+            .map(|value| (number, value))
+            .ok_or_else(|| malformed(number, format!("expected {name}")))
     };
     let (header, version) = HEADER.split_once(' ').expect("the header has two words");
     let (number, found) = field(header)?;
     if found != version {
-        return Err(malformed(number, format!("version {found} of the format is not known here")));
+        return Err(malformed(number, format!("unsupported format version {found}")));
     }
     let (_, cluster) = field("cluster")?;
     let (number, id) = field("cluster-id")?;
     let id = u128::from_str_radix(id, 16)
         .ok()
         .filter(|_| id.len() == 32)
-        .ok_or_else(|| malformed(number, "a cluster id is 32 hexadecimal digits"))?;
+        .ok_or_else(|| malformed(number, "the cluster id must be 32 hexadecimal digits"))?;
     let (number, epoch) = field("epoch")?;
     let epoch = epoch
         .parse()
         .ok()
         .filter(|epoch| *epoch > 0)
-        .ok_or_else(|| malformed(number, "an epoch is a number from 1 on"))?;
+        .ok_or_else(|| malformed(number, "the epoch must be a positive integer"))?;
     let mut bundle = Bundle {
         epoch,
         cluster: cluster.to_owned(),
@@ -480,7 +483,7 @@ fn parse(text: &str) -> Result<Bundle, BundleError> {
                 let revocation = parse_revocation(rest).map_err(|why| malformed(number, why))?;
                 bundle.revocations.push(revocation);
             }
-            _ => return Err(malformed(number, "want authority or revoked")),
+            _ => return Err(malformed(number, "expected \"authority\" or \"revoked\"")),
         }
     }
     Ok(bundle)
@@ -490,13 +493,14 @@ fn parse_ca(text: &str) -> Result<Ca, String> {
     let mut words = text.splitn(3, ' ');
     let mut word = || words.next().unwrap_or_default();
     let role = word();
-    let role = CaRole::from_name(role).ok_or(format!("{role:?} is no kind of CA"))?;
+    let role = CaRole::from_name(role).ok_or(format!("unknown CA role {role:?}"))?;
     let stage = word();
     let stage = CaStage::ALL
         .into_iter()
         .find(|known| known.name() == stage)
-        .ok_or(format!("{stage:?} is no stage of a CA"))?;
-    let key = PublicKey::from_openssh(word()).map_err(|error| format!("no public key: {error}"))?;
+        .ok_or(format!("unknown CA stage {stage:?}"))?;
+    let key =
+        PublicKey::from_openssh(word()).map_err(|error| format!("invalid public key: {error}"))?;
     Ok(Ca { role, stage, key })
 }
 
@@ -506,14 +510,14 @@ fn parse_revocation(text: &str) -> Result<Revocation, String> {
     }
     match text.split(' ').collect::<Vec<_>>()[..] {
         ["serial", role, serial] => {
-            let role = CaRole::from_name(role).ok_or(format!("{role:?} is no CA"))?;
-            let serial = serial.parse().map_err(|_| format!("{serial:?} is no serial"))?;
+            let role = CaRole::from_name(role).ok_or(format!("unknown CA role {role:?}"))?;
+            let serial = serial.parse().map_err(|_| format!("invalid serial number {serial:?}"))?;
             Ok(Revocation::Serial(role, serial))
         }
         ["key-id", id] if !id.is_empty() => Ok(Revocation::KeyId(id.to_owned())),
         ["key", print] if print.starts_with("SHA256:") => {
             Ok(Revocation::Fingerprint(print.to_owned()))
         }
-        _ => Err(format!("{text:?} is no revocation")),
+        _ => Err(format!("invalid revocation {text:?}")),
     }
 }

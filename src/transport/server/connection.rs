@@ -111,7 +111,8 @@ impl SshHandler {
     fn warn_if_overdue(&self, trust: &Trust, id: NodeId, now: SystemTime) {
         if let Some(since) = trust.overdue(id, now) {
             self.context.counters.overdue_members.increment();
-            warn!(source = %self.source, node = id.0, ?since, "let in with an expired certificate");
+            let since = crate::advice::rounded(since);
+            warn!(source = %self.source, node = id.0, %since, "accepted an expired certificate");
         }
     }
 
@@ -135,7 +136,7 @@ impl SshHandler {
         let is_sample =
             matches!(&request, ExecRequest::Subsystem(name) if name == SAMPLE_SUBSYSTEM);
         if matches!(principal, Principal::Node { .. }) && !is_sample {
-            self.not_offered("a node's certificate opens only links between nodes");
+            self.not_offered("a node's certificate may only open links between nodes");
             return session.channel_failure(id);
         }
         let channel = self.channels.get_mut(&id);
@@ -229,7 +230,7 @@ impl SshHandler {
                 Err(reason) => {
                     self.context.counters.peer_protocol_errors.increment();
                     let (from, link) = (link.from, link.subsystem());
-                    warn!(%from, link, source = %self.source, %reason, "link of a peer cut");
+                    warn!(%from, link, source = %self.source, %reason, "closed a peer's link");
                     session.disconnect(Disconnect::ProtocolError, &reason, "")
                 }
             },
@@ -256,9 +257,9 @@ impl Drop for SshHandler {
                 info,
                 source = %self.source,
                 refusals,
-                "connection ended unauthenticated; without a refusal logged before, \
-                 it offered no key, an expired or not yet valid certificate, \
-                 or one with a broken signature"
+                "connection closed before authentication; unless a refusal was logged earlier, \
+                 the client offered no key, or a certificate that is expired, not yet valid or \
+                 has a bad signature"
             );
         }
     }
@@ -336,7 +337,7 @@ impl Handler for SshHandler {
         if self.channels.len() >= settings.channels_max
             || self.channels_opened >= settings.channels_lifetime_max
         {
-            self.not_offered("one more channel on this connection");
+            self.not_offered("too many channels on this connection");
             reply.reject(ChannelOpenFailure::ResourceShortage).await;
             return Ok(());
         }
@@ -584,7 +585,7 @@ impl Handler for SshHandler {
         _port: &mut u32,
         _session: &mut Session,
     ) -> Result<bool, russh::Error> {
-        self.not_offered("listening for a client");
+        self.not_offered("remote port forwarding");
         Ok(false)
     }
 
@@ -593,7 +594,7 @@ impl Handler for SshHandler {
         _path: &str,
         _session: &mut Session,
     ) -> Result<bool, russh::Error> {
-        self.not_offered("listening for a client");
+        self.not_offered("remote socket forwarding");
         Ok(false)
     }
 }

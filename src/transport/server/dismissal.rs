@@ -77,7 +77,7 @@ impl OpenSessions {
         let views = self.close();
         let Some(handle) = self.lock().handle.take().filter(|_| !views.is_empty()) else { return };
         let message = format!("this node no longer trusts your key: {why}");
-        let failure = Failure::new(Code::Denied, message, "ask the operator for a new one");
+        let failure = Failure::new(Code::Denied, message, "ask the operator for a new key");
         let reason = super::terminal::to_screen(render_failure(&failure, Format::Table));
         let output = [RESET_SCREEN, &reason].concat();
         let sending = async {

@@ -211,8 +211,8 @@ impl Drop for ConnectionPermit {
 /// Returns the error message for a client that is rejected because the node is full.
 pub(super) fn full_message(limit: usize) -> String {
     format!(
-        "this node has {limit} connections, as many as it allows; \
-         use another node, or close connections"
+        "this node has reached its limit of {limit} connections; use another node, or close \
+         connections"
     )
 }
 

@@ -160,7 +160,7 @@ pub enum BindError {
         source: io::Error,
     },
     /// No listen address was given.
-    #[error("no address to listen on was given; {}", self.hint())]
+    #[error("no listen address was given; {}", self.hint())]
     None,
 }
 
@@ -168,15 +168,15 @@ impl Advise for BindError {
     fn hint(&self) -> String {
         match self {
             Self::Resolve { .. } => {
-                "give an IP address or a name of this machine, and a port, such as 127.0.0.1:7022"
+                "use an IP address or host name of this machine and a port, such as 127.0.0.1:7022"
                     .into()
             }
             Self::Bind { .. } => {
-                "see which process has the port (ss -ltnp), stop it, or give this node another \
-                 port"
+                "find the process that uses the port (ss -ltnp) and stop it, or give this node \
+                 another port"
                     .into()
             }
-            Self::None => "give at least one, such as 127.0.0.1:7022".into(),
+            Self::None => "specify at least one, such as 127.0.0.1:7022".into(),
         }
     }
 }
@@ -246,7 +246,7 @@ impl Server {
         let possible = connections_possible();
         if possible < settings.connections_max {
             let wanted = settings.connections_max;
-            info!(possible, wanted, "the limit of open files (ulimit -n) allows fewer connections");
+            info!(possible, wanted, "the open file limit (ulimit -n) lowers the connection limit");
         }
         let settings = Arc::new(ArcSwap::from_pointee(settings));
         let admission = Admission::new(Arc::clone(&settings), possible);
@@ -338,8 +338,8 @@ fn watched(listener: &TcpListener) -> Watched {
     Watched {
         name: format!("ssh-accept {address}"),
         limit: ACCEPT_STEP_MAX,
-        next: "no new connections over ssh; use the socket on the node itself (`sudo paxos \
-               status` there), and restart this node if the loop stays blocked",
+        next: "this node cannot accept new ssh connections; use its local socket (`sudo paxos \
+            status` there), and restart the node if the loop stays blocked",
     }
 }
 
@@ -362,7 +362,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, stop: CancellationTo
                 Err(error) => {
                     beat.busy(Work::Pausing);
                     shared.context.counters.accept_errors.increment();
-                    warn!(%error, ?pause, "cannot accept a connection; trying again after a pause");
+                    warn!(%error, ?pause, "cannot accept a connection; retrying after a pause");
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(longest_pause);
                 }
@@ -386,7 +386,7 @@ fn admit(
         Entry::Full => {
             counters.connections_refused.increment();
             let limit = shared.admission.connections_max();
-            throttled!(warn, %source, limit, "connection closed: as many as allowed are open");
+            throttled!(warn, %source, limit, "connection closed: connection limit reached");
             shared.rejector.send(stream, VERSION_LINE, &limits::full_message(limit));
         }
         Entry::Admitted { permit, cut } => {
@@ -394,7 +394,7 @@ fn admit(
                 counters.unauthenticated_cut.add(cut as u64);
                 throttled!(
                     warn, %source, cut,
-                    "too many unauthenticated connections: cut the oldest"
+                    "too many unauthenticated connections: closed the oldest"
                 );
             }
             let (shared, stop) = (shared.clone(), stop.clone());
@@ -419,7 +419,7 @@ async fn serve_on<F: Future<Output = ()> + Send>(
     let served = runtime.spawn(async move {
         match stream.and_then(TcpStream::from_std) {
             Ok(stream) => serve(stream).await,
-            Err(error) => throttled!(warn, %error, "a connection cannot be moved to its thread"),
+            Err(error) => throttled!(warn, %error, "cannot move a connection to its thread"),
         }
     });
     let _panicked_or_stopped = served.await;
@@ -429,7 +429,7 @@ fn prepare(stream: &TcpStream, settings: &Settings) -> io::Result<()> {
     stream.set_nodelay(true)?;
     // If these options are not supported, the system's default timeouts apply.
     if let Err(error) = keepalive::configure(stream, settings) {
-        debug!(%error, "the system sends no keepalives of this kind");
+        debug!(%error, "cannot configure TCP keepalives");
     }
     Ok(())
 }
@@ -477,7 +477,7 @@ async fn serve_accepted(
             Opening::Redeemed => return,
             Opening::Refused => {
                 shared.context.counters.unauthenticated_ended.increment();
-                throttled!(info, %source, "connection closed: it sent no open ticket");
+                throttled!(info, %source, "connection closed: no valid call-back ticket");
                 return;
             }
         }
@@ -496,7 +496,7 @@ async fn serve(
 ) {
     let (context, settings) = (&shared.context, shared.context.settings.load_full());
     if let Err(error) = prepare(&stream, &settings) {
-        debug!(%source, %error, "the connection was gone before it began");
+        debug!(%source, %error, "connection lost before the handshake");
         return;
     }
     let config = Arc::new(settings.server(&shared.keys.load()));
@@ -536,14 +536,14 @@ async fn serve(
             if why == TOO_SLOW {
                 context.counters.unauthenticated_cut.increment();
             }
-            throttled!(info, %source, why, "unauthenticated connection cut");
+            throttled!(info, %source, why, "unauthenticated connection closed");
             control.abort();
             connection.await
         }
     };
     match ended {
-        Ok(()) => debug!(%source, "connection ended"),
-        Err(error) => debug!(%source, %error, "connection ended"),
+        Ok(()) => debug!(%source, "connection closed"),
+        Err(error) => debug!(%source, %error, "connection closed"),
     }
 }
 
@@ -582,7 +582,7 @@ async fn until_login_aborted(
         // The client has authenticated.
         _login = login.wait() => drop(call),
         () = tokio::time::sleep(grace) => return TOO_SLOW,
-        () = evicted.cancelled() => return "there were too many",
+        () = evicted.cancelled() => return "too many unauthenticated connections",
     }
     std::future::pending().await
 }

@@ -87,7 +87,7 @@ pub(super) async fn write_output(
     // connection's channel limit.
     life.close();
     if let Err(error) = written.and(write.close().await) {
-        debug!(%error, "a connection ended before its answer was sent");
+        debug!(%error, "a connection closed before its response was sent");
     }
 }
 

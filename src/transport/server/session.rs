@@ -359,7 +359,7 @@ impl AttachedInput<'_> {
         for part in chunk.chunks(STDIN_HIGH_WATER_BYTES) {
             stdin.wait_for_capacity().await;
             let pushed = stdin.push(part);
-            assert!(pushed.is_ok(), "two marks of input are less than the maximum");
+            assert!(pushed.is_ok(), "twice the high-water mark fits in the input buffer");
         }
     }
 
@@ -431,7 +431,7 @@ mod tests {
         assert_eq!(feed.push(&rest), Ok(()));
         assert_eq!(feed.push(b"y"), Err(StdinOverflow));
         drop(session.stdin);
-        assert_eq!(feed.push(b"z"), Ok(()), "what nobody reads is thrown away");
+        assert_eq!(feed.push(b"z"), Ok(()), "input without a reader is discarded");
         assert!(!feed.needs_backpressure());
     }
 

@@ -16,6 +16,7 @@ pub(crate) mod context;
 mod dismissal;
 mod keepalive;
 mod limits;
+mod listen;
 mod outbound;
 mod overload;
 mod probe;
@@ -46,17 +47,16 @@ use connection::SshHandler;
 use context::ServerContext;
 pub(crate) use limits::source_of;
 use limits::{Admission, ConnectionPermit, Entry, connections_possible};
+use listen::{has_all_of_ipv4, lacks_ipv6, listen_on};
 use overload::Rejector;
-use rustix::io::Errno;
-use rustix::net::sockopt::set_ipv6_v6only;
 use session::ExecSession;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tickets::Opening;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::SetOnce;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::JoinSet;
@@ -305,32 +305,6 @@ impl Server {
         let (connections, strangers) = self.shared.admission.counts();
         debug!(connections, strangers, "the ssh server stopped");
     }
-}
-
-/// Returns whether `addresses` contains the IPv4 wildcard address with `port`.
-fn has_all_of_ipv4(addresses: &[SocketAddr], port: u16) -> bool {
-    addresses.contains(&(Ipv4Addr::UNSPECIFIED, port).into())
-}
-
-/// Binds a listener. An IPv6 wildcard socket normally accepts IPv4 too. Setting `leaves_ipv4` turns
-/// that off, so that a separate IPv4 socket can use the same port.
-fn listen_on(address: SocketAddr, leaves_ipv4: bool) -> io::Result<TcpListener> {
-    let socket = match address {
-        SocketAddr::V4(_) => TcpSocket::new_v4()?,
-        SocketAddr::V6(_) => TcpSocket::new_v6()?,
-    };
-    // Connections of a previous process may still be in TIME_WAIT.
-    socket.set_reuseaddr(true)?;
-    if leaves_ipv4 {
-        set_ipv6_v6only(&socket, true)?;
-    }
-    socket.bind(address)?;
-    socket.listen(BACKLOG)
-}
-
-/// Returns whether `error` means that the kernel does not support IPv6.
-fn lacks_ipv6(error: &io::Error) -> bool {
-    error.raw_os_error() == Some(Errno::AFNOSUPPORT.raw_os_error())
 }
 
 fn watched(listener: &TcpListener) -> Watched {

@@ -387,9 +387,9 @@ mod tests {
         let digest = GossipMessage::Digest(one.table.digest());
         let Some(GossipMessage::Versions { buckets, versions, ages }) = two.step(one.id, digest)
         else {
-            panic!("a digest is answered")
+            panic!("expected a response to the digest")
         };
-        assert_eq!((buckets, versions), (Buckets::default(), Vec::new()), "they know the same");
+        assert_eq!((buckets, versions), (Buckets::default(), Vec::new()), "the tables are equal");
         assert_eq!(ages.ages.len(), 2);
     }
 
@@ -439,7 +439,7 @@ mod tests {
             records: ids.map(record).into(),
             wanted: Vec::new(),
         };
-        assert_eq!(two.step(NodeId(77), records_of([6, 7, 8, 9])), None, "it is no member");
+        assert_eq!(two.step(NodeId(77), records_of([6, 7, 8, 9])), None, "not a member");
         assert_eq!(two.seen().count(), 0);
         two.step(one.id, records_of([2, 6, 8, 99]));
         let ids = |of: &Gossip| of.seen().map(|seen| seen.record.id.0).collect::<Vec<_>>();
@@ -471,7 +471,7 @@ mod tests {
             }
         }
         for ((one, first), (two, second)) in states[0].iter().zip(&states[1]) {
-            assert!(first == second && i32::abs(one - two) <= 2, "both judge alike: {states:?}");
+            assert!(first == second && i32::abs(one - two) <= 2, "views differ: {states:?}");
         }
         let [(0, State::Up), (suspect, State::Suspect), (_, State::Unknown)] = states[0][..] else {
             panic!("{states:?}")

@@ -136,7 +136,7 @@ mod tests {
         for now in 0..100 {
             let id = partners.next(now).unwrap();
             assert_eq!(partners.on_response(id), Some(now));
-            assert_eq!(partners.on_response(id), None, "it was asked once");
+            assert_eq!(partners.on_response(id), None, "only one request was sent");
             seen.insert(id);
         }
         assert_eq!(seen.len(), PARTNERS_MAX);
@@ -161,7 +161,7 @@ mod tests {
         assert!(partners.on_response(NodeId(2000)).is_some());
         partners.linked(NodeId(2000), false);
         let is_left = partners.current.iter().all(|partner| partner.id != NodeId(2000));
-        assert!(is_left, "its program is an older one now");
+        assert!(is_left, "the peer now runs an older version");
     }
 
     #[test]
@@ -169,7 +169,7 @@ mod tests {
         assert_eq!(partners(0).next(1), None);
         let mut alone = partners(1);
         assert_eq!(alone.next(1), Some(NodeId(1)));
-        assert_eq!(alone.next(3), None, "it owes an answer");
-        assert_eq!(alone.next(9), Some(NodeId(1)), "it is asked again");
+        assert_eq!(alone.next(3), None, "a response is outstanding");
+        assert_eq!(alone.next(9), Some(NodeId(1)), "the request is retried");
     }
 }

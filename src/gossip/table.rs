@@ -181,7 +181,7 @@ mod tests {
         for first in 0..BUCKETS {
             let some = table.select_buckets(first, 128, |_| true);
             let records = table.within(some).count();
-            assert!((64..=128).contains(&records), "{records} from {first} on");
+            assert!((64..=128).contains(&records), "{records} records from bucket {first}");
             let one = table.select_buckets(first, 1, |bucket| bucket != first);
             assert_eq!(one.iter().count(), 1);
         }

@@ -244,13 +244,13 @@ impl Activity {
     /// Records that a request was rejected because `resource` was exhausted.
     pub(crate) fn refused(&self, resource: Resource) {
         resource.count_full();
-        self.refused_by(resource.name(), &"refused: the tenant has its share, or is at its limit");
+        self.refused_by(resource.name(), &"refused: the tenant has reached its share or limit");
     }
 
     /// Records that this tenant was evicted from `resource` to free capacity for other tenants.
     pub(crate) fn evicted(&self, resource: Resource) {
         resource.count_full();
-        let why = "lost a place: the pool is full, and this tenant holds most of it";
+        let why = "evicted: the pool is full, and this tenant holds most of it";
         self.refused_by(resource.name(), &why);
     }
 

@@ -158,8 +158,9 @@ impl Account {
             self.charge(bytes)
         };
         timeout(wait_max, waiting).await.map_err(|_| {
-            let message = "other large requests and answers use all of the sidecar's memory";
-            let hint = "nothing was changed; send it again in a second, or send fewer at a time";
+            let message =
+                "other large requests and responses are using all of the sidecar's memory";
+            let hint = "nothing was changed; retry in a second, or send fewer requests at a time";
             Failure::new(Code::Busy, message, hint)
         })
     }
@@ -202,7 +203,10 @@ impl Account {
     pub(crate) async fn blocks_others(&self) {
         let is_needed = || self.parent.as_ref().is_some_and(|all| all.is_waited_for());
         self.stalled(SMALL_BYTES, STALL_MAX, is_needed).await;
-        tracing::warn!("cut off a client that reads no answers while others wait for memory");
+        tracing::warn!(
+            "disconnected a client that was not reading its responses while others waited for \
+             memory"
+        );
     }
 
     /// Splits a response into chunks without copying it. The whole response stays charged until the

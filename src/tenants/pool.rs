@@ -124,7 +124,7 @@ impl Pool {
             Waiter(self, tenant, state.last_waiter)
         };
         self.serve_waiters();
-        permit.await.expect("only the waiter itself leaves the queue without a place")
+        permit.await.expect("a waiter stays queued until it gets a permit or is cancelled")
     }
 
     /// Like `wait`, but gives up after `timeout` and records a rejected request.

@@ -30,8 +30,8 @@ use crate::wire::error::RATE_EXCEEDED;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A write that is still queued is refused when only `1 / LEFT_PART` of its timeout remains. If it
-/// left the queue any later, it might not complete before its deadline.
+/// A write that is still queued is refused when only `1 / TIME_LEFT_DIVISOR` of its timeout
+/// remains. If it left the queue any later, it might not complete before its deadline.
 const TIME_LEFT_DIVISOR: u32 = 4;
 
 /// The burst size of `Gate::retry_rates`, expressed as a duration at the tenant's rate limit. For

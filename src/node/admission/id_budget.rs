@@ -47,15 +47,15 @@ const OWN_DIVISOR: u64 = 8;
 const BORROW_DIVISOR: u64 = 2;
 
 /// Several nodes can admit writes at the same time, and together exceed the budget. The tolerated
-/// excess is `store limit / EXCESS_PART`.
+/// excess is `store limit / EXCESS_DIVISOR`.
 const EXCESS_DIVISOR: u64 = 16;
 
 /// Writes that add data are refused before data and ids have used up their combined memory. This
-/// keeps `store limit / KEPT_FREE_PART` bytes free for new ids.
+/// keeps `store limit / RESERVE_DIVISOR` bytes free for new ids.
 const RESERVE_DIVISOR: u64 = 128;
 
 /// The limit for writes that release a lock. Such a write is admitted while
-/// `held < RELEASE_TIMES * free`, where `held` is the number of ids that the tenant holds and
+/// `held < RELEASE_FACTOR * free`, where `held` is the number of ids that the tenant holds and
 /// `free` is the number of ids that still fit in the budget.
 const RELEASE_FACTOR: u64 = 128;
 
@@ -215,16 +215,15 @@ impl<'a> IdBudget<'a> {
 
     pub(super) fn too_far_ahead() -> RequestError {
         RequestError::Busy(format!(
-            "the sessions of clients keep too many outcomes that were not acknowledged; nothing \
-             was written: have at most {OUTCOMES_ALWAYS_KEPT} writes under way, or raise \
-             store_bytes_max"
+            "client sessions hold too many unacknowledged outcomes; nothing was written: keep at \
+             most {OUTCOMES_ALWAYS_KEPT} writes in flight, or raise store_bytes_max"
         ))
     }
 
     pub(crate) fn refusal(&self) -> RequestError {
         RequestError::Busy(format!(
-            "the request ids of the last two minutes take {}, and store_bytes_max ({}) leaves no \
-             more room for this user; nothing was written: try again shortly, write less often \
+            "the request ids of the last two minutes use {}, and store_bytes_max ({}) leaves no \
+             more memory for this user; nothing was written: try again shortly, send fewer writes \
              with ids, or raise store_bytes_max",
             mebibytes(self.ids),
             mebibytes(self.limit)

@@ -33,8 +33,8 @@ const TENANT_FACTOR: u64 = 2;
 /// other users.
 const CERTIFICATE_FACTOR: u64 = 8;
 
-/// A tenant is exempt from the limit while its leases use less than `store limit / FEW_PART` bytes.
-/// This amount equals one tenant's share of the lock reserve.
+/// A tenant is exempt from the limit while its leases use less than `store limit / EXEMPT_DIVISOR`
+/// bytes. This amount equals one tenant's share of the lock reserve.
 const EXEMPT_DIVISOR: u64 = 200;
 
 /// A tenant is also exempt while its leases use less than this many bytes, which is about 30

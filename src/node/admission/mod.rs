@@ -87,23 +87,23 @@ use tracing::{info, warn};
 /// is full.
 const LOW_PERCENT: u64 = 80;
 
-/// `LOW_PERCENT` in terms of free space: the store is nearly full when at most `limit / AMPLE_PART`
-/// is free.
+/// `LOW_PERCENT` in terms of free space: the store is nearly full when at most
+/// `limit / AMPLE_DIVISOR` is free.
 const AMPLE_DIVISOR: u64 = 100 / (100 - LOW_PERCENT);
 
 /// How often a node that is low on space repeats its report. Peers may have missed the last report,
 /// or restarted since.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A node also repeats its report when the size of its store has changed by `limit / STEPS`. Nodes
-/// without a store learn the size only from these reports.
+/// A node also repeats its report when the size of its store has changed by `limit / REPORT_STEPS`.
+/// Nodes without a store learn the size only from these reports.
 const REPORT_STEPS: u64 = 64;
 
-/// The store may exceed its limit by `limit / EXCESS_PART`, because several nodes can admit writes
-/// at the same time.
+/// The store may exceed its limit by `limit / EXCESS_DIVISOR`, because several nodes can admit
+/// writes at the same time.
 const EXCESS_DIVISOR: u64 = 8;
 
-/// If leases use more than `1 / LEASES_PART` of the store's memory, the error for a full store
+/// If leases use more than `1 / LEASES_DIVISOR` of the store's memory, the error for a full store
 /// suggests revoking the leases that have no keys.
 const LEASES_DIVISOR: u64 = 16;
 
@@ -152,14 +152,14 @@ impl Shortage {
     fn describe(&self, node: &Node<impl World>) -> String {
         match self {
             Shortage::Memory(FullestStore { id, bytes, bytes_max }) => format!(
-                "the store of {} takes {} of the {} that it may (store_bytes_max)",
+                "the store of {} uses {} of its {} limit (store_bytes_max)",
                 node.name(*id),
                 mebibytes(*bytes),
                 mebibytes(*bytes_max)
             ),
             Shortage::Disks(nodes) => {
                 let names: Vec<String> = nodes.iter().map(|id| node.name(*id)).collect();
-                format!("no room for the next file of the log on the disk of {}", names.join(", "))
+                format!("not enough disk space for the next log file on {}", names.join(", "))
             }
         }
     }
@@ -171,16 +171,16 @@ impl Shortage {
             .ttl_of_empty_leases()
             .filter(|_| is_much && matches!(self, Shortage::Memory(_)))?;
         Some(format!(
-            ", or have an admin revoke the leases without keys, which may be idle sessions of \
-             clients: `paxos lease prune {seconds}s --yes`"
+            ", or ask an admin to revoke the leases without keys, which may be idle client \
+             sessions: `paxos lease prune {seconds}s --yes`"
         ))
     }
 
     fn hint(&self) -> &'static str {
         match self {
             Shortage::Memory(_) => {
-                "`paxos usage` shows what takes the room: delete keys, or raise store_bytes_max \
-                 on nodes that have the memory"
+                "`paxos usage` shows what uses the space: delete keys, or raise store_bytes_max \
+                 on nodes that have enough memory"
             }
             Shortage::Disks(_) => "free space on these disks (reads and deletions still work)",
         }
@@ -301,8 +301,8 @@ impl Admission {
             return;
         }
         match (was_low, is_low) {
-            (false, true) => warn!(?space, "little space is left for more data"),
-            (true, false) => info!(?space, "there is space for more data again"),
+            (false, true) => warn!(?space, "running low on space for new data"),
+            (true, false) => info!(?space, "no longer low on space for new data"),
             _ => {}
         }
         self.reported = is_low.then_some((space, now));
@@ -401,8 +401,8 @@ impl Admission {
                 Ok(growth)
             }
             growth if growth > free && self.lock_fits(request, client, growth, fullest, store) => {
-                let why = "the store is full, and other locks are under way; nothing was \
-                           written: try again shortly";
+                let why = "the store is full, and other lock requests are in progress; nothing \
+                    was written: try again shortly";
                 Err(RequestError::Busy(why.to_owned()))
             }
             growth if growth > free => match store.map(|s| IdBudget::new(s, fullest.bytes_max)) {
@@ -410,8 +410,8 @@ impl Admission {
                 _ => refused(Shortage::Memory(fullest)),
             },
             growth if growth + pending > free => Err(RequestError::Busy(format!(
-                "{} are free in the store, and this node has {} of writes under way; nothing was \
-                 written: try again shortly",
+                "{} are free in the store, and this node has {} of writes in progress; nothing \
+                 was written: try again shortly",
                 mebibytes(free),
                 mebibytes(pending)
             ))),
@@ -483,7 +483,8 @@ impl Admission {
             && is_nearly_full(fullest.bytes, fullest.bytes_max)
         {
             let low = Shortage::Memory(fullest);
-            problems.push((low.describe(node), format!("{}, before it is full", low.hint())));
+            problems
+                .push((low.describe(node), format!("{}, before the store is full", low.hint())));
         }
         // Do not warn about the disk twice. The status reports a completely full disk separately,
         // and `Shortage::Disks` was added above.
@@ -491,7 +492,7 @@ impl Admission {
         let is_reported =
             disk == Some(DiskHealth::Full) || matches!(shortage, Some(Shortage::Disks(_)));
         if !self.has_disk && !is_reported {
-            let why = "the disk of this node has no room for the next file of its log";
+            let why = "this node does not have enough disk space for its next log file";
             problems.push((why.to_owned(), "free space in its data directory".to_owned()));
         }
         problems

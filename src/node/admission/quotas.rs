@@ -189,15 +189,15 @@ impl Quotas {
                     "the keys under \"{}\" would exceed their quota of {bytes_max} bytes",
                     visible(prefix)
                 );
-                let hint = "`paxos usage` shows what takes the room: delete keys under that \
-                            prefix, or have its quota raised (paxos_quotas)";
+                let hint = "`paxos usage` shows what uses the space: delete keys under that \
+                    prefix, or ask an admin to raise its quota (paxos_quotas)";
                 return Err(RequestError::no_space(&what, hint));
             }
             Some(used) if *keys < RESERVATIONS_MAX && fits(used + reserved + new) => {
                 return Ok(());
             }
-            Some(_) => "writes under way may use up",
-            None => "this node still counts the keys for",
+            Some(_) => "pending writes may use up",
+            None => "this node is still counting the keys for",
         };
         Err(RequestError::Busy(format!(
             "{why} the quota of \"{}\"; nothing was written: try again shortly",

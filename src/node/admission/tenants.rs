@@ -25,8 +25,8 @@ use crate::store::outcome::Outcome;
 use crate::store::request::{Part, Request};
 use crate::store::sessions::ClientSequence;
 
-/// The size of the lock reserve is `1 / LOCKS_PART` of the store's memory limit. The reserve is not
-/// part of that limit, so locks can make the store exceed it.
+/// The size of the lock reserve is `1 / LOCKS_DIVISOR` of the store's memory limit. The reserve is
+/// not part of that limit, so locks can make the store exceed it.
 const LOCKS_DIVISOR: u64 = 100;
 
 /// The maximum size of a request that may use the lock reserve. It is enough for a long lock name

@@ -23,8 +23,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             report::status(identity, &self.evidence(), &self.snapshots, &self.admission);
         if self.log.lacks_inodes() {
             status.add_problem(
-                "its file system has no free inodes",
-                "delete files on it: see `df -i`",
+                "this node's file system has no free inodes",
+                "delete files to free inodes: see `df -i`",
             );
         }
         self.evidence().report_slow_service(&mut status);

@@ -57,7 +57,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             return;
         };
         if transfers.depth().length == 0 && self.reasons.begin_move(reason, node.now()) {
-            tracing::info!(to = %node.name(to), why = %shown(reason, node), "moves the leader");
+            tracing::info!(to = %node.name(to), why = %shown(reason, node), "transferring \
+                leadership");
             let deadline = node.now() + network.election_timeout() * MOVE_ELECTIONS;
             let transfer = Transfer { to: Some(to), deadline, reply: Box::new(drop) };
             transfers.request(transfer, reason, node);

@@ -102,8 +102,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             (write.reply)(Err(RequestError::stores_differ()));
         } else if self.log.is_full() {
             (write.reply)(Err(RequestError::Busy(
-                "the log of this node has more to write than its disk can keep up with; nothing \
-                 was applied: try again shortly"
+                "this node's disk cannot keep up with the writes to its log; nothing was applied: \
+                 try again shortly"
                     .to_owned(),
             )));
         } else {

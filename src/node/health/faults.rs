@@ -135,15 +135,14 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     fn slow_disk(&self, id: NodeId, name: &str) -> Option<(String, String)> {
         let millis = self.slow_sync(id)?;
         let why =
-            format!("the disk of {name} takes {millis} ms for a sync, far longer than the others");
+            format!("the disk of {name} takes {millis} ms to sync, far longer than the others");
         Some((why, format!("check the disk of {name}, and what else uses it")))
     }
 
     fn cpu_starved(&self, id: NodeId, name: &str) -> Option<(String, String)> {
         let percent = self.condition(id)?.cpu_wait_percent?;
-        let why =
-            format!("{name} is short of processor time: it is held up for {percent} % of the time");
-        Some((why, format!("check the load, the processor limit and the swapping at {name}")))
+        let why = format!("{name} is short of CPU time: it is stalled {percent}% of the time");
+        Some((why, format!("check the load, the CPU limit and swapping on {name}")))
     }
 
     fn relayed(&self, id: NodeId, name: &str) -> Option<(String, String)> {
@@ -186,16 +185,16 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         };
         let cause = match reported.map(|(_, it)| (it.is_log_behind, it.receiving_rate)) {
             Some((true, Some(rate))) => format!(", and receives {} KB/s", rate / 1_000),
-            Some((false, _)) => ", for its store is behind its log".to_owned(),
+            Some((false, _)) => ", because its store is behind its log".to_owned(),
             Some((true, None)) | None => String::new(),
         };
         let seen = seen?;
         let next = if self.is_cut_off(id) {
-            format!("{name} lacks a connection with the leader: see `paxos-ctl check`")
+            format!("{name} is not connected to the leader: see `paxos-ctl check`")
         } else {
             format!(
-                "if {name} does not catch up, its disk, link or processor is slower than the \
-                 writes: check them, or write less"
+                "if {name} does not catch up, its disk, link or CPU is too slow for the write \
+                 load: check them, or write less"
             )
         };
         Some((format!("{name} is lagging by more than {seen}{cause}"), next))
@@ -237,7 +236,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
             format!("a connection from {from} to {to} keeps breaking: {breaks} times in a row");
         Some((
             why,
-            format!("look for \"link down\" in the log of {from}, and at proxies and firewalls"),
+            format!("look for \"link down\" in the log of {from}, and check proxies and firewalls"),
         ))
     }
 

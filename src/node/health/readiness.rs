@@ -47,13 +47,15 @@ impl fmt::Display for Unready {
             Unready::Starting => f.write_str("this node has not caught up since it started"),
             Unready::Behind(seconds) => write!(f, "this node is {seconds} s behind the others"),
             Unready::Stuck => {
-                f.write_str("this node leads, but its large messages reach no quorum")
+                f.write_str("this node is the leader, but its large messages do not reach a quorum")
             }
-            Unready::LeaderStuck => f.write_str("the leader's large messages reach no quorum"),
+            Unready::LeaderStuck => {
+                f.write_str("the leader's large messages do not reach a quorum")
+            }
             Unready::ReadsFail(seconds) => {
                 write!(f, "linearizable reads take {seconds} s or more")
             }
-            Unready::NoStore => f.write_str("no node with a store can answer this one in time"),
+            Unready::NoStore => f.write_str("no learner responds to this node in time"),
         }
     }
 }

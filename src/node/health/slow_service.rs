@@ -36,7 +36,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         parts.extend((more > 0).then(|| format!("requests are slow at {more} more nodes")));
         let unknown = || {
             let next = "test the links with `paxos-ctl check`, and look at `paxos-ctl logs`";
-            ("no cause is known".to_owned(), next.to_owned())
+            ("the cause is unknown".to_owned(), next.to_owned())
         };
         let cause = self.likely_cause().or_else(|| status.why.is_empty().then(unknown));
         let (why, next) = cause.unzip();
@@ -82,7 +82,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         // leader's links are saturated, and then distance must not be reported as the cause.
         let is_saturated = self.condition(leader).is_some_and(|it| it.has_moving_batches);
         let (why, next) = if Duration::from_millis(sync) >= step {
-            let why = format!("the disks of the fastest quorum take {sync} ms for a sync");
+            let why = format!("the disks of the fastest quorum take {sync} ms to sync");
             (why, "check the acceptors' disks, and any storage that they share")
         } else if self.conditions().any(|(_, it)| it.applies_large_slot) {
             let why = "the load is high: the stores are applying a write to many keys".to_owned();

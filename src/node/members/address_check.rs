@@ -114,7 +114,7 @@ pub(super) fn unreached(
         .or_else(|| unlinked(&seen, &needs, ""))
         .or_else(|| unlinked_without(node.id(), &seen, &needs).filter(|_| may_unlink))?;
     if seen.iter().any(|it| it.reach == Reach::Trying) {
-        return Some(ChangeProgress::Waits("the leader tries the addresses".to_owned()));
+        return Some(ChangeProgress::Waits("the leader is testing the addresses".to_owned()));
     }
     Some(ChangeProgress::Refused(failure))
 }
@@ -142,8 +142,8 @@ fn unlinked(seen: &[LiveMember<'_>], needs: &[Need<'_>], when: &str) -> Option<F
     let apart = seen.iter().filter(|it| has(it) && !proposer.can_link(it));
     let (own, apart) = (location(proposer), Vec::from_iter(apart.map(location)).join(", or "));
     let message = format!("there would be no {what}{when}: {own} has no link with {apart}");
-    let hint = "of two nodes that dial out, one must be able to dial the other: correct the \
-                addresses, or first add a node that both can dial";
+    let hint = "if two nodes both dial out, one must be able to connect to the other: correct the \
+        addresses, or first add a node that both can connect to";
     Some(Failure::new(Code::ConditionFailed, message, hint))
 }
 
@@ -163,8 +163,8 @@ fn unlinked_without(
 fn refusal<'a>(what: &str, missing: impl Iterator<Item = &'a Member>) -> Failure {
     let missing: Vec<String> = missing.map(|m| format!("{} at {}", m.name, m.address)).collect();
     let message =
-        format!("there would be no {what}: the leader does not reach {}", missing.join(", or "));
-    let hint = "correct the address, or have the node listen there first; `paxos-ctl deploy` does \
-                that with the address in the inventory";
+        format!("there would be no {what}: the leader cannot reach {}", missing.join(", or "));
+    let hint = "correct the address, or make the node listen on it first; `paxos-ctl deploy` does \
+        that for the address in the inventory";
     Failure::new(Code::ConditionFailed, message, hint)
 }

@@ -84,7 +84,7 @@ impl Autopilot {
             }
             self.settings = settings;
             self.reported = None;
-            self.decision = "it begins to watch the acceptors".to_owned();
+            self.decision = "starting to monitor the acceptors".to_owned();
         }
     }
 
@@ -147,7 +147,7 @@ impl Autopilot {
             }
         } else {
             self.decision =
-                format!("members change only from cluster version {SNAPSHOTS_VERSION} on");
+                format!("membership changes require cluster version {SNAPSHOTS_VERSION} or later");
         }
     }
 
@@ -218,12 +218,12 @@ impl Autopilot {
         let is_dry = self.settings.mode == AutopilotMode::DryRun;
         let (name, silent) = (node.name(dead), format_seconds(silent));
         let what = match (learner.map(|learner| node.name(learner)), is_dry) {
-            (Some(learner), false) => format!("{learner} takes the place of {name}"),
-            (Some(learner), true) => format!("{learner} would take the place of {name}"),
-            (None, false) => format!("{name} loses its vote"),
-            (None, true) => format!("{name} would lose its vote"),
+            (Some(learner), false) => format!("{learner} replaces {name}"),
+            (Some(learner), true) => format!("{learner} would replace {name}"),
+            (None, false) => format!("removing the vote of {name}"),
+            (None, true) => format!("would remove the vote of {name}"),
         };
-        let what = format!("{what}, which has not answered for {silent}");
+        let what = format!("{what}, which has not responded for {silent}");
         if !is_dry {
             let follows = node.newest().map(|newest| newest.number);
             let progress = members.lead(follows, &change, node, network);
@@ -233,9 +233,9 @@ impl Autopilot {
                 let why = match progress {
                     Some(ChangeProgress::Refused(failure)) => failure.message,
                     Some(ChangeProgress::Waits(why)) => why,
-                    _ => "this node leads no more".to_owned(),
+                    _ => "this node is no longer the leader".to_owned(),
                 };
-                self.decision = format!("{what}; not yet: {why}");
+                self.decision = format!("{what}; delayed: {why}");
                 return;
             }
             self.last = Some((node.now(), what.clone()));

@@ -99,50 +99,51 @@ pub(crate) enum IdleReason {
     Behind(String, String, u64),
 }
 
-/// Formats a duration for display, in whole seconds.
+/// Formats a duration for display, without fractions of a second.
 pub(super) fn format_seconds(time: Duration) -> String {
-    humantime::format_duration(Duration::from_secs(time.as_secs())).to_string()
+    crate::advice::rounded(Duration::from_secs(time.as_secs()))
 }
 
 impl fmt::Display for IdleReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            IdleReason::AllRespond => f.write_str("every acceptor answers"),
+            IdleReason::AllRespond => f.write_str("all acceptors are responding"),
             IdleReason::SeveralMissing(names) => write!(
                 f,
-                "several acceptors do not answer or have no vote ({}): check the network; to \
-                 replace nodes that are lost: `paxos members`",
+                "several acceptors are not responding or cannot vote ({}): check the network; to \
+                 replace lost nodes, use `paxos members`",
                 names.join(", ")
             ),
             IdleReason::MostSilent(silent, all) => write!(
                 f,
-                "{silent} of {all} nodes do not answer: check the network, and remove members \
-                 that are gone: `paxos members remove NODE`"
+                "{silent} of {all} nodes are not responding: check the network, and remove \
+                 members that are gone: `paxos members remove NODE`"
             ),
             IdleReason::Silent(name, silent) => {
-                write!(f, "{name} has not answered for {}", format_seconds(*silent))
+                write!(f, "{name} has not responded for {}", format_seconds(*silent))
             }
-            IdleReason::JustElected => f.write_str("the leader was elected just now"),
-            IdleReason::Changing => f.write_str("a change of the members is under way"),
+            IdleReason::JustElected => f.write_str("the leader has just been elected"),
+            IdleReason::Changing => f.write_str("a membership change is in progress"),
             IdleReason::QuorumSizes(name) => write!(
                 f,
-                "{name} is dead, and quorum sizes are set that are no majorities: replace it by \
-                 hand: `paxos members`"
+                "{name} is dead, but the configured quorums are not majorities: replace it \
+                 manually with `paxos members`"
             ),
             IdleReason::Pause(name, ago) => write!(
                 f,
-                "{name} is dead, and is replaced in {}: there was a replacement {} ago",
+                "{name} is dead, and will be replaced in {}: the last replacement was {} ago",
                 format_seconds(REPLACE_INTERVAL.saturating_sub(*ago)),
                 format_seconds(*ago)
             ),
             IdleReason::NoLearner(name) => write!(
                 f,
-                "{name} is dead, and no learner with a store answers that could replace it: add one"
+                "{name} is dead, and no learner with a copy of the data is available to replace \
+                 it: add a learner"
             ),
             IdleReason::Behind(name, learner, lag) => write!(
                 f,
-                "{name} is dead, and is replaced when {learner} has caught up: it lacks {lag} \
-                 entries"
+                "{name} is dead, and will be replaced when {learner} has caught up ({lag} entries \
+                 behind)"
             ),
         }
     }
@@ -402,7 +403,7 @@ mod tests {
         let with = |more: [(&'static str, &'static str); 3]| chosen(&[two, more].concat());
         assert_eq!(with([("n4", "a"), ("n5", "b"), ("n6", "c")]), Some(6));
         assert_eq!(with([("n4", "a"), ("n5", "d"), ("n6", "c")]), Some(5));
-        assert_eq!(with([("n4", "b"), ("n5", "a"), ("n6", "a")]), Some(4), "all are as good");
+        assert_eq!(with([("n4", "b"), ("n5", "a"), ("n6", "a")]), Some(4), "all are equal");
         // Nodes without a configured zone count as being in the same zone. Here that is every node
         // except n6, so n6 is the only learner whose zone has no live acceptor.
         assert_eq!(chosen(&[("n6", "c")]), Some(6));
@@ -415,11 +416,11 @@ mod tests {
         for (why, part) in [
             (
                 IdleReason::Silent(n3(), Duration::from_millis(61_500)),
-                "n3 has not answered for 1m 1s",
+                "n3 has not responded for 61s",
             ),
             (IdleReason::SeveralMissing(vec![n3(), "n4".to_owned()]), "(n3, n4)"),
-            (IdleReason::Pause(n3(), MINUTE), "replaced in 4m: there was a replacement 1m ago"),
-            (IdleReason::Behind(n3(), "n4".to_owned(), 9), "n4 has caught up: it lacks 9 entries"),
+            (IdleReason::Pause(n3(), MINUTE), "replaced in 4m: the last replacement was 60s ago"),
+            (IdleReason::Behind(n3(), "n4".to_owned(), 9), "n4 has caught up (9 entries behind)"),
         ] {
             assert!(why.to_string().contains(part), "{why}");
         }

@@ -48,7 +48,7 @@ pub(crate) fn silent(
     leader: &Node<impl World>,
     network: &Network<impl Peers>,
 ) -> Failure {
-    let message = format!("{name} does not answer the leader, {}", leader.name(leader.id()));
+    let message = format!("{name} is not responding to the leader, {}", leader.name(leader.id()));
     refused(message, hint_for_silent(name, Absence::of(id, network, leader.now())))
 }
 
@@ -84,17 +84,17 @@ fn unready(
         return Some(silent(id, name, node, network));
     }
     let (lacks, window) = lag(id, node, network)?;
-    let message = format!("{name} lacks {lacks} entries, and may lack {window} at most");
+    let message = format!("{name} is {lacks} entries behind, and the limit is {window}");
     let is_client = now.member(id).is_none_or(|member| member.roles.is_client());
     Some(refused(
         message,
         if is_client {
             format!(
-                "a client reads no log: `paxos members promote {name} --to learner`, and repeat \
-                 this when \"paxos members\" shows that it has caught up"
+                "a client node does not receive the log: run `paxos members promote {name} --to \
+                 learner`, and retry when \"paxos members\" shows that it has caught up"
             )
         } else {
-            "repeat this when \"paxos members\" shows that it has caught up".to_owned()
+            "retry when \"paxos members\" shows that it has caught up".to_owned()
         },
     ))
 }
@@ -138,8 +138,8 @@ fn no_quorum(
     (voters < needed).then(|| {
         let all = next.quorums().acceptors();
         let message = format!(
-            "there would be no quorum: of {all} acceptors {voters} answer and vote, and {needed} \
-             are needed"
+            "there would be no quorum: {voters} of {all} acceptors respond and can vote, but \
+             {needed} are needed"
         );
         let hint = "bring acceptors back first, remove those that are lost, or set other quorum \
                     sizes: `paxos members quorums --phase1 N --phase2 N`";
@@ -179,17 +179,18 @@ fn last_store(
             return usual.to_owned();
         }
         format!(
-            "repeat this when another learner runs and has caught up. If it cannot, because no log \
-             has its next entries, only {name} holds the newest writes: demote the other learner \
-             instead, and correct the damaged values by hand"
+            "retry when another learner is running and has caught up. If it cannot catch up \
+             because no log has the entries it needs, only {name} holds the newest writes: demote \
+             the other learner instead, and correct the damaged values manually"
         )
     };
     if !staying().any(|id| has_store(&id) && lag(id, node, network).is_none()) {
-        let message =
-            format!("{name} may have the only store: no other learner answers with a current one");
+        let message = format!(
+            "{name} may have the only store: no other learner is responding and up to date"
+        );
         return Some(refused(
             message,
-            hint("repeat this when another learner runs and has caught up"),
+            hint("retry when another learner is running and has caught up"),
         ));
     }
     let dropped = network.copies.dropped(node);
@@ -203,14 +204,16 @@ fn last_store(
     is_short.then(|| {
         let lacking: Vec<String> = lacking.into_iter().map(|id| node.name(id)).collect();
         let message = format!(
-            "{name} cannot give up its store yet: the logs have dropped the entries up to slot \
-             {dropped}, which {needed} of the other learners must hold, and {} do (not: {})",
+            "{name} cannot discard its store yet: the logs are truncated up to slot {dropped}, so \
+             {needed} of the other learners must hold that data, but {} do (missing: {})",
             holding.len(),
             lacking.join(", ")
         );
         refused(
             message,
-            hint("repeat this when these run and have caught up, or add another learner"),
+            hint(
+                "retry when these learners are running and have caught up, or add another learner",
+            ),
         )
     })
 }
@@ -237,7 +240,7 @@ fn no_successor(next: &Configuration, responds: &impl Fn(NodeId) -> bool) -> Opt
     let proposes = |(_, member): &(&NodeId, &Member)| member.roles.proposer.is_some();
     let mut proposers = next.members().iter().filter(proposes);
     (!proposers.any(|(id, _)| responds(*id))).then(|| {
-        let message = "no proposer that answers would be left to lead".to_owned();
+        let message = "no reachable proposer would be left to become the leader".to_owned();
         refused(message, "start another proposer, or promote another member to proposer")
     })
 }

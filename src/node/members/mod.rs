@@ -61,7 +61,7 @@ struct PendingChange {
 }
 
 impl Expiring for PendingChange {
-    const NAME: &'static str = "changes of the members";
+    const NAME: &'static str = "membership changes";
     const WAITING_MAX: usize = CHANGES_WAITING_MAX;
 
     fn is_expired(&self, now: Duration) -> bool {
@@ -122,8 +122,8 @@ impl Members {
             (request.reply)(Ok(Err(too_old())));
         } else if self.waiting.is_full() {
             (request.reply)(Err(RequestError::Busy(format!(
-                "{CHANGES_WAITING_MAX} changes of the members wait at this node already; nothing \
-                 was changed: try again shortly"
+                "{CHANGES_WAITING_MAX} membership changes are already queued on this node; \
+                 nothing was changed: try again shortly"
             ))));
         } else {
             // The token matches responses to this request. It is random, so that a late response to
@@ -240,10 +240,10 @@ impl Members {
     pub(crate) fn expire(&mut self, now: Duration) {
         for waiting in self.waiting.take_overdue(now) {
             let PendingChange { request, follows, why, .. } = waiting;
-            let why = if why.is_empty() { "the leader did not answer" } else { &why };
+            let why = if why.is_empty() { "the leader did not respond" } else { &why };
             (request.reply)(Err(match follows {
                 None => RequestError::NoQuorum(format!(
-                    "the members were not changed before the deadline ({why}); try again"
+                    "timed out before the members were changed ({why}); try again"
                 )),
                 Some(_) => RequestError::UnknownOutcome(format!(
                     "the members may have been changed, or may still be ({why})"
@@ -263,7 +263,7 @@ impl Members {
     ) -> Option<ChangeProgress> {
         let replica = node.replica().filter(|replica| replica.is_leading())?;
         let Some(leads_in) = replica.leads_in() else {
-            return Some(waits("the leader was elected just now"));
+            return Some(waits("the leader has just been elected"));
         };
         let newest = replica.configurations().newest();
         let number = newest.number;
@@ -288,9 +288,9 @@ impl Members {
         if replica.is_changing() && !planted!(TwoChangesAtOnce) {
             let is_this = self.proposed.as_ref() == Some(&(next.number, change.clone()));
             return Some(if is_this {
-                waits("the acceptors vote on the new members")
+                waits("the acceptors are voting on the new members")
             } else {
-                ChangeProgress::Refused(overtaken("another change is under way"))
+                ChangeProgress::Refused(overtaken("another change is in progress"))
             });
         }
         if follows.is_some_and(|before| before != number) {
@@ -304,7 +304,7 @@ impl Members {
             return Some(progress);
         }
         if let Some(name) = new_voter_with_bad_disk(&next, node, network) {
-            return Some(waits(&format!("the disk of {name} is full, or does not finish a write")));
+            return Some(waits(&format!("the disk of {name} is full or stalled")));
         }
         Some(match follows {
             None => ChangeProgress::Follows(number),
@@ -321,20 +321,20 @@ impl Members {
         node: &mut Node<impl World>,
     ) -> ChangeProgress {
         let me = node.id();
-        let Some((replica, effects)) = node.protocol() else { return waits("it has no log") };
+        let Some((replica, effects)) = node.protocol() else { return waits("the node has no log") };
         let number = next.number;
         let proposes = |member: &Member| member.roles.proposer.is_some();
         if !next.member(me).is_some_and(proposes) {
             return match replica.request_transfer(None, effects) {
-                Ok(()) => waits("leadership moves to a proposer that stays"),
+                Ok(()) => waits("leadership is moving to one of the remaining proposers"),
                 Err(stays) => waits(&format!("leadership must move first: {}", obstacle(stays))),
             };
         }
         match replica.propose_configuration(next, effects) {
             Ok(()) => {
-                info!(configuration = number.0, ?change, "proposes other members");
+                info!(configuration = number.0, ?change, "proposing a membership change");
                 self.proposed = Some((number, change.clone()));
-                waits("the acceptors vote on the new members")
+                waits("the acceptors are voting on the new members")
             }
             Err(refused) => waits(&refused.to_string()),
         }
@@ -350,19 +350,20 @@ fn obstacle(stays: Stays) -> String {
     match stays {
         Stays::NoLeader | Stays::NoSuccessor => "no other proposer can lead now".to_owned(),
         Stays::Unelectable { heard, needed } => {
-            format!("an election takes {needed} acceptors, and {heard} answer")
+            format!("an election needs {needed} acceptors, but only {heard} responded")
         }
     }
 }
 
 fn too_old() -> Failure {
-    let message = format!("members change only from cluster version {SNAPSHOTS_VERSION} on");
+    let message =
+        format!("membership changes require cluster version {SNAPSHOTS_VERSION} or later");
     Failure::new(Code::ConditionFailed, message, "raise the version: `paxos-ctl upgrade --raise`")
 }
 
 fn overtaken(why: &str) -> Failure {
     let message = format!("the members were not changed: {why}");
-    Failure::new(Code::Busy, message, "look at \"paxos members\", and repeat the command")
+    Failure::new(Code::Busy, message, "check \"paxos members\", then retry the command")
 }
 
 /// Instructs a node to prepare its log for voting, and returns the progress to report.
@@ -382,5 +383,5 @@ fn make_voter(
     } else {
         return ChangeProgress::Refused(silent(id, &node.name(id), node, network));
     }
-    waits(&format!("{} becomes a voter", node.name(id)))
+    waits(&format!("{} is becoming a voter", node.name(id)))
 }

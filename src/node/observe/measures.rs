@@ -156,7 +156,7 @@ impl DriverObserver {
 
     /// Returns the number of buffered notes, and its limit.
     pub(crate) fn depth(&self) -> Depth {
-        Depth::new("notes for people", self.notes.len(), NOTES_MAX)
+        Depth::new("events waiting to be logged", self.notes.len(), NOTES_MAX)
     }
 
     /// Counts a note. Returns whether it is worth logging too.

@@ -229,15 +229,18 @@ impl NodeStatus {
     pub fn with_keys(mut self, keys: Standing) -> NodeStatus {
         if let Some(problem) = &keys.problem {
             let why = format!("the credentials on disk are not in use: {problem}");
-            self.add_problem(&why, "have the cluster's own delivered: `paxos-ctl keys resume`");
+            self.add_problem(
+                &why,
+                "install the cluster's current credentials: `paxos-ctl keys resume`",
+            );
         }
         let left = keys.host.remaining_seconds.min(keys.peer.remaining_seconds);
         if left < CERTIFICATE_LEFT_MIN_SECONDS {
             let hours = left.unsigned_abs() / 3600;
             let why = if left > 0 {
-                format!("a certificate of this node runs out in {hours} hours")
+                format!("a certificate of this node expires in {hours} hours")
             } else {
-                format!("a certificate of this node ran out {hours} hours ago")
+                format!("a certificate of this node expired {hours} hours ago")
             };
             self.add_problem(&why, &format!("renew it: `paxos-ctl keys renew {}`", self.node));
         }
@@ -248,18 +251,20 @@ impl NodeStatus {
     /// Adds problems with the settings.
     pub(crate) fn with_settings_problems(mut self, settings: &live::Standing) -> NodeStatus {
         if let Some(error) = &settings.refused {
-            let why = format!("the settings were refused, those before are in force: {error}");
-            self.add_problem(&why, "mend the file; \"paxos config diff\" names every mistake");
+            let why = format!(
+                "the new settings were refused, so the previous ones remain in effect: {error}"
+            );
+            self.add_problem(&why, "fix the settings file; \"paxos config diff\" lists all errors");
         }
         let QuorumSizes { phase1, phase2 } = settings.loaded.settings.quorum;
         let is_other = (phase1, phase2) != (self.phase1, self.phase2);
         if phase1 > 0 && self.acceptors > 0 && is_other {
             let why = format!(
-                "the settings have quorums of {phase1} and {phase2}; those of the log, {} and {}, \
-                 are in force",
+                "the settings specify quorums of {phase1} and {phase2}, but the cluster uses {} \
+                 and {} from its log",
                 self.phase1, self.phase2
             );
-            self.add_problem(&why, "correct quorum in the settings file, or remove it");
+            self.add_problem(&why, "correct or remove `quorum` in the settings file");
         }
         self
     }
@@ -392,10 +397,10 @@ mod tests {
         assert_eq!((healthy.health, healthy.why.as_str()), (Health::Healthy, ""));
         let late = with(standing(2 * day, None));
         assert_eq!(late.health, Health::Degraded);
-        assert_eq!(late.why, "a certificate of this node runs out in 48 hours");
+        assert_eq!(late.why, "a certificate of this node expires in 48 hours");
         assert_eq!(late.next, "renew it: `paxos-ctl keys renew node1`");
         let over = with(standing(-3 * 3600, None));
-        assert_eq!(over.why, "a certificate of this node ran out 3 hours ago");
+        assert_eq!(over.why, "a certificate of this node expired 3 hours ago");
         let old = with(standing(80 * day, Some("it is older")));
         assert_eq!(old.health, Health::Degraded);
         assert_eq!(old.why, "the credentials on disk are not in use: it is older");
@@ -422,7 +427,7 @@ mod tests {
         assert_eq!(other.health, Health::Degraded);
         assert_eq!(
             other.why,
-            "the settings have quorums of 3 and 1; those of the log, 2 and 2, are in force"
+            "the settings specify quorums of 3 and 1, but the cluster uses 2 and 2 from its log"
         );
     }
 

@@ -24,7 +24,7 @@ use std::time::Duration;
 /// node.
 pub const EVENTS_MAX: usize = 32_768;
 
-const _: () = assert!(EVENTS_MAX <= LOG_LINES_MAX, "all that is kept can be asked for at once");
+const _: () = assert!(EVENTS_MAX <= LOG_LINES_MAX, "one request must be able to fetch all events");
 
 /// The maximum number of events copied per request. Copying them takes the driver some tens of
 /// microseconds, less than a sync of the log.

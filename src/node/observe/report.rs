@@ -223,8 +223,8 @@ fn members(
 
 fn without_log(blank: NodeStatus) -> NodeStatus {
     NodeStatus {
-        why: "this node holds neither a log nor a genesis, so it has no vote and knows no member; \
-              its directory is new or was deleted"
+        why: "this node has neither a log nor a genesis file, so it cannot vote and knows no \
+            members; its data directory is new or was deleted"
             .to_owned(),
         next: "run the cluster without this node; never restore an old copy of its log, \
                because the node may have voted since"
@@ -278,9 +278,9 @@ fn problems(status: &replica::Status) -> Vec<NodeProblem> {
     let fence = status.fenced.then(|| {
         let why = "fenced: this node's log is older than the promises that other nodes saw from \
                    it, so it does not vote";
-        let next = "find out how its directory lost durable data (an old copy restored, a second \
-                    node started from a copy, a disk that reports syncs it did not do), then let \
-                    it vote as a new voter: `paxos members replace NODE`";
+        let next = "find out how its data directory lost durable data (a restored old copy, a \
+            second node started from a copy, or a disk that ignores syncs), then add it back as a \
+            new voter: `paxos members replace NODE`";
         (why.to_owned(), next.to_owned())
     });
     fence.into_iter().chain(disk_problem(status.disk)).collect()
@@ -289,23 +289,23 @@ fn problems(status: &replica::Status) -> Vec<NodeProblem> {
 /// Reports a mismatch between this node's roles in the newest configuration and its actual state.
 fn membership_problem(node: &Node<impl World>, newest: &Configuration) -> Option<NodeProblem> {
     if newest.member(node.id()).is_none() {
-        let why = format!("this node is no member of configuration {}", newest.number.0);
+        let why = format!("this node is not a member of configuration {}", newest.number.0);
         let next = "stop it if it was removed, or register it: `paxos members add`";
         return Some((why, next.to_owned()));
     }
     let due = newest.member(node.id()).and_then(|member| member.roles.acceptor);
     let own = node.replica().and_then(Replica::own_generation);
     if own.zip(due).is_some_and(|(own, due)| own != due) {
-        let why = "this node began a new log, and does not vote with it yet";
-        let next =
-            "unless a deployment is doing it, let it vote again: `paxos members replace NODE`";
+        let why = "this node started a new log, and cannot vote yet";
+        let next = "restore its vote, unless a deployment is already doing so: `paxos members \
+            replace NODE`";
         return Some((why.to_owned(), next.to_owned()));
     }
     node.lacks_store().then(|| {
         let why = "this learner keeps no store yet: it was far behind, was promoted, or discarded \
                    a damaged one";
-        let next = "wait until it has built one; if its log is cut, another learner must have a \
-                    snapshot that reaches its log_first_slot";
+        let next = "wait until it has built a store; if its log is truncated, another learner \
+            must have a snapshot that reaches this node's log_first_slot";
         (why.to_owned(), next.to_owned())
     })
 }
@@ -350,14 +350,14 @@ fn snapshot_problems(snapshots: &SnapshotStatus, problem: Option<&str>) -> Vec<N
     if let Some(TransferStatus { from, received_bytes, bytes, .. }) = &snapshots.transfer {
         let percent = received_bytes.saturating_mul(100) / (*bytes).max(1);
         let why = format!(
-            "this node needs more than the logs still hold, and gets a snapshot from {from} \
-             ({percent} %)"
+            "this node is too far behind to catch up from the logs, and is receiving a snapshot \
+             from {from} ({percent}%)"
         );
         problems.push((why, "wait until it has caught up".to_owned()));
     }
     if let Some(problem) = problem {
-        let next = "check the space and the health of this node's disk; the node tries again by \
-                    itself, and its log grows until then";
+        let next = "check the free space and health of this node's disk; the node retries \
+            automatically, and its log grows until it succeeds";
         problems.push((problem.to_owned(), next.to_owned()));
     }
     if !snapshots.differing.is_empty() {
@@ -365,8 +365,8 @@ fn snapshot_problems(snapshots: &SnapshotStatus, problem: Option<&str>) -> Vec<N
             "the store of this node differs from that of {}: data was damaged",
             snapshots.differing.join(" and ")
         );
-        let next = "a node that differs from a majority of the stores rebuilds its own; if this \
-                    stays, there is no such majority: see PaxosStoresDiffer in docs/runbooks.md";
+        let next = "a node rebuilds its store if it differs from the majority; if this persists, \
+            there is no majority: see PaxosStoresDiffer in docs/runbooks.md";
         problems.push((why, next.to_owned()));
     }
     problems
@@ -402,14 +402,14 @@ fn diagnose_cluster(
     if leader.is_some() {
         let mut why = format!("not all members can be reached{}", list(&missing));
         if !members.iter().any(|m| m.roles.contains(&RoleName::Learner) && may_respond(m)) {
-            why.push_str("; no node that keeps a store is among the others, so requests wait");
+            why.push_str("; no node that stores data can be reached, so requests are blocked");
             return (Health::NoQuorum, why, advice());
         }
         if reachable < quorums.campaign() {
             let _infallible = write!(
                 why,
-                "; if the leader is lost no election can succeed: that needs {} of {} acceptors, \
-                 and {reachable} can be reached",
+                "; if the leader is lost, no election can succeed: an election needs {} of {} \
+                 acceptors, and {reachable} can be reached",
                 quorums.campaign(),
                 quorums.acceptors()
             );
@@ -417,16 +417,16 @@ fn diagnose_cluster(
         return (Health::Degraded, why, advice());
     }
     if reachable >= quorums.campaign() {
-        let why = "no leader yet: an election is under way".to_owned();
-        let mut next = "wait a moment and ask again".to_owned();
+        let why = "no leader yet: an election is in progress".to_owned();
+        let mut next = "wait a moment and try again".to_owned();
         if let Some(advice) = (!missing.is_empty()).then(advice).filter(|it| !it.is_empty()) {
-            join(&mut next, &format!("if this lasts, {advice}"));
+            join(&mut next, &format!("if this persists, {advice}"));
         }
         return (Health::NoQuorum, why, next);
     }
     let why = format!(
-        "no leader: {reachable} of {} acceptors can be reached, and electing one and writing \
-         need {}{}",
+        "no leader: {reachable} of {} acceptors can be reached, but electing a leader and writing \
+         require {}{}",
         quorums.acceptors(),
         quorums.campaign(),
         list(&missing)
@@ -499,7 +499,7 @@ mod tests {
         assert_eq!(health, Health::Degraded);
         assert!(!why.contains("election"), "{why}");
         let (health, why, next) = reported(2);
-        assert_eq!(health, Health::Degraded, "it serves");
+        assert_eq!(health, Health::Degraded, "the cluster still serves requests");
         for part in ["if the leader is lost", "4 of 5 acceptors", "2 can be reached"] {
             assert!(why.contains(part), "{why}");
         }

@@ -56,7 +56,7 @@ pub fn to_event(
         Detail::DryRun(is_dry) => {
             let dry_run = if is_dry { "dry run: " } else { "" };
             event.detail = Some(match &std::mem::take(&mut event.peers)[..] {
-                [learner, dead] => format!("{dry_run}{learner} takes the place of {dead}"),
+                [learner, dead] => format!("{dry_run}{learner} replaces {dead}"),
                 dead => format!("{dry_run}{} loses its vote", dead.join(" ")),
             });
         }
@@ -65,27 +65,28 @@ pub fn to_event(
         event.detail = Some("another process issues ballots under this proposer id".to_owned());
     } else if recorded.what == What::Fenced {
         let by = std::mem::take(&mut event.peers).join(" ");
-        event.detail = Some(format!("{by} saw it pledge this, and its log does not hold it"));
+        event.detail =
+            Some(format!("{by} saw this promise or vote, but it is missing from the node's log"));
     }
     event
 }
 
 pub(crate) fn step_down_reason(why: StepDown) -> &'static str {
     match why {
-        StepDown::QuorumLost => "a quorum of acceptors is silent",
-        StepDown::Superseded => "a higher ballot is known",
+        StepDown::QuorumLost => "it lost contact with a quorum of acceptors",
+        StepDown::Superseded => "it saw a higher ballot",
         StepDown::Transferred => "it transferred leadership",
-        StepDown::Fenced => "its own acceptor forgot what it pledged",
+        StepDown::Fenced => "its own acceptor lost a promise or vote",
     }
 }
 
 fn offence_text(offence: Offence) -> &'static str {
     match offence {
         Offence::ForeignBallot => "the ballot belongs to another proposer",
-        Offence::ImplausibleBallot => "the ballot is out of reach",
-        Offence::Stranger => "it is no member",
-        Offence::StaleGeneration => "the vote is of another life of its log",
-        Offence::Malformed => "the slots are no run within the window",
-        Offence::Contradiction => "it contradicts what is accepted or chosen",
+        Offence::ImplausibleBallot => "the ballot is implausibly high",
+        Offence::Stranger => "the sender is not a member",
+        Offence::StaleGeneration => "the vote is from another voter generation",
+        Offence::Malformed => "the slots are not a consecutive range within the window",
+        Offence::Contradiction => "the message contradicts an accepted or chosen value",
     }
 }

@@ -46,7 +46,7 @@ struct PendingTrace {
 }
 
 impl Expiring for PendingTrace {
-    const NAME: &'static str = "traces under way";
+    const NAME: &'static str = "traces in progress";
     const WAITING_MAX: usize = TRACES_MAX;
 
     fn is_expired(&self, now: Duration) -> bool {
@@ -77,7 +77,7 @@ impl Traces {
     ) {
         if self.pending.is_full() {
             (trace.reply)(Err(RequestError::Busy(format!(
-                "{TRACES_MAX} traces are under way at this node already; try again shortly"
+                "{TRACES_MAX} traces are already in progress on this node; try again shortly"
             ))));
             return;
         }

@@ -39,7 +39,8 @@ const SHORT_BELOW: Duration = Duration::from_secs(5 * 60);
 /// The history may use at most the store limit divided by this number.
 const STORE_DIVISOR: u64 = 4;
 
-/// Even when the store is full, the history may use an extra `1 / RESERVE_PART` of the store limit.
+/// Even when the store is full, the history may use an extra `1 / RESERVE_DIVISOR` of the store
+/// limit.
 const RESERVE_DIVISOR: u64 = 16;
 
 /// How many changes are sampled to find the tenant (user) that wrote the most history. The samples

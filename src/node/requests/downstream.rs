@@ -169,7 +169,7 @@ impl Downstreams {
         let most = of_nodes.into_values().max().unwrap_or(0);
         [
             Depth::new("views kept for the lists of one downstream node", most, VIEWS_MAX),
-            Depth::new("lists left by their readers", self.released.len(), RELEASED_MAX),
+            Depth::new("lists abandoned by their readers", self.released.len(), RELEASED_MAX),
         ]
     }
 
@@ -252,7 +252,7 @@ impl Downstreams {
                         None => position.unreadable(true, VIEW_REVOKED),
                     })
                 } else if page > 0 {
-                    Some(position.unreadable(false, "the view is gone"))
+                    Some(position.unreadable(false, "the data being listed is no longer available"))
                 } else if self.released.contains_key(&(from, token)) {
                     // A delayed retry of a lookup that has already finished.
                     None

@@ -52,7 +52,7 @@ pub(super) fn client_result(result: Answer) -> Result<CallResult, RequestError> 
         Answer::Response(response) => Ok(Ok(response)),
         Answer::Refused(refusal) => Ok(Err(refusal.into())),
         Answer::Passed { .. } | Answer::NoSpace(_) => {
-            Err(RequestError::Internal("a peer answered another question".to_owned()))
+            Err(RequestError::Internal("a peer's response does not match the request".to_owned()))
         }
     }
 }

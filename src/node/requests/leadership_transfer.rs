@@ -40,7 +40,7 @@ struct PendingTransfer {
 }
 
 impl Expiring for PendingTransfer {
-    const NAME: &'static str = "wishes for a leader";
+    const NAME: &'static str = "leadership transfers";
     const WAITING_MAX: usize = TRANSFERS_WAITING_MAX;
 
     fn is_expired(&self, now: Duration) -> bool {
@@ -89,8 +89,8 @@ impl Transfers {
             let member = replica.configurations().newest().member(to);
             if member.is_none_or(|member| member.roles.proposer.is_none()) {
                 (transfer.reply)(Err(RequestError::Internal(format!(
-                    "{} is no proposer and cannot lead; name one of the proposers that \
-                     `paxos members` lists",
+                    "{} is not a proposer and cannot become the leader; choose one of the \
+                     proposers that `paxos members` lists",
                     node.name(to)
                 ))));
                 return;
@@ -98,8 +98,8 @@ impl Transfers {
         }
         if self.waiting.is_full() {
             (transfer.reply)(Err(RequestError::Busy(format!(
-                "{TRANSFERS_WAITING_MAX} wishes for another leader wait at this node already; \
-                 leadership was not asked to move: try again shortly"
+                "{TRANSFERS_WAITING_MAX} leadership transfers are already queued on this node; \
+                 this transfer was not started: try again shortly"
             ))));
             return;
         }
@@ -107,8 +107,8 @@ impl Transfers {
         match replica.request_transfer(transfer.to, effects) {
             Err(Stays::Unelectable { heard, needed }) => {
                 (transfer.reply)(Err(RequestError::NoQuorum(format!(
-                    "an election takes {needed} acceptors and {heard} answer, so no node could \
-                     take over; this node keeps leading: bring acceptors back first"
+                    "an election needs {needed} acceptors, but only {heard} responded, so no node \
+                     could take over; this node remains the leader: bring acceptors back first"
                 ))));
             }
             // Keep the request pending even if there is no leader or successor now, because that
@@ -174,7 +174,7 @@ impl Transfers {
     pub(crate) fn expire(&mut self, now: Duration, why: &str) {
         for PendingTransfer { transfer, .. } in self.waiting.take_overdue(now) {
             (transfer.reply)(Err(RequestError::NoQuorum(format!(
-                "leadership did not move before the deadline ({why}); try again"
+                "timed out waiting for the leadership transfer ({why}); try again"
             ))));
         }
     }

@@ -142,7 +142,7 @@ impl Pools {
     pub(crate) fn problem(&self) -> Option<String> {
         let refused = self.refused();
         let (_, held) = refused.as_ref().filter(|(when, _)| when.elapsed() < REFUSAL_SHOWN_FOR)?;
-        Some(format!("this node refuses requests of a user: {held} wait here already"))
+        Some(format!("this node is refusing a user's requests: {held} are already queued"))
     }
 
     fn take_of(
@@ -153,8 +153,9 @@ impl Pools {
         memory: usize,
     ) -> Result<Permits, RequestError> {
         let busy = |held: String| {
-            let why =
-                format!("{held} wait at this node already; nothing was applied, try again shortly");
+            let why = format!(
+                "{held} are already queued on this node; nothing was applied, try again shortly"
+            );
             *self.refused() = Some((Instant::now(), held));
             RequestError::Busy(why)
         };
@@ -180,7 +181,7 @@ mod tests {
         let _held: Vec<Permits> = std::iter::repeat_with(take).take(READS_MAX).flatten().collect();
         assert_eq!(pools.problem(), None);
         assert!(take().is_none());
-        assert!(pools.problem().is_some_and(|why| why.contains("16384 reads wait")));
+        assert!(pools.problem().is_some_and(|why| why.contains("16384 reads are already queued")));
     }
 
     #[test]

@@ -87,7 +87,7 @@ pub(crate) struct Reads {
 
 impl Reads {
     pub(crate) fn depth(&self) -> Depth {
-        Depth::new("reads waiting for their turn", self.waiting(), READS_WAITING_MAX)
+        Depth::new("queued reads", self.waiting(), READS_WAITING_MAX)
     }
 
     fn waiting(&self) -> usize {
@@ -110,7 +110,9 @@ impl Reads {
     /// Runs a read now, or queues it. A queued read sees the store as of the time it runs.
     pub(super) fn push(&mut self, job: Job, view: &StoreView, node: &Node<impl World>) {
         if self.waiting() >= READS_WAITING_MAX {
-            let why = format!("{READS_WAITING_MAX} reads wait at this node; try again shortly");
+            let why = format!(
+                "{READS_WAITING_MAX} reads are already queued on this node; try again shortly"
+            );
             (job.reply)(Err(RequestError::Busy(why)));
         } else if self.has_time() {
             self.try_small(job, view);
@@ -251,8 +253,8 @@ fn too_late(caller: &Caller) -> RequestError {
     if !caller.is_gone() {
         caller.activity().refused(Resource::LargeReads);
     }
-    let why = "the read did not end before its deadline: it looks at many keys, or waited behind \
-               others that do; read fewer keys at once, or raise --timeout";
+    let why = "the read timed out because it, or a read queued before it, scans many keys; read \
+        fewer keys at once, or raise --timeout";
     RequestError::Busy(why.to_owned())
 }
 

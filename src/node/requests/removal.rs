@@ -95,7 +95,7 @@ impl RemovedIds {
         let mut joining = next.members().keys().filter(|id| newest.member(**id).is_none());
         if let Some(id) = joining.find(|id| ever.contains(id)) {
             let message = format!("id {} belonged to a node that was removed", id.0);
-            let hint = "give the node an id that no node ever had, and an empty data directory";
+            let hint = "give the node an id that has never been used, and an empty data directory";
             return Err(Failure::new(Code::ConditionFailed, message, hint));
         }
         let may_list = node.applied.has_marks();
@@ -105,12 +105,12 @@ impl RemovedIds {
 
 /// Builds the error for a request that was definitely not applied.
 pub(crate) fn refusal() -> RequestError {
-    let why = "this node was removed from the cluster; nothing was applied: ask another node";
+    let why = "this node was removed from the cluster; nothing was applied: use another node";
     RequestError::NoQuorum(why.to_owned())
 }
 
 /// Builds the error for a write that had already been forwarded.
 pub(crate) fn unknown_outcome() -> RequestError {
-    let why = "this node was removed from the cluster while the write was on its way";
+    let why = "this node was removed from the cluster while the write was in flight";
     RequestError::unknown_outcome(why)
 }

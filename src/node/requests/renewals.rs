@@ -98,7 +98,8 @@ impl Renewals {
         let client = caller.requester();
         let is_allowed = client.scope.is_none() || store.may_renew(lease, client) == Some(true);
         if self.unsent.len() >= WAITING_MAX {
-            let why = format!("{WAITING_MAX} renewals wait at this node already; use another");
+            let why =
+                format!("{WAITING_MAX} renewals are already queued on this node; use another node");
             return reply(Err(RequestError::Busy(why)));
         }
         self.unsent.push_back(PendingRenewal {
@@ -186,7 +187,7 @@ impl Renewals {
         let has_timeout = !late.is_empty();
         for PendingRenewal { reply, .. } in late {
             reply(Err(RequestError::NoQuorum(format!(
-                "no quorum confirmed the renewal before its deadline ({}); renew again",
+                "timed out waiting for a quorum to confirm the renewal ({})",
                 why()
             ))));
         }

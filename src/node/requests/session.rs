@@ -50,7 +50,7 @@ impl NodeSession {
 
     /// Returns how many sequence numbers are in use, and the limit.
     pub(crate) fn depth(&self) -> Depth {
-        Depth::new("numbers of the session in use", self.waiting.len(), WRITES_WAITING_MAX)
+        Depth::new("session sequence numbers in use", self.waiting.len(), WRITES_WAITING_MAX)
     }
 
     /// Returns the session's id, if it is open.

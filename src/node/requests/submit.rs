@@ -498,32 +498,29 @@ impl ProposalQueue {
                 self.late.on_timeout(sequence, waiting.timeout());
             }
             let limit = if waiting.write.deadline <= now {
-                "before its deadline"
+                "timed out"
             } else {
-                "within a minute, the most that a write with a request id may wait"
+                "reached the one-minute limit for writes with a request id while"
             };
             let error = if waiting.is_held() && !self.is_leaderless() {
                 overloaded(&waiting.write.caller)
             } else if waiting.attempts == 0 {
                 RequestError::NoQuorum(format!(
-                    "the write found no leader {limit} ({why}); it was not applied: try again \
-                     once `paxos status` shows a leader"
+                    "the write {limit} waiting for a leader ({why}); it was not applied"
                 ))
             } else {
-                let why = format!("the write was on its way when its deadline passed ({why})");
+                let why = format!("the write timed out ({why})");
                 RequestError::unknown_outcome(&why)
             };
             (waiting.write.reply)(Err(error));
         }
         let (what, next) = if is_own_fault {
-            ("the read was not served", "ask another node")
+            ("the read timed out", "; use another node")
         } else {
-            ("no quorum confirmed the read", "try again")
+            ("the read timed out waiting for a quorum", "")
         };
         for read in self.requests.overdue_reads(now) {
-            (read.reply)(Err(RequestError::NoQuorum(format!(
-                "{what} before its deadline ({why}); {next}, or read with --consistency local"
-            ))));
+            (read.reply)(Err(RequestError::NoQuorum(format!("{what} ({why}){next}"))));
         }
     }
 }

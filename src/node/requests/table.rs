@@ -53,7 +53,7 @@ impl<T: Expiring> Table<T> {
     /// # Panics
     /// Panics if the table is full. The caller must check that first, and refuse the request.
     pub(crate) fn insert(&mut self, token: u64, request: T) {
-        assert!(!self.is_full(), "there is no room for more {}", T::NAME);
+        assert!(!self.is_full(), "too many {}", T::NAME);
         self.0.insert(token, Box::new(request));
     }
 

@@ -283,8 +283,8 @@ impl Upstream {
             .then(|| self.polls.0.take(caller.tenant(), 1 + query.request.bytes() / POLL_BYTES));
         if let Some(None) = poll {
             return reply(Err(RequestError::Busy(format!(
-                "this node keeps no store, and passes on {POLLS_MAX} watches already; watch at a \
-                 learner: `paxos members` lists them"
+                "this node stores no data, and is already forwarding {POLLS_MAX} watches; watch \
+                 on a learner: `paxos members` lists them"
             ))));
         }
         let wanted = Wanted::Query { query, caller, reply, permit: poll.flatten() };
@@ -294,8 +294,10 @@ impl Upstream {
     fn wait_for(&mut self, token: u64, wanted: Wanted, page: u64, deadline: Duration) {
         let waiting = Forwarded { wanted, page, deadline, tried: None, sent: None };
         if self.lookups.is_full() {
-            let why =
-                format!("{} reads wait at this node already; try again shortly", self.pending());
+            let why = format!(
+                "{} reads are already queued on this node; try again shortly",
+                self.pending()
+            );
             return waiting.fail(RequestError::Busy(why));
         }
         self.lookups.insert(token, waiting);
@@ -583,8 +585,8 @@ impl Upstream {
                 self.release_view(token, network);
             }
             waiting.fail(RequestError::NoQuorum(format!(
-                "this node keeps no store, and no learner answered the read before its \
-                     deadline ({why}); try again, or ask a learner: `paxos members` lists them"
+                "the read timed out waiting for a learner ({why}); this node stores no data, so \
+                 try a learner listed by `paxos members`"
             )));
         }
         has_timeout
@@ -592,10 +594,7 @@ impl Upstream {
 }
 
 pub(crate) fn list_lost() -> RequestError {
-    RequestError::NoQuorum(
-        "the node from whose store the list was read went away in the middle of it; list again"
-            .to_owned(),
-    )
+    RequestError::NoQuorum("lost the node that was serving the list; list again".to_owned())
 }
 
 #[cfg(test)]

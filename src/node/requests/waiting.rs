@@ -181,8 +181,8 @@ pub(crate) struct Requests {
 /// proposed.
 pub(crate) fn overloaded(caller: &Caller) -> RequestError {
     caller.activity().refused(Resource::Writes);
-    let why = "the cluster is overloaded, and could not serve this write before its deadline; \
-               nothing was applied: try again shortly, write less at once, or raise --timeout";
+    let why = "the write timed out because the cluster is overloaded; nothing was applied: write \
+        less at once, or raise --timeout";
     RequestError::Busy(why.to_owned())
 }
 
@@ -266,7 +266,7 @@ impl Requests {
     ) -> Option<u64> {
         if self.writes.is_full() || self.write_bytes + demand.bytes > WRITES_WAITING_BYTES_MAX {
             (write.reply)(Err(RequestError::Busy(format!(
-                "{} writes wait at this node already; nothing was applied, try again shortly",
+                "{} writes are already queued on this node; nothing was applied, try again shortly",
                 self.writes.len()
             ))));
             return None;
@@ -304,7 +304,7 @@ impl Requests {
         while self.window.has_capacity() && !self.held.is_empty() {
             let QueuedWrite { token, demand } =
                 self.held.pop_if(|held| self.window.fits(held.demand))?;
-            let waiting = self.writes.get_mut(&token).expect("a held write waits");
+            let waiting = self.writes.get_mut(&token).expect("a queued write is in the table");
             if now + self.window.needed() <= waiting.write.deadline {
                 waiting.entered = Some(now);
                 self.window.enter(demand);
@@ -341,7 +341,7 @@ impl Requests {
     pub(crate) fn push_read(&mut self, read: Read) {
         if self.reads >= READS_WAITING_MAX {
             (read.reply)(Err(RequestError::Busy(format!(
-                "{} reads wait at this node already; try again shortly",
+                "{} reads are already queued on this node; try again shortly",
                 self.reads
             ))));
             return;
@@ -597,14 +597,14 @@ mod tests {
 
     fn token_of_a_read(requests: &mut Requests) -> u64 {
         requests.push_read(Read { deadline: Duration::ZERO, reply: Box::new(|_| ()) });
-        requests.group_reads().expect("a read waits")
+        requests.group_reads().expect("a read is queued")
     }
 
     #[test]
     fn a_read_that_waits_for_its_slot_is_retried() {
         let mut requests = Requests::new(0);
         let token = token_of_a_read(&mut requests);
-        let group = requests.read_groups.get_mut(&token).expect("it waits");
+        let group = requests.read_groups.get_mut(&token).expect("the group exists");
         (group.tried, group.index) = (Some(Duration::from_secs(1)), Some(Slot(9)));
         assert_eq!(requests.serve_reads(Slot(8), Duration::ZERO), 0);
         assert!(requests.due_reads(Duration::from_millis(999)).is_empty());

@@ -76,7 +76,7 @@ impl Node {
 
     /// Rotates the subtree so that the child on `side` becomes its root.
     fn lift(mut self: Box<Node>, side: usize) -> Box<Node> {
-        let mut child = self.children[side].take().expect("the higher side has a node");
+        let mut child = self.children[side].take().expect("the taller subtree is not empty");
         self.children[side] = child.children[1 - side].take();
         self.update();
         child.children[1 - side] = Some(self);

@@ -296,7 +296,7 @@ impl Watches {
         {
             return reply(Err(error));
         }
-        let cursor = self.cursors.get_mut(&poll.watcher).expect("it was there, or is opened");
+        let cursor = self.cursors.get_mut(&poll.watcher).expect("the cursor is open");
         cursor.release(now);
         if cursor.given != poll.from {
             cursor.rewind(poll.from, &mut self.matcher);
@@ -316,13 +316,13 @@ impl Watches {
         let replaced = self.cursors.get(&id);
         let count = self.pools.count.take(user, 1).ok_or_else(|| {
             RequestError::Busy(format!(
-                "this node serves {WATCHES_MAX} watches already; use another"
+                "this node is already serving {WATCHES_MAX} watches; use another node"
             ))
         })?;
         let bytes = self.pools.key_bytes.take(user, span.bytes()).ok_or_else(|| {
             RequestError::Busy(format!(
-                "the keys of this node's watches take {KEY_BYTES_MAX} bytes already; \
-                 watch a common prefix, or use another node"
+                "the keys watched on this node already use {KEY_BYTES_MAX} bytes; watch a common \
+                 prefix, or use another node"
             ))
         })?;
         let is_queued = replaced.is_some_and(|cursor| cursor.is_queued);
@@ -382,7 +382,7 @@ impl Watches {
     /// Queues the watches for which the matcher has found changes.
     fn wake(&mut self) {
         for Hit { id, at } in self.matcher.hits.drain(..) {
-            let cursor = self.cursors.get_mut(&id).expect("the index has only cursors");
+            let cursor = self.cursors.get_mut(&id).expect("every indexed id has a cursor");
             cursor.progress = Progress::Behind(cursor.given.max(at));
             if cursor.reply.is_some() {
                 cursor.enqueue(&mut self.ready);
@@ -509,7 +509,7 @@ impl Watches {
 }
 
 fn no_leader() -> RequestError {
-    let why = "this node knows no leader, so it may miss changes; watch at another node";
+    let why = "this node has no leader, so it may miss changes; watch on another node";
     RequestError::NoQuorum(why.to_owned())
 }
 
@@ -706,7 +706,7 @@ mod tests {
         let mut crowd = Crowd::new(1000, (0..100).map(|_| KeyRange::prefix("k/")));
         crowd.delete_all();
         let most = crowd.settle();
-        assert!(most <= 10_000, "{most} events in one turn");
+        assert!(most <= 10_000, "{most} events in one iteration");
         assert!(crowd.got.iter().all(|got| got.iter().eq(&crowd.got[0]) && got.len() == 1000));
     }
 
@@ -716,7 +716,7 @@ mod tests {
         (0..100).for_each(|watcher| crowd.poll(watcher, Position::at(1)));
         let responses = std::mem::take(&mut *crowd.rig.responses.lock().unwrap());
         let events: usize = responses.iter().map(|(_, page)| page.events.len()).sum();
-        assert!(events <= 10_000, "{events} events in one turn");
+        assert!(events <= 10_000, "{events} events in one iteration");
     }
 
     #[test]

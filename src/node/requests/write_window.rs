@@ -29,15 +29,15 @@ const WINDOW_BYTES_MIN: u64 = BATCHES_IN_FLIGHT_MAX as u64 * (256 << 10);
 /// client with a long timeout could build a queue at the leader that makes other clients time out.
 const TIMEOUT_COUNTED_MAX: Duration = Duration::from_secs(5);
 
-/// The window grows while latency is at most `timeout / EARLY_PART`, which is half the latency at
+/// The window grows while latency is at most `timeout / GROW_DIVISOR`, which is half the latency at
 /// which it shrinks. The window, and with it the latency, can double before the higher latency is
 /// measured. Stopping at half keeps this overshoot from triggering a shrink.
 const GROW_DIVISOR: u32 = 8;
 
-/// The window shrinks when latency exceeds `timeout / LATE_PART`.
+/// The window shrinks when latency exceeds `timeout / SHRINK_DIVISOR`.
 const SHRINK_DIVISOR: u32 = 4;
 
-/// When the window shrinks, its target latency is `timeout / AIM_PART`. This lies between the
+/// When the window shrinks, its target latency is `timeout / TARGET_DIVISOR`. This lies between the
 /// thresholds for growing and shrinking.
 const TARGET_DIVISOR: u32 = 5;
 
@@ -176,8 +176,8 @@ impl WriteWindow {
         let timeout = timeout.min(TIMEOUT_COUNTED_MAX);
         if took > timeout / SHRINK_DIVISOR {
             // The write was too slow. Shrink its share of the window from `cost` to
-            // `cost * target / took`, where `target` is `timeout / AIM_PART`. For example, if every
-            // write in the window takes twice the target, the window is halved.
+            // `cost * target / took`, where `target` is `timeout / TARGET_DIVISOR`. For example, if
+            // every write in the window takes twice the target, the window is halved.
             let kept = u128::from(cost) * (timeout / TARGET_DIVISOR).as_nanos() / took.as_nanos();
             self.size = self.size.saturating_sub(cost - kept as u64).max(WINDOW_BYTES_MIN);
         } else if took <= timeout / GROW_DIVISOR && 2 * self.used >= self.size {

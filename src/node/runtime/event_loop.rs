@@ -205,7 +205,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
             }
             Note::LeaderLost(leader) => format!("leader {} is lost", self.driver.name(*leader)),
             Note::SteppedDown(_, why) => format!("{own} steps down: {}", step_down_reason(*why)),
-            Note::CampaignLost(_) => format!("{own} tried to lead, and was not elected"),
+            Note::CampaignLost(_) => format!("{own} lost the election"),
             _ => return None,
         })
     }

@@ -158,7 +158,7 @@ impl Exchanges {
         self.inbox.metrics.received_bytes.inc_by(body.len() as u64);
         let message = match decode_gossip(&body) {
             Ok(message) => message,
-            Err(error) => return debug!(%from, %error, "a message of gossip cannot be read"),
+            Err(error) => return debug!(%from, %error, "cannot decode a gossip message"),
         };
         if let Some(reply) = self.core.step(from, message)
             && replies.try_send(self.encode(&reply)).is_err()

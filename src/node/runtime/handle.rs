@@ -165,7 +165,7 @@ impl NodeHandle {
         self.push(Event::Write(write))?;
         // No timer here; see the module's documentation.
         receiver.await.map_err(|_| {
-            RequestError::unknown_outcome("the node stopped while the write was under way")
+            RequestError::unknown_outcome("the node stopped while the write was in flight")
         })?
     }
 
@@ -342,8 +342,10 @@ impl NodeHandle {
         status.http = self.http.load().as_deref().cloned();
         status.gossip = self.gossip.load_full();
         if let Some(why) = self.pools.problem() {
-            status
-                .add_problem(&why, "find it with `paxos users`, and have it send fewer at a time");
+            status.add_problem(
+                &why,
+                "find the user with `paxos users`, and reduce its concurrent requests",
+            );
         }
         let status = match &self.keyring {
             Some(keyring) => status.with_keys(keyring.standing(SystemTime::now())),
@@ -369,8 +371,10 @@ impl NodeHandle {
         let by = self.on_node_clock(deadline);
         self.push(Event::Transfer(Transfer { to, deadline: by, reply }))?;
         receive(receiver, deadline).await.unwrap_or_else(|why| {
-            let text =
-                format!("{}; leadership may still move: check which node leads", why.describe());
+            let text = format!(
+                "{}; leadership may still move: check which node is the leader",
+                why.describe()
+            );
             Err(RequestError::UnknownOutcome(text))
         })
     }
@@ -541,7 +545,7 @@ impl NoResponse {
     fn describe(self) -> &'static str {
         match self {
             NoResponse::Stopped => "the node stopped",
-            NoResponse::Stuck => "the node's thread did not answer in time (see `paxos status`)",
+            NoResponse::Stuck => "the node's thread did not respond in time (see `paxos status`)",
         }
     }
 }
@@ -549,7 +553,7 @@ impl NoResponse {
 /// Converts to the error for a read-only request, which is safe to retry on another node.
 impl From<NoResponse> for RequestError {
     fn from(why: NoResponse) -> RequestError {
-        RequestError::NoQuorum(format!("{}; ask another node", why.describe()))
+        RequestError::NoQuorum(format!("{}; use another node", why.describe()))
     }
 }
 

@@ -125,7 +125,7 @@ impl PeerEvents for Arrivals {
             Err(error) => {
                 self.metrics.consensus.messages_refused.inc();
                 let from = self.name(from);
-                warn!(%from, %error, "a peer's message cannot be read; is its version newer?");
+                warn!(%from, %error, "cannot decode a peer's message; is its version newer?");
             }
         }
     }

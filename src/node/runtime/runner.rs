@@ -30,33 +30,34 @@ pub fn watched() -> Watched {
 /// module path, and operators' log filters match on it.
 pub(super) fn log_note(note: &Note, name: &dyn Fn(NodeId) -> String) {
     match note {
-        Note::PreVoting => info!("asks whether a leader is missed"),
+        Note::PreVoting => info!("starting a pre-vote"),
         Note::Campaigning(ballot) => info!(%ballot, "phase 1: prepare"),
-        Note::CampaignLost(ballot) => info!(%ballot, "phase 1 given up"),
+        Note::CampaignLost(ballot) => info!(%ballot, "phase 1 abandoned"),
         Note::Leading(ballot) => info!(%ballot, "leads"),
-        Note::SteppedDown(ballot, why) => info!(%ballot, ?why, "leads no longer"),
+        Note::SteppedDown(ballot, why) => info!(%ballot, ?why, "stepped down as leader"),
         Note::Following(leader, ballot) => {
             info!(leader = %name(*leader), %ballot, "follows");
         }
         Note::LeaderLost(leader) => {
-            info!(leader = %name(*leader), "the leader is lost");
+            info!(leader = %name(*leader), "lost the leader");
         }
         Note::Refused(from, offence) => {
             warn!(from = %name(*from), ?offence, "refused a message");
         }
         Note::ProposerClash(ballot) => warn!(
             %ballot,
-            "another process issues ballots under this node's proposer id, or did before \
-             this one started; if this line repeats, check whether a copy of this node \
-             runs"
+            "another process is issuing ballots with this node's proposer id, or did so before \
+             this process started; if this message repeats, check whether a copy of this node is \
+             running"
         ),
         Note::Fenced { by, ballot, last } => error!(
             seen_by = %name(*by),
             %ballot,
             slot = last.0,
-            "this node's log is behind: it does not hold what its acceptor was seen to \
-             pledge (an old copy of the directory, a second node over a copy of it, or a \
-             disk that lied). The acceptor votes no more; see `paxos status`"
+            "this node's log is behind: it lacks a promise or vote that another node saw \
+             (possible causes: a restored old copy of the data directory, a second node started \
+             from a copy, or a disk that ignores syncs). This node has stopped voting; see `paxos \
+             status`"
         ),
         // Routine events are counted in the metrics, but not logged.
         Note::Proposed { .. }

@@ -21,7 +21,7 @@ use crate::wire::peer::sites::{Basis, Comparison, Reason};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A transfer must reduce the mean latency by at least `current latency / GAIN_PART`.
+/// A transfer must reduce the mean latency by at least `current latency / GAIN_DIVISOR`.
 const GAIN_DIVISOR: u32 = 3;
 
 /// A transfer must save at least this much latency. Nodes at the same site differ by less, so

@@ -447,7 +447,7 @@ fn knows_members(node: &Node<impl World>) -> bool {
 fn differs(peer: &str, slot: Slot) {
     error!(
         peer, %slot,
-        "the store of this peer differs from the one here: one of them was damaged; see \
-         `paxos status`"
+        "the store of this peer differs from the local store: one of them is damaged; see `paxos \
+         status`"
     );
 }

@@ -114,8 +114,8 @@ impl TruncationPolicy {
     }
 }
 
-const TOO_FEW_COPIES: &str =
-    "a node without a store has no room for its log, and drops entries that too few stores hold";
+const TOO_FEW_COPIES: &str = "a node that stores no data is out of space for its log, and is \
+    dropping entries that too few learners hold";
 
 const MORE_COPIES: &str = "make a backup, and start or add another learner";
 

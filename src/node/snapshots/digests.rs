@@ -351,7 +351,7 @@ mod tests {
         let mut held = among(3);
         assert!(!held.on_report(PEER, at(10, 7)), "there is nothing to compare it with");
         assert_eq!(held.taken(Slot(10), 8), [PEER]);
-        assert!(!held.on_report(PEER, at(10, 7)), "that is known");
+        assert!(!held.on_report(PEER, at(10, 7)), "the difference is already known");
         assert!(held.on_report(OTHER, at(10, 9)));
         assert_eq!(held.taken(Slot(20), 5), []);
         assert!(!held.on_report(PEER, at(20, 5)));
@@ -433,7 +433,7 @@ mod tests {
         held.on_report(OTHER, at(10, 8));
         assert_eq!(held.agreed(&stores, 2), None, "one of them is damaged");
         let without = BTreeSet::from([ME, PEER]);
-        assert_eq!(held.agreed(&without, 2), Some(Slot(10)), "it does not live");
+        assert_eq!(held.agreed(&without, 2), Some(Slot(10)), "the damaged node is down");
         // Only one of the stores has taken the next snapshot so far.
         held.on_report(PEER, at(20, 9));
         assert_eq!(held.agreed(&without, 2), None);

@@ -81,7 +81,8 @@ impl Dispute {
             format!("`paxos members demote {} --to {to}`", member.name)
         });
         let why = format!(
-            "writes are refused: no majority says which store is right (in dispute: {})",
+            "writes are refused: the stores differ, and there is no majority to decide which is \
+             correct (in dispute: {})",
             names.join(", ")
         );
         let next = format!(

@@ -301,7 +301,7 @@ impl NodeSnapshots {
             }
             SnapshotMessage::Piece { slot, file_bytes, offset, checksum, bytes } => {
                 if crc32c::crc32c(&bytes) != checksum {
-                    warn!(from = %node.name(from), "a piece of a snapshot was damaged on its way");
+                    warn!(from = %node.name(from), "a snapshot chunk was damaged in transit");
                     return;
                 }
                 let chunk = SnapshotPiece { slot, file_bytes, offset, bytes };
@@ -364,7 +364,7 @@ impl NodeSnapshots {
             }
             SnapshotEvent::Damaged { slot, why } => {
                 if self.newest().is_none_or(|newest| newest.slot != slot) {
-                    return warn!(why, "peers do not get this snapshot any more");
+                    return warn!(why, "no longer sending this snapshot to peers");
                 }
                 self.fail(format!("the newest snapshot of this node cannot be read: {why}"));
                 if !planted!(DamagedSnapshotStays) {
@@ -392,7 +392,7 @@ impl NodeSnapshots {
             SnapshotEvent::Refused { slot, why } => {
                 self.transfer.refused(node.now());
                 self.comparison.not_installed(node, &mut *self.disk);
-                self.fail(format!("a peer's snapshot of slot {slot} is of no use here: {why}"));
+                self.fail(format!("cannot use a peer's snapshot of slot {slot}: {why}"));
             }
             SnapshotEvent::Loaded(_) => {}
         }
@@ -417,7 +417,7 @@ impl NodeSnapshots {
         let is_rejected = self.comparison.contests(loaded, node);
         if is_rejected {
             let slot = loaded.head.point.slot;
-            warn!(%slot, "a peer's snapshot is not installed: another store differs from it");
+            warn!(%slot, "rejected a peer's snapshot because another store differs from it");
             self.disk.reject(slot);
             self.comparison.not_installed(node, &mut *self.disk);
             self.transfer.refused(node.now());
@@ -428,7 +428,7 @@ impl NodeSnapshots {
     /// Records that a peer's snapshot was installed. The log record of the installation ends at
     /// `end`.
     pub(crate) fn installed(&mut self, newest: Newest, end: LogPosition) {
-        info!(slot = %newest.slot, "goes on from a snapshot of a peer");
+        info!(slot = %newest.slot, "installed a snapshot from a peer");
         self.metrics.installed.inc();
         self.comparison.forget_own();
         self.own.installed(newest, end);
@@ -447,8 +447,8 @@ impl NodeSnapshots {
         if let Some(slot) = self.held().outvoted_at() {
             error!(
                 %slot,
-                "the store of this node differs from those of a majority, and is rebuilt from a \
-                 peer's snapshot; have this machine's memory and disk checked"
+                "the store of this node differs from the majority, and is being rebuilt from a \
+                 peer's snapshot; check this machine's memory and disk"
             );
             self.metrics.stores_discarded.inc();
             node.applied.drop_store();
@@ -465,7 +465,7 @@ impl NodeSnapshots {
             Some(RoleChange::NeedsStore) => self.clear(is_in_doubt),
             Some(RoleChange::NeedsNone) => {
                 if is_in_doubt {
-                    warn!("this node is no learner any more, and discards its disputed store");
+                    warn!("discarding the disputed store: this node is no longer a learner");
                     self.metrics.stores_discarded.inc();
                     self.clear(true);
                 }

@@ -96,10 +96,10 @@ impl LogRepair {
 
     /// Returns a description and a hint for the operator while a segment is damaged.
     pub(super) fn problem(&self) -> Option<(String, String)> {
-        let why = "a file of this node's log is damaged or was deleted, and waits for a snapshot \
-                   to replace it";
-        let next = "do not restart this node until then, because it would not start; have its disk \
-                    checked, and see PaxosLogDamaged in docs/runbooks.md";
+        let why = "a file of this node's log is damaged or was deleted, and will be replaced by a \
+            snapshot";
+        let next = "do not restart this node until then, because it would fail to start; check \
+            its disk, and see PaxosLogDamaged in docs/runbooks.md";
         self.0.map(|_| (why.to_owned(), next.to_owned()))
     }
 }

@@ -33,7 +33,7 @@ use std::collections::VecDeque;
 /// constantly. Replaying this much at startup takes less than a second.
 pub const SNAPSHOT_AFTER: u64 = 64 << 20;
 
-/// Below cluster version 4, the interval between snapshots is `store size / STORE_PARTS` bytes of
+/// Below cluster version 4, the interval between snapshots is `store size / STORE_DIVISOR` bytes of
 /// entries. From version 4 on, the interval is the full size of the store and its history. A node
 /// then writes about as many bytes to snapshots as to its log.
 ///
@@ -268,9 +268,9 @@ mod tests {
         due.on_store_dropped(&store);
         let payload = Payload::TruncationPoint(Slot(99));
         due.applied(Slot(3), &Entry { payload, ..Entry::noop() }, None, 0);
-        let Due { snapshot, covers } = due.take().expect("the log asks for one");
+        let Due { snapshot, covers } = due.take().expect("a snapshot is due");
         assert_eq!(snapshot.head.bundles, store.bundles());
-        assert_eq!(covers, Slot(3), "the node has applied no more");
+        assert_eq!(covers, Slot(3), "the last applied slot");
         assert!(snapshot.store.is_none() && due.take().is_none());
     }
 }

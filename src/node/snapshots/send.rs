@@ -88,7 +88,7 @@ impl Readers {
     /// Returns the number of queued requests, and its limit.
     pub(crate) fn depth(&self) -> Depth {
         let waiting = self.waiting.len() + self.clients_waiting.len();
-        Depth::new("pieces of snapshots to be sent", waiting, 2 * CHUNKS_WAITING_MAX)
+        Depth::new("snapshot chunks to be sent", waiting, 2 * CHUNKS_WAITING_MAX)
     }
 }
 

@@ -156,7 +156,7 @@ impl StoreChanges {
 
     /// Starts a rebuild. The caller must make the disk thread stop its work for the previous store.
     pub(super) fn begin(&mut self) {
-        info!("builds a store, and serves its clients from that of a peer meanwhile");
+        info!("building a store; clients are served from a peer's store until it is ready");
         (self.wants_rows, self.early_drop) = (true, EarlyDrop::Used);
         self.set_rebuild(Some(StoreRebuild::Clearing));
     }

@@ -68,7 +68,8 @@ pub enum FoundingError {
     },
     /// The log and the genesis file belong to different clusters.
     #[error(
-        "{path} founds cluster {wanted}, but the log beside it belongs to cluster {found}; {}",
+        "{path} is for cluster {wanted}, but the log in the same directory belongs to cluster \
+         {found}; {}",
         self.hint()
     )]
     OtherCluster {
@@ -96,16 +97,16 @@ pub enum FoundingError {
         source: UnsafeRecoveryError,
     },
     /// The new cluster should start with the data of a backup, but the backup cannot be restored.
-    #[error("the node cannot begin with the backup that its genesis names: {0}")]
+    #[error("cannot restore the backup specified in the genesis file: {0}")]
     Backup(SnapshotError),
     /// The disk did not sync the initial or recovery records in time.
     #[error(
-        "what was added to the log did not become durable within {0:?}; {hint}",
+        "timed out after {0:?} waiting for the log to sync to disk; {hint}",
         hint = self.hint()
     )]
     Slow(Duration),
     /// The log contradicts itself.
-    #[error("the log cannot begin: {0}")]
+    #[error("cannot initialize the log: {0}")]
     Replay(#[from] crate::paxos::record::ReplayError),
 }
 
@@ -114,19 +115,17 @@ impl Advise for FoundingError {
         match self {
             Self::Io { .. } => "check its permissions and its disk".into(),
             Self::OtherCluster { .. } => {
-                "remove the file if the log is right, or give this node a directory of its own"
-                    .into()
+                "remove the file if the log is correct, or give this node its own directory".into()
             }
             Self::UnsafeRecovery { .. } => {
-                "remove the file if it is here by mistake, else repeat `paxos-ctl recover`".into()
+                "remove the file if it is here by mistake; otherwise rerun `paxos-ctl recover`"
+                    .into()
             }
-            Self::Slow(_) => "look at the disk".into(),
+            Self::Slow(_) => "check the disk".into(),
             Self::Genesis { source, .. } => source.hint(),
             Self::RecoveryFile { source, .. } => source.hint(),
             Self::Backup(error) => error.hint(),
-            Self::Replay(_) => {
-                "put the genesis file back as deploy handed it over to this node".into()
-            }
+            Self::Replay(_) => "restore the genesis file that deploy installed on this node".into(),
         }
     }
 }
@@ -186,7 +185,7 @@ pub fn found(
     let records: Vec<_> = genesis.into_iter().chain(snapshot.map(Record::Installed)).collect();
     if !records.is_empty() {
         append(records, log, recovered, durable)?;
-        info!("the log begins: genesis consumed");
+        info!("initialized the log from the genesis file");
     }
     consumed(&data_dir.join(BACKUP_FILE))?;
     consumed(&path)

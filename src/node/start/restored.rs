@@ -50,6 +50,6 @@ pub(super) fn first_snapshot(
     let backup = keeps_store.then_some(BackupFile { path: &path, digest: &restored.digest });
     restore_at(&data_dir.join(SNAPSHOTS), head, backup, revision, Arc::clone(disk))
         .map_err(FoundingError::Backup)?;
-    info!(%slot, keeps_store, "this node begins with a backup");
+    info!(%slot, keeps_store, "initialized this node from a backup");
     Ok(Some(point))
 }

@@ -41,7 +41,7 @@ pub fn take_up(
         append(records, log, recovered, durable)?;
         warn!(
             taken_over_to = %recovery.last, configuration = recovery.configuration.number.0,
-            "unsafe recovery: the cluster continues with its survivors"
+            "unsafe recovery: the cluster continues with the surviving nodes"
         );
     }
     consumed(&path)

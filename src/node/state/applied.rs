@@ -163,7 +163,7 @@ impl Applied {
 
     /// Takes over the rebuilt store from `built`, and publishes it.
     pub(crate) fn adopt(&mut self, built: Applied) {
-        assert_eq!(built.slot, self.slot, "a store is taken into use when it has caught up");
+        assert_eq!(built.slot, self.slot, "a new store must catch up before it is used");
         (self.store, self.snapshots) = (built.store, built.snapshots);
         (self.time, self.order) = (built.time, built.order);
         self.cluster_version = built.cluster_version;
@@ -175,12 +175,12 @@ impl Applied {
     /// Replaces the state with a snapshot, as if all slots up to the snapshot's had been applied.
     /// If this node has a store, the snapshot must contain a store too.
     pub(crate) fn resume_from(&mut self, Loaded { head, store, .. }: Loaded, now: Duration) {
-        assert!(head.point.slot > self.slot, "a snapshot of slots that are applied");
+        assert!(head.point.slot > self.slot, "the snapshot must be ahead of the applied slot");
         self.slot = head.point.slot;
         self.backlog.clear();
         self.large = None;
         if self.store.is_some() {
-            let before = self.store.replace(store.expect("the snapshot of another store has rows"));
+            let before = self.store.replace(store.expect("a learner's snapshot contains data"));
             if self.views.load().is_some() {
                 // The published view also references the old rows. Replace the view, and free it on
                 // another thread together with the old store.
@@ -329,7 +329,9 @@ impl Applied {
         let (slot, entry) = self.backlog.pop().expect("a prepared slot is in the backlog");
         let (effect, outcome) = self.apply_entry(slot, &entry, &contents, applied);
         if let Some(version) = self.too_new() {
-            panic!("the cluster was raised to version {version}, which this program does not know");
+            panic!(
+                "the cluster was raised to version {version}, which this binary does not support"
+            );
         }
         if let Some(now) =
             now.filter(|_| entry.stamp != ClusterTime(0) && effect != EntryValidity::Void)
@@ -604,7 +606,7 @@ mod tests {
                 applied.backlog.push(Slot(2 * slot), Arc::new(entry(Operation::CloseSession)));
                 applied.apply_backlog(Duration::ZERO, |apply| (apply().deliver)());
             }
-            assert!(applied.bundles().borrow().is_none(), "none was believed");
+            assert!(applied.bundles().borrow().is_none(), "no bundle was accepted");
             let epochs: Vec<u64> = validated.try_iter().map(|(epoch, _)| epoch).collect();
             assert_eq!(epochs, [4, u64::MAX, 5]);
         }

@@ -80,8 +80,8 @@ impl RequestError {
 
     /// Builds the error for when two stores have diverged and no majority shows which is correct.
     pub(crate) fn stores_differ() -> RequestError {
-        let why = "the stores of two nodes differ, and no majority says which is right; nothing \
-                   was written: `paxos status` shows how to name the sound store";
+        let why = "the stores of two nodes differ, and there is no majority to decide which is \
+            correct; nothing was written: `paxos status` shows how to choose the store to keep";
         RequestError::Busy(why.to_owned())
     }
 
@@ -90,23 +90,21 @@ impl RequestError {
     /// applied after the read.
     pub(crate) fn unknown_outcome(why: &str) -> RequestError {
         RequestError::UnknownOutcome(format!(
-            "{why}; it may have been applied, or may still be, and a read cannot tell: repeat it \
-             under the --request-id of the first attempt, at any node"
+            "{why}; it may have been applied, or may still be, even if a read does not show it"
         ))
     }
 
     /// Builds the error for when the driver's queue is full.
     pub(crate) fn inbox_full() -> RequestError {
-        let why = "this node has more requests than it can look at; nothing was applied: try again \
-                   shortly";
+        let why = "this node's request queue is full; nothing was applied: try again shortly";
         RequestError::Busy(why.to_owned())
     }
 
     /// Builds the error for a node that never joined a cluster.
     pub(crate) fn no_genesis() -> RequestError {
         RequestError::NoQuorum(
-            "this node has no log and belongs to no cluster; nothing was applied: ask another \
-             node, and see `paxos status` here"
+            "this node has no log and belongs to no cluster; nothing was applied: use another \
+             node, and run `paxos status` on this one"
                 .to_owned(),
         )
     }

@@ -152,8 +152,8 @@ mod tests {
     #[test]
     fn a_heartbeat_is_repeated_only_while_bytes_arrive_and_not_for_ever() {
         let other = || Statement::Fetch { first: Slot(1) };
-        assert_eq!(repeated(other(), |tick| tick.min(13)), [13], "its process was held up");
-        assert_eq!(repeated(other(), |tick| tick.min(25)).last(), Some(&223), "the line is full");
+        assert_eq!(repeated(other(), |tick| tick.min(13)), [13], "the process was paused");
+        assert_eq!(repeated(other(), |tick| tick.min(25)).last(), Some(&223), "saturated link");
         assert_eq!(repeated(other(), |tick| tick.min(10)), [0; 0], "it has died since");
         assert_eq!(repeated(other(), |tick| tick).last(), Some(&398));
         assert_eq!(repeated(Statement::PreVoteRequest { round: 1 }, |tick| tick), [0; 0]);

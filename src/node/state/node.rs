@@ -313,9 +313,9 @@ impl<W: World> Node<W> {
         let Some(replica) = &self.replica else { return "this node holds no log".to_owned() };
         match replica.status().leader {
             Some(leader) if leader == self.id => {
-                "this node leads, but a quorum did not answer".to_owned()
+                "this node is the leader, but a quorum did not respond".to_owned()
             }
-            Some(leader) => format!("{} leads, but did not answer in time", self.name(leader)),
+            Some(leader) => format!("the leader {} did not respond", self.name(leader)),
             None => "no leader is known".to_owned(),
         }
     }

@@ -580,7 +580,7 @@ mod tests {
         };
         table.link_up(PEER, second(0));
         let after = Silence::AfterRequest;
-        assert_eq!(state(&table, second(9), after), PeerState::Up, "nobody asked it anything");
+        assert_eq!(state(&table, second(9), after), PeerState::Up, "no request was sent to it");
         // Silence is measured from the first unanswered request, not from the latest.
         request_pre_votes(&mut table, second(9));
         request_pre_votes(&mut table, second(10));
@@ -605,7 +605,7 @@ mod tests {
         };
         assert_eq!(state(&table), (PeerState::Unknown, None));
         table.link_up(PEER, Duration::ZERO);
-        assert_eq!(state(&table), (PeerState::Up, Some(Duration::ZERO)), "its greeting was heard");
+        assert_eq!(state(&table), (PeerState::Up, Some(Duration::ZERO)), "the handshake counts");
     }
 
     /// A leader under load measures long round trips, and its election timeout is ten round trips.
@@ -621,7 +621,7 @@ mod tests {
             let took = load + Duration::from_micros(300);
             acknowledge(&mut table, round, every * round as u32 * 4 + took);
         }
-        let bound = |table: &PeerTable| table.peer(PEER).expect("it was heard").round_trip.bound();
+        let bound = |table: &PeerTable| table.peer(PEER).expect("a known peer").round_trip.bound();
         assert!(bound(&table) > every, "{:?}", bound(&table));
         table.follow();
         assert_eq!(bound(&table), Duration::from_micros(300));
@@ -654,7 +654,7 @@ mod tests {
             heartbeat(&mut table, round, every * round as u32);
             acknowledge(&mut table, round, every * round as u32 + round_trip);
         }
-        let before = table.peer(PEER).expect("it was heard").round_trip.bound();
+        let before = table.peer(PEER).expect("a known peer").round_trip.bound();
         for round in 21..=60 {
             heartbeat(&mut table, round, every * round as u32);
         }
@@ -666,7 +666,7 @@ mod tests {
             heartbeat(&mut table, round, every * (round as u32 + 1));
             acknowledge(&mut table, round, every * (round as u32 + 1) + round_trip);
         }
-        let after = table.peer(PEER).expect("it was heard").round_trip.bound();
+        let after = table.peer(PEER).expect("a known peer").round_trip.bound();
         assert!(before < every && after < every, "{before:?} became {after:?}");
     }
 }

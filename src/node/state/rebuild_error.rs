@@ -13,7 +13,7 @@ pub enum RebuildError {
     #[error("cannot rebuild the store from the log: {0}; {hint}", hint = self.hint())]
     Log(String),
     /// Reading the log failed with an I/O error that may be transient.
-    #[error("cannot read slots from {slot} on to rebuild the store: {source}")]
+    #[error("cannot read the log from slot {slot} to rebuild the store: {source}")]
     Unread {
         /// The first slot that could not be read.
         slot: Slot,
@@ -22,7 +22,7 @@ pub enum RebuildError {
     },
     /// The log has been truncated, and no usable snapshot covers the removed entries.
     #[error(
-        "the log begins at slot {}, and no snapshot of what came before can be used; {}",
+        "the log begins at slot {}, and there is no usable snapshot of the earlier slots; {}",
         .before.next(), self.hint()
     )]
     NoSnapshot {
@@ -33,8 +33,8 @@ pub enum RebuildError {
     },
     /// The cluster version is too new for this binary.
     #[error(
-        "the cluster is at version {version}, and this program runs clusters of version \
-         {} to {}; {}",
+        "the cluster is at version {version}, but this binary supports cluster versions {} to {}; \
+         {}",
         .runs.0, .runs.1, self.hint()
     )]
     Version {
@@ -49,17 +49,17 @@ impl Advise for RebuildError {
     fn hint(&self) -> String {
         match self {
             Self::Log(_) => {
-                "move log/ and store/ out of the data directory, and have this node begin anew: \
+                "move log/ and store/ out of the data directory, and reinitialize this node: \
                  `paxos-ctl deploy --replace NODE`"
                     .into()
             }
             Self::NoSnapshot { before, chosen, .. } => format!(
-                "copy one that ends with a slot from {before} to {chosen} from the directory \
-                 store/ of another node, or move log/ and store/ out of the data directory, and \
-                 have this node begin anew: `paxos-ctl deploy --replace NODE`"
+                "copy a snapshot whose last slot is between {before} and {chosen} from another \
+                 node's store/ directory, or move log/ and store/ out of the data directory and \
+                 reinitialize this node: `paxos-ctl deploy --replace NODE`"
             ),
             Self::Version { .. } => {
-                "start a newer program here (`paxos-ctl deploy` puts it back)".into()
+                "run a newer binary on this node (`paxos-ctl deploy` reinstalls it)".into()
             }
             Self::Unread { source, .. } => source.hint(),
         }

@@ -10,15 +10,16 @@
 //! apply a slot twice or out of order, or acknowledge a write before applying its slot.
 
 mod health;
+mod log_reads;
 mod queries;
 mod sites;
 mod slots;
 mod stores;
 mod writes;
 
+use crate::disk::Log;
 use crate::disk::engine::MemoryEngine;
 use crate::disk::snapshots::SnapshotEvent;
-use crate::disk::{Log, ReadBack};
 use crate::node::admission::Admission;
 use crate::node::admission::gate::Gate;
 use crate::node::health::lag::Lag;
@@ -577,18 +578,6 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         let phase2 = self.node.newest().map_or(0, |newest| newest.quorums().phase2());
         self.observer.record_notes(notes, phase2, self.now());
-    }
-
-    fn on_read_back(&mut self, read: ReadBack) {
-        if read.to == self.node.id() {
-            let Some(rebuild) = self.snapshots.rebuild() else { return };
-            return rebuild.read_back(read);
-        }
-        let ReadBack { to, first, entries, chosen, more } = read;
-        let Some(replica) = self.node.replica() else { return };
-        let truncation_point = replica.truncation_point();
-        let fetched = Statement::Fetched { first, entries, chosen, truncation_point, more };
-        self.send(&[to], Message::Statement(fetched));
     }
 }
 

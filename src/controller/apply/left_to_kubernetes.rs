@@ -41,7 +41,9 @@ pub(crate) fn reject_for_pods(
                 let secret = secret_of(&cluster.keys_dir).map(|(_, name)| name);
                 let secret = secret.map(|name| pod.command(&format!("delete secret {name}")));
                 let secret = secret.map(|command| format!(", and {command}")).unwrap_or_default();
-                format!("then the credentials, which end the cluster for good: {keys}{secret}")
+                format!(
+                    "then the credentials, which destroys the cluster permanently: {keys}{secret}"
+                )
             }
             Err(doubt) if doubt.code == Code::BadSettings => return Err(doubt),
             Err(doubt) => format!("keep the credentials in {keys}, because {}", doubt.message),
@@ -55,7 +57,7 @@ fn refusal(node: &str, pod: &Pod, task: UnsupportedTask) -> Failure {
     let in_pod = |what: &str| format!("{node} runs in a pod: {what}; nothing was changed");
     let (message, hint) = match task {
         UnsupportedTask::Stop => (
-            in_pod("Kubernetes starts it again whenever it ends"),
+            in_pod("Kubernetes restarts it whenever it exits"),
             format!("to stop all pods: {}", pod.of_set("scale", " --replicas=0"))
                 + &ctl_hint!("; to restart one: {}", "restart {node}"),
         ),
@@ -64,7 +66,7 @@ fn refusal(node: &str, pod: &Pod, task: UnsupportedTask) -> Failure {
             format!("kill the pod: {}", pod.to_command("delete --force --grace-period=0 pod")),
         ),
         UnsupportedTask::Upgrade => (
-            in_pod("its program comes with the image"),
+            in_pod("its binary is part of the image"),
             ctl_hint!(
                 "change the image in your manifests and apply them, or: helm upgrade --set \
                  image.tag=VERSION; once all pods have it: {}",
@@ -72,7 +74,9 @@ fn refusal(node: &str, pod: &Pod, task: UnsupportedTask) -> Failure {
             ),
         ),
         UnsupportedTask::Recover => (
-            in_pod("its log cannot be read while its container runs, and not from outside"),
+            in_pod(
+                "its log cannot be read while its container runs, or from outside the container",
+            ),
             ctl_hint!(
                 "save a survivor's data: {}; then restore it into new pods, as \
                  docs/run/kubernetes-operations.md describes",
@@ -83,7 +87,7 @@ fn refusal(node: &str, pod: &Pod, task: UnsupportedTask) -> Failure {
             let logs = pod.to_command(&format!("logs --follow --container {}", pod.container));
             let events = ctl_hint!("protocol events: {}", "logs --follow --protocol");
             (
-                in_pod("the kubelet keeps what it prints"),
+                in_pod("the kubelet collects its output"),
                 format!("follow it there: {logs}; {events}"),
             )
         }

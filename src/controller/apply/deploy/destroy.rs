@@ -55,7 +55,7 @@ pub(crate) fn destroy_and_report(
     let name = &cluster.topology.cluster;
     let (confirmed, mark) = confirm.split_once(':').unwrap_or((confirm, ""));
     if confirmed != name {
-        let message = format!("the cluster is {name}, but {confirm} was confirmed");
+        let message = format!("--confirm {confirm} does not match the cluster name, {name}");
         let hint = format!("to destroy it and all its data: --confirm {name}");
         return Err(Failure::usage(message, hint));
     }
@@ -93,7 +93,7 @@ pub(crate) fn destroy_and_report(
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let remove_error = |error| {
         let message = format!("cannot remove {}: {error}", cluster.keys_dir.display());
-        Failure::new(Code::Internal, message, "mend its permissions and destroy again")
+        Failure::new(Code::Internal, message, "fix its permissions and run destroy again")
     };
     left.extend(remove_known(Confined::open_own(&cluster.keys_dir), &names).map_err(remove_error)?);
     keys::ignored::forget(&cluster.keys_dir, &mut left).map_err(remove_error)?;
@@ -113,8 +113,9 @@ fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
         && error.kind() != io::ErrorKind::NotFound
     {
         let directory = cluster.keys_dir.display();
-        let message = format!("cannot look into {directory}: {error}; nothing was removed");
-        let hint = "run paxos-ctl as the owner of that directory, or name another: --keys-dir";
+        let message = format!("cannot read {directory}: {error}; nothing was removed");
+        let hint =
+            "run paxos-ctl as the owner of that directory, or specify another with --keys-dir";
         return Err(Failure::new(Code::BadSettings, message, hint));
     }
     let ours = key_names().iter().any(|name| cluster.keys_dir.join(name).exists());
@@ -136,8 +137,8 @@ fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
         cluster.keys_dir.display()
     );
     let hint = format!(
-        "give the directory of {name} with --keys-dir; \
-         if it is this one and damaged, remove by hand what you can spare"
+        "specify the directory of {name} with --keys-dir; if this is the right one but it is \
+         damaged, manually remove the files that you no longer need"
     );
     Err(Failure::new(Code::BadSettings, message, hint))
 }

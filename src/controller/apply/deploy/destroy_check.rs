@@ -99,8 +99,8 @@ fn inventory_mismatch(cluster: &Cluster, why: &str) -> Failure {
         cluster.topology.cluster,
         cluster.keys_dir.display()
     );
-    let hint = "to end that cluster, use an inventory that names all its members as they were \
-                deployed; for a second cluster, give this inventory another paxos_cluster";
+    let hint = "to destroy that cluster, use an inventory that lists all its members as they were \
+        deployed; for a second cluster, give this inventory another paxos_cluster";
     Failure::new(Code::BadSettings, message, hint)
 }
 
@@ -138,12 +138,12 @@ fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<
     if !foreign.is_empty() {
         let (state, nodes) = (if runs { "runs" } else { "has data" }, foreign.join(", "));
         doubts.push(format!(
-            "cluster {name} {state} ({nodes}) and is not this copy's: {} lacks its CAs",
+            "cluster {name} {state} ({nodes}) but uses different keys: {} lacks its CAs",
             cluster.keys_dir.display()
         ));
     }
     if !unseen.is_empty() {
-        doubts.push(format!("the inventory does not lead to all members: {}", listed(unseen)));
+        doubts.push(format!("cannot locate all members with this inventory: {}", listed(unseen)));
         roots.insert(std::fs::read(cluster.keys_dir.join(identity::ROOT)).unwrap_or_default());
     }
     let wanted = mark_of(&roots);
@@ -151,8 +151,8 @@ fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<
         return Ok(());
     }
     let first = if unseen.is_empty() {
-        "destroy it from the directory that has its keys, or name them with --keys-dir; to end it \
-         and delete its data without them"
+        "destroy it from the directory that has its keys, or specify them with --keys-dir; to \
+         destroy it and its data without the keys"
     } else {
         "use the inventory that the cluster was deployed with; if these members are gone for \
          good, and no node needs the keys any more"

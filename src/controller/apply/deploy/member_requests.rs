@@ -65,8 +65,8 @@ fn parse_response(node: &str, output: &CommandOutput) -> Result<Option<String>, 
         Ok(ChangeResponse { restart, .. }) => Ok(restart),
         Err(error) => {
             let stderr = String::from_utf8_lossy(&output.stderr);
-            let message = format!("{node} answered something else ({error}): {}", stderr.trim());
-            let hint = "see that the nodes and paxos-ctl are of one version";
+            let message = format!("unexpected response from {node} ({error}): {}", stderr.trim());
+            let hint = "check that the nodes and paxos-ctl have the same version";
             Err(Failure::new(Code::Internal, message, hint))
         }
     }
@@ -146,8 +146,8 @@ impl NodeManager<'_> {
         let changed = poll_unless_stopped(STOP_GRACE, CHANGE_TIMEOUT, POLL_INTERVAL, poll)?;
         changed.ok_or_else(|| {
             let why = last.map_or_else(String::new, |failure| format!(": {}", failure.message));
-            let message = format!("the members were not changed within {CHANGE_TIMEOUT:?}{why}");
-            Failure::new(Code::NoQuorum, message, ctl_hint!("see {}, and continue then", "status"))
+            let message = format!("the membership change timed out after {CHANGE_TIMEOUT:?}{why}");
+            Failure::new(Code::NoQuorum, message, ctl_hint!("check {}, then retry", "status"))
         })
     }
 
@@ -166,7 +166,7 @@ impl NodeManager<'_> {
         let line = String::from_utf8_lossy(&request.to_line()).into_owned();
         let responses = self.query_all();
         let Some(node) = self.request_target(&responses) else {
-            let message = "no node of the inventory knows a leader";
+            let message = "no node in the inventory reports a leader";
             return Err(Failure::new(Code::NoQuorum, message, ctl_hint!("see {}", "status")));
         };
         let output = self.send(node, &line).map_err(|why| {
@@ -224,7 +224,7 @@ impl NodeManager<'_> {
         let members = Membership::reported(&self.query_all());
         let member = members.as_ref().and_then(|members| members.member(node));
         member.map(|member| member.role_set()).ok_or_else(|| {
-            let message = format!("{node} is no member of the cluster");
+            let message = format!("{node} is not a member of the cluster");
             Failure::new(Code::NotFound, message, "deploy again")
         })
     }
@@ -278,10 +278,14 @@ impl NodeManager<'_> {
         if responses.values().flatten().any(|status| status.log_first_slot > 1) {
             let name = &node.name;
             let message = format!(
-                "{name} is a learner now and can keep no store: its log does not hold the beginning"
+                "{name} is now a learner, but cannot build its store because its log has been \
+                 truncated"
             );
             let clear = "stop it, remove log/ and store/ from its data directory";
-            let hint = ctl_hint!("{clear}, and have it begin anew: {}", "deploy --replace {name}");
+            let hint = ctl_hint!(
+                "{clear}, and let it rejoin with an empty log: {}",
+                "deploy --replace {name}"
+            );
             return Err(Failure::new(Code::ConditionFailed, message, hint));
         }
         self.restart(node)
@@ -325,8 +329,8 @@ impl NodeManager<'_> {
         }
         let slot = reached.map_or(0, |(chosen, ..)| chosen);
         let message =
-            format!("{} did not {what}: it stands at slot {slot} for {STALL_TIMEOUT:?}", node.name);
-        let hint = ctl_hint!("see why: {}; then continue", "logs" + node.name);
+            format!("{} did not {what}: stuck at slot {slot} for {STALL_TIMEOUT:?}", node.name);
+        let hint = ctl_hint!("check its log: {}; then retry", "logs" + node.name);
         Err(Failure::new(Code::Busy, message, hint))
     }
 
@@ -361,8 +365,8 @@ impl NodeManager<'_> {
         poll_while_advancing(LEARNER_TIMEOUT, POLL_INTERVAL, shortage)?.map_err(|_| {
             let LearnerShortage { dropped, holding, needed, .. } = last;
             let message = format!(
-                "the data of {leaving} was not deleted: the logs have dropped the entries up to \
-                 slot {dropped}, and only {holding} learners answer that hold them, of {} needed",
+                "the data of {leaving} was not deleted: the logs are truncated up to slot \
+                 {dropped}, and only {holding} responding learners have those entries ({} needed)",
                 needed.max(1)
             );
             let start = ctl_hint!("start the learners that {} shows as missing", "status");
@@ -393,7 +397,7 @@ impl NodeManager<'_> {
                 "too few acceptors hold the log up to slot {chosen} after {STALL_TIMEOUT:?}; no \
                  node was stopped"
             );
-            Failure::new(Code::Busy, message, ctl_hint!("see {}, and continue then", "status"))
+            Failure::new(Code::Busy, message, ctl_hint!("check {}, then retry", "status"))
         })
     }
 }
@@ -444,11 +448,11 @@ mod tests {
                 .map(|shortage| shortage.holding)
         };
         assert_eq!(holding(101, Some((100, 100, Some(9)))), None);
-        assert_eq!(holding(101, None), Some(1), "it does not answer");
+        assert_eq!(holding(101, None), Some(1), "it does not respond");
         assert_eq!(holding(101, Some((99, 100, Some(9)))), Some(1), "it is behind");
-        assert_eq!(holding(101, Some((100, 99, Some(9)))), Some(1), "a crash would take a slot");
+        assert_eq!(holding(101, Some((100, 99, Some(9)))), Some(1), "a crash would lose a slot");
         assert_eq!(holding(101, Some((100, 100, None))), Some(1), "it has no store");
-        assert_eq!(holding(1, None), None, "the logs are whole");
+        assert_eq!(holding(1, None), None, "no log is truncated");
     }
 
     #[test]

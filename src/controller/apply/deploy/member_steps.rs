@@ -41,7 +41,7 @@ impl Deployer<'_> {
             (&step.action, self.failed.first_key_value())
         {
             let message = format!(
-                "{} stays a member, because {node} is not as it should be: {}",
+                "{} stays a member, because a step failed on {node}: {}",
                 step.nodes.join(", "),
                 failure.message
             );
@@ -131,7 +131,7 @@ impl Deployer<'_> {
                 stop_node(cluster, &paths)?;
             }
             let state = self.state.as_ref().ok_or_else(|| {
-                let message = "a node was to join although the cluster is not formed";
+                let message = "cannot add a node before the cluster is created";
                 Failure::new(Code::Internal, message, REPORT_DEFECT)
             })?;
             // Every vote carries a voter generation, which is the ID of the acceptor's log. The new

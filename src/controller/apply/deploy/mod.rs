@@ -143,7 +143,7 @@ pub(crate) fn apply(
 
 fn stale_plan_error() -> Failure {
     let message = "another paxos-ctl changed the cluster since the plan was made";
-    Failure::new(Code::Busy, message, "look at the plan again, and deploy again")
+    Failure::new(Code::Busy, message, "review the new plan, and deploy again")
 }
 
 /// Merges several failures into a single failure that has the code of the first.
@@ -398,7 +398,7 @@ impl<'a> Deployer<'a> {
 
     fn send_genesis(&mut self, node: &NodeSpec) -> Result<(), Failure> {
         let Some(state) = &mut self.state else {
-            let message = "a genesis was to be given although the cluster is not formed";
+            let message = "cannot send a genesis file before the cluster is created";
             return Err(Failure::new(Code::Internal, message, REPORT_DEFECT));
         };
         send_backup(self.cluster, state, node)?;

@@ -76,8 +76,8 @@ impl Deployer<'_> {
         let nodes = Vec::from_iter(nodes.filter(|node| node.dials_out() && is_installed(node)));
         for error in send_addresses(self.cluster, &nodes) {
             let message =
-                format!("{} dials out, and may not find new members: {error}", error.node);
-            let hint = ctl_hint!("mend that, and deploy again: {}", "deploy");
+                format!("{} is outbound-only and may not find new members: {error}", error.node);
+            let hint = ctl_hint!("fix the problem and deploy again: {}", "deploy");
             self.faults.push(Failure::new(Code::Internal, message, hint));
         }
     }

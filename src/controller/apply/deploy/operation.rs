@@ -13,7 +13,7 @@ use crate::wire::error::{Code, Failure};
 use std::path::PathBuf;
 
 /// The hint for a run that cannot be resumed.
-pub(super) const REPEAT_HINT: &str = "give the same command again";
+pub(super) const REPEAT_HINT: &str = "run the same command again";
 
 /// Selects the hosts to deploy to, and the members to remove or replace.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -112,14 +112,12 @@ impl Operation {
             "raise" => Ok(Operation::Raise(first.and_then(|arg| arg.parse().ok()))),
             "scale" => match first.and_then(|arg| arg.parse().ok()) {
                 Some(voters) => Ok(Operation::Scale(voters)),
-                None => {
-                    Err(Failure::usage(format!("run {id} names no number of voters"), REPEAT_HINT))
-                }
+                None => Err(Failure::usage(format!("run {id} has no voter count"), REPEAT_HINT)),
             },
             "restart" => Ok(Operation::Restart(run.words.clone())),
             "restore" => match first {
                 Some(file) => Ok(Operation::Restore { file: file.into(), revision }),
-                None => Err(Failure::usage(format!("run {id} names no backup"), REPEAT_HINT)),
+                None => Err(Failure::usage(format!("run {id} has no backup path"), REPEAT_HINT)),
             },
             "recover" => match other_args.split_first() {
                 Some((from, lost)) => {
@@ -132,7 +130,7 @@ impl Operation {
                 }
             },
             other => Err(Failure::usage(
-                format!("run {id} is of {other}, which is not resumed"),
+                format!("cannot resume run {id}: {other} is not resumable"),
                 REPEAT_HINT,
             )),
         }

@@ -26,7 +26,7 @@ pub(crate) fn cluster_version(responses: &BTreeMap<String, NodeResponse>) -> Res
         let why = responses.iter().find_map(|(node, response)| {
             response.as_ref().err().map(|error| format!(" ({node}: {error})"))
         });
-        let message = "no node with a store reports the cluster version".to_owned();
+        let message = "no learner reports the cluster version".to_owned();
         let hint = ctl_hint!("see {}", "status");
         Failure::new(Code::NoQuorum, message + &why.unwrap_or_default(), hint)
     })
@@ -59,13 +59,15 @@ pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failu
                 return Err(Failure::new(Code::NoQuorum, message, hint));
             }
             Ok((_, Some(&[high, low]))) => _ = stored.insert(name, u16::from_be_bytes([high, low])),
-            Ok(_) => message += &format!("\n  {name}: its program cannot read it from the disk"),
+            Ok(_) => {
+                message += &format!("\n  {name}: its binary cannot read the version from disk")
+            }
             Err(error) => message += &format!("\n  {name}: {}", error.reason),
         }
     }
     let read = |role| members.having(role).iter().filter(|it| stored.contains_key(*it)).count();
     let is_known = read("acceptor") >= members.phase1 && read("learner") > 0;
-    let hint = ctl_hint!("too few disks show it, so start a node with a store: {}", "start");
+    let hint = ctl_hint!("the version was found on too few disks; start a learner: {}", "start");
     let version = stored.into_values().max().filter(|_| is_known);
     version.ok_or_else(|| Failure::new(Code::NoQuorum, message, hint))
 }
@@ -116,22 +118,23 @@ impl NodeManager<'_> {
             Membership::reported(&responses).into_iter().flat_map(|reported| reported.members);
         let unlisted = members.map(|member| member.name).find(|name| !responses.contains_key(name));
         if let Some(name) = unlisted {
-            let message = format!("{name} is a member and not in the inventory: it was not asked");
-            let hint = "put it back into the inventory, and raise the version then";
+            let message = format!("cannot query member {name}: it is not in the inventory");
+            let hint = "put it back into the inventory, then raise the version";
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
         for (node, response) in &responses {
             let why = match response {
                 Ok(status) if status.cluster_versions.1 >= next => continue,
-                Ok(status) => format!("its program, {}, does not know it", status.version),
-                Err(error) => format!("it does not answer: {error}"),
+                Ok(status) => format!("its binary, {}, is too old", status.version),
+                Err(error) => format!("it does not respond: {error}"),
             };
             let message = format!("{node} keeps the cluster at version {version}: {why}");
-            let hint = ctl_hint!("upgrade all nodes, and when all answer: {}", "upgrade --raise");
+            let hint =
+                ctl_hint!("upgrade all nodes; once they all respond, run: {}", "upgrade --raise");
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
         let command = format!("paxos version raise {next}");
-        let mut last = "no node was asked".to_owned();
+        let mut last = "no node was contacted".to_owned();
         for node in &self.cluster.topology.nodes {
             match self.client.run_command(node, &command, QUERY_TIMEOUT) {
                 Ok(()) => return Ok(()),

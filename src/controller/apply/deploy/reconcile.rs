@@ -2,6 +2,7 @@
 //! present.
 
 use super::operation::DeployOptions;
+use crate::advice::rounded;
 use crate::controller::apply::kubernetes::ApplicationSecret;
 use crate::controller::apply::kubernetes::apply::why_not_running;
 use crate::controller::apply::kubernetes::workload::Workload;
@@ -54,7 +55,7 @@ pub(crate) fn wait_for_pods(
     found.ok_or_else(|| {
         let pod = waiting.last().and_then(|node| node.connection.pod());
         let hint = pod.map(|pod| pod.to_command("describe pod")).unwrap_or_default();
-        let message = format!("gave up after {} s of {last}", PODS_TIMEOUT.as_secs());
+        let message = format!("timed out after {} {last}", rounded(PODS_TIMEOUT));
         Failure::new(Code::Busy, message, format!("see why: {hint}"))
     })
 }
@@ -89,7 +90,9 @@ impl FromStr for Application {
 
     fn from_str(text: &str) -> Result<Application, String> {
         let [name, secret, spec] = text.splitn(3, '=').collect::<Vec<_>>()[..] else {
-            return Err("write NAME=SECRET=RIGHTS, such as shop=shop-paxos=write:/shop/".to_owned());
+            return Err(
+                "expected NAME=SECRET=RIGHTS, such as shop=shop-paxos=write:/shop/".to_owned()
+            );
         };
         if name == OPERATOR {
             return Err(format!("{OPERATOR} is the name of paxos-ctl's own certificate"));

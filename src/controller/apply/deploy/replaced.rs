@@ -49,11 +49,11 @@ pub(crate) fn change_of_program(cluster: &Cluster, facts: &Facts) -> Option<Stri
     let versions = nodes.iter().filter_map(|(_, found)| found.version.as_deref());
     let versions: Vec<&str> = versions.collect::<BTreeSet<_>>().into_iter().collect();
     let old = if versions.is_empty() {
-        "that of the stopped nodes".to_owned()
+        "the version on the stopped nodes".to_owned()
     } else {
         versions.join(" and ")
     };
-    Some(format!("the program changes from {old} to {new}"))
+    Some(format!("the binary changes from {old} to {new}"))
 }
 
 /// Returns the nodes from which to download the binary for a later rollback. The list is empty if
@@ -107,8 +107,9 @@ impl FetchedBinary {
         // the binary.
         let folder = cluster.keys_dir.join(PROGRAMS).join(format!(".new-{}", std::process::id()));
         DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(|error| {
-            let message = format!("cannot make {}: {error}; nothing was changed", folder.display());
-            Failure::new(Code::Internal, message, "make room where the keys are")
+            let message =
+                format!("cannot create {}: {error}; nothing was changed", folder.display());
+            Failure::new(Code::Internal, message, "free up disk space for the keys directory")
         })?;
         let folder = DownloadDir(folder);
         // Try the nodes on this machine first, so that the first download has this machine's

@@ -35,21 +35,21 @@ pub(crate) fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Fai
         if !is_same || !state.nodes.iter().any(is_pending) {
             let name = &cluster.topology.cluster;
             let message = format!(
-                "cluster {name} exists, and a backup is restored into a new one; nothing was \
-                 changed"
+                "cluster {name} exists, but a backup can only be restored into a new cluster; \
+                 nothing was changed"
             );
             // Suggest `destroy` only if the inventory describes the existing cluster. An operator
             // may have copied the inventory to practise a restore elsewhere, and kept the cluster's
             // name. That operator must not be advised to destroy the original cluster.
             let hint = match check_destroy_target(cluster, "") {
                 Ok(_) => ctl_hint!(
-                    "use an inventory with another paxos_cluster, or end this cluster with all its \
-                     data first: {}",
+                    "use an inventory with another paxos_cluster, or destroy this cluster and all \
+                     its data first: {}",
                     "destroy --confirm {name}"
                 ),
                 Err(_) => format!(
-                    "this inventory does not describe the cluster {name} that exists; give it \
-                     another paxos_cluster to restore beside that one"
+                    "this inventory does not describe the existing cluster {name}; give it \
+                     another paxos_cluster to restore into a second cluster"
                 ),
             };
             return Err(Failure::new(Code::BadSettings, message, hint));
@@ -106,8 +106,7 @@ pub(super) fn send_backup(
     let Some(backup) = state.backup.as_ref().filter(|_| node.learner) else { return Ok(()) };
     let read_error = |error: io::Error| {
         let file = backup.file.display();
-        let message =
-            format!("cannot read the backup {file} that the cluster begins with: {error}");
+        let message = format!("cannot read the backup {file} that is being restored: {error}");
         Failure::new(Code::Internal, message, ctl_hint!("put it back, then continue: {}", "resume"))
     };
     let mut file = File::open(&backup.file).map_err(read_error)?;

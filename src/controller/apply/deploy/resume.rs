@@ -50,8 +50,9 @@ pub(crate) fn remaining(cluster: &Cluster, run: &Run) -> Result<Remaining, Failu
         Operation::Rollback { program, binary } => {
             let previous = previous(cluster)?.name();
             if program != previous {
-                let message = format!("run {} was to go back, and not to {previous}", run.id);
-                let hint = ctl_hint!("the cluster was upgraded since; look at {}", "audit");
+                let message =
+                    format!("run {} was a rollback to a version other than {previous}", run.id);
+                let hint = ctl_hint!("the cluster has been upgraded since then; see {}", "audit");
                 return Err(Failure::new(Code::BadSettings, message, hint));
             }
             Operation::Rollback { program, binary }
@@ -80,7 +81,7 @@ pub fn how_to_go_on(verb: &str, run: &str, inventory: &Path) -> String {
 }
 
 fn unreadable(what: &str, error: &std::io::Error) -> Failure {
-    let hint = "mend the permissions of the keys' directory";
+    let hint = "fix the permissions of the keys directory";
     Failure::new(Code::Internal, format!("cannot read {what}: {error}"), hint)
 }
 
@@ -184,7 +185,7 @@ fn default_run(cluster: &Cluster, runs: Vec<Run>) -> Result<Option<Run>, Failure
     match last_resumable(runs).filter(|run| !run.is_done()) {
         Some(run) if run.has_failed() && run.verb != RENEW && !is_own(&run) => {
             let message =
-                format!("there is nothing to resume: {} is another user's", describe(&run));
+                format!("there is nothing to resume: {} belongs to another user", describe(&run));
             let next = how_to_go_on(&run.verb, &run.id, &cluster.file);
             Err(Failure::new(Code::NotFound, message, format!("to retry that command, {next}")))
         }
@@ -208,7 +209,7 @@ pub(crate) fn other_unfinished(cluster: &Cluster, resumed: &Run) -> Vec<String> 
 /// Returns the named run, or the default run if `names` is empty. Fails if the run is complete.
 pub(crate) fn run_to_resume(cluster: &Cluster, names: &[String]) -> Result<Run, Failure> {
     let missing = |message: String| {
-        Failure::new(Code::NotFound, message, ctl_hint!("{} lists the runs that are kept", "audit"))
+        Failure::new(Code::NotFound, message, ctl_hint!("{} lists the recorded runs", "audit"))
     };
     let runs = journal::runs(&cluster.keys_dir);
     let runs = runs.map_err(|error| unreadable("the journals", &error))?;
@@ -221,12 +222,12 @@ pub(crate) fn run_to_resume(cluster: &Cluster, names: &[String]) -> Result<Run, 
             .find(|run| run.id == *name)
             .ok_or_else(|| missing(format!("there is no run {name}")))?,
         [_, extra, ..] => {
-            let message = format!("\"{extra}\" is one word too many");
-            return Err(Failure::usage(message, "name one run, or none for the last"));
+            let message = format!("unexpected argument \"{extra}\"");
+            return Err(Failure::usage(message, "specify one run, or omit it to use the last run"));
         }
     };
     if run.is_done() {
-        return Err(missing(format!("run {} came to its end; nothing is left of it", run.id)));
+        return Err(missing(format!("run {} has finished; there is nothing to resume", run.id)));
     }
     Ok(run)
 }

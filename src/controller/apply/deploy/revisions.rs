@@ -39,15 +39,15 @@ pub(crate) fn next_revision(
     } else {
         format!("is not above the stored revision, {stored}")
     };
-    let hint = "give --revision with a number above every revision that the cluster gave out";
+    let hint = "set --revision higher than any revision that the cluster has issued";
     Err(match given {
         Some(_) => Failure::usage(format!("revision {next} {why}; nothing was changed"), hint),
         None => {
             let message = format!(
-                "by the clock of this machine revisions would continue at {next}, which {why}; \
+                "based on this machine's clock, revisions would continue at {next}, which {why}; \
                  nothing was changed"
             );
-            Failure::new(Code::BadSettings, message, format!("set the clock, or {hint}"))
+            Failure::new(Code::BadSettings, message, format!("correct the clock, or {hint}"))
         }
     })
 }

@@ -73,7 +73,7 @@ pub(crate) fn stop(cluster: &Cluster, sidecars: &[Sidecar]) -> Result<Vec<Option
 
 /// Starts the sidecars one at a time, and returns the names of those that it started. A running
 /// sidecar is skipped unless `restarts` is set. After a failure, the remaining ones are left alone.
-#[expect(clippy::disallowed_methods, reason = "no sidecar knows which clients will come back")]
+#[expect(clippy::disallowed_methods, reason = "a sidecar cannot know who will reconnect")]
 pub(crate) fn start(
     cluster: &Cluster,
     sidecars: &[Sidecar],

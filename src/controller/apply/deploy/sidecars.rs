@@ -33,7 +33,7 @@ const LOGIN_WAIT_MAX: Duration = Duration::from_secs(20);
 const LOGIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Deployer<'_> {
-    #[expect(clippy::disallowed_methods, reason = "no sidecar knows which clients will come back")]
+    #[expect(clippy::disallowed_methods, reason = "a sidecar cannot know who will reconnect")]
     pub(super) fn deploy_sidecars(
         &mut self,
         steps: &[Step],
@@ -48,7 +48,7 @@ impl Deployer<'_> {
             steps.chunk_by(|one, next| one.nodes == next.nodes && is_urgent(one) == is_urgent(next))
         {
             if !self.failed.is_empty() && !is_urgent(&steps[0]) {
-                let message = format!("not done, because a node failed: {}", steps[0]);
+                let message = format!("skipped because a node failed: {}", steps[0]);
                 self.faults.push(Failure::new(Code::Internal, message, "then deploy again"));
                 continue;
             }

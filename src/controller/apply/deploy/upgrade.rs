@@ -46,8 +46,12 @@ impl ProgramChange {
     /// Validates an upgrade to `binary`, which must support the current cluster version.
     pub(crate) fn upgrade(cluster: &Cluster, binary: &Path) -> Result<Self, Failure> {
         let binary = std::fs::canonicalize(binary).map_err(|error| {
-            let message = format!("cannot find the program {}: {error}", binary.display());
-            Failure::new(Code::NotFound, message, "give the path of a paxos program: --binary FILE")
+            let message = format!("cannot find the binary {}: {error}", binary.display());
+            Failure::new(
+                Code::NotFound,
+                message,
+                "specify the path of a paxos binary: --binary FILE",
+            )
         })?;
         let program = Program::of(&binary)?;
         must_support_version(cluster, &program)?;
@@ -132,8 +136,8 @@ pub(super) fn previous(cluster: &Cluster) -> Result<Program, Failure> {
     let previous = if state.is_back { state.program } else { state.previous };
     let previous = previous.ok_or_else(|| {
         let name = &cluster.topology.cluster;
-        let message = format!("nothing is known of a program that cluster {name} ran before");
-        let hint = ctl_hint!("name the program instead: {}", "upgrade --binary FILE");
+        let message = format!("no previous binary is recorded for cluster {name}");
+        let hint = ctl_hint!("specify the binary instead: {}", "upgrade --binary FILE");
         Failure::new(Code::NotFound, message, hint)
     })?;
     previous.verify_copy(&cluster.keys_dir)?;
@@ -150,8 +154,10 @@ fn must_fit_hosts(cluster: &Cluster, binary: &Path) -> Result<(), Failure> {
         let program = release::for_architecture(binary, Some(&architecture));
         if let Some(why) = release::incompatibility(&program, &architecture) {
             let message = format!("{}: {} {why}; nothing was changed", node.name, binary.display());
-            let hint =
-                format!("put {} of its release beside it", release::file_name(&architecture));
+            let hint = format!(
+                "put {} from that release in the same directory",
+                release::file_name(&architecture)
+            );
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
     }
@@ -161,8 +167,8 @@ fn must_fit_hosts(cluster: &Cluster, binary: &Path) -> Result<(), Failure> {
 /// Checks that the binary supports the current cluster version.
 fn must_support_version(cluster: &Cluster, program: &Program) -> Result<(), Failure> {
     if let Some(node) = cluster.topology.nodes.iter().find(|node| node.binary.is_some()) {
-        let message = format!("the inventory sets the program of {} with paxos_binary", node.name);
-        let hint = "change paxos_binary and deploy, or take it out of the inventory";
+        let message = format!("the inventory sets the binary of {} with paxos_binary", node.name);
+        let hint = "change paxos_binary and deploy, or remove it from the inventory";
         return Err(Failure::new(Code::BadSettings, message, hint));
     }
     let version = reported_or_stored_version(cluster)?;
@@ -171,17 +177,17 @@ fn must_support_version(cluster: &Cluster, program: &Program) -> Result<(), Fail
         return Ok(());
     }
     let message = format!(
-        "{} runs clusters of version {oldest} to {newest}, and cluster {} is at version {version}",
+        "{} supports cluster versions {oldest} to {newest}, but cluster {} is at version {version}",
         program.name(),
         cluster.topology.cluster
     );
     let hint = if version > newest {
         format!(
-            "a cluster version never falls, so a rollback is no longer possible: run a program \
-             that knows version {version}"
+            "the cluster version cannot be lowered, so a rollback is no longer possible: use a \
+             binary that supports version {version}"
         )
     } else {
-        "upgrade to a program in between first".to_owned()
+        "upgrade to an intermediate release first".to_owned()
     };
     Err(Failure::new(Code::BadSettings, message, hint))
 }
@@ -195,6 +201,7 @@ fn must_support_outbound(
 ) -> Result<(), Failure> {
     let Some(why) = lacks_call_backs(cluster, binary) else { return Ok(()) };
     let message = format!("{} {why}; nothing was changed", program.name());
-    let hint = "first let all nodes dial each other, and take paxos_dials_out out of the inventory";
+    let hint =
+        "first let all nodes connect to each other, and remove paxos_dials_out from the inventory";
     Err(Failure::new(Code::BadSettings, message, hint))
 }

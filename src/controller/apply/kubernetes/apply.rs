@@ -3,6 +3,7 @@
 //! Secrets are written with server-side apply, because client-side apply copies the object,
 //! including its private keys, into an annotation.
 
+use crate::advice::rounded;
 use crate::controller::host::pod::{KUBECTL, PROGRAM, Pod};
 use crate::controller::host::reach::child::{Tethered, deaf};
 use crate::controller::host::reach::pipe::{StderrCollector, TimedReader};
@@ -61,7 +62,7 @@ pub(crate) fn why_not_running(pod: &Pod) -> Option<String> {
 }
 
 fn parsed(text: &[u8]) -> Result<Value, String> {
-    serde_json::from_slice(text).map_err(|_| format!("{KUBECTL} printed no JSON"))
+    serde_json::from_slice(text).map_err(|_| format!("{KUBECTL} did not print valid JSON"))
 }
 
 /// Moves the Secret's files from `stringData` to `data`, so that they can be deleted later.
@@ -126,7 +127,7 @@ fn run_piped(command: &mut Command, input: Vec<u8>, limit: Duration) -> Result<V
     let pipes = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     let mut child = Tethered::new(child);
     let (Some(mut stdin), Some(stdout), Some(stderr)) = pipes else {
-        return Err("it has no pipes".to_owned());
+        return Err("cannot open pipes to the process".to_owned());
     };
     let (mut output, stderr_tail) = (TimedReader::new(stdout), StderrCollector::new(stderr));
     // Write from a thread, so that a child that does not read cannot block us. The write returns
@@ -136,14 +137,14 @@ fn run_piped(command: &mut Command, input: Vec<u8>, limit: Duration) -> Result<V
     });
     let read = output.read_tail(OBJECT_BYTES_MAX, Instant::now() + limit);
     if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut) {
-        return Err(format!("{KUBECTL} did not end within {limit:?}"));
+        return Err(format!("{KUBECTL} timed out after {}", rounded(limit)));
     }
     child.must_have_succeeded().map_err(|ended| {
         stderr_tail.finish();
         let text = stderr_tail.text();
         if text.is_empty() { format!("{KUBECTL} {ended}") } else { text }
     })?;
-    read.map(Vec::from).map_err(|error| format!("its output cannot be read: {error}"))
+    read.map(Vec::from).map_err(|error| format!("cannot read its output: {error}"))
 }
 
 #[cfg(test)]
@@ -173,6 +174,6 @@ mod tests {
         assert_eq!(run("echo no such host >&2; exit 1", long), Err("no such host".to_owned()));
         assert!(run("exit 3", long).unwrap_err().contains("exit status: 3"));
         let late = run("exec sleep 600", Duration::from_millis(50));
-        assert!(late.unwrap_err().contains("did not end within 50ms"));
+        assert!(late.unwrap_err().contains("timed out after 50ms"));
     }
 }

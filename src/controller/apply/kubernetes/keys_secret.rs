@@ -100,7 +100,7 @@ impl KeysSecret {
         };
         let pod = cluster.topology.nodes.first().and_then(|node| node.connection.pod());
         let Some(pod) = pod.filter(|_| is_pod_name(wanted)).cloned() else {
-            let message = format!("the keys cannot be kept in a Secret named {wanted:?}");
+            let message = format!("cannot store the keys in a Secret named {wanted:?}");
             let hint = "use an inventory of pods, and a name such as paxos-keys";
             return Err(Failure::usage(message, hint));
         };
@@ -118,10 +118,10 @@ impl KeysSecret {
         let (name, directory) = (origin.name.clone(), self.directory.display());
         let mismatch = || {
             let message = format!(
-                "{directory} holds other keys than Secret {name}, perhaps of another cluster; \
-                 nothing was changed"
+                "the keys in {directory} differ from those in Secret {name}, and may belong to \
+                 another cluster; nothing was changed"
             );
-            Failure::new(Code::BadSettings, message, "name an empty directory with --keys-dir")
+            Failure::new(Code::BadSettings, message, "specify an empty directory with --keys-dir")
         };
         if saved.as_ref().is_some_and(|it| (&it.name, &it.namespace) != (&name, &origin.namespace))
         {
@@ -129,10 +129,10 @@ impl KeysSecret {
         }
         let stored = get(&name, &self.pod).map_err(|why| self.access_error("read", &name, &why))?;
         let Some(stored) = stored else {
-            let message = format!("{directory} is a copy of Secret {name}, which is gone");
+            let message = format!("{directory} is a copy of Secret {name}, which no longer exists");
             let hint = ctl_hint!(
-                "check the context: kubectl config current-context; if the pods run there, make \
-                 the Secret again: {}; if the cluster has ended, move the copy away",
+                "check the context: kubectl config current-context; if the pods run there, \
+                 recreate the Secret: {}; if the cluster was destroyed, move the copy away",
                 "status --keys-secret {name}"
             );
             // If the Secret existed before, recreate it only if the pods are running. If they are
@@ -173,9 +173,8 @@ impl KeysSecret {
         }
         let (name, text) = (origin.name.clone(), json!(files).to_string());
         if text.len() > SECRET_BYTES_MAX {
-            let message = format!("the keys have {} bytes, more than a Secret holds", text.len());
-            let hint =
-                format!("remove what is not the cluster's from {}", self.directory.display());
+            let message = format!("the keys are too large for a Secret ({} bytes)", text.len());
+            let hint = format!("remove unrelated files from {}", self.directory.display());
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
         let mut object = json!({
@@ -198,7 +197,7 @@ impl KeysSecret {
     fn access_error(&self, verb: &str, name: &str, why: &str) -> Failure {
         let message = format!("cannot {verb} the keys in Secret {name}: {why}");
         let check = self.pod.command(&format!("auth can-i patch secret/{name}"));
-        let hint = format!("if another paxos-ctl changed it, run this again; else see: {check}");
+        let hint = format!("if another paxos-ctl changed it, retry; otherwise check: {check}");
         Failure::new(Code::Internal, message, hint)
     }
 }
@@ -303,7 +302,7 @@ fn replace(directory: &Path, old: &Files, new: &Files) -> Result<(), Failure> {
 }
 
 fn bad_file(path: &Path, error: &io::Error) -> Failure {
-    let message = format!("cannot keep {} in a Secret: {error}", path.display());
+    let message = format!("cannot store {} in a Secret: {error}", path.display());
     Failure::new(Code::BadSettings, message, "check its permissions, or move it elsewhere")
 }
 

@@ -85,7 +85,7 @@ pub fn yaml(objects: &[Value]) -> Result<String, String> {
 }
 
 fn parsed(text: &str) -> Value {
-    serde_saphyr::from_str(text).expect("the base is part of the program and was tested")
+    serde_saphyr::from_str(text).expect("the built-in base manifest is valid YAML")
 }
 
 /// Recursively replaces the template's values with the workload's values.

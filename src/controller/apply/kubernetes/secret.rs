@@ -28,13 +28,13 @@ pub fn secret_for(
     name: &str,
 ) -> Result<Value, Failure> {
     if application.contains(['@', '+']) {
-        let message = format!("a file of a Secret cannot be named {application:?}");
+        let message = format!("{application:?} is not a valid file name in a Secret");
         let hint = "issue a certificate to a name without \"@\" and \"+\", and use that";
         return Err(Failure::usage(message, hint));
     }
     if !keys.has_person(application)? {
         let message =
-            format!("no certificate of {application:?} lies in {}", keys.directory().display());
+            format!("no certificate for {application:?} found in {}", keys.directory().display());
         let hint = ctl_hint!("issue one: {}", "keys issue {application} --role write --valid 90d");
         return Err(Failure::new(Code::NotFound, message, hint));
     }
@@ -96,9 +96,8 @@ impl ApplicationSecret {
                 None => (name.clone(), String::new()),
             };
             let message = format!("cannot change Secret {path}: {why}");
-            let hint = format!(
-                "see whether you may change it: kubectl auth can-i patch secret/{name}{option}"
-            );
+            let hint =
+                format!("check your permissions: kubectl auth can-i patch secret/{name}{option}");
             Failure::new(Code::Internal, message, hint)
         })
     }
@@ -111,13 +110,13 @@ impl FromStr for ApplicationSecret {
     fn from_str(text: &str) -> Result<ApplicationSecret, String> {
         let (application, location) = text
             .split_once('=')
-            .ok_or("write APPLICATION=SECRET, or APPLICATION=NAMESPACE/SECRET")?;
+            .ok_or("expected APPLICATION=SECRET or APPLICATION=NAMESPACE/SECRET")?;
         let (namespace, name) = match location.split_once('/') {
             Some((namespace, name)) => (Some(namespace.to_owned()), name.to_owned()),
             None => (None, location.to_owned()),
         };
         if !is_pod_name(&name) || !namespace.as_deref().is_none_or(is_label) {
-            return Err(format!("no Secret of Kubernetes can be named {location:?}"));
+            return Err(format!("invalid Kubernetes Secret name {location:?}"));
         }
         Ok(ApplicationSecret { application: application.to_owned(), namespace, name })
     }

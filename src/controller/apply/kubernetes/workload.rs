@@ -17,7 +17,7 @@ const NAME_CHARS_MAX: usize = 52;
 
 /// Why one StatefulSet cannot run the nodes of an inventory.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[expect(missing_docs, reason = "the text of each error says what its fields are")]
+#[expect(missing_docs, reason = "each error message explains its fields")]
 pub enum Misfit {
     /// A host that is not a pod.
     #[error("host {0} is not a pod; set ansible_connection: kubernetes.core.kubectl")]
@@ -35,8 +35,9 @@ pub enum Misfit {
     },
     /// A name that a StatefulSet cannot have.
     #[error(
-        "\"{0}\" cannot name a StatefulSet and its Service; begin the hosts' names with a letter, \
-         and use at most {NAME_CHARS_MAX} lower-case letters, digits and \"-\" before their numbers"
+        "\"{0}\" is not a valid name for a StatefulSet and its Service; host names must start \
+         with a letter, and have at most {NAME_CHARS_MAX} lower-case letters, digits and \"-\" \
+         before the number"
     )]
     Name(String),
     /// An inventory variable differs from the value that the StatefulSet requires.
@@ -142,7 +143,7 @@ fn http_address(node: &NodeSpec) -> Result<SocketAddr, Misfit> {
         variable: "paxos_http",
         host: node.name.clone(),
         found: http_text(node).to_owned(),
-        wanted: "0.0.0.0:PORT for the probes, with another port than paxos_port".to_owned(),
+        wanted: "0.0.0.0:PORT for the probes, with a port other than paxos_port".to_owned(),
     })
 }
 

@@ -126,8 +126,8 @@ impl<'a> NodeManager<'a> {
     /// Returns the node that leads now.
     pub(crate) fn find_leader(&self) -> Result<&'a NodeSpec, Failure> {
         let leader = leader(&self.query_all()).ok_or_else(|| {
-            let hint = ctl_hint!("see {}, or name the node", "status");
-            Failure::new(Code::NoQuorum, "no node knows a leader", hint)
+            let hint = ctl_hint!("see {}, or specify the node", "status");
+            Failure::new(Code::NoQuorum, "no node reports a leader", hint)
         })?;
         self.cluster.known_node(&leader)
     }
@@ -155,8 +155,9 @@ impl<'a> NodeManager<'a> {
     pub(crate) fn reload_settings(&self, node: &NodeSpec) -> Result<(), Failure> {
         self.client.run_command(node, "paxos config reload", QUERY_TIMEOUT).map_err(|why| {
             let message = format!("{} did not confirm its new settings: {why}", node.name);
-            let hint = paxos_hint!("it loads them if it can; see \"{}\" there", "config show")
-                + &ctl_hint!(", or restart it: {}", "restart" + node.name);
+            let hint =
+                paxos_hint!("it may still load them; run \"{}\" on that node", "config show")
+                    + &ctl_hint!(", or restart it: {}", "restart" + node.name);
             Failure::new(Code::UnknownOutcome, message, hint)
         })
     }
@@ -185,12 +186,12 @@ impl<'a> NodeManager<'a> {
         })?;
         let Err((applied, _)) = caught_up else { return Ok(()) };
         let message = format!(
-            "{} takes part again, but does not catch up with slot {}{}",
+            "{} has rejoined, but has not caught up with slot {}{}",
             node.name,
             target.unwrap_or(0),
             applied.map_or_else(String::new, |slot| format!(": it is at slot {slot}"))
         );
-        let hint = ctl_hint!("wait until {} shows that it caught up, and do this again", "status");
+        let hint = ctl_hint!("wait until {} shows that it has caught up, then retry", "status");
         Err(Failure::new(Code::Busy, message, hint))
     }
 
@@ -307,9 +308,11 @@ impl<'a> NodeManager<'a> {
             progress = now;
         }
         let Some((node, response)) = last else { return Ok(()) };
-        let why = response.and_then(Result::err).unwrap_or_else(|| "no reason is known".to_owned());
-        let message =
-            format!("{} runs but did not answer within {STARTUP_TIMEOUT:?}: {why}", node.name);
+        let why = response.and_then(Result::err).unwrap_or_else(|| "unknown reason".to_owned());
+        let message = format!(
+            "{} is running but did not respond within {STARTUP_TIMEOUT:?}: {why}",
+            node.name
+        );
         let hint = format!("see its log: {}", log_location(node));
         Err(Failure::new(Code::Internal, message, hint))
     }
@@ -327,19 +330,19 @@ impl<'a> NodeManager<'a> {
         let tail = self.cluster.host.log_tail(&paths, LOG_TAIL_LINES).unwrap_or_default();
         let (name, log) = (&node.name, log_location(node));
         if let Some(own) = Failure::from_text(&tail.join("\n")).map(Failure::received) {
-            let message = format!("{name} ended right after its start: {}", own.message);
+            let message = format!("{name} exited during startup: {}", own.message);
             return Failure::new(own.code, message, format!("{} (log: {})", own.hint, log));
         }
         let output = if tail.is_empty() {
             "it printed nothing".to_owned()
         } else {
-            format!("its last words were:\n  {}", tail.join("\n  "))
+            format!("its last output was:\n  {}", tail.join("\n  "))
         };
-        let message = format!("{name} ended right after its start; {output}");
+        let message = format!("{name} exited during startup; {output}");
         let hint = match &paths.layout {
             // Before a node has opened its log file, its messages go to systemd alone.
             Layout::System { cluster } if tail.is_empty() => format!(
-                "where systemd runs its host, see there: journalctl -u {}",
+                "if its host uses systemd, run this on the host: journalctl -u {}",
                 unit::name(cluster)
             ),
             _ => format!("correct the cause and deploy again; its log is {log}"),
@@ -364,7 +367,7 @@ impl<'a> NodeManager<'a> {
         });
         let why = why.collect::<Vec<_>>().join("\n  ");
         let message =
-            format!("the nodes run, but have no leader after {LEADER_TIMEOUT:?}:\n  {why}");
+            format!("the nodes are running, but have no leader after {LEADER_TIMEOUT:?}:\n  {why}");
         let responds = |node: &NodeSpec| responses.get(&node.name).is_some_and(Result::is_ok);
         let hint = if self.cluster.topology.nodes.iter().all(responds) {
             ctl_hint!("test the links between them ({}), or see their logs ({})", "check", "logs")

@@ -34,18 +34,19 @@ impl NodeManager<'_> {
         // see.
         let (Some(pid), None) = (found.running, &found.other_user) else { return Ok(()) };
         let missing = files.iter().zip(&found.files).find(|(_, bytes)| bytes.is_none());
-        let deploy = ctl_hint!("correct it, or have it written anew: {}", "deploy");
+        let deploy = ctl_hint!("fix it manually, or reinstall it: {}", "deploy");
         let (why, hint) = if !found.log && !found.genesis {
-            let hint = ctl_hint!("have it begin anew: {}", "deploy --replace" + node.name);
+            let hint =
+                ctl_hint!("let it rejoin with an empty log: {}", "deploy --replace" + node.name);
             ("its log was deleted".to_owned(), hint)
         } else if found.node_key.is_none() {
             ("its private key is missing".to_owned(), deploy)
         } else if let Some((name, _)) = missing {
             (format!("{} is missing", paths.path(name).display()), deploy)
         } else if node.connection == Connection::Local && !paths.executable().exists() {
-            ("its program is missing".to_owned(), deploy)
+            ("its binary is missing".to_owned(), deploy)
         } else if let Some(why) = self.disk_problem(&paths, pid) {
-            (why, "make room on its disk, or make it writable".into())
+            (why, "free up space on its disk, or make it writable".into())
         } else if with_settings && let Some(why) = self.settings_problem(node, &found) {
             (why, deploy)
         } else {
@@ -106,6 +107,6 @@ impl NodeManager<'_> {
         };
         let moved = ["data_dir", "keys_dir"].into_iter().find(|key| changed(key));
         let key = is_same.into_iter().find(|(_, same)| !same).map(|(key, _)| key).or(moved)?;
-        Some(format!("{key} in {} is not what the inventory says", path.display()))
+        Some(format!("{key} in {} does not match the inventory", path.display()))
     }
 }

@@ -63,6 +63,6 @@ pub(crate) fn stop_node(cluster: &Cluster, paths: &NodePaths) -> Result<(), Fail
 
 /// Returns the failure for a node that did not stop.
 fn still_running(node: &str, pid: u32) -> Failure {
-    let message = format!("{node} (pid {pid}) was asked to stop and still runs");
-    Failure::new(Code::Internal, message, ctl_hint!("see its log, or end it: {}", "kill {node}"))
+    let message = format!("{node} (pid {pid}) was asked to stop but is still running");
+    Failure::new(Code::Internal, message, ctl_hint!("see its log, or kill it: {}", "kill {node}"))
 }

@@ -161,7 +161,7 @@ impl<'a> Recovery<'a> {
             stored.filter(|s| s.version < COORDINATION_VERSION)
         {
             let message =
-                format!("at cluster version {version} revisions cannot jump; no log was changed");
+                format!("cluster version {version} cannot skip revisions; no log was changed");
             let hint = "recover without --revision";
             return self.revision.map_or(Ok(None), |_| Err(Failure::usage(message, hint)));
         }
@@ -191,7 +191,7 @@ impl<'a> Recovery<'a> {
             || stored.is_some_and(|s| s.version < SNAPSHOTS_VERSION)
         {
             let message = format!(
-                "{} would have to become a new voter, and its program or the cluster version is \
+                "{} would have to become a new voter, but its binary or the cluster version is \
                  too old for that; no log was changed",
                 node.name
             );

@@ -169,11 +169,11 @@ impl Survivors<'_> {
         let best = with_store(&self.state, &self.extents).max_by_key(|(_, extent)| extent.chosen);
         let stopped = best.map(|(name, _)| name).filter(|name| !self.running.contains(name));
         let start = stopped.map(|name| {
-            ctl_hint!("start {name}, also if it then finds no leader:\n  {}\n", "start {name}")
+            ctl_hint!("start {name}, even if it then finds no leader:\n  {}\n", "start {name}")
         });
         format!(
-            "{}if a lost node may come back, wait for it; otherwise replace hosts that are gone in \
-             the inventory (destroy then names them, and asks for a second confirmation), and {}",
+            "{}if a lost node may come back, wait for it; otherwise replace the lost hosts in the \
+             inventory (destroy then lists them, and asks for a second confirmation), and {}",
             start.unwrap_or_default(),
             from_backup_hint(&self.state.cluster, best.is_some())
         )
@@ -196,17 +196,17 @@ impl<'a> Recovery<'a> {
         let stopped = seen.held.keys().filter(|name| !seen.running.contains(name));
         let stopped: Vec<&str> = stopped.map(String::as_str).collect();
         if !stopped.is_empty() {
-            let message = "the remaining nodes are a quorum and have the data; no recovery is \
-                           needed once they all run";
+            let message = "the remaining nodes form a quorum and have the data; no recovery is \
+                needed once they are all running";
             return refuse(message, ctl_hint!("start them: {}", "start" + stopped.join(" ")));
         }
         if !NodeManager::of(self.cluster)?.serves_soon() {
-            let message = "the remaining nodes are a quorum and have the data, but they do not \
-                           serve; a recovery would not help them reach each other";
+            let message = "the remaining nodes form a quorum and have the data, but are not \
+                serving requests; a recovery would not help them reach each other";
             return refuse(message, ctl_hint!("see why: {}", "status"));
         }
         let hint = ctl_hint!("to replace or remove the lost nodes, see {}", "status");
-        refuse("the remaining nodes are a quorum and serve; no recovery is needed", hint)
+        refuse("the remaining nodes have a working quorum; no recovery is needed", hint)
     }
 
     /// Inspects the nodes that are not lost.
@@ -217,7 +217,7 @@ impl<'a> Recovery<'a> {
             members.contains(name) || state.node(name).is_some() || state.lost(name).is_some()
         };
         if let Some(name) = self.lost.iter().find(|name| !is_known(name)) {
-            let message = format!("{name} is no node of cluster {}", cluster.topology.cluster);
+            let message = format!("{name} is not a node of cluster {}", cluster.topology.cluster);
             let hint = format!("its nodes are {}", members.join(", "));
             return Err(Failure::new(Code::NotFound, message, hint));
         }
@@ -266,8 +266,8 @@ impl<'a> Recovery<'a> {
         let mut survivors = Vec::new();
         for member in members.filter(|member| !self.lost.contains(&member.name)) {
             survivors.push(self.cluster.topology.node(&member.name).ok_or_else(|| {
-                let message = format!("{} is a member and not in the inventory", member.name);
-                let hint = "put it back into the inventory, so that its host can be looked at";
+                let message = format!("{} is a member but not in the inventory", member.name);
+                let hint = "put it back into the inventory, so that its host can be inspected";
                 Failure::new(Code::BadSettings, message, hint)
             })?);
         }
@@ -280,14 +280,14 @@ impl<'a> Recovery<'a> {
         let mut found = Vec::new();
         for (node, inspected) in survivors.iter().zip(inspected) {
             let inspected = inspected.map_err(|error| {
-                let hint = format!("{}; or name {} among the lost", error.hint, error.node);
+                let hint = format!("{}; or add {} to --lost", error.hint, error.node);
                 Failure { hint, ..Failure::from(error) }
             })?;
             if !inspected.log {
                 let name = &node.name;
                 let message = format!("{name} has no log to continue from");
                 let lost = [self.lost, std::slice::from_ref(&node.name)].concat().join(",");
-                let hint = ctl_hint!("name {name} among the lost: {}", "recover --lost {lost}");
+                let hint = ctl_hint!("declare {name} lost: {}", "recover --lost {lost}");
                 return Err(Failure::new(Code::BadSettings, message, hint));
             }
             found.push(inspected);
@@ -302,7 +302,7 @@ impl<'a> Recovery<'a> {
         for name in self.lost.iter().filter(|name| self.state.lost(name).is_none()) {
             named.push(self.cluster.topology.node(name).ok_or_else(|| {
                 let message = format!(
-                    "{name} is not in the inventory, so it was not checked whether it is lost"
+                    "cannot check whether {name} is lost, because it is not in the inventory"
                 );
                 let hint = format!("put {name} back into the inventory until this is done");
                 Failure::new(Code::BadSettings, message, hint)
@@ -320,10 +320,10 @@ impl<'a> Recovery<'a> {
         let mut inspected = named.iter().zip(found);
         let there = inspected.find(|(_, found)| found.as_ref().is_ok_and(is_there));
         let Some((node, _)) = there else { return Ok(()) };
-        let message = format!("{} is not lost: its host answers and has its log", node.name);
+        let message = format!("{} is not lost: its host is reachable and has its log", node.name);
         let remove = format!("stop it and remove {} on its host first", node.data_dir.display());
         let start = ctl_hint!("leave it out of --lost and start it: {}", "start");
-        let hint = format!("{start}; if its log is to be given up, {remove}");
+        let hint = format!("{start}; to discard its log instead, {remove}");
         Err(Failure::new(Code::BadSettings, message, hint))
     }
 }

@@ -140,7 +140,7 @@ pub(crate) fn recover(
     let from = cluster.known_node(from)?;
     if lost.contains(&from.name) {
         let message = format!("{} is in --lost, so the cluster cannot continue from it", from.name);
-        return Err(Failure::usage(message, "name a survivor: --from NODE"));
+        return Err(Failure::usage(message, "specify a survivor: --from NODE"));
     }
     let manager = KeyManager::of(cluster);
     let mut issuer = manager.bundle_issuer()?;
@@ -349,7 +349,7 @@ fn begun(
     let names = open.lost.join(",");
     let (from, at) = (&open.from, &open.at);
     let message =
-        format!("a recovery from {from} without {names} was begun at {at} and is not done");
+        format!("a recovery from {from} without {names} started at {at} and is unfinished");
     let lost = if names.is_empty() { String::new() } else { format!(" --lost {names}") };
     let hint = ctl_hint!(
         "continue it: {}; if {from} is lost as well, add it to --lost",
@@ -441,7 +441,7 @@ mod tests {
         assert_eq!(is_continued("n2", &["n1", "n3"]).ok(), Some((Some(false), true)));
         // Switching to n2 is refused while n1 still exists.
         let refused = is_continued("n2", &["n3"]).unwrap_err();
-        assert!(refused.message.contains("from n1 without n3 was begun at then"), "{refused:?}");
+        assert!(refused.message.contains("from n1 without n3 started at then"), "{refused:?}");
         assert!(refused.hint.contains("--from n1 --lost n3 --confirm c"), "{refused:?}");
         let mut settled = open();
         settled.recoveries[0].done = true;

@@ -156,29 +156,26 @@ fn source_log<'a>(
     for (name, remains) in survivors {
         if remains.configuration > known {
             return Err(format!(
-                "the log of {name} knows configuration {}, and state.yaml here none after {known}: \
-                 it is an old copy",
+                "the log of {name} has configuration {}, but the local state.yaml has none after \
+                 {known}, so state.yaml is an old copy",
                 remains.configuration
             ));
         }
         match &remains.cluster_id {
             Some(found) if *found != state.cluster_id => {
-                return Err(format!("the log of {name} is of another cluster, {found}"));
+                return Err(format!("the log of {name} belongs to another cluster, {found}"));
             }
             _ => {}
         }
     }
     if !votes(state, from, base) && grants.acceptor.is_none() {
-        return Err(format!(
-            "{from} does not vote, or its log lost the right to; choose an \
-                            acceptor with --from"
-        ));
+        return Err(format!("{from} does not vote, or is fenced; choose an acceptor with --from"));
     }
     for (name, remains) in survivors {
         if remains.chosen > base.chosen {
             return Err(format!(
-                "{name} knows slot {} to be chosen and {from} only slot {}: continuing from \
-                 {from} would undo what {name} has applied; use --from {}",
+                "{name} has committed up to slot {}, but {from} only up to slot {}: continuing \
+                 from {from} would undo what {name} has applied; use --from {}",
                 remains.chosen,
                 base.chosen,
                 by_progress(state, survivors).first().map_or(name.as_str(), String::as_str)
@@ -188,15 +185,15 @@ fn source_log<'a>(
             && let Some(slot) = remains.left_out.iter().find(|slot| **slot > base.chosen)
         {
             return Err(format!(
-                "{name} holds more votes than can be copied to {from}, among them that of slot \
-                 {slot}; use --from {name}"
+                "{name} holds more votes than can be copied to {from}, including the vote for \
+                 slot {slot}; use --from {name}"
             ));
         }
         if let Some(slot) = unreported_chosen_slot(remains, base)? {
             return Err(ctl_hint!(
-                "{name} knows what was chosen in slot {slot}, which {from} does not, and its \
-                 program is too old to tell: start it with the program of this paxos-ctl first \
-                 ({}), then recover again",
+                "{name} knows what was chosen in slot {slot} and {from} does not, but the binary \
+                 of {name} is too old to report it: start it with the binary that matches this \
+                 paxos-ctl ({}), then recover again",
                 "deploy"
             ));
         }
@@ -226,7 +223,8 @@ fn best_votes(
 ) -> Result<BTreeMap<Slot, Vote<Bytes>>, String> {
     let mut best: BTreeMap<Slot, Vote<Bytes>> = BTreeMap::new();
     for (name, remains) in survivors {
-        let votes = votes_of(remains).map_err(|why| format!("the votes of {name}: {why}"))?;
+        let votes =
+            votes_of(remains).map_err(|why| format!("cannot read the votes of {name}: {why}"))?;
         for vote in votes {
             if is_known_chosen(&vote) && planted!(LearnedNotCarried) {
                 continue;
@@ -355,7 +353,7 @@ mod tests {
         assert_eq!(recovery.configuration.acceptors().collect::<Vec<_>>(), [NodeId(1), NodeId(2)]);
         assert_eq!(recovery.configuration.quorums().phase1(), 2);
         let why = decide(&state(), &all, "n2", &lost(&["n3"])).unwrap_err();
-        assert!(why.contains("n1 knows slot 4 to be chosen and n2 only slot 3"), "{why}");
+        assert!(why.contains("n1 has committed up to slot 4, but n2 only up to slot 3"), "{why}");
     }
 
     #[test]
@@ -368,7 +366,7 @@ mod tests {
         let all = survivors(&[("n1", n1.clone()), ("n2", n2.clone())]);
         let decision = decide(&state(), &all, "n1", &lost(&["n3"])).unwrap();
         assert_eq!(decision.recovery.votes, [known(5, b"chosen"), known(7, b"far")]);
-        assert_eq!((decision.taken_over, decision.empty), (1, 0), "of the others it is known");
+        assert_eq!((decision.taken_over, decision.empty), (1, 0), "the other slots are known");
 
         // An older version reports which slots are chosen, but not their entries.
         let silent = |learned| Remains { learned, last: 8, ..remains(2, 3, &[vote(5, 1, b"x")]) };
@@ -384,7 +382,7 @@ mod tests {
         let fenced = Remains { fenced: true, ..remains(2, 9, &[]) };
         let ahead = Remains { chosen: 10, last: 10, ..fenced.clone() };
         let furthest = survivors(&[("n1", remains(1, 9, &[])), ("n2", ahead)]);
-        assert_eq!(ranking(&state(), &furthest), ["n1", "n2"], "it could not go on");
+        assert_eq!(ranking(&state(), &furthest), ["n1", "n2"], "it could not continue");
         let why = decide(&state(), &furthest, "n2", &lost(&["n3"])).unwrap_err();
         assert!(why.contains("n2 does not vote"), "{why}");
         let all = survivors(&[("n1", remains(1, 9, &[])), ("n2", fenced)]);
@@ -410,7 +408,7 @@ mod tests {
         let heavy = Remains { left_out: vec![9], last: 9, ..remains(2, 3, &[]) };
         let all = survivors(&[("n1", remains(1, 4, &[])), ("n2", heavy)]);
         let why = decide(&state(), &all, "n1", &lost(&["n3"])).unwrap_err();
-        assert!(why.contains("that of slot 9; use --from n2"), "{why}");
+        assert!(why.contains("the vote for slot 9; use --from n2"), "{why}");
         let known = survivors(&[("n1", remains(1, 9, &[])), ("n2", all["n2"].clone())]);
         assert!(decide(&state(), &known, "n1", &lost(&["n3"])).is_ok(), "it is chosen");
     }

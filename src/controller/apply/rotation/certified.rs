@@ -146,7 +146,7 @@ impl Certified {
     /// Appends the saved signing error, if any, to the message of `failure`.
     pub(crate) fn add_signing_error(&self, mut failure: Failure) -> Failure {
         if let Some(why) = &self.unsigned {
-            failure.message = format!("{}; besides, {}", failure.message, why.message);
+            failure.message = format!("{}; in addition, {}", failure.message, why.message);
         }
         failure
     }
@@ -158,14 +158,14 @@ impl Certified {
     /// again. The next stage of a CA rotation would lock that node out.
     pub(crate) fn must_be_complete(&self) -> Result<(), Failure> {
         self.fail_if_incomplete(
-            "the nodes were brought what there is, but not everything was signed",
+            "the available credentials were delivered, but not everything was signed",
         )
     }
 
     fn fail_if_incomplete(&self, otherwise: &str) -> Result<(), Failure> {
         if !self.unread.is_empty() {
             let unread = self.unread.iter().map(|error| (error.to_string(), error.hint.clone()));
-            let message = "not every node was certified anew";
+            let message = "not every node received a new certificate";
             return Err(unfinished(message, unread.collect(), resume_hint()));
         }
         let Some(why) = &self.unsigned else { return Ok(()) };

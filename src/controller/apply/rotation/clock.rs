@@ -36,12 +36,13 @@ impl KeyManager<'_> {
         let time = |time| humantime::format_rfc3339_seconds(UNIX_EPOCH.max(time));
         let now = SystemTime::now();
         let message = format!(
-            "the clock of this machine ({}) is {direction} the clocks of {nodes} ({}), so what it dates \
-             would be wrong there",
+            "the clock of this machine ({}) is {direction} the clocks of {nodes} ({}), so \
+             certificates issued here would have wrong validity dates on those hosts",
             time(now),
             time(shifted(now, ahead))
         );
-        let hint = ctl_hint!("set the clock that is wrong, and repeat this; compare: {}", "check");
+        let hint =
+            ctl_hint!("correct the wrong clock and retry; to compare the clocks: {}", "check");
         Err(Failure::new(Code::BadSettings, message, hint))
     }
 

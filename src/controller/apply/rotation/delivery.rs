@@ -212,7 +212,7 @@ mod tests {
         );
         assert_eq!(fixture.epochs(), [1, 2, 2]);
         let [first, second, _] = fixture.each(file(identity::BUNDLE));
-        assert_eq!(first, second, "it lies there for its start");
+        assert_eq!(first, second, "it is installed for the next start");
     }
 
     #[test]

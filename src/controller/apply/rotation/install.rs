@@ -49,8 +49,8 @@ impl KeyManager<'_> {
         let Some(own_key) = key_in(&found, node)? else { return Ok(DeliveryState::NotInstalled) };
         let paths = NodePaths::of(node);
         let unreadable = |error: KeysError| {
-            let hint = "mend the keys directory here";
-            HostError::new(&paths, "put its keys together", error.to_string(), hint)
+            let hint = "fix the local keys directory";
+            HostError::new(&paths, "collect its keys", error.to_string(), hint)
         };
         let line = next_key.unwrap_or(&own_key);
         let serials = keys.node_serials(&node.name, line).map_err(unreadable)?;
@@ -133,7 +133,7 @@ impl KeyManager<'_> {
         match poll_until(RELOAD_TIMEOUT, POLL_INTERVAL, poll)? {
             Some(()) => Ok(DeliveryState::Active),
             None => {
-                let reason = format!("not within {RELOAD_TIMEOUT:?}: {last}");
+                let reason = format!("timed out after {RELOAD_TIMEOUT:?}: {last}");
                 Err(error(reason, &ctl_hint!("see its log: {}", "logs" + node.name)))
             }
         }
@@ -155,7 +155,7 @@ impl ExpectedKeys {
         let Some(bundle) = &status.bundle else {
             let why =
                 format!("its version, {}, does not report its active trust bundle", status.version);
-            return Err((why, "deploy again: it brings the node to this version"));
+            return Err((why, "deploy again to update the node to this version"));
         };
         if bundle.epoch > self.epoch {
             let newer = Newer::Bundle { there: bundle.epoch, here: self.epoch };
@@ -173,7 +173,7 @@ fn key_in(found: &HostState, node: &NodeSpec) -> Result<Option<String>, HostErro
     if found.node_key.is_some() || (found.running.is_none() && !found.log) {
         return Ok(found.node_key.clone());
     }
-    let reason = "it is installed, and its key or the public half of it is gone";
-    let hint = format!("deploy again: what {} is missing is put back", node.name);
-    Err(HostError::new(&NodePaths::of(node), "see which key it has", reason, hint))
+    let reason = "the node is installed, but its private or public key is missing";
+    let hint = format!("deploy again to restore the missing files of {}", node.name);
+    Err(HostError::new(&NodePaths::of(node), "read its key", reason, hint))
 }

@@ -97,7 +97,7 @@ impl KeyOperation {
             (ROTATE, role) => {
                 let (Some(goal), Some(role)) = (Goal::named(arg(2)), CaRole::from_name(role))
                 else {
-                    let message = format!("run {} has no record of what it was to rotate", run.id);
+                    let message = format!("run {} has no record of what it was rotating", run.id);
                     let hint = ctl_hint!("{} continues an unfinished rotation", "keys resume");
                     return Err(Failure::new(Code::BadSettings, message, hint));
                 };

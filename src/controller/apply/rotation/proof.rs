@@ -72,7 +72,7 @@ impl KeyManager<'_> {
                         return Err(format!("{name} does not recognise {other}: {why}"));
                     }
                     Outcome::Denied(why) => {
-                        return Err(format!("{other} does not let {name} in: {why}"));
+                        return Err(format!("{other} rejects the login of {name}: {why}"));
                     }
                     // A timeout or an unreachable address does not indicate a key problem.
                     _ => {}
@@ -101,8 +101,8 @@ impl KeyManager<'_> {
             return Ok(());
         }
         let message = format!(
-            "after {} dropped a CA, {} for {CONNECT_TIMEOUT:?}; the nodes after it were left as \
-             they are",
+            "after {} dropped a CA, {} for {CONNECT_TIMEOUT:?}; the remaining nodes were not \
+             changed",
             node.name,
             missing.unwrap_or_default()
         );
@@ -141,12 +141,12 @@ fn missing_link(
     };
     let own = match responses.get(node) {
         Some(Ok(status)) => status,
-        Some(Err(why)) => return Some(format!("it did not answer: {why}")),
-        None => return Some("it did not answer".to_owned()),
+        Some(Err(why)) => return Some(format!("it did not respond: {why}")),
+        None => return Some("it did not respond".to_owned()),
     };
     let Some(leader) = leader(responses) else { return Some("there is no leader".to_owned()) };
     if let Some(Err(why)) = responses.get(&leader) {
-        return Some(format!("{leader}, which leads, did not answer: {why}"));
+        return Some(format!("the leader, {leader}, did not respond: {why}"));
     }
     let concerned = |name: &str| name != node && (leader == node || leader == name);
     let others = responses.iter().filter(|(name, _)| concerned(name));
@@ -201,21 +201,21 @@ mod tests {
         assert_eq!(missing("n2", "n1", "n2").as_deref(), Some("it has no connection from n1"));
         assert_eq!(missing("n1", "n2", "n2").as_deref(), Some("n1 has no connection from it"));
         assert_eq!(missing("n3", "n1", "n1").as_deref(), Some("n3 has no connection from it"));
-        assert_eq!(missing("n2", "n3", "n2"), None, "neither leads");
+        assert_eq!(missing("n2", "n3", "n2"), None, "neither is the leader");
         let mut gone = responses(0.5);
         gone.insert("n1".to_owned(), Err("it is gone".to_owned()));
         let why = missing_link(&gone, "n2", second);
-        assert_eq!(why.as_deref(), Some("n1, which leads, did not answer: it is gone"));
+        assert_eq!(why.as_deref(), Some("the leader, n1, did not respond: it is gone"));
         let mut lost = responses(0.5);
         lost.insert("n2".to_owned(), Err("it is gone".to_owned()));
         assert_eq!(
             missing_link(&lost, "n1", second),
             None,
-            "who does not answer is not waited for"
+            "unresponsive nodes are not waited for"
         );
         assert_eq!(
             missing_link(&lost, "n2", second).as_deref(),
-            Some("it did not answer: it is gone")
+            Some("it did not respond: it is gone")
         );
     }
 

@@ -166,7 +166,7 @@ impl KeyManager<'_> {
             return Ok(());
         }
         let reasons = missed.into_iter().map(|(_, why)| (why.message, why.hint)).collect();
-        let message = "the nodes have the new credentials, but not every sidecar";
+        let message = "the nodes have the new credentials, but some sidecars do not";
         Err(unfinished(message, reasons, ctl_hint!("then deliver them: {}", "keys renew")))
     }
 
@@ -282,7 +282,7 @@ mod tests {
         assert_eq!(missed, ["n2"]);
         let failure = renewal.failure().unwrap();
         assert!(failure.message.contains("n2: ") && !failure.message.contains("n3"), "{failure:?}");
-        assert!(renewal.next_due.unwrap() <= SystemTime::now(), "it is due still");
+        assert!(renewal.next_due.unwrap() <= SystemTime::now(), "it is still due");
         let after = serials();
         assert_eq!([0, 1, 2].map(|node| after[node] != before[node]), [true, false, true]);
 

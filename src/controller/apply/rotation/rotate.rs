@@ -181,7 +181,7 @@ impl KeyManager<'_> {
         if let Some((other, phase)) = under_way
             && is_refused((other, phase), Some(role), goal)
         {
-            let message = format!("the {other} CA is being replaced already");
+            let message = format!("a rotation of the {other} CA is already in progress");
             let hint = ctl_hint!("continue it: {}; or undo it: {}", "keys resume", "keys rollback");
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
@@ -206,8 +206,8 @@ impl KeyManager<'_> {
         let _exclusive = ClusterLock::of_all(self.cluster, "keys rollback")?;
         self.must_be_newest(issuer.keys())?;
         let Some((role, phase)) = under_way else {
-            let message = "no CA is being replaced, so there is nothing to go back from";
-            let hint = ctl_hint!("{} replaces one", "keys rotate --ca ROLE");
+            let message = "no CA rotation is in progress, so there is nothing to roll back";
+            let hint = ctl_hint!("{} starts a rotation", "keys rotate --ca ROLE");
             return Err(Failure::new(Code::NotFound, message, hint));
         };
         if is_refused((role, phase), None, Goal::Undone) {
@@ -298,7 +298,7 @@ impl KeyManager<'_> {
         let command = format!("paxos list --limit 1 --timeout {}ms", QUORUM_TIMEOUT.as_millis());
         node_client.run_command(node, &command, QUORUM_TIMEOUT).map_err(|why| {
             let why =
-                format!("the cluster does not serve: a test read at {} failed: {why}", node.name);
+                format!("the cluster is unavailable: a test read at {} failed: {why}", node.name);
             failure(Code::NoQuorum, why)
         })
     }

@@ -100,7 +100,7 @@ impl KeyManager<'_> {
     fn installed_key(&self, node: &NodeSpec) -> Result<String, Failure> {
         self.key_of(node)?.ok_or_else(|| {
             let message = format!("{} is not installed, and has no key to replace", node.name);
-            Failure::new(Code::NotFound, message, "deploy makes its first one")
+            Failure::new(Code::NotFound, message, "deploy creates its first key")
         })
     }
 
@@ -135,7 +135,7 @@ impl KeyManager<'_> {
                 (self.strict_client(issuer.keys())?, self.cluster.named_nodes(&[])?);
             let proven = self.prove_logins(&client, issuer.keys(), &[node], &others);
             proven.map_err(|why| {
-                let message = format!("{why}; its key before is not revoked");
+                let message = format!("{why}; its old key was not revoked");
                 let hint = ctl_hint!("correct it and continue: {}", "keys resume");
                 Failure::new(Code::Internal, message, hint)
             })?;

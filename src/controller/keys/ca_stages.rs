@@ -94,7 +94,7 @@ impl ClusterKeys {
 
     fn no_signer(&self, role: CaRole) -> KeysError {
         let path = self.directory.join(identity::BUNDLE);
-        KeysError::malformed(&path, format!("it names no {role} CA that signs"))
+        KeysError::malformed(&path, format!("it lists no signing {role} CA"))
     }
 
     fn at(&self, role: CaRole, stage: CaStage) -> Option<&PublicKey> {
@@ -213,7 +213,7 @@ impl Issuer {
                 Phase::DroppingNew => fs::remove_file(&new),
                 _ => return Ok(()),
             };
-            unless_missing(moved).map_err(KeysError::file("put away", &new))?;
+            unless_missing(moved).map_err(KeysError::file("move or remove", &new))?;
         }
         let synced = File::open(directory).and_then(|directory| directory.sync_all());
         synced.map_err(KeysError::file("flush", directory))
@@ -228,7 +228,7 @@ impl Issuer {
         if key.public_key().key_data() == self.keys.signing_key(role)?.key_data() {
             return Ok(());
         }
-        fs::remove_file(path).map_err(KeysError::file("put away", path))
+        fs::remove_file(path).map_err(KeysError::file("remove", path))
     }
 }
 
@@ -321,7 +321,7 @@ mod tests {
         stages.drop_ca(role).unwrap();
         assert_eq!(signed_by(&stages, [&old, &new]), [false, true]);
         assert!(stages.keys().trust_bundle().revokes_key(&certify::print(&old)).is_some());
-        assert!(stages.keys().had_root(&old), "it is nobody else's");
+        assert!(stages.keys().had_root(&old), "the old root is still recognised");
         // Simulate a crash between renaming the private key and the public key.
         fs::rename(file("root.new"), file("root")).unwrap();
         drop(stages);
@@ -400,7 +400,7 @@ mod tests {
         assert_eq!(renewed.valid_principals(), after.valid_principals());
         let span =
             |certificate: &Certificate| certificate.valid_before() - certificate.valid_after();
-        assert_eq!(span(&renewed), span(&after), "for as long as the one before");
+        assert_eq!(span(&renewed), span(&after), "the lifetime is unchanged");
         assert_eq!(renewed.valid_before(), after.valid_before() + 600);
     }
 }

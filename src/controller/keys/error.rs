@@ -2,7 +2,7 @@
 //!
 //! A message must never include a private key or a passphrase.
 
-use crate::advice::{Advise, decode};
+use crate::advice::{Advise, decode, rounded};
 use crate::transport::client::config_text::Unwritable;
 use crate::transport::pki::bundle::{BundleError, CaRole};
 use crate::transport::pki::certify::IssueError;
@@ -14,24 +14,24 @@ use std::time::Duration;
 
 /// Why keys could not be read or made.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the text of each error says what it is")]
+#[expect(missing_docs, reason = "each error message explains its variant")]
 pub enum KeysError {
-    #[error("there are no keys of cluster {cluster} in {directory}; {}", self.hint())]
+    #[error("no keys for cluster {cluster} found in {directory}; {}", self.hint())]
     Missing { cluster: String, directory: PathBuf },
-    #[error("the keys in {directory} are of cluster {found}, not of {wanted}; {}", self.hint())]
+    #[error("the keys in {directory} belong to cluster {found}, not {wanted}; {}", self.hint())]
     OtherCluster { directory: PathBuf, found: String, wanted: String },
-    #[error("{directory} was in use, and {missing} is gone; {}", self.hint())]
+    #[error("{directory} has been used before, but {missing} is missing; {}", self.hint())]
     Incomplete { directory: PathBuf, missing: &'static str },
     #[error("{path} is not usable: {reason}; {}", self.hint())]
     Malformed { path: PathBuf, reason: String },
     #[error(
-        "another paxos-ctl{} works with {directory} now; {}",
+        "another paxos-ctl{} is using {directory}; {}",
         .pid.map_or_else(String::new, |pid| format!(" (pid {pid})")), self.hint()
     )]
     Busy { directory: PathBuf, pid: Option<u32> },
     #[error("cannot {what} {path}: {source}; {}", self.hint())]
     File { what: &'static str, path: PathBuf, source: io::Error },
-    #[error("a certificate cannot be valid for {0:?}; {hint}", hint = self.hint())]
+    #[error("invalid certificate lifetime {}; {}", rounded(*.0), self.hint())]
     Lifetime(Duration),
     #[error("the key of {name} in the inventory is not usable: {reason}")]
     PlainKey { name: String, reason: String },
@@ -42,32 +42,32 @@ pub enum KeysError {
     /// A CA's private key is neither in one of `paths` nor in the ssh-agent. `agent` explains why
     /// the ssh-agent could not provide it.
     #[error(
-        "the {role} key {print} is needed to sign, and is in none of {}, and {agent}; {}",
+        "the {role} key {print} is needed to sign, but was not found in {}, and {agent}; {}",
         .paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", "),
         self.hint()
     )]
     NoSigner { role: CaRole, print: String, paths: Vec<PathBuf>, agent: String },
     #[error("{path} has a passphrase: {why}; {next}")]
     Locked { path: PathBuf, why: String, next: &'static str },
-    #[error("stopped while it asked for a passphrase; {}", self.hint())]
+    #[error("interrupted at the passphrase prompt; {}", self.hint())]
     Interrupted,
     #[error("{0} was not issued with these keys; {hint}", hint = self.hint())]
     NotIssued(String),
-    #[error("every certificate of {0} has run out already; {hint}", hint = self.hint())]
+    #[error("every certificate of {0} has already expired; {hint}", hint = self.hint())]
     RanOut(String),
     /// This user's certificate must not be renewed, because it has been revoked or its CA has been
     /// replaced.
     #[error(
-        "the certificate of {0} is revoked, or of a CA that was replaced; {hint}",
+        "the certificate of {0} is revoked, or its CA was replaced; {hint}",
         hint = self.hint()
     )]
     Rejected(String),
-    #[error("{0} is a node and a person; {hint}", hint = self.hint())]
+    #[error("{0} is both a node and a person; {hint}", hint = self.hint())]
     Ambiguous(String),
     /// A CA cannot be revoked, because that would invalidate every certificate it signed.
     #[error(
-        "{print} is the {role} CA; to revoke it would cut off everyone with a certificate of it at \
-         once; {}",
+        "{print} is the {role} CA; revoking it would immediately lock out everyone whose \
+         certificate it signed; {}",
         self.hint()
     )]
     RevokedCa { print: String, role: CaRole },
@@ -85,27 +85,29 @@ pub enum KeysError {
 impl Advise for KeysError {
     fn hint(&self) -> String {
         let hint: &str = match self {
-            Self::Missing { .. } => "deploy makes them, or give --keys-dir",
-            Self::OtherCluster { wanted, .. } => &format!("give the --keys-dir of {wanted}"),
+            Self::Missing { .. } => "run deploy to create them, or specify --keys-dir",
+            Self::OtherCluster { wanted, .. } => &format!("specify the --keys-dir of {wanted}"),
             Self::Incomplete { .. } => {
-                "restore it from a backup, since a new one would make another cluster"
+                "restore it from a backup, because a new one would not match this cluster"
             }
             Self::Malformed { .. } => "restore it from a backup",
-            Self::Busy { .. } => "wait until it is done, or end it",
-            Self::File { .. } => "check its owner and the space on the disk",
-            Self::Lifetime(_) => "give between 1 second and 366 days",
+            Self::Busy { .. } => "wait until it is done, or stop it",
+            Self::File { .. } => "check its owner and the free disk space",
+            Self::Lifetime(_) => "use a lifetime between 1 second and 366 days",
             Self::Path(_) => {
                 "move the keys to a path without quotation marks, backslashes, dollar signs and \
                  control characters"
             }
             Self::NoSigner { .. } => {
-                "put it back for this command, or into an ssh-agent (ssh-add, SSH_AUTH_SOCK)"
+                "put it back for this command, or add it to an ssh-agent (ssh-add, SSH_AUTH_SOCK)"
             }
-            Self::Interrupted => "give the same command again",
-            Self::NotIssued(_) => &ctl_hint!("{} shows what was", "keys list"),
+            Self::Interrupted => "run the same command again",
+            Self::NotIssued(_) => &ctl_hint!("{} shows the issued certificates", "keys list"),
             Self::RanOut(_) => "there is nothing to revoke",
-            Self::Rejected(name) => &ctl_hint!("issue anew: {}", "keys issue {name} --role ROLE"),
-            Self::Ambiguous(_) => "name the serial or the key file that is meant",
+            Self::Rejected(name) => {
+                &ctl_hint!("issue a new one: {}", "keys issue {name} --role ROLE")
+            }
+            Self::Ambiguous(_) => "specify the serial number or the key file instead",
             Self::RevokedCa { role, .. } => &ctl_hint!("replace it: {}", "keys rotate --ca {role}"),
             Self::Locked { next, .. } | Self::RevokedKey { next, .. } => &decode(next),
             Self::PlainKey { .. } => "correct the inventory",

@@ -16,14 +16,14 @@ pub(super) fn is_vacant(path: &Path) -> Result<bool, KeysError> {
         return Ok(false);
     }
     if fs::symlink_metadata(path).is_ok() {
-        let reason = "it is a link to what is not there; mount it, or take the link away";
+        let reason = "it is a broken symbolic link; mount its target, or remove the link";
         return Err(KeysError::malformed(path, reason));
     }
     Ok(true)
 }
 
 pub(crate) fn exists(path: &Path) -> Result<bool, KeysError> {
-    path.try_exists().map_err(KeysError::file("look for", path))
+    path.try_exists().map_err(KeysError::file("access", path))
 }
 
 pub(super) fn read_optional(path: &Path) -> Result<Option<String>, KeysError> {
@@ -68,18 +68,18 @@ pub(crate) fn read_key(path: &Path) -> Result<Option<PublicKey>, KeysError> {
 
 pub(crate) fn parse_public(path: &Path, line: &str) -> Result<PublicKey, KeysError> {
     PublicKey::from_openssh(line.trim())
-        .map_err(|error| KeysError::malformed(path, format!("no public key: {error}")))
+        .map_err(|error| KeysError::malformed(path, format!("invalid public key: {error}")))
 }
 
 pub(crate) fn read_certificate(path: &Path) -> Result<Option<Certificate>, KeysError> {
     let parse = |text: String| {
         Certificate::from_openssh(text.trim())
-            .map_err(|error| KeysError::malformed(path, format!("no certificate: {error}")))
+            .map_err(|error| KeysError::malformed(path, format!("invalid certificate: {error}")))
     };
     read_optional(path)?.map(parse).transpose()
 }
 
 pub(crate) fn make_directory(path: &Path) -> Result<(), KeysError> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.map_err(KeysError::file("make the directory", path))
+    made.map_err(KeysError::file("create the directory", path))
 }

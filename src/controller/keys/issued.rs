@@ -610,7 +610,7 @@ mod tests {
         issuer.begin_rotation(role).unwrap();
         issuer.switch(role).unwrap();
         let old = Target::File(folder.path().join("old.pub"));
-        assert!(issuer.revoke(&old, "", now).is_err(), "it is believed still");
+        assert!(issuer.revoke(&old, "", now).is_err(), "it is still trusted");
         issuer.drop_ca(role).unwrap();
         issuer.settle(role).unwrap();
         assert!(issuer.revoke(&old, "", now).unwrap().changed);

@@ -112,7 +112,7 @@ impl Issuer {
         bundle.epoch = bundle
             .epoch
             .checked_add(1)
-            .ok_or_else(|| KeysError::malformed(&path, "there is no epoch left"))?;
+            .ok_or_else(|| KeysError::malformed(&path, "the epoch number is at its maximum"))?;
         self.signers.sign(&bundle, &bundle.roots(self.keys.root()), &path)
     }
 
@@ -208,7 +208,7 @@ fn init(directory: &Path, cluster: &str, signers: &Signers) -> Result<(), KeysEr
         signers.find(role, &key)?;
         let is_same = |other: &&Ca| other.key.key_data() == key.key_data();
         if let Some(other) = ca_keys.iter().find(is_same) {
-            let reason = format!("it is the {} key as well; each has its own", other.role);
+            let reason = format!("it is also the {} key; each role needs its own key", other.role);
             return Err(KeysError::malformed(&directory.join(ca_file(role)), reason));
         }
         ca_keys.push(Ca { role, stage: CaStage::Current, key });
@@ -234,7 +234,7 @@ fn ensure_ca(directory: &Path, role: CaRole, cluster: &str) -> Result<PublicKey,
         (false, stored) => {
             let key = certify::load_key_file(&path)?.public_key().clone();
             if stored.is_some_and(|stored| stored.key_data() != key.key_data()) {
-                return refused(format!("it is not the public half of {}", path.display()));
+                return refused(format!("it is not the public key of {}", path.display()));
             }
             key
         }
@@ -245,7 +245,7 @@ fn ensure_ca(directory: &Path, role: CaRole, cluster: &str) -> Result<PublicKey,
         }
     };
     if key.algorithm() != Algorithm::Ed25519 {
-        return refused(format!("CAs have ed25519 keys, and this is {}", key.algorithm()));
+        return refused(format!("a CA key must be ed25519, not {}", key.algorithm()));
     }
     write_text(&public, &certify::public_line(&key))?;
     Ok(key)

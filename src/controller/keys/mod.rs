@@ -158,7 +158,7 @@ impl ClusterKeys {
                 // The key may be kept offline. Any step that needs it will report that it is
                 // missing.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(KeysError::file("look at", &path)(error)),
+                Err(error) => return Err(KeysError::file("access", &path)(error)),
             };
             if mode & 0o077 != 0 {
                 return Err(TrustError::Exposed { path, mode }.into());

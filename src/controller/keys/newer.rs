@@ -31,7 +31,7 @@ impl fmt::Display for Newer {
         match self {
             Newer::Bundle { there, here } if there == here => write!(
                 f,
-                "there is another bundle of epoch {there} than here: two copies of the keys \
+                "its bundle of epoch {there} differs from the local one: two copies of the keys \
                  directory were used to sign"
             ),
             Newer::Bundle { there, here } if there < here => write!(
@@ -42,13 +42,13 @@ impl fmt::Display for Newer {
             ),
             Newer::Bundle { there, here } => write!(
                 f,
-                "there is a bundle of epoch {there}, and the newest here has epoch {here}: the \
+                "its bundle has epoch {there}, but the newest local bundle has epoch {here}: this \
                  keys directory is an old copy"
             ),
             Newer::Root => write!(
                 f,
-                "there is an unknown root key: the keys directory here is an old copy, or another \
-                 cluster's"
+                "it has an unknown root key: this keys directory is an old copy, or belongs to \
+                 another cluster"
             ),
         }
     }

@@ -189,7 +189,7 @@ impl Issuer {
         make_directory(&self.keys.directory.join("nodes").join(name))?;
         let key_path = self.keys.node_path(name, NODE_KEY);
         let subject = parse_public(&key_path, public_line)?;
-        let next = "`paxos-ctl keys rotate --node NODE` makes another for it";
+        let next = "`paxos-ctl keys rotate --node NODE` creates a new key";
         self.must_not_be_revoked(name, &subject, next)?;
         let cluster = &self.keys.bundle.cluster;
         let jitter = rand::rng().random_range(0.0..0.1);

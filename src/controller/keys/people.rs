@@ -320,7 +320,7 @@ mod tests {
         assert!(renew(61) && !renew(61), "once");
         let second = dates();
         let whole = |(after, before): (u64, u64)| before - after;
-        assert_eq!(whole(second), whole(first), "for as long as before");
+        assert_eq!(whole(second), whole(first), "the lifetime is unchanged");
         assert_eq!(second.0 - first.0, 61 * DAY.as_secs());
         let certificate = issuer.keys.person("app").unwrap().1;
         let grant = PersonGrant::of(&certificate, "c").unwrap();

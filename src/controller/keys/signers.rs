@@ -34,11 +34,11 @@ use zeroize::Zeroizing;
 const PASSPHRASE_TRIES: u32 = 3;
 
 /// The hint for a key that could not be decrypted.
-const UNLOCK: &str = "add it to an ssh-agent with ssh-add, or do this again on a terminal";
+const UNLOCK: &str = "add it to an ssh-agent with ssh-add, or retry in a terminal";
 
 /// The hint shown if the old key's passphrase is needed to encrypt a new key. It does not suggest
 /// an ssh-agent, because an agent cannot provide the passphrase.
-const GIVE_PASSPHRASE: &str = "do this again on a terminal, or with SSH_ASKPASS";
+const GIVE_PASSPHRASE: &str = "retry in a terminal, or with SSH_ASKPASS";
 
 /// A passphrase that is erased from memory when dropped.
 pub type Passphrase = Zeroizing<Vec<u8>>;
@@ -246,7 +246,7 @@ impl Signers {
                 Err(error) => reason = error.to_string(),
             }
         }
-        let why = format!("what was given {PASSPHRASE_TRIES} times is not it ({reason})");
+        let why = format!("{PASSPHRASE_TRIES} incorrect passphrase attempts ({reason})");
         self.cache().locked.insert(fingerprint_of(key), why.clone());
         Err(locked(why))
     }
@@ -260,7 +260,7 @@ impl Signers {
     ) -> Result<Option<(KeyAt, Passphrase)>, KeysError> {
         let file = self.file_of(role, key)?.filter(|file| file.key.is_encrypted());
         let Some(file) = file else { return Ok(None) };
-        let why = "the new key is to have the same one";
+        let why = "it is needed to encrypt the new key";
         let (_, passphrase) = self.unlock(&file, why, GIVE_PASSPHRASE)?;
         Ok(Some((file, passphrase)))
     }

@@ -88,7 +88,7 @@ pub(super) fn of_cluster(
     for CaPrincipal { ca, principal, rights: permissions, key } in &desired.logins.user_cas {
         if facts.own_cas.iter().map(PublicKey::key_data).any(|own| own == key.key_data()) {
             let message = format!("{ca} in paxos_user_cas is a CA of this cluster");
-            let hint = "take it out of the inventory; its certificates hold as they are";
+            let hint = "remove it from the inventory; its certificates are already accepted";
             faults.push(Failure::new(Code::Internal, message, hint));
         } else {
             lists.user_cas +=
@@ -154,8 +154,8 @@ pub(crate) fn resolve_accounts(
             text.extend(kept.map(|(number, _)| format!("{} {permissions}\n", number.to_text())));
             let kind = if matches!(who, Grantee::User(_)) { "account" } else { "group" };
             let message = format!("{node}: its host has no {kind} {name:?}");
-            let hint = "correct paxos_accounts, where a group is written \"%GROUP\", or make it on \
-                        the host";
+            let hint = "correct paxos_accounts (write a group as \"%GROUP\"), or create the user \
+                or group on the host";
             faults.push(Failure::new(Code::Internal, message, hint));
         }
     }

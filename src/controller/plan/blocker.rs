@@ -14,7 +14,7 @@ use crate::wire::error::{Code, Failure};
 use std::fmt;
 
 /// The hint for a formed cluster whose files are lost.
-const GIVE_UP: &str = "to give up the cluster and its data, destroy it first";
+const GIVE_UP: &str = "to discard the cluster and its data, destroy it first";
 
 /// A property of a member on which the inventory and the cluster can disagree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,9 +33,9 @@ impl fmt::Display for Attribute {
             Attribute::Id => "paxos_id",
             Attribute::ProposerId => "paxos_proposer_id",
             Attribute::Address => "address",
-            Attribute::Proposer => "proposer's role",
-            Attribute::Acceptor => "acceptor's role",
-            Attribute::Learner => "learner's role",
+            Attribute::Proposer => "proposer role",
+            Attribute::Acceptor => "acceptor role",
+            Attribute::Learner => "learner role",
         })
     }
 }
@@ -192,7 +192,7 @@ impl Blocker {
             Blocker::Elsewhere(elsewhere) => (elsewhere.to_string(), elsewhere.hint()),
             Blocker::PortHeld(node, holder) => describe_held_port(node, holder),
             Blocker::NoAddress { node, address } => (
-                format!("{node} is to listen on {address}, but its host has no such address"),
+                format!("{node} cannot listen on {address}: its host has no such address"),
                 format!("correct paxos_address or paxos_listen of {node}"),
             ),
             Blocker::OutOfReach { node, why, hint, .. } => {
@@ -202,19 +202,19 @@ impl Blocker {
                 describe_lost_logs(cluster, nodes, *running)
             }
             Blocker::OldKeys(node, newer) => {
-                (format!("on the host of {node} {newer}"), format!("{newest_copy} (--keys-dir)"))
+                (format!("host of {node}: {newer}"), format!("{newest_copy} (--keys-dir)"))
             }
             Blocker::Unfit(node, why) => (
-                format!("the program for {node} does not fit: it {why}"),
+                format!("the binary for {node} is incompatible: it {why}"),
                 ctl_hint!(
-                    "{newest_copy}, or a newer program: {}, or paxos_binary",
+                    "{newest_copy}, or a newer binary: {}, or paxos_binary",
                     "upgrade --binary FILE"
                 ),
             ),
             Blocker::FormedElsewhere(nodes) => describe_formed_elsewhere(nodes),
             Blocker::KeysGone => describe_lost_credentials(),
             Blocker::NotAMember(node) => (
-                format!("{node} is no member of the cluster yet"),
+                format!("{node} is not a member of the cluster yet"),
                 format!(
                     "{}, and deploy again; until then take {node} out of the inventory",
                     raise_first()
@@ -223,15 +223,15 @@ impl Blocker {
             Blocker::IdUsed(node, id) => describe_used_id(node, *id),
             Blocker::OnlyNewNodes(members) => describe_new_nodes(members),
             Blocker::Changed(node, what) => (
-                format!("the inventory gives {node} another {what} than the cluster knows"),
-                format!("put {what} of {node} back{}", when_it_changes(*what)),
+                format!("the {what} of {node} differs between the inventory and the cluster"),
+                format!("restore the {what} of {node}{}", when_it_changes(*what)),
             ),
             Blocker::Quorums { formed, wanted } => describe_quorums(*formed, *wanted),
             Blocker::Occupied(node, by) => describe_occupied(node, by),
             Blocker::KeyRevoked(node) => (
-                format!("the key of {node} is revoked, so no other node talks to it"),
+                format!("the key of {node} is revoked, so the other nodes reject it"),
                 ctl_hint!(
-                    "if {node} is to take part again, make another key for it: {}",
+                    "to let {node} rejoin, create a new key for it: {}",
                     "keys rotate --node {node}"
                 ),
             ),
@@ -244,7 +244,7 @@ impl Blocker {
                 ),
             ),
             Blocker::GivenUp { node, at } => (
-                format!("{node} was given up when the cluster was recovered, at {at}"),
+                format!("{node} was declared lost when the cluster was recovered, at {at}"),
                 format!(
                     "remove {node} from the inventory; if its host is back, stop the node and \
                      delete its data: its log is outdated, and the other nodes refuse it"
@@ -284,8 +284,8 @@ fn raise_first() -> String {
 /// changed.
 fn when_it_changes(what: Attribute) -> String {
     match what {
-        Attribute::Id | Attribute::ProposerId => "; it never changes".to_owned(),
-        Attribute::Address => "; it changes only from cluster version 3 on".to_owned(),
+        Attribute::Id | Attribute::ProposerId => "; it cannot be changed".to_owned(),
+        Attribute::Address => "; changing it requires cluster version 3 or later".to_owned(),
         Attribute::Proposer | Attribute::Acceptor | Attribute::Learner => {
             format!("; or {}, and deploy again", raise_first())
         }
@@ -294,37 +294,40 @@ fn when_it_changes(what: Attribute) -> String {
 
 fn describe_formed_elsewhere(nodes: &[String]) -> (String, String) {
     let message = format!(
-        "{} already have logs of a cluster that was formed before, and no state.yaml here \
-         describes it; forming the cluster again could split it",
+        "{} already have logs of an existing cluster, but no local state.yaml describes it; \
+         creating the cluster again could split it",
         nodes.join(", ")
     );
     let hint = format!(
-        "restore state.yaml in the keys directory, or name the directory that has it with \
+        "restore state.yaml in the keys directory, or specify the directory that has it with \
          --keys-dir; {GIVE_UP}"
     );
     (message, hint)
 }
 
 fn describe_lost_credentials() -> (String, String) {
-    let message = "the cluster was formed, but its credentials are gone; new ones fit no node";
+    let message =
+        "the cluster exists, but its credentials are gone; the nodes would reject new ones";
     let hint = format!(
-        "restore the keys directory from your copy of it, or name it with --keys-dir; {GIVE_UP}"
+        "restore the keys directory from your copy of it, or specify it with --keys-dir; {GIVE_UP}"
     );
     (message.to_owned(), hint)
 }
 
 fn describe_no_vote(node: &str) -> (String, String) {
-    let message = format!("{node} has no vote, because its log is outdated or was lost");
-    let hint =
-        ctl_hint!("find out why; then have it vote as a new voter: {}", "deploy --replace {node}");
+    let message = format!("{node} cannot vote, because its log is outdated or was lost");
+    let hint = ctl_hint!(
+        "find the cause, then let it rejoin as a new voter: {}",
+        "deploy --replace {node}"
+    );
     (message, hint)
 }
 
 fn describe_used_id(node: &str, id: u64) -> (String, String) {
-    let message = format!("{node} is no member, and its id, {id}, is never used again");
+    let message = format!("{node} is not a member, and its id, {id}, cannot be reused");
     let hint = format!(
-        "take {node} out of the inventory; to have its host join, give it a name and a paxos_id \
-         that no node ever had, and an empty paxos_data_dir"
+        "take {node} out of the inventory; to add its host again, give it a name and a paxos_id \
+         that have never been used, and an empty paxos_data_dir"
     );
     (message, hint)
 }
@@ -336,8 +339,8 @@ fn describe_lost_log(node: &str) -> (String, String) {
     );
     let hint = ctl_hint!(
         "never restore an old copy of its log, because {node} may have voted since. With a quorum \
-         of other acceptors the cluster works without {node}. To have {node} begin with an empty \
-         log and vote as a new voter: {}; if the quorum is lost for good: {}",
+         of other acceptors the cluster works without {node}. To let {node} rejoin as a new voter \
+         with an empty log: {}; if the quorum is lost for good: {}",
         "deploy --replace {node}",
         "recover"
     );
@@ -347,13 +350,13 @@ fn describe_lost_log(node: &str) -> (String, String) {
 fn describe_lost_logs(cluster: &str, nodes: &[String], running: bool) -> (String, String) {
     let hint = if running {
         format!(
-            "the nodes that run hold the data in memory only; {}",
+            "the running nodes hold the data in memory only; {}",
             from_backup_hint(cluster, true)
         )
     } else {
         format!(
-            "if the disk with their directories is not mounted, mount it, and if the inventory \
-             names other hosts than the cluster has, correct it; otherwise {}",
+            "if the disk with their directories is not mounted, mount it; if the inventory lists \
+             the wrong hosts, correct it; otherwise {}",
             from_backup_hint(cluster, false)
         )
     };
@@ -369,14 +372,14 @@ pub(crate) fn from_backup_hint(cluster: &str, can_save: bool) -> String {
     let destroy = ctl_hint!("{}", "destroy --confirm {cluster}");
     if can_save {
         ctl_hint!(
-            "save the data, and form the cluster anew from it:\n  {} &&\n  {destroy} &&\n  {}",
+            "save the data, and recreate the cluster from it:\n  {} &&\n  {destroy} &&\n  {}",
             "backup rescued.snapshot --local",
             "restore rescued.snapshot"
         )
     } else {
         format!(
-            "only a backup has the data. End the cluster, and then restore a backup or deploy an \
-             empty cluster:\n  {destroy}"
+            "only a backup has the data. Destroy the cluster, and then restore a backup or deploy \
+             an empty cluster:\n  {destroy}"
         )
     }
 }
@@ -384,8 +387,8 @@ pub(crate) fn from_backup_hint(cluster: &str, can_save: bool) -> String {
 fn describe_quorums(formed: (u16, u16), wanted: (u16, u16)) -> (String, String) {
     let (phase1, phase2) = formed;
     let message = format!(
-        "the inventory wants quorums of {} (phase 1) and {} (phase 2), and the cluster was formed \
-         with {phase1} and {phase2}",
+        "the inventory specifies quorums of {} (phase 1) and {} (phase 2), but the cluster was \
+         created with {phase1} and {phase2}",
         wanted.0, wanted.1
     );
     let hint = format!(
@@ -402,17 +405,17 @@ fn describe_new_nodes(members: &[String]) -> (String, String) {
         "the inventory has none of the cluster's members ({names}), so no node can add the others"
     );
     let hint = format!(
-        "put the members back into the inventory, beside the new hosts, and deploy; then take them \
-         out, and deploy with --remove {list}"
+        "put the members back into the inventory, alongside the new hosts, and deploy; then take \
+         them out, and deploy with --remove {list}"
     );
     (message, hint)
 }
 
 fn describe_occupied(node: &str, by: &str) -> (String, String) {
-    let message = format!("{node} cannot be installed, because {by} has its place on the host");
+    let message = format!("cannot install {node}, because {by} is installed in the same location");
     let hint = ctl_hint!(
-        "give {node} another host or paxos_data_dir; or, to have it take the place of {by}, take \
-         {node} out of the inventory until {by} and its data are gone: {}",
+        "give {node} another host or paxos_data_dir; or, to replace {by} with it, take {node} out \
+         of the inventory until {by} and its data are removed: {}",
         "deploy --remove {by} --purge"
     );
     (message, hint)
@@ -440,9 +443,9 @@ fn describe_held_port(node: &str, holder: &PortHolder) -> (String, String) {
         (Some((pid, name)), None) => {
             format!("stop {name} (pid {pid}), or give {node} another paxos_port")
         }
-        (None, None) => format!("stop what listens there, or give {node} another paxos_port"),
+        (None, None) => format!("stop the process on that port, or give {node} another paxos_port"),
     };
-    (format!("{node} is to listen on {address}, but that port is in use{by}"), hint)
+    (format!("{node} cannot listen on {address}: the port is in use{by}"), hint)
 }
 
 impl fmt::Display for Blocker {

@@ -83,14 +83,16 @@ pub(crate) fn drift(
         let (node, what) = match difference {
             (Some(node), Some(member)) if node.address != member.address => {
                 let (wanted, found) = (&node.address, &member.address);
-                let what =
-                    format!("the inventory has it at {wanted}, and the running cluster at {found}");
+                let what = format!(
+                    "its address is {wanted} in the inventory, but {found} in the running cluster"
+                );
                 (node, what)
             }
             (Some(node), Some(member)) => {
                 let (wanted, found) = (node.roles_text(" and "), member.roles_text(" and "));
-                let what =
-                    format!("in the inventory it is {wanted}, and in the running cluster {found}");
+                let what = format!(
+                    "in the inventory it is {wanted}, but in the running cluster it is {found}"
+                );
                 (node, what)
             }
             // The node is in the inventory, but not in the running cluster. Report it here only if
@@ -101,8 +103,8 @@ pub(crate) fn drift(
             }
             (None, Some(member)) if state.node(&member.name).is_none() => {
                 let what = format!(
-                    "the running cluster counts it among its members, at {}, and neither the \
-                     inventory nor state.yaml knows it",
+                    "it is a member of the running cluster, at {}, but is not in the inventory or \
+                     in state.yaml",
                     member.address
                 );
                 (member, what)
@@ -138,12 +140,9 @@ mod tests {
             ),
             (
                 |reported| reported.members[0].name = "n9".to_owned(),
-                "n9: the running cluster counts it",
+                "n9: it is a member of the running cluster",
             ),
-            (
-                |reported| reported.members[2].address = "h:5".to_owned(),
-                "n3: the inventory has it at 127",
-            ),
+            (|reported| reported.members[2].address = "h:5".to_owned(), "n3: its address is 127"),
             (
                 |reported| reported.members[2].roles.truncate(1),
                 "n3: in the inventory it is proposer and",
@@ -162,9 +161,13 @@ mod tests {
         let reported = Membership::from(&all);
         let mut fewer = topology.clone();
         fewer.nodes.pop();
-        assert_eq!(drift(&fewer, &all, &reported), [], "it stays a member, and that is a note");
+        assert_eq!(drift(&fewer, &all, &reported), [], "it stays a member, with a note");
         let formed_without = state(&fewer, &[]);
         let reported = Membership::from(&formed_without);
-        assert_eq!(drift(&topology, &formed_without, &reported), [], "it is told to be no member");
+        assert_eq!(
+            drift(&topology, &formed_without, &reported),
+            [],
+            "it is reported as a non-member"
+        );
     }
 }

@@ -77,7 +77,7 @@ mod tests {
             ("a first deployment", |f| *f = Facts::default(), true),
             ("a first deployment that was cut short", unfinished, true),
             ("one that was cut short before a start", |f| at(f, "n2").genesis_waiting = true, true),
-            ("a cluster that stands", |f| at(f, "n2").running = None, false),
+            ("an existing cluster", |f| at(f, "n2").running = None, false),
             ("one that was cut short before the raise", |f| due(f), true),
             (
                 "one that was cut short after the raise",
@@ -98,13 +98,13 @@ mod tests {
         });
         assert!(
             !raises(&plan_nodes(&three_nodes(), &older)),
-            "the nodes that run have another program"
+            "the running nodes have another binary"
         );
         let begun = settled(|f| {
             due(f);
             at(f, "n1").executable = FileState::Differs;
         });
-        assert!(raises(&plan_nodes(&three_nodes(), &begun)), "another program was cut short");
+        assert!(raises(&plan_nodes(&three_nodes(), &begun)), "interrupted with another binary");
         let mut other_program = three_nodes();
         other_program.nodes[1].binary = Some("other/paxos".into());
         assert!(!raises(&plan_nodes(&other_program, &Facts::default())));

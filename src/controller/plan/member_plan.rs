@@ -26,11 +26,11 @@ pub(crate) fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Fa
     let is_requested = !remove.is_empty() || !replace.is_empty();
     if is_requested && !facts.can_change_members() {
         let hint = ctl_hint!("raise the cluster version first: {}", "upgrade --raise");
-        return bad("members change only from cluster version 3 on".to_owned(), &hint);
+        return bad("membership changes require cluster version 3 or later".to_owned(), &hint);
     }
     if let Some(name) = remove.iter().find(|name| topology.node(name).is_some()) {
-        let hint = "take it out of the inventory first: the inventory says which nodes are members";
-        return bad(format!("{name} is to be removed, and the inventory names it"), hint);
+        let hint = "take it out of the inventory first, because the inventory defines the members";
+        return bad(format!("cannot remove {name}: it is still in the inventory"), hint);
     }
     // When resuming, accept unknown names: the interrupted run may have already removed those
     // nodes.
@@ -40,14 +40,14 @@ pub(crate) fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Fa
     if let Some(name) = unknown.or_else(|| replace.iter().find(|name| !is_member(name))) {
         let names = members.iter().flat_map(|members| &members.members);
         let names: Vec<&str> = names.map(|member| member.name.as_str()).collect();
-        let message = format!("{name} is no member of cluster {}", topology.cluster);
+        let message = format!("{name} is not a member of cluster {}", topology.cluster);
         let hint = format!("the members are {}", names.join(", "));
         return Err(Failure::new(Code::NotFound, message, hint));
     }
     match replace.iter().find(|name| topology.node(name).is_none()) {
         Some(name) => {
             let hint = "put it back into the inventory, or remove it: --remove";
-            bad(format!("{name} is to be replaced, and the inventory does not name it"), hint)
+            bad(format!("cannot replace {name}: it is not in the inventory"), hint)
         }
         None => must_have_quorum_to_replace(facts),
     }
@@ -216,8 +216,9 @@ pub(super) fn notes_on_members(topology: &Topology, facts: &Facts, usable: &[&st
     let awaited = awaited(topology, &now, usable);
     let absent = waits_for_voter(topology, &now, usable);
     let substitutes = topology.nodes.iter().filter(|node| !node.acceptor && now.votes(&node.name));
-    let substitutes = substitutes
-        .filter_map(|node| Some(format!("{} votes until {} can vote", node.name, absent?)));
+    let substitutes = substitutes.filter_map(|node| {
+        Some(format!("{} remains a voter until {} can vote", node.name, absent?))
+    });
     let left_out = now.members.iter().filter(|member| topology.node(&member.name).is_none());
     let note = |name: &String| {
         if !facts.options.remove.contains(name) {
@@ -233,7 +234,7 @@ pub(super) fn notes_on_members(topology: &Topology, facts: &Facts, usable: &[&st
         let why = match facts.leaving.get(name) {
             Some(Ok(_)) => return None,
             Some(Err(why)) => why.as_str(),
-            None => "nothing here says how to reach its host",
+            None => "there is no record of how to reach its host",
         };
         Some(format!("{name} cannot be stopped from here ({why}): stop it on its host"))
     };
@@ -397,7 +398,7 @@ mod tests {
         );
         assert!(check_options(&three_nodes(), &facts).is_ok());
         let refused = check_options(&some_nodes(5, ""), &facts).unwrap_err();
-        assert!(refused.message.contains("the inventory names it"), "{refused:?}");
+        assert!(refused.message.contains("it is still in the inventory"), "{refused:?}");
         facts.options.remove = vec!["n9".to_owned()];
         assert_eq!(check_options(&three_nodes(), &facts).unwrap_err().code, Code::NotFound);
         facts.options.is_resumed = true;
@@ -462,7 +463,10 @@ mod tests {
         assert_eq!(found, expected);
         at(&mut facts, "n3").unreachable = Some(("down".to_owned(), "start it".to_owned()));
         let made = plan_nodes(&topology, &facts);
-        assert_eq!((made.steps, made.notes), (vec![], vec!["n4 votes until n3 can vote".into()]));
+        assert_eq!(
+            (made.steps, made.notes),
+            (vec![], vec!["n4 remains a voter until n3 can vote".into()])
+        );
         at(&mut facts, "n4").unreachable = Some(("down".to_owned(), "start it".to_owned()));
         assert!(plan_nodes(&topology, &facts).steps.is_empty(), "its node may run all the same");
     }

@@ -84,8 +84,8 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
         plan.notes.extend(found.settings_deferred.then(|| {
             let name = &node.name;
             format!(
-                "some settings of {name} wait until it runs a program that knows them; then deploy \
-                 again"
+                "some settings of {name} are deferred because its binary does not support them; \
+                 deploy again after upgrading it"
             )
         }));
     }
@@ -215,7 +215,7 @@ pub(crate) mod tests {
             "all:\n  vars: {{paxos_cluster: c, ansible_connection: local{vars}}}\n  hosts:\n{}",
             hosts.collect::<String>()
         );
-        Topology::of(&text).expect("the inventory is right")
+        Topology::of(&text).expect("the inventory is valid")
     }
 
     pub(crate) fn state(topology: &Topology, given: &[&str]) -> ClusterState {
@@ -492,7 +492,7 @@ pub(crate) mod tests {
                     f.version = Some(2);
                 },
                 Blocker::Changed("n2".into(), Attribute::Address),
-                "put address of n2 back",
+                "restore the address of n2",
             ),
             (
                 |f| {
@@ -505,7 +505,7 @@ pub(crate) mod tests {
             (
                 |f| f.state.as_mut().unwrap().nodes[2].id = 9,
                 Blocker::Changed("n3".into(), Attribute::Id),
-                "never changes",
+                "cannot be changed",
             ),
         ];
         for (change, blocker, hint) in table {
@@ -560,6 +560,6 @@ pub(crate) mod tests {
     fn deferred_settings_are_reported() {
         let made = plan_nodes(&three_nodes(), &settled(|f| at(f, "n2").settings_deferred = true));
         assert!(made.is_empty() && made.blockers.is_empty());
-        assert!(made.notes[0].contains("some settings of n2 wait"), "{:?}", made.notes);
+        assert!(made.notes[0].contains("some settings of n2 are deferred"), "{:?}", made.notes);
     }
 }

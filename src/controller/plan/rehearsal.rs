@@ -37,8 +37,8 @@ pub(crate) fn rehearse(topology: &Topology, facts: &Facts, force: bool, plan: &m
         plan.blockers.insert(0, Blocker::Refused(failure));
     } else if plan.steps.iter().any(is_address_gone) {
         plan.notes.push(ctl_hint!(
-            "clients need a new ssh_config ({}): running sidecars and Rust clients learn the \
-                 members, but read the file when they start",
+            "clients need a new ssh_config ({}): running sidecars and Rust clients discover the \
+             members automatically, but read the file at startup",
             "ssh-config"
         ));
     }
@@ -65,8 +65,12 @@ fn unresolved(topology: &Topology, facts: &Facts, plan: &Plan) -> Option<Failure
     let names = plan.steps.iter().filter(is_new).flat_map(|step| &step.nodes);
     names.filter_map(|name| topology.node(name)).find_map(|node| {
         let error = facts.nodes.get(&node.name)?.unresolved.as_ref();
-        let message = format!("{} cannot be at {}: {}", node.name, node.host, error?);
-        Some(Failure::new(Code::BadSettings, message, "correct paxos_address, or the name service"))
+        let message = format!("{} cannot use the address {}: {}", node.name, node.host, error?);
+        Some(Failure::new(
+            Code::BadSettings,
+            message,
+            "correct paxos_address, or fix name resolution",
+        ))
     })
 }
 
@@ -126,7 +130,7 @@ impl SimulatedCluster {
         let change = MemberChange::Add { name: name.clone(), id: *id, address: node.address() };
         change.check().map_err(|error| invalid(&error))?;
         if self.last_removed.contains(name) {
-            let message = format!("the member that was removed last was called {name} too");
+            let message = format!("the most recently removed member was also called {name}");
             return Err(Failure::new(Code::BadSettings, message, "give the new node another name"));
         }
         Ok(())
@@ -200,7 +204,7 @@ impl SimulatedCluster {
         let message = format!("the step \"{step}\" would be refused: {why}; nothing was changed");
         let down: Vec<&str> = self.down.iter().map(String::as_str).collect();
         let hint = match down[..] {
-            [] => "leave at least one node of the inventory with each role".to_owned(),
+            [] => "keep at least one node with each role in the inventory".to_owned(),
             _ => format!("bring {} back first; ", down.join(", ")) + &ctl_hint!("see {}", "status"),
         };
         Failure::new(Code::NoQuorum, message, hint)

@@ -29,17 +29,17 @@ pub(crate) fn check_voters(
         return bad(message, &ctl_hint!("deploy it first: {}", "deploy"));
     }
     if topology.has_role_groups() {
-        let message = "the groups of the inventory say which nodes vote";
+        let message = "the voters are defined by groups in the inventory";
         let hint = ctl_hint!("change paxos_acceptors and paxos_learners there, then: {}", "deploy");
         return bad(message.to_owned(), &hint);
     }
     if !facts.can_change_members() {
         let hint = ctl_hint!("raise the cluster version first: {}", "upgrade --raise");
-        return bad("members change only from cluster version 3 on".to_owned(), &hint);
+        return bad("membership changes require cluster version 3 or later".to_owned(), &hint);
     }
     if !(1..=nodes).contains(&voters) {
-        let message = format!("{voters} nodes cannot vote: the inventory has {nodes}");
-        return bad(message, "add hosts to the inventory first, or give a smaller number");
+        let message = format!("cannot scale to {voters} voters: the inventory has {nodes} nodes");
+        return bad(message, "add hosts to the inventory first, or use a smaller number");
     }
     Ok(())
 }

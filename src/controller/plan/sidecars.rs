@@ -80,7 +80,10 @@ fn deploy(
     };
     if spec.host.directory != paths.directory {
         let directory = paths.settings_directory();
-        return refused(&format!("it is in {}, and the inventory moves it", directory.display()));
+        return refused(&format!(
+            "it is installed in {}, but the inventory specifies another directory",
+            directory.display()
+        ));
     }
     let found = one.found.clone()?;
     if one.is_revoked {
@@ -126,9 +129,9 @@ fn deploy(
     add(starts, SidecarAction::Start { setup, runs: found.pid.is_some() }, at_start);
     revoke_wider(one, may_change && (starts || found.pid.is_some()), facts, plan);
 
-    let trouble = found.report.map_or(Some("it does not answer".to_owned()), |it| it.trouble);
+    let trouble = found.report.map_or(Some("it does not respond".to_owned()), |it| it.trouble);
     if let Some(why) = trouble.filter(|_| !starts && !installs) {
-        plan.notes.push(format!("sidecar {name} runs, and serves no requests: {why}"));
+        plan.notes.push(format!("sidecar {name} is running, but serves no requests: {why}"));
     }
     fault.map_or(Ok(()), Err)
 }
@@ -228,13 +231,13 @@ fn grants(settings: &str, group: Option<&str>, users: &Option<String>) -> Grants
     all.chain(plain_ports).chain(users).collect()
 }
 
-const NEWER: &str = "upgrade the cluster first, or give the host a newer program with paxos_binary";
+const NEWER: &str = "upgrade the cluster first, or give the host a newer binary with paxos_binary";
 
 fn too_old(one: &SidecarFacts, settings: &str) -> Option<Failure> {
     let settings = PortSettings::parse(settings);
     let program = one.program.1.as_ref().ok().filter(|it| !settings.are_supported_by(it))?;
     let why = format!(
-        "sidecar {}: program {} is too old for paxos_sidecar_etcd_listen, _trust_network, \
+        "sidecar {}: version {} is too old for paxos_sidecar_etcd_listen, _trust_network, \
          _client_cert_auth and members at http://",
         one.sidecar.name(),
         program.name()
@@ -252,9 +255,9 @@ fn needs_program(
         return Ok(sum != Some(&program.sum));
     }
     // Older binaries support neither remote management of sidecars nor the etcd API.
-    let why = format!("sidecar {}: program {} is too old", one.sidecar.name(), program.name());
+    let why = format!("sidecar {}: version {} is too old", one.sidecar.name(), program.name());
     if sum.is_some() {
-        plan.notes.push(format!("{why}, so it keeps the one that it has"));
+        plan.notes.push(format!("{why}, so the sidecar keeps its current binary"));
         return Ok(false);
     }
     Err(Failure::new(Code::BadSettings, why, NEWER))

@@ -68,7 +68,7 @@ pub(crate) async fn copy_from_any(
     }
     // Prefer any other error to `NotFound`, which only means that a node stores no data.
     let last = failures.into_iter().max_by_key(|failure| failure.code != Code::NotFound);
-    Err(last.unwrap_or_else(|| Failure::usage("no node was named", "name one")))
+    Err(last.unwrap_or_else(|| Failure::usage("no node was specified", "specify a node")))
 }
 
 /// Notifies the nodes of a successful backup, so that they update their last-backup metric. It is
@@ -113,11 +113,11 @@ fn sources<'a>(
     };
     let keeps_store = |status: &StatusReport| status.roles.iter().any(|role| role == "learner");
     let mut sources: Vec<((u64, u64), &NodeSpec)> = Vec::new();
-    let mut why = "no node of the inventory keeps a store".to_owned();
+    let mut why = "the inventory has no learner".to_owned();
     for node in all {
         match responses.get(&node.name) {
             Some(Ok(status)) if keeps_store(status) => sources.push((rank(status), node)),
-            Some(Err(error)) => why = format!("no node with a store answers ({error})"),
+            Some(Err(error)) => why = format!("no learner responds ({error})"),
             _ => {}
         }
     }
@@ -184,5 +184,9 @@ async fn copy(
 
 pub(crate) fn write_error(path: &Path, error: &io::Error) -> Failure {
     let message = format!("cannot write {}: {error}", path.display());
-    Failure::new(Code::Internal, message, "give a file in a directory with room for the backup")
+    Failure::new(
+        Code::Internal,
+        message,
+        "choose a directory with enough free space for the backup",
+    )
 }

@@ -181,19 +181,19 @@ fn a_node_that_ends_at_once_passes_its_own_failure_on() {
         (
             "INFO x\nERROR it is damaged\npaxos: it is damaged (corrupt)\nhint: keep it\n",
             Code::Corrupt,
-            "n1 ended right after its start: it is damaged",
+            "n1 exited during startup: it is damaged",
             "keep it (log: ",
         ),
         (
             "paxos: no key\n in there (bad_settings)\nhint: deploy again\n",
             Code::BadSettings,
-            "n1 ended right after its start: no key\n in there",
+            "n1 exited during startup: no key\n in there",
             "deploy again (log: ",
         ),
         (
             "thread panicked\n",
             Code::Internal,
-            "n1 ended right after its start; its last words were:\n  thread panicked",
+            "n1 exited during startup; its last output was:\n  thread panicked",
             "correct the cause and deploy again; its log is ",
         ),
     ];
@@ -261,7 +261,7 @@ fn a_signing_key_that_others_can_read_is_refused_by_a_plan() {
         assert!(failure.message.contains(name), "{}", failure.message);
         assert!(failure.hint.contains("chmod 600"), "{}", failure.hint);
         fs::remove_file(&path).unwrap();
-        facts(&cluster).expect("a key that is moved away exposes nobody");
+        facts(&cluster).expect("a key that was moved away is not a risk");
     }
 }
 

@@ -190,7 +190,7 @@ async fn merge_results(clients: JoinSet<Measured>, load: Load) -> Measured {
 /// the queue was full.
 #[expect(
     clippy::disallowed_methods,
-    reason = "timers of the runtime are up to a millisecond late, longer than a request takes"
+    reason = "runtime timers fire up to a millisecond late, which is longer than a request"
 )]
 fn schedule_requests(clients: &[mpsc::Sender<Instant>], rate: u32, load: Load) -> u64 {
     let (begun, mut unsent) = (Instant::now(), 0);

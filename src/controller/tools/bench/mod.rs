@@ -12,6 +12,7 @@ pub mod latencies;
 pub mod loops;
 pub mod report;
 
+use crate::advice::rounded;
 use crate::client::cluster::Cluster as ClusterClient;
 use crate::client::ssh_config::Node;
 use crate::controller::facts::cluster::{Cluster, Say};
@@ -104,7 +105,7 @@ impl BenchClient {
         match self.call(call).await? {
             Response::Listed(page) => Ok(page),
             other => {
-                let message = format!("a node answered a list with {other:?}");
+                let message = format!("unexpected response to a list request: {other:?}");
                 let hint = "use a paxos-ctl of the same version as the nodes";
                 Err(Failure::new(Code::Internal, message, hint))
             }
@@ -192,7 +193,7 @@ pub(crate) fn clean_up(
 fn runtime() -> Result<Runtime, Failure> {
     Builder::new_multi_thread().enable_all().build().map_err(|error| {
         let message = format!("cannot start threads for the clients: {error}");
-        Failure::new(Code::Internal, message, "check the limits of open files and threads")
+        Failure::new(Code::Internal, message, "check the limits on open files and threads")
     })
 }
 
@@ -266,16 +267,16 @@ fn must_have_successes(measured: Measured, options: &BenchOptions) -> Result<Mea
     let failures = kinds.into_iter().flat_map(|counted| counted.failures.values());
     Err(match failures.max_by_key(|(count, _)| *count) {
         Some((count, failure)) => {
-            let message = format!("no request was answered; {count} failed: {}", failure.message);
+            let message = format!("no request succeeded; {count} failed: {}", failure.message);
             Failure { message, ..failure.clone() }
         }
         None if measured.took < options.length => {
-            let message = "it was stopped before any request was counted";
-            Failure::new(Code::Interrupted, message, "give the same command again")
+            let message = "interrupted before any request was measured";
+            Failure::new(Code::Interrupted, message, "run the same command again")
         }
         None => {
-            let message = format!("no request was due in {:?}", options.length);
-            Failure::usage(message, "give a higher --rate or a longer --duration")
+            let message = format!("no request was scheduled within {}", rounded(options.length));
+            Failure::usage(message, "use a higher --rate or a longer --duration")
         }
     })
 }
@@ -321,12 +322,12 @@ mod tests {
 
     #[test]
     fn without_an_answer_the_most_frequent_failure_is_the_result() {
-        let failure = |code| Failure::new(code, "it broke", "mend it");
+        let failure = |code| Failure::new(code, "it broke", "fix it");
         let mut measured = Measured { took: options().length, ..Measured::default() };
         measured.puts.failures.insert("busy", (2, failure(Code::Busy)));
         measured.gets.failures.insert("no_quorum", (3, failure(Code::NoQuorum)));
         let failed = must_have_successes(measured.clone(), &options()).unwrap_err();
-        assert_eq!((failed.code, failed.hint.as_str()), (Code::NoQuorum, "mend it"));
+        assert_eq!((failed.code, failed.hint.as_str()), (Code::NoQuorum, "fix it"));
         assert!(failed.message.ends_with("3 failed: it broke"), "{failed:?}");
         measured.puts.latencies.add(Duration::from_millis(1));
         assert!(must_have_successes(measured, &options()).is_ok());

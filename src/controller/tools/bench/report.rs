@@ -98,7 +98,8 @@ pub struct LeftKeys {
 
 impl LeftKeys {
     pub(super) fn new(prefix: &str, why: &Failure) -> LeftKeys {
-        let hint = ctl_hint!("delete them when the cluster serves again: {}", "bench --clean");
+        let hint =
+            ctl_hint!("delete them when the cluster is available again: {}", "bench --clean");
         LeftKeys { prefix: prefix.to_owned(), reason: why.message.clone(), hint }
     }
 
@@ -136,8 +137,8 @@ impl BenchReport {
     /// Returns the report as text.
     pub fn to_text(&self) -> String {
         let pace = match self.rate {
-            None => "each client sends its next request when the last is answered".to_owned(),
-            Some(rate) => format!("{rate} requests per second, timed from when each was due"),
+            None => "each client waits for a response before it sends its next request".to_owned(),
+            Some(rate) => format!("{rate} requests per second, timed from their scheduled start"),
         };
         let mut text = format!(
             "cluster {}, {} clients, {:.1} s, {} keys with values of {} bytes\n{pace}\n",
@@ -147,13 +148,13 @@ impl BenchReport {
         if self.unsent > 0 {
             let _infallible = write!(
                 text,
-                "\n{} requests were due and never sent, because the cluster did not keep up;\n\
-                 with them, latencies would be longer\n",
+                "\n{} scheduled requests were never sent, because the cluster did not keep \
+                 up;\nlatencies would be higher if they were included\n",
                 self.unsent
             );
         }
         if self.interrupted {
-            text.push_str("\nstopped early; these are the results until then\n");
+            text.push_str("\nstopped early; these results are partial\n");
         }
         if let Some(left) = &self.left {
             let _infallible = write!(text, "\n{}\nhint: {}\n", left.message(), left.hint);

@@ -70,14 +70,15 @@ pub fn grade_clocks(offsets: &[(&str, Offset)]) -> Vec<Row> {
     let mut rows = Vec::new();
     for (node, offset) in offsets {
         let remedy =
-            format!("have chrony or systemd-timesyncd set the clock of the host of {node}");
+            format!("synchronize the clock on the host of {node} with chrony or systemd-timesyncd");
         rows.push(row_for(node, offset.micros.saturating_sub(common), offset.uncertain, remedy));
     }
     if offsets.len() > 1 {
         // The controller's clock has no measurement of its own, so use the smallest error bound
         // among the hosts.
         let uncertain = offsets.iter().map(|(_, offset)| offset.uncertain).min().unwrap_or(0);
-        let remedy = "set the clock of this machine: it dates the certificates";
+        let remedy =
+            "correct the clock of this machine: it sets the validity dates of certificates";
         rows.push(row_for(CONTROLLER, common.saturating_neg(), uncertain, remedy.to_owned()));
     }
     rows
@@ -118,8 +119,8 @@ mod tests {
         assert_eq!(grades(&[0, 0, 2 * SECOND]), [Pass, Pass, Warn, Pass]);
         assert_eq!(grades(&[0, -301 * SECOND, 0]), [Pass, Fail, Pass, Pass]);
         let all = [600 * SECOND; 3];
-        assert_eq!(grades(&all), [Pass, Pass, Pass, Fail], "it is the controller's that is off");
-        assert_eq!(grades(&[0, 600 * SECOND]), [Pass, Fail, Pass], "the controller's decides");
+        assert_eq!(grades(&all), [Pass, Pass, Pass, Fail], "the controller's clock is wrong");
+        assert_eq!(grades(&[0, 600 * SECOND]), [Pass, Fail, Pass], "the controller breaks the tie");
         assert_eq!(grades(&[600 * SECOND]), [Fail]);
         assert_eq!(grades(&[0, 0, 0, 600 * SECOND]), [Pass, Pass, Pass, Fail, Pass]);
         assert!(grades(&[]).is_empty());

@@ -48,7 +48,8 @@ pub fn grade_links(nodes: &[&NodeSpec], tried: &[(&str, DialResults)]) -> Vec<Ro
         }
         if !recognised.is_empty() {
             let (all, address) = (recognised.join(", "), node.address());
-            let detail = format!("{all} saw its certificate at {address}, and have no keys yet");
+            let detail =
+                format!("{all} saw its certificate at {address} (no keys to log in with yet)");
             rows.push(Row::pass(&node.name, "link", detail));
         }
     }
@@ -57,8 +58,8 @@ pub fn grade_links(nodes: &[&NodeSpec], tried: &[(&str, DialResults)]) -> Vec<Ro
             DialResults::Dialled(_) => {}
             DialResults::Failed(error) => rows.push(Row::failed(from, "link", error)),
             DialResults::TooLate => {
-                let detail = "it was not tried from here: the others listened no longer";
-                let remedy = "mend what failed, which took the time, and check again";
+                let detail = "not tested from this host: the other hosts had stopped listening";
+                let remedy = "fix the failures that delayed the test, and check again";
                 rows.push(Row::new(Grade::Warn, from, "link", detail, remedy));
             }
         }
@@ -96,7 +97,11 @@ fn grade_pair(
 ) -> Row {
     let (name, from) = (&node.name, &peer.name);
     if node.dials_out() && node.roles().is_empty() && peer.roles().is_empty() {
-        return Row::pass(name, "link", format!("{from} cannot dial it, and needs no link to it"));
+        return Row::pass(
+            name,
+            "link",
+            format!("{from} cannot connect to it, but does not need to"),
+        );
     }
     let back = of(peer, tried).find(|(caller, _)| caller == name);
     let mut row = grade_link(node, from, dialled);
@@ -104,16 +109,21 @@ fn grade_pair(
         // The opposite direction works: `node` reaches `peer`. If `peer` rejected the login, a row
         // under `peer` reports that.
         (Some(true), true) => {
-            return Row::pass(name, "link", format!("{from} cannot dial it, so it calls back"));
+            return Row::pass(
+                name,
+                "link",
+                format!("{from} cannot connect to it, so it calls back"),
+            );
         }
         (None, true) => {
-            let detail = format!("{from} cannot dial it, and the other direction was not tried");
+            let detail =
+                format!("{from} cannot connect to it, and the other direction was not tested");
             return Row::new(
                 Grade::Warn,
                 name,
                 "link",
                 detail,
-                "mend what failed, and check again",
+                "fix the other failures, and check again",
             );
         }
         (Some(true), false) => {
@@ -121,7 +131,8 @@ fn grade_pair(
             row.remedy = row.remedy.map(|direct| one_way_remedy(node, &direct));
         }
         (Some(false), _) => {
-            row.detail = format!("neither {from} nor {name} can dial the other: {}", row.detail);
+            row.detail =
+                format!("neither {from} nor {name} can connect to the other: {}", row.detail);
             row.remedy = row.remedy.map(|direct| unreachable_remedy(node, peer, direct));
         }
         (None, false) => {}
@@ -188,7 +199,7 @@ fn grade_link(node: &NodeSpec, from: &str, dialled: &Dialled) -> Row {
         }
         Outcome::Answered => (
             format!("{from} reaches an SSH server at {address}, but its key cannot be verified"),
-            "add the directory of the cluster's keys: --keys-dir".to_owned(),
+            "specify the cluster's keys directory with --keys-dir".to_owned(),
         ),
         Outcome::Refused => (
             format!("{from} is refused at {address}"),
@@ -198,16 +209,16 @@ fn grade_link(node: &NodeSpec, from: &str, dialled: &Dialled) -> Row {
             ),
         ),
         Outcome::Silent => (
-            format!("{from} gets no answer from {address} within {} s", DIAL_TIMEOUT.as_secs()),
+            format!("{from} gets no response from {address} within {} s", DIAL_TIMEOUT.as_secs()),
             open,
         ),
         Outcome::Unresolved(why) => (
             format!("{from} cannot resolve {}: {why}", node.host),
-            format!("give {name} a paxos_address that {from} knows, such as an IP address"),
+            format!("give {name} a paxos_address that {from} can resolve, or an IP address"),
         ),
         Outcome::Unreachable(why) => (
             format!("{from} cannot connect to {address}: {why}"),
-            format!("{open}, and see that {from} has a route there"),
+            format!("{open}, and check that {from} has a route to it"),
         ),
         Outcome::Stranger(why) => (
             format!("{from} reaches another server at {address}: {why}"),
@@ -218,7 +229,7 @@ fn grade_link(node: &NodeSpec, from: &str, dialled: &Dialled) -> Row {
             ),
         ),
         Outcome::Denied(presented) => (
-            format!("{name} does not let {from} in with {presented}"),
+            format!("{name} rejects the login of {from} with {presented}"),
             ctl_hint!("see why in its log, {}; deploying renews certificates", "logs {name}"),
         ),
         Outcome::Broken(_) if dialled.loses_large_packets => (
@@ -265,7 +276,7 @@ mod tests {
         assert_eq!(seen, [("n1", Pass), ("n2", Fail), ("n3", Pass), ("n3", Warn)]);
         assert!(rows[0].detail.starts_with("n2 saw its certificate"), "{rows:?}");
         assert!(rows[1].remedy.as_ref().unwrap().starts_with("open TCP 2 on n2 for 10.0.0.1;"));
-        assert!(rows[1].detail.contains("no answer from 127.0.0.1:2 within 3 s"), "{rows:?}");
+        assert!(rows[1].detail.contains("no response from 127.0.0.1:2 within 3 s"), "{rows:?}");
         assert!(rows[2].detail.starts_with("n1, n2 logged in"), "{rows:?}");
         assert_eq!(rows[2].remedy, None);
     }
@@ -301,7 +312,7 @@ mod tests {
         let cases = [
             (Outcome::Refused, Grade::Fail, "open TCP 2 on n2 for 10.0.0.1; or"),
             (Outcome::Unreachable(why()), Grade::Fail, "open TCP 2 on n2 for 10.0.0.1, and"),
-            (Outcome::Unresolved(why()), Grade::Fail, "paxos_address that n1 knows"),
+            (Outcome::Unresolved(why()), Grade::Fail, "paxos_address that n1 can resolve"),
             (Outcome::Stranger(why()), Grade::Fail, "paxos_address of n2"),
             (Outcome::Denied(why()), Grade::Fail, "paxos-ctl logs n2"),
             (Outcome::Broken(why()), Grade::Fail, "between n1 and n2"),

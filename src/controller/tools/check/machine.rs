@@ -74,7 +74,7 @@ pub fn grade_host(node: &NodeSpec, probed: &Probed) -> Vec<Row> {
     let libc = probed.libc.as_ref().map_or(String::new(), |libc| format!(", {libc}"));
     let mut rows = vec![
         Row::pass(name, "reach", reached(node)),
-        Row::pass(name, "program", format!("runs there: {}{libc}", probed.architecture)),
+        Row::pass(name, "program", format!("runs on {}{libc}", probed.architecture)),
         grade_directory(node, &probed.directory),
         grade_space(name, &probed.disk),
     ];
@@ -83,8 +83,8 @@ pub fn grade_host(node: &NodeSpec, probed: &Probed) -> Vec<Row> {
     rows.push(grade_open_files(name, probed.open_files));
     if let Some(memory) = probed.memory {
         let result = Grade::at_least(memory, MEMORY_WARN_BYTES, 0);
-        let detail = format!("{} can be had", size(memory));
-        let remedy = "a store is kept in memory as a whole; give the host more, or end something";
+        let detail = format!("{} available", size(memory));
+        let remedy = "the whole store is kept in memory; add memory, or stop other processes";
         rows.push(Row::new(result, name, "memory", detail, remedy));
     }
     rows
@@ -93,8 +93,8 @@ pub fn grade_host(node: &NodeSpec, probed: &Probed) -> Vec<Row> {
 fn grade_directory(node: &NodeSpec, directory: &DirectoryState) -> Row {
     let (name, path) = (node.name.as_str(), node.data_dir.display());
     match directory {
-        DirectoryState::Held => Row::pass(name, "directory", format!("{path} is the node's")),
-        DirectoryState::Free => Row::pass(name, "directory", format!("{path} can be made")),
+        DirectoryState::Held => Row::pass(name, "directory", format!("{path} belongs to the node")),
+        DirectoryState::Free => Row::pass(name, "directory", format!("{path} can be created")),
         DirectoryState::Unusable(why) => {
             let remedy = format!(
                 "check the owner and the mount of {path}, or give {name} another paxos_data_dir"
@@ -133,7 +133,7 @@ fn grade_mount(node: &NodeSpec, mount: &Mount) -> Option<Row> {
             "a log on a network file system may lose writes that were reported as durable",
         ),
         MountKind::Program => (
-            format!("{path} is on a file system of a program ({name})"),
+            format!("{path} is on a user-space file system ({name})"),
             "such a file system may lose writes that were reported as durable",
         ),
     };
@@ -147,16 +147,16 @@ fn grade_space(name: &str, disk: &Disk) -> Row {
     if let Some(files) = disk.free_files {
         let grade = Grade::at_least(files, FILES_WARN, FILES_FAIL);
         if grade > Grade::Pass {
-            detail.push_str(&format!(", in {files} more files at most"));
+            detail.push_str(&format!(", {files} inodes free"));
         }
         result = result.max(grade);
     }
-    let remedy = "make room on that disk, or give the node a paxos_data_dir on another";
+    let remedy = "free up disk space, or give the node a paxos_data_dir on another disk";
     Row::new(result, name, "space", detail, remedy)
 }
 
 fn grade_syncs(name: &str, disk: &Disk) -> Option<Row> {
-    let remedy = "give the node a paxos_data_dir on a faster disk, or one of its own";
+    let remedy = "give the node a paxos_data_dir on a faster or dedicated disk";
     // `syncs` is `None` if the data directory is unusable. Omit this row in that case, because the
     // `directory` row already reports the problem.
     match disk.syncs.as_ref()? {
@@ -164,26 +164,26 @@ fn grade_syncs(name: &str, disk: &Disk) -> Option<Row> {
             let result =
                 Grade::at_most(Duration::from_micros(syncs.p99_micros), SYNC_WARN, SYNC_FAIL);
             let (p99, max) = (span(syncs.p99_micros), span(syncs.max_micros));
-            let detail = format!("99 of 100 within {p99}, the slowest of {} {max}", syncs.count);
+            let detail = format!("p99 {p99}, slowest of {} syncs {max}", syncs.count);
             Some(Row::new(result, name, "sync", detail, remedy))
         }
         Err(error) => {
             let detail = format!("cannot write under {}: {error}", disk.at.display());
-            let remedy = "see that the disk is whole and has room";
+            let remedy = "check that the disk is healthy and has free space";
             Some(Row::new(Grade::Fail, name, "sync", detail, remedy))
         }
     }
 }
 
 fn grade_open_files(name: &str, limit: Option<u64>) -> Row {
-    let Some(limit) = limit else { return Row::pass(name, "files", "any number may be open") };
+    let Some(limit) = limit else { return Row::pass(name, "files", "no limit on open files") };
     let result = Grade::at_least(limit, OPEN_FILES_WARN, OPEN_FILES_FAIL);
     let remedy = format!(
-        "raise nofile to {OPEN_FILES_WARN} or more for the account that logs in \
-         (/etc/security/limits.conf), or LimitNOFILE= of the node's unit; a node that runs must be \
-         restarted then"
+        "raise nofile to {OPEN_FILES_WARN} or more for the login account \
+         (/etc/security/limits.conf), or LimitNOFILE= in the node's unit; then restart the node \
+         if it is running"
     );
-    Row::new(result, name, "files", format!("{limit} may be open"), remedy)
+    Row::new(result, name, "files", format!("up to {limit} open files"), remedy)
 }
 
 #[cfg(test)]

@@ -21,9 +21,11 @@ pub fn grade_port(node: &NodeSpec, found: &HostState, refused: Option<&HostError
         return Row::new(Grade::Fail, name, "port", blocker.to_string(), blocker.hint());
     }
     match (found.running, refused) {
-        (Some(pid), _) => Row::pass(name, "port", format!("the node has {listen} (pid {pid})")),
+        (Some(pid), _) => {
+            Row::pass(name, "port", format!("the node listens on {listen} (pid {pid})"))
+        }
         (None, Some(error)) => Row::failed(name, "port", error),
-        (None, None) => Row::pass(name, "port", format!("{listen} can be bound")),
+        (None, None) => Row::pass(name, "port", format!("{listen} is available")),
     }
 }
 
@@ -50,8 +52,8 @@ pub fn grade_cluster(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>
     let fail = |detail, remedy| Row::new(Grade::Fail, name, "cluster", detail, remedy);
     if let Some(whose) = foreign_owner(node, found, known) {
         let remedy = format!(
-            "see that the inventory and --keys-dir are those of the cluster that lives there; or \
-             destroy that one; or give {name} another paxos_data_dir and paxos_port"
+            "check that the inventory and --keys-dir match the cluster on that host; or destroy \
+             that cluster; or give {name} another paxos_data_dir and paxos_port"
         );
         return fail(whose, remedy);
     }
@@ -66,9 +68,9 @@ pub fn grade_cluster(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>
         return fail(blocker.to_string(), blocker.hint());
     }
     let detail = match (found.running, found.log) {
-        (Some(_), _) => "the node runs",
-        (None, true) => "the node is deployed, and does not run",
-        (None, false) => "no cluster is there",
+        (Some(_), _) => "the node is running",
+        (None, true) => "the node is deployed, but not running",
+        (None, false) => "no cluster is installed",
     };
     Row::pass(name, "cluster", detail)
 }
@@ -84,13 +86,13 @@ fn foreign_owner(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>) ->
         && (cluster != known.cluster || other != node.name || id != node.id.0)
     {
         return Some(format!(
-            "what is there belongs to node {other} (id {id}) of cluster {cluster}"
+            "the existing data belongs to node {other} (id {id}) of cluster {cluster}"
         ));
     }
     let root = text(1).and_then(|line| PublicKey::from_openssh(line.trim()).ok());
     match (root, known.keys) {
         (Some(there), Some(keys)) if !keys.had_root(&there) => Some(format!(
-            "what is there belongs to another cluster named {}: its root key is another",
+            "the existing data belongs to another cluster named {}: its root key is different",
             known.cluster
         )),
         _ => None,
@@ -156,13 +158,13 @@ mod tests {
             HostState { log: true, files: files(settings, &ours), ..HostState::default() };
         assert_eq!(check(&deployed, Some(&state)).0, Grade::Pass);
         let (grade, detail) = check(&deployed, None);
-        assert_eq!(grade, Grade::Fail, "a log of which nobody here knows");
+        assert_eq!(grade, Grade::Fail, "a log that the controller has no record of");
         assert!(detail.contains("already have logs"), "{detail}");
         let other = HostState { files: files(settings, &theirs), ..HostState::default() };
         assert_eq!(check(&other, Some(&state)).0, Grade::Fail, "another root");
         let slept =
             HostState { log: true, files: files(settings, &replaced), ..HostState::default() };
-        assert_eq!(check(&slept, Some(&state)).0, Grade::Pass, "the root of before");
+        assert_eq!(check(&slept, Some(&state)).0, Grade::Pass, "the previous root");
         for text in ["cluster: d\nnode: n1\nid: 1\n", "cluster: c\nnode: n2\nid: 2\n"] {
             let other = HostState { files: files(text, &ours), ..HostState::default() };
             assert_eq!(check(&other, Some(&state)).0, Grade::Fail, "{text}");

@@ -15,7 +15,8 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
         return;
     }
     if state.recoveries.iter().any(|recovery| !recovery.done) {
-        overview.next = ctl_hint!("a recovery was begun; see what is left of it: {}", "recover");
+        overview.next =
+            ctl_hint!("a recovery is unfinished; see what remains to be done: {}", "recover");
         return;
     }
     let (mut wiped, mut unreached, mut all_run) = (Vec::new(), Vec::new(), true);
@@ -55,7 +56,7 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
     let flag = if lost.is_empty() { String::new() } else { format!(" --lost {}", lost.join(",")) };
     if is_needed {
         overview.next = ctl_hint!(
-            "the logs that are left are not enough to serve; see how to continue with them: {}",
+            "too few logs remain to serve requests; see how to recover from them: {}",
             "recover{flag}"
         );
     } else if !can_do_without(&members, &lost) {

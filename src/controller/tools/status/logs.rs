@@ -98,8 +98,8 @@ pub(crate) fn last_lines(
     }
     must_be_here(cluster, &nodes)?;
     let names = logs.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>();
-    let message = format!("there is no log yet of {}", names.join(", "));
-    let hint = ctl_hint!("deploy writes the first lines; {} shows what it would do", "plan");
+    let message = format!("there is no log yet for {}", names.join(", "));
+    let hint = ctl_hint!("deploy the nodes first; {} shows what that would do", "plan");
     Err(Failure::new(Code::NotFound, message, hint))
 }
 
@@ -151,8 +151,8 @@ pub(crate) fn merged_logs(
 }
 
 fn all_failed_error(failures: &[String]) -> Failure {
-    let message = format!("no node could be asked: {}", failures.join("; "));
-    let hint = ctl_hint!("see {}; start what is stopped: {}", "status", "start");
+    let message = format!("cannot query any node: {}", failures.join("; "));
+    let hint = ctl_hint!("see {}; start the stopped nodes: {}", "status", "start");
     Failure::new(Code::NoQuorum, message, hint)
 }
 
@@ -241,12 +241,12 @@ impl Source {
         loop {
             let trouble = match self.read().await {
                 Ok(()) if !self.request.follow => return None,
-                Ok(()) => "it ended the conversation".to_owned(),
+                Ok(()) => "it closed the connection".to_owned(),
                 Err(reason) => reason,
             };
             let trouble = if self.request.follow {
-                let what = format!("{}: following its log broke off ({trouble})", self.node);
-                ctl_hint!("{what}; it is asked again every second; see {}", "status")
+                let what = format!("{}: the log stream was interrupted ({trouble})", self.node);
+                ctl_hint!("{what}; retrying every second; see {}", "status")
             } else {
                 format!("{}: {trouble}", self.node)
             };
@@ -337,7 +337,7 @@ fn parse_line(line: &[u8]) -> Result<(Option<Moment>, Body), String> {
     }
     let invalid = || {
         let invalid = String::from_utf8_lossy(&line[..line.len().min(300)]).into_owned();
-        format!("its answer is not a log: {invalid}")
+        format!("its response is not a log: {invalid}")
     };
     let value: serde_json::Value = serde_json::from_slice(line).map_err(|_| invalid())?;
     if let Some(message) = value["error"]["message"].as_str() {
@@ -401,7 +401,8 @@ async fn merge(
                     return LogsEnd::Unread;
                 },
                 None => {
-                    let wants_more = held.lines.into_values().all(|(line, _)| show(Shown::Line(line)));
+                    let mut lines = held.lines.into_values();
+                    let wants_more = lines.all(|(line, _)| show(Shown::Line(line)));
                     return if wants_more { LogsEnd::Done } else { LogsEnd::Unread };
                 }
             },

@@ -93,7 +93,7 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     }
     let mut overview = overview(&cluster.topology, &seen);
     if overview.health == "no_quorum" && has_moved(cluster, &seen) {
-        overview.next = ctl_hint!("{} takes the nodes to the addresses of the inventory", "deploy");
+        overview.next = ctl_hint!("{} moves the nodes to the addresses in the inventory", "deploy");
     }
     if overview.health != "healthy" {
         advise(cluster, &seen, &mut overview);
@@ -165,9 +165,10 @@ fn credentials_error(cluster: &Cluster, failure: Failure) -> Failure {
         return Failure { code: Code::BadSettings, ..failure };
     }
     let (name, directory) = (&cluster.topology.cluster, cluster.keys_dir.display());
-    let message =
-        format!("cluster {name} runs, but {directory} lacks its CAs, so its nodes cannot be asked");
-    Failure::new(Code::BadSettings, message, "name the directory of its keys with --keys-dir")
+    let message = format!(
+        "cluster {name} is running, but {directory} lacks its CAs, so its nodes cannot be queried"
+    );
+    Failure::new(Code::BadSettings, message, "specify its keys directory with --keys-dir")
 }
 
 /// Converts the observations into input for the deployment planner.

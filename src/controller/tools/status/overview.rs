@@ -157,7 +157,7 @@ pub(crate) fn overview(topology: &Topology, seen: &Observed) -> Overview {
     for (condition, what) in [
         (Condition::WithoutLog, "running although the log was deleted"),
         (Condition::Starting, "starting"),
-        (Condition::Unresponsive, "not answering"),
+        (Condition::Unresponsive, "not responding"),
     ] {
         let names = is(condition);
         if !names.is_empty() {
@@ -192,13 +192,13 @@ pub(crate) fn overview(topology: &Topology, seen: &Observed) -> Overview {
 }
 
 fn how_to_create() -> String {
-    let keys = "name the directory of its keys with --keys-dir";
+    let keys = "specify its keys directory with --keys-dir";
     ctl_hint!("{} creates it; if it exists, {keys}", "deploy")
 }
 
 fn never_deployed(topology: &Topology) -> String {
     format!(
-        "cluster {} is unknown: it was never deployed from here, and its hosts have nothing of it",
+        "cluster {} is unknown: it was never deployed from here, and is not installed on its hosts",
         topology.cluster
     )
 }
@@ -219,7 +219,7 @@ fn node_overview(spec: &NodeSpec, seen: &Observed) -> NodeOverview {
     let error = match seen.condition(name) {
         Condition::Elsewhere => elsewhere.as_ref().map(ToString::to_string),
         Condition::WithoutLog => Some(format!(
-            "it runs, but its log in {} was deleted: what it holds is gone when it stops",
+            "it is running, but its log in {} was deleted: its data will be lost when it stops",
             spec.data_dir.display()
         )),
         Condition::Starting => seen.starting.get(name).cloned(),
@@ -251,14 +251,16 @@ fn node_overview(spec: &NodeSpec, seen: &Observed) -> NodeOverview {
 fn why_unresponsive(name: &str, pid: Option<u32>, seen: &Observed) -> String {
     match (seen.found.get(name), seen.responses.get(name), pid) {
         (Some(Err(error)), _, None) => error.clone(),
-        (Some(Ok(found)), _, _) if found.waiting.is_some() => "it waits for credentials".to_owned(),
-        _ if !seen.exists => "nothing of it is on its host".to_owned(),
+        (Some(Ok(found)), _, _) if found.waiting.is_some() => {
+            "it is waiting for credentials".to_owned()
+        }
+        _ if !seen.exists => "it is not installed on its host".to_owned(),
         (_, _, None) => match seen.blocker(name) {
-            Some(blocker) => format!("it does not run: {blocker}"),
-            None => "it does not run".to_owned(),
+            Some(blocker) => format!("it is not running: {blocker}"),
+            None => "it is not running".to_owned(),
         },
         (_, Some(Err(error)), _) => error.clone(),
-        _ => "it was not asked: there is no operator's key".to_owned(),
+        _ => "it was not queried: the operator key is missing".to_owned(),
     }
 }
 
@@ -298,7 +300,7 @@ fn advice(nodes: &[NodeOverview], seen: &Observed) -> String {
     if startable.iter().any(is_new) {
         advice.push(ctl_hint!("install and start the new nodes: {}", "deploy"));
     } else if !startable.is_empty() {
-        advice.push(ctl_hint!("start what is stopped: {}", "start"));
+        advice.push(ctl_hint!("start the stopped nodes: {}", "start"));
     }
     if nodes
         .iter()
@@ -430,17 +432,17 @@ mod tests {
         let lost = || Blocker::LogLost("n2".to_owned());
         let changed = Blocker::Changed("n1".to_owned(), Attribute::Address);
         let damaged =
-            Failure::new(crate::wire::error::Code::BadSettings, "it is damaged", "mend it");
+            Failure::new(crate::wire::error::Code::BadSettings, "it is damaged", "fix it");
         let table = [
             (&["n1", "n3"][..], Ok(vec![lost()]), lost().hint()),
-            (&["n1", "n3"], Ok(vec![]), "start what is stopped: paxos-ctl start".to_owned()),
+            (&["n1", "n3"], Ok(vec![]), "start the stopped nodes: paxos-ctl start".to_owned()),
             (
                 &["n1"],
                 Ok(vec![lost()]),
-                format!("start what is stopped: paxos-ctl start\n{}", lost().hint()),
+                format!("start the stopped nodes: paxos-ctl start\n{}", lost().hint()),
             ),
             (&["n1"], Ok(vec![lost(), changed.clone()]), changed.hint()),
-            (&["n1"], Err(damaged), "mend it".to_owned()),
+            (&["n1"], Err(damaged), "fix it".to_owned()),
             (&["n1", "n2", "n3"], Ok(vec![]), "paxos-ctl logs NODE shows the log of a node".into()),
         ];
         for (running, deployment, next) in table {
@@ -564,7 +566,7 @@ mod tests {
         }
         assert_eq!(json["nodes"][0]["running"], true);
         assert_eq!(json["nodes"][2]["running"], false);
-        assert_eq!(json["nodes"][2]["error"], "it does not run");
+        assert_eq!(json["nodes"][2]["error"], "it is not running");
         assert!(overview.to_table().contains("n3    3   -    stopped"), "{}", overview.to_table());
     }
 }

@@ -71,7 +71,7 @@ fn describe(
     let first = copies.clone().filter_map(|it| Some((it.expires?, it.source.clone()))).min();
     let expired = first.as_ref().filter(|(end, _)| time(*end).elapsed().is_ok());
     let expired = expired.map(|(_, file)| {
-        format!("its copy of {} has expired, so no client gets in by TLS", file.display())
+        format!("its copy of {} has expired, so TLS clients cannot connect", file.display())
     });
     let stale = copies.filter(|copy| copy.differs).map(|copy| {
         let file = copy.source.display();

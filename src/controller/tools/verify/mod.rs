@@ -190,7 +190,8 @@ impl Checks<'_> {
         let mut elected = false;
         if passive {
             for check in Check::ALL.into_iter().filter(|check| check.disturbs()) {
-                verdicts.insert(check, Verdict::skipped(check, "--passive: the leader stays"));
+                verdicts
+                    .insert(check, Verdict::skipped(check, "--passive does not change the leader"));
             }
         } else {
             let moved = self.transfer_leadership();
@@ -426,8 +427,8 @@ impl Checks<'_> {
                 (reached < needed).then(|| {
                     ctl_hint!(
                         "{before} was not asked to resign: it reaches {reached} of {all} \
-                         acceptors, and an election needs promises of {needed}; start or repair \
-                         the others, which `{}` names",
+                         acceptors, and an election needs promises from {needed}; start or repair \
+                         the others, which `{}` lists",
                         "status"
                     )
                 })
@@ -461,7 +462,7 @@ impl Checks<'_> {
             let Some(recording) = recordings.get_mut(name) else { continue };
             match (&mut *recording, mark) {
                 (Ok(events), Some(mark)) => *recording = after(events, *mark),
-                (Ok(_), None) => *recording = Err("it did not answer before".to_owned()),
+                (Ok(_), None) => *recording = Err("it did not respond earlier".to_owned()),
                 (Err(_), _) => {}
             }
         }
@@ -596,6 +597,6 @@ fn elections(output: &NodeCommand) -> ElectionCount {
     let line =
         output.stdout.lines().find_map(|line| line.strip_prefix(ELECTIONS)?.trim().parse().ok());
     line.ok_or_else(|| {
-        if output.done() { format!("its metrics do not hold {ELECTIONS}") } else { output.words() }
+        if output.done() { format!("its metrics lack {ELECTIONS}") } else { output.words() }
     })
 }

@@ -17,7 +17,7 @@ pub fn read(text: &str) -> Recording {
     let parse = |line: &str| {
         serde_json::from_str(line).map_err(|error| {
             let start: String = line.chars().take(LINE_SHOWN).collect();
-            format!("its answer is not a list of events ({error}): {start}")
+            format!("its response is not a list of events ({error}): {start}")
         })
     };
     lines.map(parse).collect()
@@ -56,7 +56,9 @@ pub fn after(events: &[ProtocolEvent], mark: Mark) -> Recording {
     };
     let lost = |from: u64| {
         let gone = first.saturating_sub(from);
-        format!("{gone} events after the mark are in its recorder no more; it is too busy for this")
+        format!(
+            "its recorder has already dropped {gone} events of this check; the node is too busy"
+        )
     };
     let Some(mark) = mark else {
         return if *first == 0 { Ok(events.to_vec()) } else { Err(lost(0)) };

@@ -9,6 +9,7 @@
 use super::transfer::Timed;
 use super::verdict::{NodeCommand, Verdict};
 use super::{Ask, Interrupted, Meanwhile, Nodes, Pace, Stream, verify};
+use crate::advice::rounded;
 use crate::client::endpoint::{
     ChannelEvent, CommandStream, NodeEndpoint, StreamInput, StreamOutput,
 };
@@ -67,10 +68,9 @@ pub(crate) fn verify_running(cluster: &Cluster, passive: bool) -> Result<Vec<Ver
     let run = format!("{:016x}", rand::rng().random::<u64>());
     let verdicts = verify(&nodes, &wanted, &run, passive, Pace::default());
     verdicts.map_err(|Interrupted(prefix)| {
-        let message = "it was stopped before all checks were done, so there are no verdicts";
+        let message = "interrupted before all checks were done, so there are no results";
         let hint = format!(
-            "keys under {prefix} were deleted as far as that could be done; the next verify \
-             deletes what remains"
+            "keys under {prefix} were deleted where possible; the next verify deletes what remains"
         );
         Failure::new(Code::Interrupted, message, hint)
     })
@@ -103,7 +103,7 @@ impl SshNodes {
 
     /// Opens a batch connection for a command that will be sent later.
     async fn open(&self, node: &str, limit: Duration) -> Result<CommandStream, String> {
-        let endpoint = self.endpoint(node).ok_or("no such node is known")?;
+        let endpoint = self.endpoint(node).ok_or("unknown node")?;
         let command = format!("paxos batch --window 1 --timeout {}ms", limit.as_millis());
         endpoint
             .ask(command.as_bytes(), endpoint.with_start_time(START_TIMEOUT))
@@ -116,7 +116,7 @@ impl SshNodes {
         let limit = self.timeout_for(&request.node, limit);
         let response = match self.endpoint(&request.node) {
             Some(endpoint) => run_on_node(&endpoint, &request.command, limit).await,
-            None => Err("no such node is known".to_owned()),
+            None => Err("unknown node".to_owned()),
         };
         match &response {
             Ok(_) => self.silent.borrow_mut().remove(&request.node),
@@ -170,7 +170,7 @@ impl Nodes for SshNodes {
             async move {
                 let requests = match endpoint {
                     Some(endpoint) => flow.run(&endpoint, &key, began, burst_sent).await,
-                    None => Err("no such node is known".to_owned()),
+                    None => Err("unknown node".to_owned()),
                 };
                 (node, requests)
             }
@@ -238,7 +238,8 @@ async fn run_on_stream(
         }
     };
     let response = timeout(limit, line).await;
-    let response = response.unwrap_or_else(|_| Err(format!("it did not answer within {limit:?}")));
+    let response =
+        response.unwrap_or_else(|_| Err(format!("no response within {}", rounded(limit))));
     match response {
         Ok(response) => {
             let line: Option<BatchResponse> = serde_json::from_str(&response).ok();
@@ -390,7 +391,7 @@ impl Flow {
         loop {
             let event = tokio::select! {
                 event = output.next() => event,
-                () = &mut overdue => return format!("no answer within {:?}", self.limit),
+                () = &mut overdue => return format!("no response within {}", rounded(self.limit)),
             };
             match event {
                 ChannelEvent::Stdout(bytes) => waiting.extend_from_slice(&bytes),

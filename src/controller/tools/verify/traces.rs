@@ -100,15 +100,16 @@ pub fn election(roster: &Membership, campaigns: &Campaigns) -> Verdict {
             Some(*winner)
         }
         ([], Some(only)) => {
-            findings.saw(format!("{only}: its recorder does not reach back to its election"));
+            findings.saw(format!("{only}: its election is older than its recorded events"));
             Some(only)
         }
         ([], None) => {
-            findings.wrong(format!("{}: none recorded that it leads", roster.proposers_named()));
+            findings
+                .wrong(format!("{}: none recorded becoming the leader", roster.proposers_named()));
             None
         }
         (several, _) => {
-            findings.wrong(format!("several won one after another: {}", several.join(", ")));
+            findings.wrong(format!("several nodes won in succession: {}", several.join(", ")));
             None
         }
     };
@@ -130,7 +131,7 @@ fn check_candidate(
         let mut voters = roster.having("acceptor");
         voters.retain(|name| promises.contains(*name));
         let list = voters.join(", ");
-        let votes = format!("promises of {}", if list.is_empty() { "nobody" } else { &list });
+        let votes = format!("promises from {}", if list.is_empty() { "no node" } else { &list });
         let led = candidate.led.contains(ballot);
         match (led, voters.len() >= roster.phase1) {
             (true, true) => findings.saw(format!("{node}: won ballot {ballot} with {votes}")),
@@ -142,7 +143,7 @@ fn check_candidate(
         }
     }
     for ballot in candidate.led.iter().filter(|ballot| !candidate.tried.contains(ballot)) {
-        findings.wrong(format!("{node}: leads under ballot {ballot}, for which it did not ask"));
+        findings.wrong(format!("{node}: leads under ballot {ballot} without campaigning for it"));
     }
     match (candidate.led.is_empty(), candidate.tried.last(), candidate.backed_off) {
         (true, Some(ballot), false) => findings
@@ -163,7 +164,7 @@ fn check_agreement(
         match status {
             Ok(status) if status.leader.as_deref() == Some(winner) => agreed.push(node.as_str()),
             Ok(status) => {
-                let named = status.leader.as_deref().unwrap_or("nobody");
+                let named = status.leader.as_deref().unwrap_or("no node");
                 findings.wrong(format!("{node}: reports {named} as the leader; {winner} won"));
             }
             Err(error) => findings.wrong(format!("{node}: did not report a leader: {error}")),
@@ -205,7 +206,7 @@ impl Probe {
         match (self.recordings.get(node), self.marks.get(node)) {
             (Some(Ok(events)), Some(Some(mark))) => after(events, *mark),
             (Some(Err(error)), _) => Err(error.clone()),
-            _ => Err("it did not answer before the write".to_owned()),
+            _ => Err("it did not respond before the write".to_owned()),
         }
     }
 
@@ -219,7 +220,7 @@ impl Probe {
         let whole = match self.history.get(node) {
             Some(Ok(events)) => Ok(events.as_slice()),
             Some(Err(error)) => Err(error.as_str()),
-            None => Err("it was not asked"),
+            None => Err("it was not queried"),
         };
         Some((findings.read(node, whole)?, findings.read(node, self.since(node))?))
     }
@@ -228,7 +229,7 @@ impl Probe {
     /// the write failed, or if the leader or the range is unknown.
     fn basis(&self, roster: &Membership, findings: &mut Findings) -> Option<(&str, (u64, u64))> {
         let Some(leader) = &self.leader else {
-            findings.wrong(format!("{}: none of them knows a leader", roster.proposers_named()));
+            findings.wrong(format!("{}: none of them reports a leader", roster.proposers_named()));
             return None;
         };
         if !self.write.done() {
@@ -283,10 +284,10 @@ pub fn proposer_acceptor(roster: &Membership, probe: &Probe) -> Verdict {
     match (ballot, probe.elected) {
         (Some(_), _) => {}
         (None, true) => findings.wrong(format!(
-            "{leader}: leads since the election just held, and did not record that it does"
+            "{leader}: won the latest election, but did not record becoming the leader"
         )),
         (None, false) => findings.saw(format!(
-            "phase 1: not seen, for the recorder of {leader} does not reach back to its election"
+            "phase 1: not seen, because the election of {leader} is older than its recorded events"
         )),
     }
     for name in roster.having("acceptor") {
@@ -368,16 +369,16 @@ pub fn acceptor_receives(roster: &Membership, probe: &Probe) -> Verdict {
             let own =
                 events.iter().filter(|e| is(e, Direction::Sent, What::Accepted) && with(e, name));
             match own.count() {
-                0 => findings.wrong(format!("{name}: leads and votes, and did not accept once")),
+                0 => findings.wrong(format!("{name}: is leader and voter, but accepted nothing")),
                 count => findings.saw(format!("{name}: leads, and accepted {count} times itself")),
             }
             continue;
         }
         if heard.is_empty() {
-            findings.wrong(format!("{name}: recorded no Prepare and no Accept of a proposer"));
+            findings.wrong(format!("{name}: recorded no Prepare or Accept from a proposer"));
             continue;
         }
-        let list = heard.iter().map(|((peer, what), count)| format!("{count} {what} of {peer}"));
+        let list = heard.iter().map(|((peer, what), count)| format!("{count} {what} from {peer}"));
         let list = list.collect::<Vec<_>>().join(", ");
         findings.saw(format!("{name}: received after the write: {list}"));
     }
@@ -400,7 +401,7 @@ pub fn acceptor_learner(roster: &Membership, probe: &Probe) -> Verdict {
     if voters.len() >= needed {
         findings.saw(format!("slot {last} was accepted by {names}"))
     } else {
-        let names = if names.is_empty() { "nobody" } else { &names };
+        let names = if names.is_empty() { "no node" } else { &names };
         findings.wrong(format!("slot {last} was accepted by {names}; {needed} are needed"));
     }
     for learner in roster.having("learner") {
@@ -430,11 +431,11 @@ fn check_learner(findings: &mut Findings, probe: &Probe, name: &str, first: u64,
     }
     match probe.reads.get(name) {
         Some(read) if read.done() && read.stdout.trim_end() == probe.value => {
-            findings.saw(format!("{name}: a local read gives the value, in {}", ms(read.took)));
+            findings.saw(format!("{name}: a local read returned the value in {}", ms(read.took)));
         }
         Some(read) if read.done() => {
             let (found, value) = (read.stdout.trim_end(), &probe.value);
-            findings.wrong(format!("{name}: a local read gives {found} instead of {value}"));
+            findings.wrong(format!("{name}: a local read returned {found} instead of {value}"));
         }
         Some(read) => findings.wrong(read.failure()),
         None => findings.wrong(format!("{name}: was not read")),

@@ -103,7 +103,7 @@ pub(super) fn no_leader(roster: &Membership, transfer: &Transfer) -> Verdict {
     let mut findings = Findings::default();
     let mut node = roster.proposers_named();
     match (&transfer.before, &transfer.resigned, roster.sole_proposer()) {
-        (None, ..) => findings.wrong(format!("{node}: none of them leads, so none could resign")),
+        (None, ..) => findings.wrong(format!("{node}: there is no leader that could resign")),
         (Some(before), _, Some(only)) if before == only => findings.saw(format!(
             "{only} is the only proposer, so leadership cannot move; it was not asked to resign"
         )),
@@ -144,15 +144,15 @@ fn check_resignation(
     if command.stdout.to_lowercase().contains(FORBIDDEN_ERROR)
         || command.stderr.to_lowercase().contains(FORBIDDEN_ERROR)
     {
-        findings.wrong(format!("{} answers \"Not the leader\"", command.failure()));
+        findings.wrong(format!("{} responded with \"Not the leader\"", command.failure()));
     }
     match after {
         _ if !command.done() => findings.wrong(command.failure()),
         None => findings.wrong(format!("{before} resigned, and there has been no leader since")),
         Some(after) if after == before => {
-            findings.wrong(format!("{before} was asked to resign, and still leads"));
+            findings.wrong(format!("{before} was asked to resign, but is still the leader"));
         }
-        Some(after) => findings.saw(format!("{before} resigned; {after} leads {took} on")),
+        Some(after) => findings.saw(format!("{before} resigned; {after} took over after {took}")),
     }
 }
 
@@ -163,13 +163,13 @@ fn check_requests(findings: &mut Findings, node: &str, requests: &[Timed], trans
     for request in failed.iter().take(FAILED_SHOWN) {
         let text = &request.text;
         let when = match request.sent.checked_sub(begun) {
-            Some(after) => format!("{} after the resign", ms(after)),
-            None => format!("{} before the resign", ms(begun.saturating_sub(request.sent))),
+            Some(after) => format!("{} after the resignation", ms(after)),
+            None => format!("{} before the resignation", ms(begun.saturating_sub(request.sent))),
         };
         let how = match (&request.answered, text.to_lowercase().contains(FORBIDDEN_ERROR)) {
-            (_, true) => "gets \"Not the leader\"",
-            (Some(_), false) => "is refused",
-            (None, false) => "is not answered",
+            (_, true) => "got \"Not the leader\"",
+            (Some(_), false) => "was refused",
+            (None, false) => "got no response",
         };
         findings.wrong(format!("{node}: a request sent {when} {how}: {text}"));
     }

@@ -140,14 +140,15 @@ impl Findings {
 
     /// Unwraps the result of reading a node's protocol events. An error is recorded as a problem.
     pub(super) fn read<T>(&mut self, node: &str, read: Result<T, impl Display>) -> Option<T> {
-        let unread = |error| self.wrong(format!("{node}: its recorder was not read: {error}"));
+        let unread =
+            |error| self.wrong(format!("{node}: cannot read its recorded events: {error}"));
         read.map_err(unread).ok()
     }
 
     pub(super) fn verdict(self, check: Check) -> Verdict {
         let mut evidence = self.evidence;
         if evidence.is_empty() {
-            evidence.push("no node has a role that this looks at".to_owned());
+            evidence.push("no node has a role that this check applies to".to_owned());
         }
         Verdict { check: check.name(), pass: !self.wrong, skipped: false, evidence }
     }
@@ -218,7 +219,7 @@ impl NodeCommand {
 
     /// Describes the failed command as a line of evidence.
     pub(super) fn failure(&self) -> String {
-        let exit = self.exit.map_or("no answer".to_owned(), |exit| format!("exit {exit}"));
+        let exit = self.exit.map_or("no response".to_owned(), |exit| format!("exit {exit}"));
         format!("{}: {}: {exit}: {}", self.node, self.command, self.words())
     }
 }
@@ -254,7 +255,7 @@ pub(super) fn proposer_reachable(roster: &Membership, reaches: &[ProposerRespons
         let node = &reach.node;
         match &reach.status {
             Ok(status) => {
-                let leader = status.leader.as_deref().unwrap_or("nobody");
+                let leader = status.leader.as_deref().unwrap_or("no node");
                 let state = &status.state;
                 findings.saw(format!("{node}: status: {state}, {leader} leads"));
             }
@@ -274,7 +275,7 @@ pub(super) fn proposer_reachable(roster: &Membership, reaches: &[ProposerRespons
             if command.done() {
                 findings.saw(format!("{node}: {what}: {lines} lines could be read"))
             } else if is_log && command.exit == Some(Code::NotFound.exit().into()) {
-                findings.saw(format!("{node}: log: kept by what started the node"))
+                findings.saw(format!("{node}: log: collected by the node's supervisor"))
             } else {
                 findings.wrong(command.failure())
             }
@@ -292,13 +293,13 @@ fn compare(findings: &mut Findings, wanted: &Membership, status: &StatusReport) 
         sizes.into_iter().filter(|(_, reported, wanted)| reported != wanted)
     {
         findings.wrong(format!(
-            "{node}: its quorum of {phase} is {reported} acceptors; the inventory says {wanted}"
+            "{node}: its {phase} quorum is {reported} acceptors; the inventory says {wanted}"
         ));
     }
     for difference in reported.differences(wanted) {
         match difference {
             (Some(MemberRoles { name, .. }), None) => {
-                findings.wrong(format!("{node}: {name} of the inventory is no member"));
+                findings.wrong(format!("{node}: {name} is in the inventory, but is not a member"));
             }
             (Some(wanted), Some(reported)) if wanted.roles != reported.roles => {
                 let (name, wanted, reported) =
@@ -307,8 +308,7 @@ fn compare(findings: &mut Findings, wanted: &Membership, status: &StatusReport) 
                     .wrong(format!("{node}: {name} is {reported}; the inventory says {wanted}"));
             }
             (None, Some(MemberRoles { name, .. })) => {
-                findings
-                    .wrong(format!("{node}: {name} is a member; the inventory does not name it"));
+                findings.wrong(format!("{node}: {name} is a member, but is not in the inventory"));
             }
             _ => {}
         }
@@ -334,12 +334,12 @@ pub(super) fn client_request(exchanges: &[Exchange]) -> Verdict {
         }
         let node = &put.node;
         if put.done() {
-            findings.saw(format!("{node}: put answered in {}: {}", ms(put.took), put.words()));
+            findings.saw(format!("{node}: put completed in {}: {}", ms(put.took), put.words()));
         }
         if get.done() {
             let read = get.stdout.trim_end();
             if read == value {
-                findings.saw(format!("{node}: get answered in {}: {read}", ms(get.took)))
+                findings.saw(format!("{node}: get completed in {}: {read}", ms(get.took)))
             } else {
                 findings.wrong(format!("{node}: get: {read} instead of {value}"))
             }
@@ -371,7 +371,7 @@ pub(super) struct LeaderWatch {
 pub(super) fn leader_knows(roster: &Membership, watch: &LeaderWatch) -> Verdict {
     let mut findings = Findings::default();
     let Some(leader) = &watch.leader else {
-        findings.wrong(format!("{}: none of them knows a leader", roster.proposers_named()));
+        findings.wrong(format!("{}: none of them reports a leader", roster.proposers_named()));
         return findings.verdict(Check::LeaderKnows);
     };
     for (node, states) in &watch.states {
@@ -388,9 +388,10 @@ pub(super) fn leader_knows(roster: &Membership, watch: &LeaderWatch) -> Verdict 
             }
             None => {}
             Some(Ok((state, led_by))) => {
-                let led_by = led_by.as_deref().unwrap_or("nobody");
+                let led_by = led_by.as_deref().unwrap_or("no node");
                 findings.wrong(format!(
-                    "{node}: reports that it is {state} and that {led_by} leads; {leader} should"
+                    "{node}: reports that it is {state} and that {led_by} leads; expected \
+                     {leader} to lead"
                 ));
             }
             Some(Err(error)) if node == leader => {
@@ -398,7 +399,7 @@ pub(super) fn leader_knows(roster: &Membership, watch: &LeaderWatch) -> Verdict 
             }
             // Do not fail this check for an unresponsive follower, because `proposer_reachable`
             // already reports that problem.
-            Some(Err(error)) => findings.saw(format!("{node}: nothing is known of it: {error}")),
+            Some(Err(error)) => findings.saw(format!("{node}: state unknown: {error}")),
         }
     }
     for (node, counts) in &watch.elections {
@@ -427,8 +428,8 @@ pub(super) fn leader_knows(roster: &Membership, watch: &LeaderWatch) -> Verdict 
     failed.iter().take(FAILED_SHOWN).for_each(|write| findings.wrong(write.failure()));
     let (done, span) = (watch.writes.len() - failed.len(), watch.span.as_secs_f64());
     match done {
-        0 => findings.wrong(format!("{leader}: no write was done in {span:.1} s")),
-        _ => findings.saw(format!("{leader}: {done} writes done in {span:.1} s of watching")),
+        0 => findings.wrong(format!("{leader}: no write completed in {span:.1} s")),
+        _ => findings.saw(format!("{leader}: {done} writes completed in {span:.1} s")),
     }
     findings.verdict(Check::LeaderKnows)
 }

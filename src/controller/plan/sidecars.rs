@@ -80,10 +80,7 @@ fn deploy(
     };
     if spec.host.directory != paths.directory {
         let directory = paths.settings_directory();
-        return refused(&format!(
-            "it is installed in {}, but the inventory specifies another directory",
-            directory.display()
-        ));
+        return refused(&format!("cannot move it from {} to a new directory", directory.display()));
     }
     let found = one.found.clone()?;
     if one.is_revoked {

@@ -170,7 +170,7 @@ mod tests {
             assert_eq!(check(&other, Some(&state)).0, Grade::Fail, "{text}");
         }
         let rubbish = HostState { files: files("][", &ours), ..HostState::default() };
-        assert_eq!(check(&rubbish, None).0, Grade::Pass, "nobody's");
+        assert_eq!(check(&rubbish, None).0, Grade::Pass, "it has no owner");
         state.mark_given("n1");
         let (grade, detail) = check(&nothing, Some(&state));
         assert_eq!(grade, Grade::Fail);

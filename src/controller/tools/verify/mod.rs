@@ -8,6 +8,7 @@
 //! `recorded` parses these events. `streams` sends the requests. [`verdict`], [`transfer`] and
 //! `traces` evaluate the results.
 
+mod parse;
 mod recorded;
 pub(crate) mod streams;
 mod traces;
@@ -18,14 +19,15 @@ use crate::controller::facts::observe::client::{NodeResponse, QUERY_TIMEOUT, ROU
 use crate::controller::facts::observe::membership::Membership;
 use crate::controller::host::wait::{becomes_true, poll_until};
 use crate::wire::words::logs::LOG_LINES_MAX;
-use recorded::{Mark, Recording, after, mark, reaches, read};
+use parse::{elections, recording, status};
+use recorded::{Mark, Recording, after, mark, reaches};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use traces::{Campaigns, Probe, acceptor_learner, acceptor_receives, election, proposer_acceptor};
 use transfer::{Timed, Transfer, no_leader};
 use verdict::{
-    Check, ElectionCount, Exchange, Findings, LeaderWatch, NodeCommand, ProposerResponses, Verdict,
+    Check, Exchange, Findings, LeaderWatch, NodeCommand, ProposerResponses, Verdict,
     client_request, leader_knows, proposer_reachable,
 };
 
@@ -86,9 +88,6 @@ const DELETES_AT_ONCE: usize = 16;
 
 /// Maximum number of nodes to send requests to during a leadership transfer.
 const STREAMS_MAX: usize = 16;
-
-/// The metric that counts the elections a node has started.
-const ELECTIONS: &str = "paxos_elections_started_total";
 
 /// A command for a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -582,21 +581,4 @@ impl Checks<'_> {
             let _best_effort = self.nodes.ask(requests, REQUEST_TIMEOUT + ROUND_TRIP);
         }
     }
-}
-
-/// Parses a status report. Ignores the exit code, which is 69 for a node without a quorum.
-fn status(output: &NodeCommand) -> NodeResponse {
-    serde_json::from_str(&output.stdout).map_err(|_| output.words())
-}
-
-fn recording(output: &NodeCommand) -> Recording {
-    if output.done() { read(&output.stdout) } else { Err(output.words()) }
-}
-
-fn elections(output: &NodeCommand) -> ElectionCount {
-    let line =
-        output.stdout.lines().find_map(|line| line.strip_prefix(ELECTIONS)?.trim().parse().ok());
-    line.ok_or_else(|| {
-        if output.done() { format!("its metrics lack {ELECTIONS}") } else { output.words() }
-    })
 }

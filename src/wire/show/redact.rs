@@ -26,24 +26,57 @@ pub(crate) fn without_private_keys(text: &str) -> Cow<'_, str> {
         return Cow::Borrowed(text);
     }
     let (mut kept, mut rest) = (String::new(), text);
+    let mut is_after_begin = false;
     while let Some((before, after)) = rest.split_once(PEM_MARK) {
         let (before, label) = before.rsplit_once("-----").unwrap_or((before, ""));
         // The text before an `END` line is the key itself, so it is dropped.
         if !label.starts_with("END") {
-            kept.push_str(before);
+            push_text(&mut kept, before, is_after_begin);
         }
         if !kept.ends_with(REDACTED) {
             kept.push_str(REDACTED);
         }
+        is_after_begin = !label.starts_with("END");
         rest = after;
     }
-    kept.push_str(rest);
+    push_text(&mut kept, rest, is_after_begin);
     Cow::Owned(without_encoded(&kept, |_run| false))
+}
+
+/// Appends `text` to `kept`. If `is_after_begin`, `text` starts with a key that was cut off before
+/// its `END` line, and that key's lines are redacted.
+///
+/// The last line of such a key can be as short as an ordinary word. It is therefore recognised by
+/// its position: it follows the `BEGIN` line or a full-length line.
+fn push_text(kept: &mut String, text: &str, is_after_begin: bool) {
+    if !is_after_begin {
+        kept.push_str(text);
+        return;
+    }
+    let mut expects_key_line = true;
+    for chunk in text.split_inclusive(|c| !is_base64(c)) {
+        // In a quoted string, the letter of an escape such as `\n` is not part of the next line.
+        let is_escape = kept.ends_with('\\') && chunk.starts_with(['n', 'r', 't']);
+        let (escape, chunk) = chunk.split_at(usize::from(is_escape));
+        let run = chunk.trim_end_matches(|c| !is_base64(c));
+        kept.push_str(escape);
+        if !run.is_empty() {
+            let is_full_line = run.len() >= ENCODED_CHARS_MIN;
+            kept.push_str(if is_full_line || expects_key_line { REDACTED } else { run });
+            expects_key_line = is_full_line;
+        }
+        kept.push_str(&chunk[run.len()..]);
+        // After a closing quote or a colon, the surrounding message continues.
+        expects_key_line &= !chunk.ends_with(['"', '\'', ':']);
+    }
+}
+
+fn is_base64(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '+' | '/' | '=')
 }
 
 /// Redacts all long runs of base64 characters, and any shorter run for which `is_secret` is true.
 pub(crate) fn without_encoded(text: &str, is_secret: impl Fn(&str) -> bool) -> String {
-    let is_base64 = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '/' | '=');
     let mut kept = String::with_capacity(text.len());
     for chunk in text.split_inclusive(|c| !is_base64(c)) {
         let run = chunk.trim_end_matches(|c| !is_base64(c));
@@ -73,6 +106,28 @@ mod tests {
         ];
         for (text, expected) in table {
             assert_eq!(without_private_keys(&text), expected);
+        }
+    }
+
+    #[test]
+    fn the_short_last_line_of_a_truncated_key_is_redacted() {
+        let begin = format!("-----BEGIN OPENSSH {PEM_MARK}");
+        // In the expected text, `#` stands for the placeholder.
+        let table = [
+            (format!("{begin}\n{LINE}\nAQID"), "#\n#\n#"),
+            (format!("{begin}\nAQID"), "#\n#"),
+            (
+                format!("{begin}\r\n  {LINE}\r\n  AQ==\r\nssh failed"),
+                "#\r\n  #\r\n  #\r\nssh failed",
+            ),
+            (format!("\"{begin}\\r\\n{LINE}\\r\\nAQID\" is bad"), "\"#\\r\\n#\\r\\n#\" is bad"),
+            (format!("{begin} {LINE} AQID…"), "# # #…"),
+            (format!("{begin}\n{LINE}\nAQID\n-----END OPEN"), "#\n#\n#\n-----END OPEN"),
+            (format!("{begin}\n{LINE}\nAQID\n{begin}\nBAUG"), "#\n#\n#\n#\n#"),
+            (format!("{begin}\n{LINE}: no such file"), "#\n#: no such file"),
+        ];
+        for (text, expected) in table {
+            assert_eq!(without_private_keys(&text), expected.replace('#', REDACTED));
         }
     }
 

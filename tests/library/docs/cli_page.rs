@@ -17,23 +17,25 @@ const INTRODUCTION: &str = "\
 # Command reference
 
 This page is generated from the code. It lists the commands of [`paxos`](#paxos) and \
-[`paxos-ctl`](#paxos-ctl), their [exit codes](#exit-codes) and their [JSON](#json). With \
-`--help`, each command explains itself and its flags.
+[`paxos-ctl`](#paxos-ctl), their flags, their [exit codes](#exit-codes) and their \
+[JSON output](#json). For more details on a command, run it with `--help`.
 ";
 
 const PAXOS: &str = "
 ## `paxos`
 
-| call | node that answers |
+| command line | node that responds |
 |---|---|
 | `ssh -F SSH_CONFIG NODE paxos COMMAND` | that node |
 | `paxos -F SSH_CONFIG --to NODE,NODE COMMAND` | the first of these nodes that has a quorum; \
-without `--to`, of all nodes |
-| `paxos COMMAND` | the node on this machine, through its local socket; `--socket PATH` names \
-another one, and `--cluster NAME` chooses among several |
+without `--to`, all nodes are tried |
+| `paxos COMMAND` | the node on this machine, through its local socket; `--socket PATH` selects \
+another socket, and `--cluster NAME` selects one of several local clusters |
 
-`PAXOS_SSH_CONFIG`, `PAXOS_TO` and `PAXOS_SOCKET` replace these flags, which come before the \
-command. `ssh` removes quotes: quote twice, or pass the value on standard input with `-`. \
+These flags come before the command. You can also set them with the environment variables \
+`PAXOS_SSH_CONFIG`, `PAXOS_TO` and `PAXOS_SOCKET`.
+
+`ssh` removes quotes: quote twice, or pass the value on standard input with `-`. \
 `--` ends the flags.
 
 A value from standard input ends where the input ends. If the program that writes to the pipe \
@@ -55,7 +57,8 @@ Names of nodes may follow it where the table says so.
 const EXIT_CODES: &str = "
 ## Exit codes
 
-Both programs use them, also over ssh. `ssh` itself exits with 255 when it cannot connect; \
+`paxos` and `paxos-ctl` use the same exit codes, both locally and over SSH. \
+`ssh` itself exits with 255 when it cannot connect; \
 these programs never do.
 
 | exit | `code` in JSON | meaning |
@@ -96,48 +99,70 @@ fn head(page: &mut String, names: &[&str]) {
     page.push_str("|\n");
 }
 
+/// Appends a command's row to the overview. If the command has flags, the row links to them.
+fn command_row(page: &mut String, command: &str, usage: &str, summary: &str, has_flags: bool) {
+    let link = has_flags.then(|| format!("[flags](#flags-of-{})", command.replace(' ', "-")));
+    row(page, &[usage, summary, &link.unwrap_or_default()]);
+}
+
+/// Starts the section that describes the flags of `owner`.
+fn flags_head(page: &mut String, owner: &str) {
+    let _ = write!(page, "\n### Flags of {owner}\n\n");
+    head(page, &["flag", "meaning"]);
+}
+
+fn assert_described(flag: &str, owner: &str, description: &str) {
+    assert!(!description.trim().is_empty(), "the flag {flag} of {owner} has no description");
+}
+
 fn paxos(page: &mut String) {
     head(page, &["command", "what it does", "flags"]);
     for spec in VERBS {
         let forms: Vec<String> = forms(spec).iter().map(|form| format!("`{form}`")).collect();
-        let names: Vec<String> = spec.flags.iter().map(|flag| format!("`{}`", flag.long)).collect();
-        row(page, &[&forms.join("<br>"), spec.summary, &names.join(" ")]);
+        let name = format!("paxos {}", spec.name);
+        command_row(page, &name, &forms.join("<br>"), spec.summary, !spec.flags.is_empty());
     }
-    page.push_str("\n### Flags of every `paxos` command\n\n");
-    flags(page, COMMON_FLAGS);
+    flags(page, "every `paxos` command", COMMON_FLAGS);
+    for spec in VERBS.iter().filter(|spec| !spec.flags.is_empty()) {
+        flags(page, &format!("`paxos {}`", spec.name), spec.flags);
+    }
+    options(page, "`paxos sidecar`", &paxos_ssh::cli::sidecar::grammar());
 }
 
-fn flags(page: &mut String, specs: &[FlagSpec]) {
-    head(page, &["flag", "meaning"]);
+fn flags(page: &mut String, owner: &str, specs: &[FlagSpec]) {
+    flags_head(page, owner);
     for spec in specs {
+        assert_described(spec.long, owner, spec.summary);
         let short = spec.short.map(|short| format!("{short}, ")).unwrap_or_default();
         let value = spec.value.map(|value| format!(" {value}")).unwrap_or_default();
         row(page, &[&format!("`{short}{}{value}`", spec.long), spec.summary]);
     }
 }
 
+/// `controller` must not have been built yet, because building copies the global flags into every
+/// subcommand.
 fn paxos_ctl(page: &mut String, controller: &Command) {
+    let has_flags = |command: &Command| shown_flags(command).next().is_some();
     let mut commands = Vec::new();
-    leaves(controller, "paxos-ctl", &mut commands);
+    subcommands(controller, "paxos-ctl", &mut commands);
     head(page, &["command", "what it does", "flags"]);
-    for (name, command) in &commands {
+    for (name, command) in commands.iter().filter(|(_, command)| !command.has_subcommands()) {
         let operands: String = command.get_positionals().map(operand).collect();
-        let longs = shown_flags(command).filter_map(Arg::get_long);
-        let names: Vec<String> = longs.map(|long| format!("`--{long}`")).collect();
-        row(page, &[&format!("`{name}{operands}`"), &text(command.get_about()), &names.join(" ")]);
+        let usage = format!("`{name}{operands}`");
+        command_row(page, name, &usage, &text(command.get_about()), has_flags(command));
     }
-    page.push_str("\n### Flags of every `paxos-ctl` command\n\n");
-    options(page, controller);
+    options(page, "every `paxos-ctl` command", controller);
+    for (name, command) in commands.iter().filter(|(_, command)| has_flags(command)) {
+        options(page, &format!("`{name}`"), command);
+    }
 }
 
-/// Collects the commands that have no subcommands, with their full names.
-fn leaves<'c>(command: &'c Command, name: &str, found: &mut Vec<(String, &'c Command)>) {
+/// Collects all visible subcommands recursively, with their full names.
+fn subcommands<'c>(command: &'c Command, name: &str, found: &mut Vec<(String, &'c Command)>) {
     for inner in command.get_subcommands().filter(|inner| !inner.is_hide_set()) {
         let name = format!("{name} {}", inner.get_name());
-        match inner.has_subcommands() {
-            true => leaves(inner, &name, found),
-            false => found.push((name, inner)),
-        }
+        found.push((name.clone(), inner));
+        subcommands(inner, &name, found);
     }
 }
 
@@ -166,13 +191,14 @@ fn shown_flags(command: &Command) -> impl Iterator<Item = &Arg> {
     command.get_arguments().filter(|arg| !arg.is_positional() && !arg.is_hide_set())
 }
 
-fn options(page: &mut String, command: &Command) {
-    head(page, &["flag", "meaning"]);
+fn options(page: &mut String, owner: &str, command: &Command) {
+    flags_head(page, owner);
     for arg in shown_flags(command) {
         let short = arg.get_short().map(|short| format!("-{short}, ")).unwrap_or_default();
         let long = arg.get_long().unwrap_or_default();
         let mut name = format!("{short}--{long}");
-        let mut meaning = text(arg.get_help());
+        let mut meaning = text(arg.get_long_help().or(arg.get_help()));
+        assert_described(&name, owner, &meaning);
         if arg.get_action().takes_values() {
             let values: Vec<String> =
                 arg.get_possible_values().iter().map(|v| v.get_name().to_owned()).collect();
@@ -203,21 +229,21 @@ fn meaning(code: Code) -> &'static str {
             "the condition of a write does not hold; nothing was written. Also `compacted` and \
              `future_revision`: the history does not have the revision"
         }
-        Code::NotAcquired => "another holds the lock, and `--wait` is over",
+        Code::NotAcquired => "another client holds the lock, and `--wait` has timed out",
         Code::Usage => "the command line is wrong",
         Code::TooLarge => "a key, value or line exceeds its limit",
         Code::Corrupt => "stored or received data is damaged",
         Code::NoQuorum => "no node could serve the request: certainly not applied",
         Code::UnknownOutcome => "the request may have been applied",
         Code::Busy => {
-            "too much load, or a host is locked: not applied, try again. Also `lost`: a lock ended \
-             while it was held"
+            "too much load, or a host is locked: not applied, try again. Also `lost`: a lock \
+             was lost while it was held"
         }
-        Code::NoSpace => "no memory or disk for more data: not applied; deletions work",
-        Code::Denied => "this key has no right to do that",
+        Code::NoSpace => "out of memory or disk space: not applied; deletions work",
+        Code::Denied => "permission denied",
         Code::SessionExpired => "the session has expired; not applied",
         Code::BadSettings => "the inventory or the settings are wrong; a failed `check`",
-        Code::Interrupted => "you stopped it",
+        Code::Interrupted => "interrupted by the user",
         other => panic!("the manual does not explain {other:?}"),
     }
 }
@@ -239,9 +265,9 @@ fn exit_codes(page: &mut String) {
         }
     }
     page.push_str(
-        "\n`paxos health` exits with 0 while requests are served, also when the cluster is \
-         degraded.\nAfter 74 the write may still be applied, so a read cannot tell: repeat the \
-         request with the `--request-id` of the \
+        "\n`paxos health` exits with 0 while requests are served, even when the cluster is \
+         degraded.\nAfter exit code 74, the write may still be applied later, so reading the \
+         key does not tell you the outcome. Retry with the same `--request-id` as in the \
          first attempt.\n",
     );
 }
@@ -273,7 +299,7 @@ fn json(page: &mut String) {
     for (command, answer) in answers {
         let _ = write!(page, "$ {command}\n{}", utf8(&answer));
     }
-    let refused = check_words(&[b"get".to_vec()]).expect_err("get wants a key");
+    let refused = check_words(&[b"get".to_vec()]).expect_err("get requires a key");
     let refused = render_failure(&refused, Format::Json);
     let _ = write!(page, "$ paxos get -o json\n{}```\n", utf8(&refused));
     page.push_str(LEASE_FIELD);

@@ -101,23 +101,23 @@ pub static DEFINITIONS: &[Definition] = &[
         kind: Kind::Id(|s| &mut s.id),
         otherwise: Otherwise::Follows("with members: as listed there"),
         reloads: false,
-        meaning: "This node's id, which no other node of the cluster ever has.",
+        meaning: "This node's id, which must never be reused for another node of the cluster.",
     },
     Definition {
         key: "members",
         kind: Kind::Nodes(|s| &mut s.members),
         otherwise: Otherwise::Follows("none"),
         reloads: false,
-        meaning: "All nodes, this one included, so that one file serves them all; in a cluster \
-                  that is formed, its log says which nodes are members.",
+        meaning: "All nodes, including this one, so that they can share one file; once the \
+            cluster is formed, its log determines the members.",
     },
     Definition {
         key: "peers",
         kind: Kind::Nodes(|s| &mut s.peers),
         otherwise: Otherwise::Follows("the other members"),
         reloads: false,
-        meaning: "The other nodes, for as long as the log names no members; a member that does not \
-                  answer at its address in the log is also dialled at the one given here.",
+        meaning: "The other nodes, used until the log lists the members; if a member does not \
+            respond at its address in the log, the address given here is tried too.",
     },
     Definition {
         key: "listen",
@@ -131,15 +131,16 @@ pub static DEFINITIONS: &[Definition] = &[
         kind: Kind::Switch(|s| &mut s.dials_out),
         otherwise: Otherwise::Is("false"),
         reloads: true,
-        meaning: "Some peers cannot dial this node, as behind NAT; it connects to them whenever \
-                  they ask.",
+        meaning: "Set this if some peers cannot connect to this node, for example behind NAT; the \
+            node then connects to them on request.",
     },
     Definition {
         key: "http",
         kind: Kind::Http(|s| &mut s.http),
         otherwise: Otherwise::Follows(
-            "127.0.0.1:7023; where all of listen is on loopback addresses, its port + 1000, or \
-             - 1000 above 64535; the next port if a node of the cluster has that one for SSH",
+            "127.0.0.1:7023; if listen has only loopback addresses, the listen port + 1000 (or - \
+             1000 if it is above 64535); if a node of the cluster uses that port for SSH, the \
+             next port",
         ),
         reloads: false,
         meaning: "Where health and metrics are served over HTTP, to anyone who can connect.",
@@ -162,36 +163,44 @@ pub static DEFINITIONS: &[Definition] = &[
         key: "quorum.phase1",
         kind: Kind::Count(
             |s| &mut s.quorum.phase1,
-            bounds(1, 1000, "a quorum has a member, and no cluster has more acceptors"),
+            bounds(
+                1,
+                1000,
+                "a quorum needs at least one acceptor, and no cluster exceeds the maximum",
+            ),
         ),
         otherwise: Otherwise::Follows("not compared"),
         reloads: true,
-        meaning: "Promises that make a leader, as of the first deployment; the sizes in the \
-                  cluster's log are in force, and a difference is reported.",
+        meaning: "The number of acceptors needed to elect a leader, as first deployed; the size \
+            in the cluster's log takes precedence, and any difference is reported.",
     },
     Definition {
         key: "quorum.phase2",
         kind: Kind::Count(
             |s| &mut s.quorum.phase2,
-            bounds(1, 1000, "a quorum has a member, and no cluster has more acceptors"),
+            bounds(
+                1,
+                1000,
+                "a quorum needs at least one acceptor, and no cluster exceeds the maximum",
+            ),
         ),
         otherwise: Otherwise::Follows("not compared"),
         reloads: true,
-        meaning: "Votes that choose a value, as of the first deployment; the sizes in the \
-                  cluster's log are in force, and a difference is reported.",
+        meaning: "The number of acceptors needed to commit a write, as first deployed; the size \
+            in the cluster's log takes precedence, and any difference is reported.",
     },
     Definition {
         key: "log_level",
         kind: Kind::LogLevel(|s| &mut s.log_level),
         otherwise: Otherwise::Is("info"),
         reloads: true,
-        meaning: "What the node logs; PAXOS_LOG wins where it is set.",
+        meaning: "The log level or filter; PAXOS_LOG overrides it.",
     },
     Definition {
         key: "log_file_bytes_max",
         kind: Kind::Size(
             |s| &mut s.log_file_bytes_max,
-            bounds(64 << 10, SIZE_MAX, "a file should hold the lines of a whole start"),
+            bounds(64 << 10, SIZE_MAX, "one file should hold all messages of a startup"),
         ),
         otherwise: Otherwise::Is("8MiB"),
         reloads: true,
@@ -201,27 +210,23 @@ pub static DEFINITIONS: &[Definition] = &[
         key: "election_timeout.min",
         kind: Kind::Time(
             |s| &mut s.election_timeout.min,
-            bounds(
-                millis(100),
-                seconds(3600),
-                "a busy machine may be silent for a tenth of a second",
-            ),
+            bounds(millis(100), seconds(3600), "a busy machine can pause for a tenth of a second"),
         ),
         otherwise: Otherwise::Is("250ms"),
         reloads: true,
-        meaning: "The shortest silence after which a leader is replaced; measured delays make it \
-                  longer.",
+        meaning: "The minimum time without a message from the leader before a failover; the \
+            timeout grows with the measured latency.",
     },
     Definition {
         key: "election_timeout.max",
         kind: Kind::Time(
             |s| &mut s.election_timeout.max,
-            bounds(millis(100), seconds(3600), "a cluster without a leader serves no write"),
+            bounds(millis(100), seconds(3600), "a cluster cannot serve writes without a leader"),
         ),
         otherwise: Otherwise::Is("5s"),
         reloads: true,
-        meaning: "The longest silence after which a leader is replaced, however slow links and \
-                  disks are; with the same min the timeout is fixed.",
+        meaning: "The maximum time without a message from the leader before a failover, however \
+            slow links and disks are; set min to the same value for a fixed timeout.",
     },
     Definition {
         key: "heartbeat_interval",
@@ -238,42 +243,56 @@ pub static DEFINITIONS: &[Definition] = &[
         key: "request_timeout.min",
         kind: Kind::Time(
             |s| &mut s.request_timeout.min,
-            bounds(millis(20), seconds(3600), "an answer takes a round trip and a tick or two"),
+            bounds(
+                millis(20),
+                seconds(3600),
+                "a response takes a round trip and one or two clock ticks",
+            ),
         ),
         otherwise: Otherwise::Is("20ms"),
         reloads: true,
-        meaning: "The shortest wait for answers of peers before a request is repeated; it is half \
-                  of the election timeout within these bounds.",
+        meaning: "The minimum time to wait for a peer's response before retrying; the timeout is \
+            half the election timeout, limited by min and max.",
     },
     Definition {
         key: "request_timeout.max",
         kind: Kind::Time(
             |s| &mut s.request_timeout.max,
-            bounds(millis(20), seconds(3600), "a lost message is noticed no earlier"),
+            bounds(
+                millis(20),
+                seconds(3600),
+                "a lost message is not detected until the timeout expires",
+            ),
         ),
         otherwise: Otherwise::Follows("election_timeout.max"),
         reloads: true,
-        meaning: "The longest wait for answers of peers before a request is repeated.",
+        meaning: "The maximum time to wait for a peer's response before retrying.",
     },
     Definition {
         key: "connections_max",
         kind: Kind::Count(
             |s| &mut s.connections_max,
-            bounds(1, 1_000_000, "peers need connections too; the limit of open files also holds"),
+            bounds(
+                1,
+                1_000_000,
+                "peers need connections too, and the open file limit also applies",
+            ),
         ),
         otherwise: Otherwise::Is("2048"),
         reloads: true,
-        meaning: "SSH connections at a time; one more is closed with that reason.",
+        meaning: "The maximum number of concurrent SSH connections; further connections are \
+            closed with an explanation.",
     },
     Definition {
         key: "local_connections_max",
         kind: Kind::Count(
             |s| &mut s.local_connections_max,
-            bounds(1, 10_000, "each takes an open file"),
+            bounds(1, 10_000, "each connection uses a file descriptor"),
         ),
         otherwise: Otherwise::Is("64"),
         reloads: true,
-        meaning: "Programs at a time on the node's own socket; one more waits.",
+        meaning: "The maximum number of concurrent connections to the node's local socket; \
+            further connections wait.",
     },
     Definition {
         key: "log_segment",
@@ -282,40 +301,36 @@ pub static DEFINITIONS: &[Definition] = &[
             bounds(
                 8 << 20,
                 1 << 30,
-                "a file of the log holds the largest command, and offsets in it have 32 bits",
+                "a segment must hold the largest command, and uses 32-bit offsets",
             ),
         ),
         otherwise: Otherwise::Is("16MiB"),
         reloads: false,
-        meaning: "The size of new files of the log, which is taken from the disk at once.",
+        meaning: "The size of new log segment files, whose disk space is preallocated.",
     },
     Definition {
         key: "store_bytes_max",
         kind: Kind::Size(
             |s| &mut s.store_bytes_max,
-            bounds(
-                1 << 20,
-                SIZE_MAX,
-                "sessions and the request ids of the last minutes take some megabytes of it",
-            ),
+            bounds(1 << 20, SIZE_MAX, "sessions and recent request ids need several megabytes"),
         ),
         otherwise: Otherwise::Follows(
-            "about half of the memory that the machine, the pod or the unit has for the node",
+            "about half of the memory available to the node in its machine, pod or systemd unit",
         ),
         reloads: true,
-        meaning: "Memory that all keys, values and sessions may take; once the smallest value in \
-                  the cluster is reached, nodes refuse writes that add data.",
+        meaning: "The memory limit for all keys, values and sessions; once the lowest limit in \
+            the cluster is reached, nodes refuse writes that add data.",
     },
     Definition {
         key: "history_bytes_max",
         kind: Kind::Size(
             |s| &mut s.history_bytes_max,
-            bounds(64 << 10, SIZE_MAX, "watchers and transactions need the last changes"),
+            bounds(64 << 10, SIZE_MAX, "watches and transactions need the most recent changes"),
         ),
         otherwise: Otherwise::Is("256MiB"),
         reloads: true,
-        meaning: "Memory that the history of changes may take, and no more than a quarter of \
-                  store_bytes_max; beyond it, the oldest changes are compacted.",
+        meaning: "The memory limit for the history of changes, capped at a quarter of \
+            store_bytes_max; above the limit, the oldest changes are compacted.",
     },
     Definition {
         key: "history_keep",
@@ -324,13 +339,13 @@ pub static DEFINITIONS: &[Definition] = &[
             bounds(
                 seconds(15 * 60),
                 seconds(90 * 86_400),
-                "watchers and Kubernetes count on the last 15 minutes",
+                "watches and Kubernetes rely on the last 15 minutes",
             ),
         ),
         otherwise: Otherwise::Is("15m"),
         reloads: true,
-        meaning: "How long changes are kept for history, undo and watches, as far as \
-                  history_bytes_max lets them; the shortest value among the nodes counts.",
+        meaning: "How long changes are kept for history, undo and watches, provided that they fit \
+            in history_bytes_max; the lowest value in the cluster applies.",
     },
     Definition {
         key: "probe_slow_after",
@@ -348,8 +363,8 @@ pub static DEFINITIONS: &[Definition] = &[
         kind: Kind::Quotas,
         otherwise: Otherwise::Follows("none"),
         reloads: true,
-        meaning: "The bytes of keys and values that each of these prefixes may have; beyond them \
-                  this node refuses writes that add data there.",
+        meaning: "The maximum total size of the keys and values under each prefix; this node \
+            refuses writes that add data beyond a quota.",
     },
     Definition {
         key: "quota_metrics_by_prefix",
@@ -364,59 +379,63 @@ pub static DEFINITIONS: &[Definition] = &[
         kind: Kind::Rates,
         otherwise: Otherwise::Follows("none"),
         reloads: true,
-        meaning: "How much each of these tenants may write in a second at this node; further \
-                  writes wait.",
+        meaning: "The write rate limit of each tenant on this node; writes above the limit are \
+            delayed.",
     },
     Definition {
         key: "autopilot.mode",
         kind: Kind::Autopilot(|s| &mut s.autopilot.mode),
         otherwise: Otherwise::Is("off"),
         reloads: true,
-        meaning: "Whether a leader has a learner take the place of a dead acceptor; with dry_run \
-                  it only reports what it would do.",
+        meaning: "Whether the leader replaces a dead acceptor by promoting a learner; with \
+            dry_run, it only reports what it would do.",
     },
     Definition {
         key: "autopilot.dead_after",
         kind: Kind::Time(
             |s| &mut s.autopilot.dead_after,
-            bounds(seconds(1), seconds(604_800), "a node that restarts should be back before"),
+            bounds(seconds(1), seconds(604_800), "a node needs enough time to restart"),
         ),
         otherwise: Otherwise::Is("10m"),
         reloads: true,
-        meaning: "How long an acceptor may be silent before the autopilot replaces it.",
+        meaning: "How long an acceptor may be unreachable before the autopilot replaces it.",
     },
     Definition {
         key: "autopilot.zones",
         kind: Kind::Zones(|s| &mut s.autopilot.zones),
         otherwise: Otherwise::Follows("none"),
         reloads: true,
-        meaning: "Where nodes are, so that the autopilot spreads acceptors over zones; nodes that \
-                  are not listed count as one zone.",
+        meaning: "The zone of each node, so that the autopilot can spread acceptors over zones; \
+            all unlisted nodes count as one zone.",
     },
     Definition {
         key: "leader.moves",
         kind: Kind::Switch(|s| &mut s.leader.moves),
         otherwise: Otherwise::Is("true"),
         reloads: true,
-        meaning: "Whether a leader hands over to a node at which requests are answered sooner, or \
-                  which is in leader.zone.",
+        meaning: "Whether leadership moves automatically to a node that offers lower request \
+            latency, or that is in leader.zone.",
     },
     Definition {
         key: "leader.zone",
         kind: Kind::Zone(|s| &mut s.leader.zone),
         otherwise: Otherwise::Follows("none"),
         reloads: true,
-        meaning: "The zone that leadership prefers, whatever the latency; see autopilot.zones.",
+        meaning: "The preferred zone for the leader, regardless of latency; see autopilot.zones.",
     },
     Definition {
         key: "ssh.login_timeout",
         kind: Kind::Time(
             |s| &mut s.ssh.login_timeout,
-            bounds(seconds(1), seconds(3600), "a person may look for a passphrase or a token"),
+            bounds(
+                seconds(1),
+                seconds(3600),
+                "a user may need time to enter a passphrase or find a token",
+            ),
         ),
         otherwise: Otherwise::Is("2m"),
         reloads: true,
-        meaning: "How long a login may take, as LoginGraceTime of sshd.",
+        meaning: "How long a login may take, like LoginGraceTime in sshd.",
     },
     Definition {
         key: "ssh.logins_max",
@@ -426,7 +445,8 @@ pub static DEFINITIONS: &[Definition] = &[
         ),
         otherwise: Otherwise::Is("256"),
         reloads: true,
-        meaning: "Connections at a time that have not logged in yet; one more ends the oldest.",
+        meaning: "The maximum number of unauthenticated connections; a new connection above the \
+            limit evicts the oldest.",
     },
     Definition {
         key: "ssh.logins_per_source_max",
@@ -436,7 +456,8 @@ pub static DEFINITIONS: &[Definition] = &[
         ),
         otherwise: Otherwise::Is("128"),
         reloads: true,
-        meaning: "The same for one source: an IPv4 address, or a /64 network of IPv6.",
+        meaning: "The maximum number of unauthenticated connections from one IPv4 address or IPv6 \
+            /64 network.",
     },
     Definition {
         key: "ssh.keys_per_login_max",
@@ -446,17 +467,22 @@ pub static DEFINITIONS: &[Definition] = &[
         ),
         otherwise: Otherwise::Is("6"),
         reloads: true,
-        meaning: "Keys that a client may try before it is disconnected, as MaxAuthTries of sshd.",
+        meaning: "How many keys a client may try before it is disconnected, like MaxAuthTries in \
+            sshd.",
     },
     Definition {
         key: "ssh.refusal_delay",
         kind: Kind::Time(
             |s| &mut s.ssh.refusal_delay,
-            bounds(millis(0), seconds(10), "an agent's right key may come after several others"),
+            bounds(
+                millis(0),
+                seconds(10),
+                "an ssh-agent may offer several wrong keys before the correct one",
+            ),
         ),
         otherwise: Otherwise::Is("250ms"),
         reloads: true,
-        meaning: "The pause before a key is refused, which bounds the rate of attempts.",
+        meaning: "The delay before a key is refused, which limits the rate of login attempts.",
     },
     Definition {
         key: "ssh.sessions_max",
@@ -466,7 +492,8 @@ pub static DEFINITIONS: &[Definition] = &[
         ),
         otherwise: Otherwise::Is("32"),
         reloads: true,
-        meaning: "Sessions at a time on one connection, as MaxSessions of sshd.",
+        meaning: "The maximum number of concurrent sessions per connection, like MaxSessions in \
+            sshd.",
     },
     Definition {
         key: "ssh.client_keepalive",
@@ -476,18 +503,22 @@ pub static DEFINITIONS: &[Definition] = &[
         ),
         otherwise: Otherwise::Is("15s"),
         reloads: true,
-        meaning: "How often a silent client is probed.",
+        meaning: "The interval between keepalive probes to an idle client.",
     },
     Definition {
         key: "ssh.client_timeout",
         kind: Kind::Time(
             |s| &mut s.ssh.client_timeout,
-            bounds(seconds(2), seconds(86_400), "a laptop may sleep, and a pager wait"),
+            bounds(
+                seconds(2),
+                seconds(86_400),
+                "a client can pause, for example while a laptop sleeps or a pager waits",
+            ),
         ),
         otherwise: Otherwise::Is("2m"),
         reloads: true,
-        meaning: "After this long without an answer a client counts as gone; at least twice \
-                  ssh.client_keepalive.",
+        meaning: "How long a client may be unresponsive before it is disconnected; at least twice \
+            ssh.client_keepalive.",
     },
     Definition {
         key: "ssh.peer_keepalive",
@@ -497,47 +528,60 @@ pub static DEFINITIONS: &[Definition] = &[
         ),
         otherwise: Otherwise::Is("2s"),
         reloads: true,
-        meaning: "How often a silent peer is probed.",
+        meaning: "The interval between keepalive probes to an idle peer.",
     },
     Definition {
         key: "ssh.peer_keepalives_max",
         kind: Kind::Count(
             |s| &mut s.ssh.peer_keepalives_max,
-            bounds(1, 100, "a single lost probe is no proof of a dead link"),
+            bounds(1, 100, "a single lost probe does not prove that a link is down"),
         ),
         otherwise: Otherwise::Is("3"),
         reloads: true,
-        meaning: "Probes that a peer may leave unanswered before its link is dialled again.",
+        meaning: "How many keepalive probes a peer may miss before the node reconnects.",
     },
     Definition {
         key: "ssh.dial_timeout",
         kind: Kind::Time(
             |s| &mut s.ssh.dial_timeout,
-            bounds(millis(100), seconds(7), "a link counts as stalled after 15 s, and dials twice"),
+            bounds(
+                millis(100),
+                seconds(7),
+                "two attempts must fit in the 15 s after which a link counts as stalled",
+            ),
         ),
         otherwise: Otherwise::Is("5s"),
         reloads: true,
-        meaning: "How long looking a peer up, connecting and logging in may take together.",
+        meaning: "The total timeout for resolving a peer's address, connecting and logging in.",
     },
     Definition {
         key: "ssh.redial_pause.min",
         kind: Kind::Time(
             |s| &mut s.ssh.redial_pause.min,
-            bounds(millis(10), seconds(60), "a peer that refuses is not helped by more dials"),
+            bounds(
+                millis(10),
+                seconds(60),
+                "faster retries do not help if a peer refuses connections",
+            ),
         ),
         otherwise: Otherwise::Is("50ms"),
         reloads: true,
-        meaning: "The first pause before a lost peer is dialled again; it doubles, with jitter.",
+        meaning: "The initial delay before reconnecting to a peer; it doubles with each attempt, \
+            with jitter.",
     },
     Definition {
         key: "ssh.redial_pause.max",
         kind: Kind::Time(
             |s| &mut s.ssh.redial_pause.max,
-            bounds(millis(10), seconds(300), "a peer that is back should not wait for long"),
+            bounds(
+                millis(10),
+                seconds(300),
+                "a peer that has recovered should be reconnected soon",
+            ),
         ),
         otherwise: Otherwise::Is("2s"),
         reloads: true,
-        meaning: "The longest pause between two dials of a lost peer.",
+        meaning: "The maximum delay between attempts to reconnect to a peer.",
     },
     Definition {
         key: "ssh.send_timeout",
@@ -547,19 +591,18 @@ pub static DEFINITIONS: &[Definition] = &[
         ),
         otherwise: Otherwise::Is("30s"),
         reloads: true,
-        meaning: "How long a peer may take nothing of what is sent before its link is dialled \
-                  again.",
+        meaning: "How long sending to a peer may make no progress before the node reconnects.",
     },
     Definition {
         key: "ssh.send_queue",
         kind: Kind::Size(
             |s| &mut s.ssh.send_queue,
-            bounds(1 << 20, 1 << 30, "it is memory, for each peer and lane"),
+            bounds(1 << 20, 1 << 30, "each lane to each peer can use this much memory"),
         ),
         otherwise: Otherwise::Is("32MiB"),
         reloads: true,
-        meaning: "Messages that may wait for a peer; what comes when it is full is dropped, and \
-                  sent again later.",
+        meaning: "The size of the queue of outgoing messages for a peer; when it is full, new \
+            messages are dropped and resent later.",
     },
 ];
 
@@ -586,7 +629,7 @@ mod tests {
         for definition in DEFINITIONS {
             let key = definition.key;
             assert!(key.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '_' | '.')), "{key}");
-            assert!(!key.contains("__"), "{key} could not be told from a section");
+            assert!(!key.contains("__"), "{key} could not be distinguished from a section");
             assert!(
                 keys.range(&*format!("{key}.")..)
                     .next()

@@ -125,8 +125,8 @@ impl RawSettings {
             Value::Null => Vec::new(),
             other => {
                 let what = format!(
-                    "the file holds {}, but must hold lines of KEY: VALUE, with a blank behind \
-                     the colon",
+                    "the file contains {}, but must contain lines of KEY: VALUE, with a space \
+                     after the colon",
                     other.kind()
                 );
                 return Err(Problem::new(Location::Line(root.line), what));
@@ -165,7 +165,8 @@ impl RawSettings {
                 _ => {
                     let section_keys = section_keys.join(", ");
                     format!(
-                        "{key} is a section; write its parts on lines of their own: {section_keys}"
+                        "{key} is a section; put each of its settings on a separate line: \
+                         {section_keys}"
                     )
                 }
             };
@@ -176,7 +177,7 @@ impl RawSettings {
     fn add(&mut self, definition: &'static Definition, given: RawSetting) {
         let key = definition.key;
         if let Some(RawSetting { location: Location::Line(first), .. }) = self.given.get(key) {
-            let what = format!("{key} stands here a second time, after line {first}; remove one");
+            let what = format!("{key} is already set on line {first}; remove one");
             self.problems.push(Problem::new(given.location, what));
             return;
         }
@@ -236,9 +237,9 @@ fn unknown_key_error(key: &str, shown: impl Fn(&Definition) -> String) -> String
     let name = key.escape_debug();
     match suggest_setting(key) {
         Some(definition) => {
-            format!("there is no setting \"{name}\"; did you mean {}?", shown(definition))
+            format!("unknown setting \"{name}\"; did you mean {}?", shown(definition))
         }
-        None => format!("there is no setting \"{name}\"; docs/reference/settings.md lists them"),
+        None => format!("unknown setting \"{name}\"; see docs/reference/settings.md"),
     }
 }
 

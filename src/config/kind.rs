@@ -79,9 +79,9 @@ impl Kind {
         match self {
             Kind::Name(_) => NAME,
             Kind::Zone(_) => "the name of a zone",
-            Kind::Id(_) => "a whole number from 1 on",
+            Kind::Id(_) => "a positive integer",
             Kind::Path(_) => "a path",
-            Kind::Time(..) => "a length of time with its unit, such as 250ms, 5s or 2m",
+            Kind::Time(..) => "a duration with a unit, such as 250ms, 5s or 2m",
             Kind::Count(..) => "a whole number in plain digits",
             Kind::Size(..) => "a size such as 512MiB, 1.5GiB or 8GB",
             Kind::Addresses(_) => "a list of HOST:PORT, such as [\"0.0.0.0:7022\"]",
@@ -281,17 +281,15 @@ pub(super) fn scalar_text<'n>(
         return Err("has no value; give one, or remove the line".to_owned());
     }
     if text.contains(REPLACEMENT_CHAR) {
-        return Err(format!(
-            "is {text:?}, with a letter that is not UTF-8; save the file as UTF-8"
-        ));
+        return Err(format!("is {text:?}, which is not UTF-8; save the file as UTF-8"));
     }
     if text.starts_with(TYPOGRAPHIC_QUOTES) || text.ends_with(TYPOGRAPHIC_QUOTES) {
-        return Err(format!("is {text:?}, with typographic quotes; type plain ones, or none"));
+        return Err(format!("is {text:?}, with typographic quotes; use plain quotes or none"));
     }
     if TEMPLATE_MARKS.iter().any(|mark| text.contains(mark)) {
         return Err(format!(
-            "is the template {text:?}; templates are not filled in here: write the value, or \
-             set the variable of this setting in the environment"
+            "is the template {text:?}, but templates are not expanded here; write the value, or \
+             use this setting's environment variable"
         ));
     }
     Ok(text)
@@ -359,9 +357,9 @@ fn peer(item: &Node, type_error: &dyn Fn(&str) -> String) -> Result<PeerHint, St
         let key = entry.key.escape_debug();
         let suggestion = nearest(&entry.key.to_lowercase(), NODE_FIELDS.into_iter());
         let suggestion =
-            suggestion.map_or("name, id and address".to_owned(), |part| format!("{part} there"));
+            suggestion.map_or("name, id and address".to_owned(), |part| format!("{part} instead"));
         return Err(format!(
-            "has a node with \"{key}\" on line {}; write {suggestion}",
+            "has a node with the unknown field \"{key}\" on line {}; use {suggestion}",
             entry.line
         ));
     }
@@ -370,18 +368,22 @@ fn peer(item: &Node, type_error: &dyn Fn(&str) -> String) -> Result<PeerHint, St
         match (values.next(), values.next()) {
             (Some(entry), None) => scalar_text(&entry.node, type_error),
             (None, _) => Err(format!("has a node without {name} on line {}; add it", item.line)),
-            (_, Some(twice)) => {
-                Err(format!("has a node with two {name} on line {}; remove one", twice.line))
-            }
+            (_, Some(twice)) => Err(format!(
+                "has a node with a duplicate {name} on line {}; remove one",
+                twice.line
+            )),
         }
     };
     let (called, numbered, at) = (part("name")?, part("id")?, part("address")?);
     let invalid = |name: &str, text: &str, wanted: &str| {
-        format!("has a node with the {name} {text:?} on line {}; write {wanted}", item.line)
+        format!(
+            "has a node with the invalid {name} {text:?} on line {}; expected {wanted}",
+            item.line
+        )
     };
     Ok(PeerHint {
         name: name(called).ok_or_else(|| invalid("name", called, NAME))?,
-        id: id(numbered).ok_or_else(|| invalid("id", numbered, "a whole number from 1 on"))?,
+        id: id(numbered).ok_or_else(|| invalid("id", numbered, "a positive integer"))?,
         address: host_port(at).ok_or_else(|| invalid("address", at, "HOST:PORT"))?,
     })
 }

@@ -32,7 +32,7 @@ const RELOAD_PAUSE: Duration = Duration::from_millis(500);
 /// within the usual timeout of `paxos config reload`.
 const RELOAD_READS_MAX: u32 = 7;
 
-#[expect(clippy::disallowed_methods, reason = "the pause between two looks at the file")]
+#[expect(clippy::disallowed_methods, reason = "the interval at which the file is polled")]
 fn pause(length: Duration) {
     std::thread::sleep(length);
 }
@@ -230,7 +230,7 @@ impl LiveSettings {
         let new = match parsed {
             Ok(new) => new,
             Err(error) => {
-                error!("settings refused, the values before stay in force: {error}");
+                error!("settings refused, the previous values stay in effect: {error}");
                 // Every client can see this error in `status` and `config show`. Omit the names of
                 // tenants (users), so that the error does not reveal them to other users.
                 let refused = Some(error.without_tenants().as_ref().unwrap_or(&error).in_short());
@@ -252,7 +252,7 @@ impl LiveSettings {
                 .collect::<Vec<_>>()
                 .join(" ")
         };
-        info!(changed = listed(true), waits_for_restart = listed(false), "settings read again");
+        info!(changed = listed(true), waits_for_restart = listed(false), "settings reloaded");
         let waiting = changes.iter().filter(|change| !change.definition.reloads).cloned().collect();
         self.standing.store(Arc::new(Standing { loaded, waiting, refused: None }));
         Ok(changes)

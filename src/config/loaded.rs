@@ -48,11 +48,12 @@ impl Loaded {
         let mut reader = Reader::new(raw);
         let missing = reader.values();
         if is_empty && !missing.is_empty() {
-            let what = "the file is empty, or was not written to its end; write it again";
+            let what = "the file is empty or incomplete; write it again";
             return Err(vec![Problem::new(Location::File, what)]);
         }
         for definition in missing {
-            let what = format!("{} is missing: {}", definition.key, definition.kind.wanted());
+            let what =
+                format!("{} is missing: expected {}", definition.key, definition.kind.wanted());
             reader.raw.problems.push(Problem::new(Location::File, what));
         }
         reader.derive_defaults(environment.memory);
@@ -278,12 +279,12 @@ impl Reader {
             (true, _) if self.settings.node.is_empty() => return,
             (true, _) => {
                 let name = self.settings.node.clone();
-                (called(&name), format!("\"{name}\", as node says"))
+                (called(&name), format!("\"{name}\" (the value of node)"))
             }
             // The host name may be fully qualified, so also try its first label.
             (false, Some(host)) => {
                 let label = host.split('.').next().unwrap_or_default();
-                (called(host).or_else(|| called(label)), format!("\"{host}\", as this host is"))
+                (called(host).or_else(|| called(label)), format!("\"{host}\" (this host's name)"))
             }
             (false, None) => (Some(first), String::new()),
         };
@@ -319,8 +320,8 @@ impl Reader {
             self.settings.peers = members.iter().filter(|member| *member != me).cloned().collect();
         } else if let Some(odd) = self.settings.peers.iter().find(|peer| !members.contains(peer)) {
             let what = format!(
-                "peers has {}, which is not so under members; remove peers, which follows from \
-                 members",
+                "peers has {}, which does not match members; remove peers, because it is derived \
+                 from members",
                 odd.name
             );
             self.problem(&["peers"], what);
@@ -352,7 +353,8 @@ impl Reader {
             (
                 http.is_none(),
                 ["http", "listen"],
-                "has the port of the SSH server; give it another, or write off".to_owned(),
+                "uses the same port as the SSH server; choose another port, or set it to off"
+                    .to_owned(),
             ),
             (
                 election.min <= election.max,
@@ -364,7 +366,7 @@ impl Reader {
                 ["heartbeat_interval", "election_timeout.min"],
                 format!(
                     "is {:?}, above a third of election_timeout.min, {:?}: one late heartbeat \
-                     would cost the leader its place",
+                     would cause an election",
                     s.heartbeat_interval, election.min
                 ),
             ),
@@ -382,14 +384,15 @@ impl Reader {
                 least_silence <= s.ssh.client_timeout,
                 ["ssh.client_timeout", "ssh.client_keepalive"],
                 format!(
-                    "is {:?}, below twice ssh.client_keepalive, {:?}: no client could answer",
+                    "is {:?}, below twice ssh.client_keepalive, {:?}: clients could not respond \
+                     in time",
                     s.ssh.client_timeout, s.ssh.client_keepalive
                 ),
             ),
             (
                 (quorum.phase1 == 0) == (quorum.phase2 == 0),
                 ["quorum.phase1", "quorum.phase2"],
-                "and quorum.phase2 belong together; give both or neither".to_owned(),
+                "and quorum.phase2 must be set together; set both or neither".to_owned(),
             ),
         ];
         for (_, keys, what) in rules.into_iter().filter(|(holds, ..)| !holds) {

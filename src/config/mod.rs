@@ -386,7 +386,7 @@ impl From<&SettingsError> for Failure {
         let (message, hint) = match error {
             SettingsError::Unfinished { .. } => {
                 let message = format!("the settings were not reloaded: {error}");
-                let hint = "the node loads the file by itself as soon as it stays the same";
+                let hint = "the node reloads the file automatically once it stops changing";
                 return Failure::new(Code::Busy, message, hint);
             }
             SettingsError::Read { .. } => {
@@ -395,13 +395,13 @@ impl From<&SettingsError> for Failure {
             }
             SettingsError::Mistakes { problems, .. } => {
                 let hint = paxos_hint!(
-                    "mend the file; \"{}\" tells what a setting takes",
+                    "fix the file; \"{}\" shows the valid values of a setting",
                     "config explain KEY"
                 );
                 match problems.len() {
                     1 => (format!("the settings cannot be used: {error}"), hint),
                     many => {
-                        let what = "the settings cannot be used, for";
+                        let what = "the settings cannot be used for";
                         (format!("{what} {many} reasons:\n{error}"), hint)
                     }
                 }
@@ -416,7 +416,8 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        let what = format!("it has more than {FILE_BYTES_MAX} bytes, so it holds no settings");
+        let what =
+            format!("the file is too large for a settings file (over {FILE_BYTES_MAX} bytes)");
         return Err(io::Error::new(io::ErrorKind::InvalidData, what));
     }
     Ok(bytes)

@@ -70,9 +70,12 @@ pub(crate) fn explain(key: &str) -> Result<SettingHelp, Failure> {
     let Some(definition) = named(key) else {
         let hint = match suggest_setting(key) {
             Some(definition) => format!("did you mean {}?", definition.key),
-            None => paxos_hint!("docs/reference/settings.md and \"{}\" list them", "config show"),
+            None => paxos_hint!(
+                "docs/reference/settings.md and \"{}\" list all settings",
+                "config show"
+            ),
         };
-        let message = format!("there is no setting \"{}\"", key.escape_debug());
+        let message = format!("unknown setting \"{}\"", key.escape_debug());
         return Err(Failure::new(Code::NotFound, message, hint));
     };
     let (least, most, why) = match definition.kind.bounds() {
@@ -105,5 +108,5 @@ pub(crate) fn check(path: &Path) -> Result<String, SettingsError> {
     let settings = Loaded::read(path, &Environment::of_no_host())?.settings;
     let members: Vec<&str> = settings.members.iter().map(|member| member.name.as_str()).collect();
     let nodes = if members.is_empty() { settings.node.clone() } else { members.join(", ") };
-    Ok(format!("{} is in order; it is for {nodes} of cluster {}", path.display(), settings.cluster))
+    Ok(format!("{} is valid for {nodes} of cluster {}", path.display(), settings.cluster))
 }

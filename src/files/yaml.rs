@@ -102,10 +102,10 @@ pub struct ParseError {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum YamlFault {
     /// The text is not valid YAML.
-    #[error("this is not YAML: {0}; mend the line")]
+    #[error("invalid YAML: {0}")]
     Syntax(String),
     /// The document exceeds a limit on size or nesting.
-    #[error("more than {max} {what}, which is the limit; split it up, or check it for a slip")]
+    #[error("more than {max} {what}, which is the limit; split the file, or check it for mistakes")]
     Limit {
         /// A plural noun for the limited quantity, such as "levels of nesting".
         what: &'static str,
@@ -113,7 +113,7 @@ pub enum YamlFault {
         max: usize,
     },
     /// The value of a merge key (`<<`) is not a mapping or a list of mappings.
-    #[error("the value of << is {found}, but must be a mapping or a list of mappings; mend it")]
+    #[error("the value of << is {found}, but must be a mapping or a list of mappings")]
     Merge {
         /// The kind of value found instead.
         found: &'static str,
@@ -213,7 +213,7 @@ impl Composer {
     fn handle_event(&mut self, event: Event<'_>, line: u64) -> Result<(), YamlFault> {
         match event {
             Event::DocumentStart(..) if self.root.is_some() => {
-                let reason = "a second document begins here (---); keep one in a file";
+                let reason = "a second document begins here (---); only one is allowed per file";
                 Err(YamlFault::Syntax(reason.to_owned()))
             }
             Event::Scalar(text, style, anchor, tag) => {
@@ -232,7 +232,7 @@ impl Composer {
             Event::SequenceEnd | Event::MappingEnd => self.end(),
             Event::Alias(anchor) => {
                 let Some(&(_, extent)) = self.anchors.get(&anchor) else {
-                    let reason = "an alias stands inside the value that it names";
+                    let reason = "an alias refers to the value that contains it";
                     return Err(YamlFault::Syntax(reason.to_owned()));
                 };
                 self.count(extent.nodes, extent.bytes)?;
@@ -430,11 +430,11 @@ mod tests {
             ("a: 1\nb: [1,\n", 2, ""),
             ("a: 1\n  b: 2\n", 2, ""),
             ("a: *b\n", 1, ""),
-            ("a: &a [*a]\n", 1, "inside the value"),
+            ("a: &a [*a]\n", 1, "refers to the value"),
             ("a: 1\n---\nb: 2\n", 2, "second document"),
-            ("```yaml\na: 1\n```\n", 1, "fence of a code block"),
+            ("```yaml\na: 1\n```\n", 1, "Markdown code fence"),
             ("a:\n\tb: 1\n", 2, "indented with a tab"),
-            ("a:\n  b: 1\n  c:\u{a0}1\n  d: 1\n", 3, "special blank (U+00A0)"),
+            ("a:\n  b: 1\n  c:\u{a0}1\n  d: 1\n", 3, "special whitespace character (U+00A0)"),
         ] {
             let error = parse(text).expect_err(text);
             assert!(error.line.abs_diff(line) <= 1, "{text:?}: {error:?}");

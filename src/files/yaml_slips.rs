@@ -28,7 +28,7 @@ fn without_comment(line: &str) -> &str {
 fn diagnose_line(line: &str) -> Option<String> {
     let content = line.trim_start();
     if content.starts_with("```") {
-        return Some("this is the fence of a code block; remove it".to_owned());
+        return Some("this is a Markdown code fence; remove it".to_owned());
     }
     if line[..line.len() - content.len()].contains('\t') {
         return Some("the line is indented with a tab; use spaces".to_owned());
@@ -49,7 +49,7 @@ fn unquoted_key(entry: &str) -> Option<String> {
 fn special_space(text: &str) -> Option<String> {
     let space = text.chars().find(|c| c.is_whitespace() && !c.is_ascii())?;
     let code = u32::from(space);
-    Some(format!("the line has a special blank (U+{code:04X}); type a space"))
+    Some(format!("the line has a special whitespace character (U+{code:04X}); use a plain space"))
 }
 
 #[cfg(test)]

@@ -63,7 +63,7 @@ impl LookupCache {
     pub(super) async fn current(&self, host: &str) -> io::Result<Addresses> {
         let mut running = self.join(host)?;
         let outcome = running.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
-        let outcome = outcome.ok_or_else(|| io::Error::other("the look-up ended early"))?;
+        let outcome = outcome.ok_or_else(|| io::Error::other("the name lookup was interrupted"))?;
         outcome.map_err(|error| io::Error::new(error.kind(), error))
     }
 

@@ -49,7 +49,7 @@ pub(crate) fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     {
         return read_getent(getent, port, GETENT_TIMEOUT);
     }
-    #[expect(clippy::disallowed_methods, reason = "this is the one place")]
+    #[expect(clippy::disallowed_methods, reason = "all name lookups go through this function")]
     Ok((host, port).to_socket_addrs()?.collect())
 }
 
@@ -112,7 +112,7 @@ pub(crate) async fn look_up_own(address: &str) -> io::Result<Vec<SocketAddr>> {
 
 fn split(address: &str) -> io::Result<(&str, u16)> {
     let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-    parts.ok_or_else(|| io::Error::other("it is not HOST:PORT"))
+    parts.ok_or_else(|| io::Error::other("expected HOST:PORT"))
 }
 
 /// Returns whether glibc is linked statically. This inspects the loaded libraries at run time,
@@ -157,7 +157,7 @@ fn read_getent(mut getent: Child, port: u16, limit: Duration) -> io::Result<Vec<
         let read = output.map(|out| out.take(OUTPUT_BYTES_MAX).read_to_end(&mut text));
         let _given_up = done.send(read.transpose().map(|_| text));
     });
-    let late = || io::Error::other(format!("\"getent ahosts\" did not end in {limit:?}"));
+    let late = || io::Error::other(format!("\"getent ahosts\" timed out after {limit:?}"));
     let text = reader.and_then(|_| read.recv_timeout(limit).map_err(|_| late())?);
     if text.is_err() {
         let _ended_already = getent.kill();
@@ -168,7 +168,7 @@ fn read_getent(mut getent: Child, port: u16, limit: Duration) -> io::Result<Vec<
     let text = text?;
     let addresses = addresses(&String::from_utf8_lossy(&text), port);
     if addresses.is_empty() {
-        return Err(io::Error::other("\"getent ahosts\" knows no address for it"));
+        return Err(io::Error::other("\"getent ahosts\" found no address for the host"));
     }
     Ok(addresses)
 }
@@ -226,6 +226,6 @@ mod tests {
         // `cat` keeps running for as long as its stdin is open.
         let _input = hung.stdin.take();
         let error = read_getent(hung, 7, Duration::from_millis(20)).unwrap_err();
-        assert!(error.to_string().contains("did not end in 20ms"), "{error}");
+        assert!(error.to_string().contains("timed out after 20ms"), "{error}");
     }
 }

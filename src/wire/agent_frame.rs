@@ -38,7 +38,7 @@ pub fn read_frame<T: DeserializeOwned>(
     read_exact(&mut length)?;
     let length = u32::from_be_bytes(length) as usize;
     if length > FRAME_BYTES_MAX {
-        let message = format!("a frame of {length} bytes");
+        let message = format!("a frame of {length} bytes is too large");
         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     }
     let mut body = vec![0; length];

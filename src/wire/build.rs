@@ -199,7 +199,7 @@ pub struct Build {
 
 static OWN: LazyLock<Build> = LazyLock::new(|| {
     // Parse the marker at run time, so that the compiler cannot optimise it out of the binary.
-    Build::read(black_box(BUILD_MARKER).as_bytes()).expect("the line is one of ours")
+    Build::read(black_box(BUILD_MARKER).as_bytes()).expect("this binary's build marker is valid")
 });
 
 impl Build {

@@ -89,7 +89,7 @@ fn too_long(error: LimitError) -> Failure {
     };
     known.err().unwrap_or_else(|| {
         let message = format!("the {what} has {bytes} bytes, more than {bytes_max}");
-        let hint = format!("split it: a transaction holds {TXN_BYTES_MAX} bytes in all");
+        let hint = format!("split it: a transaction is limited to {TXN_BYTES_MAX} bytes in total");
         Failure::new(Code::TooLarge, message, hint)
     })
 }
@@ -102,7 +102,10 @@ fn check_txn_and_leases(request: &Request) -> Result<(), Failure> {
     if matches!(request, Request::GrantLease { id: Some(LeaseId(0)), .. })
         || matches!(request, Request::Contend { contender, .. } if contender.lease().0 == 0)
     {
-        return Err(Failure::usage("0 is no id of a lease", "choose another, or let the cluster"));
+        return Err(Failure::usage(
+            "invalid lease id 0",
+            "choose another id, or let the cluster assign one",
+        ));
     }
     let mut longest = 0;
     request.parts(&mut |part| {
@@ -111,18 +114,20 @@ fn check_txn_and_leases(request: &Request) -> Result<(), Failure> {
         }
     });
     if longest > TTL_SECONDS_MAX {
-        let message = format!("a lease of {longest} s is longer than {TTL_SECONDS_MAX} s");
-        return Err(Failure::usage(message, "use a shorter one, or none"));
+        let message =
+            format!("a lease TTL of {longest} s exceeds the maximum of {TTL_SECONDS_MAX} s");
+        return Err(Failure::usage(message, "use a shorter TTL, or no lease"));
     }
     Ok(())
 }
 
 pub(crate) fn refused_txn(error: TxnError) -> Failure {
-    let too_large = |message| Failure::new(Code::TooLarge, message, "split it into several");
+    let too_large =
+        |message| Failure::new(Code::TooLarge, message, "split it into several requests");
     match error {
         TxnError::TooManyOperations => too_large(format!(
-            "the transaction has more than {TXN_OPERATIONS_MAX} compares, or operations in a \
-             branch; a nested one has as many less as its parent uses"
+            "the transaction has more than {TXN_OPERATIONS_MAX} comparisons, or operations in one \
+             branch; a nested transaction shares this limit with its parent"
         )),
         TxnError::TooDeep => {
             too_large(format!("the transaction is nested more than {TXN_DEPTH_MAX} levels deep"))

@@ -127,15 +127,18 @@ pub enum FrameError {
     Undersized(u64),
     /// The format version is unknown.
     #[error(
-        "a frame has format version {0}, but this program reads only {FRAME_VERSION}; \
-         upgrade the older of the two nodes"
+        "a frame has format version {0}, but this binary supports only {FRAME_VERSION}; upgrade \
+         the older of the two nodes"
     )]
     Version(u8),
     /// The frame kind is unknown.
     #[error("a frame has the unknown kind {0}; upgrade the older of the two nodes")]
     Kind(u8),
     /// The body of a `Hello` frame is invalid.
-    #[error("a hello does not decode ({0}); the sender is broken, or does not speak this protocol")]
+    #[error(
+        "cannot decode a hello message ({0}); the sender is broken, or does not speak this \
+         protocol"
+    )]
     Hello(String),
 }
 
@@ -143,8 +146,8 @@ pub enum FrameError {
 ///
 /// Panics if the body exceeds [`BODY_BYTES_MAX`]. Callers must split larger messages first.
 pub fn frame_header(kind: FrameKind, body_bytes: usize) -> [u8; HEADER_BYTES] {
-    assert!(body_bytes <= BODY_BYTES_MAX, "a body of {body_bytes} bytes fits in no frame");
-    let length = u32::try_from(body_bytes + VERSION_AND_KIND_BYTES).expect("the limit is below");
+    assert!(body_bytes <= BODY_BYTES_MAX, "a body of {body_bytes} bytes exceeds the frame limit");
+    let length = u32::try_from(body_bytes + VERSION_AND_KIND_BYTES).expect("the limit fits in u32");
     let [a, b, c, d] = length.to_be_bytes();
     [a, b, c, d, FRAME_VERSION, kind.code()]
 }
@@ -336,7 +339,7 @@ pub fn encode_hello(hello: &Hello) -> Bytes {
         hello.node,
         hello.software.clone(),
     );
-    Bytes::from(rmp_serde::to_vec(&fields).expect("numbers and texts always encode"))
+    Bytes::from(rmp_serde::to_vec(&fields).expect("numbers and strings always encode"))
 }
 
 /// Decodes the body of a [`FrameKind::Hello`] frame.
@@ -348,7 +351,7 @@ pub fn decode_hello(body: &[u8]) -> Result<Hello, FrameError> {
         return Err(FrameError::Hello(format!("its version is {version}, not {HELLO_VERSION}")));
     }
     if cluster.len() > HELLO_TEXT_BYTES_MAX || software.len() > HELLO_TEXT_BYTES_MAX {
-        return Err(FrameError::Hello(format!("a text is over {HELLO_TEXT_BYTES_MAX} bytes")));
+        return Err(FrameError::Hello(format!("a string exceeds {HELLO_TEXT_BYTES_MAX} bytes")));
     }
     Ok(Hello { protocol: (oldest, newest), cluster, node, software })
 }
@@ -416,7 +419,7 @@ mod tests {
         let refused = decoder.next(&mut &length[..]);
         assert_eq!(refused, Err(FrameError::Oversized(FRAME_BYTES_MAX as u64 + 1)));
         let again = decoder.next(&mut &[0, 0, 0, 2, 1, 2][..]);
-        assert!(again.is_err(), "a stream goes on after it was found broken");
+        assert!(again.is_err(), "the stream continued after an error");
     }
 
     #[test]

@@ -78,11 +78,11 @@ pub enum PieceKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum PieceError {
     /// The frame kind is unknown.
-    #[error("kind {0} of a piece on the local socket is unknown; use the node's own paxos program")]
+    #[error("unknown chunk kind {0} on the local socket; use the same paxos binary as the node")]
     Kind(u8),
     /// The length exceeds `PIECE_BYTES_MAX`.
     #[error(
-        "a piece of {0} bytes on the local socket is over {PIECE_BYTES_MAX}; send less at once"
+        "a chunk of {0} bytes on the local socket exceeds {PIECE_BYTES_MAX}; send smaller chunks"
     )]
     Oversized(u32),
 }
@@ -115,8 +115,8 @@ impl PieceKind {
 ///
 /// Panics if `bytes` exceeds [`PIECE_BYTES_MAX`]. The sender must split larger data first.
 pub fn piece_header(kind: PieceKind, bytes: usize) -> [u8; HEADER_BYTES] {
-    assert!(bytes <= PIECE_BYTES_MAX, "a piece of {bytes} bytes was not cut");
-    let length = u32::try_from(bytes).expect("the limit is below");
+    assert!(bytes <= PIECE_BYTES_MAX, "a chunk of {bytes} bytes was not split");
+    let length = u32::try_from(bytes).expect("the limit fits in u32");
     let [a, b, c, d] = length.to_be_bytes();
     [kind.code(), a, b, c, d]
 }
@@ -162,7 +162,7 @@ impl SocketPath {
         let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
             return Err(std::io::Error::new(
                 std::io::ErrorKind::InvalidInput,
-                "the socket's path names no file in a directory",
+                "the socket path needs a directory and a file name",
             ));
         };
         let directory = File::open(directory)?;

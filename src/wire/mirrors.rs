@@ -111,7 +111,7 @@ impl Mirrored for Contender {
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Contender, D::Error> {
         let (name, lease, value, holders): (Bytes, _, _, _) = Deserialize::deserialize(from)?;
         Contender::from_fields(&name, LeaseId(lease), value, holders)
-            .ok_or_else(|| serde::de::Error::custom("no lock has so many holders"))
+            .ok_or_else(|| serde::de::Error::custom("invalid number of lock holders"))
     }
 }
 

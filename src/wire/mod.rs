@@ -61,8 +61,8 @@ pub enum DecodeError {
     },
     /// The format version is not supported.
     #[error(
-        "reading a {what} failed: its layout has version {found}, this program knows {known}; \
-         upgrade this node"
+        "reading a {what} failed: its format has version {found}, but this binary supports \
+         {known}; upgrade this node"
     )]
     Version {
         /// The type of message or record that was being decoded.
@@ -89,7 +89,7 @@ pub enum DecodeError {
         why: String,
     },
     /// Extra bytes follow the last field.
-    #[error("reading a {what} failed: bytes follow its end; the sender or the disk is faulty")]
+    #[error("reading a {what} failed: it has trailing bytes; the sender or the disk is faulty")]
     Trailing {
         /// The type of message or record that was being decoded.
         what: &'static str,
@@ -115,8 +115,7 @@ fn encode(version: u8, kind: u8, fields: &impl Serialize, out: &mut Vec<u8>) {
     assert!(version <= FIXINT_MAX && kind <= FIXINT_MAX);
     out.push(version);
     out.push(kind);
-    rmp_serde::encode::write(out, fields)
-        .expect("writing to memory cannot fail, and no mirror type refuses to be serialised");
+    rmp_serde::encode::write(out, fields).expect("serialising a mirror type to memory cannot fail");
 }
 
 /// Returns the kind byte and the encoded fields of a message. Fails if its version is not `known`.

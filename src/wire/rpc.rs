@@ -35,7 +35,7 @@ use std::time::Duration;
 pub use crate::released::wire_rpc::*;
 
 pub(crate) const REQUEST: &str = "rpc request";
-const RESPONSE: &str = "rpc answer";
+const RESPONSE: &str = "rpc response";
 
 /// The format version of requests and responses. There is only one so far.
 pub(crate) const RPC_VERSION: u8 = 1;
@@ -233,7 +233,7 @@ pub(crate) fn is_unknown_to_node(error_text: &str) -> bool {
 /// Returns the failure for a response whose type does not match the request.
 pub(crate) fn mismatch() -> Failure {
     let hint = "use a client of the same version as the node";
-    Failure::new(Code::Internal, "the node answered another kind of call", hint)
+    Failure::new(Code::Internal, "the node's response does not match the request type", hint)
 }
 
 /// Appends a request's body.

@@ -102,7 +102,7 @@ pub(crate) fn refusal(body: &[u8]) -> Result<Option<(u64, Failure)>, super::Deco
         (Ok(()), _) => Ok(None),
         (Err(_), Some(id)) if counter.containers > CONTAINERS_MAX => {
             let message = format!("the request has more than {PARTS_MAX} parts");
-            Ok(Some((id, Failure::new(Code::TooLarge, message, "split it into several"))))
+            Ok(Some((id, Failure::new(Code::TooLarge, message, "split it into several requests"))))
         }
         (Err(error), _) => {
             Err(super::DecodeError::Malformed { what: rpc::REQUEST, why: error.to_string() })

@@ -219,7 +219,7 @@ impl Failure {
     /// Creates a failure. Any private key in the message or the hint is redacted.
     pub fn new(code: Code, message: impl Into<String>, hint: impl Into<String>) -> Failure {
         let hint = hint.into();
-        assert!(!hint.is_empty(), "whoever fails says what to do next");
+        assert!(!hint.is_empty(), "every failure needs a hint");
         let redacted = |text: String| match without_private_keys(&text) {
             Cow::Borrowed(_) => text,
             Cow::Owned(redacted) => redacted,
@@ -330,11 +330,11 @@ mod tests {
         struct Broken(&'static str);
         impl Advise for Broken {
             fn hint(&self) -> String {
-                "mend it; go on".to_owned()
+                "fix it; go on".to_owned()
             }
         }
-        for text in ["a; b broke", "a; b broke; mend it; go on"] {
-            let expected = Failure::new(Code::Internal, "a; b broke", "mend it; go on");
+        for text in ["a; b broke", "a; b broke; fix it; go on"] {
+            let expected = Failure::new(Code::Internal, "a; b broke", "fix it; go on");
             assert_eq!(Failure::of(Code::Internal, &Broken(text)), expected);
         }
     }

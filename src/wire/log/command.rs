@@ -351,10 +351,10 @@ pub(crate) fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
 fn check_write(request: &Request) -> Result<(), DecodeError> {
     match request {
         _ if !request.properties().writes() => {
-            Err(DecodeError::invalid(COMMAND, "it holds a read"))
+            Err(DecodeError::invalid(COMMAND, "it contains a read"))
         }
         Request::Txn { txn, .. } if txn.check().is_err() => {
-            Err(DecodeError::invalid(COMMAND, "its transaction breaks a rule"))
+            Err(DecodeError::invalid(COMMAND, "its transaction is invalid"))
         }
         _ => Ok(()),
     }
@@ -385,7 +385,7 @@ impl WireCondition<'_> {
             (VALUE, value, 0) => Ok(Condition::Value(share(input, value))),
             (REVISION, [], revision) => Ok(Condition::Revision(revision)),
             (ALWAYS..=REVISION, ..) => {
-                Err(DecodeError::invalid(CONDITION, "it compares what it does not name"))
+                Err(DecodeError::invalid(CONDITION, "its operand does not match its kind"))
             }
             (found, ..) => Err(DecodeError::Kind { what: CONDITION, found }),
         }
@@ -407,7 +407,7 @@ mod tests {
         assert_eq!(command.operation, Operation::Request(request));
         assert_eq!(request_number(&delete), Some((8, 2)));
         let get = decode_command(&with(b"\xa3Get\x93\xc4\x01k\xa5Local\xa6Newest"));
-        assert_eq!(get, Err(DecodeError::invalid(COMMAND, "it holds a read")));
+        assert_eq!(get, Err(DecodeError::invalid(COMMAND, "it contains a read")));
     }
 
     #[test]

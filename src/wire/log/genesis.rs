@@ -64,7 +64,7 @@ pub struct GenesisError(String);
 
 impl Advise for GenesisError {
     fn hint(&self) -> String {
-        "take the file that the controller wrote, unchanged".into()
+        "use the file that the controller wrote, unchanged".into()
     }
 }
 
@@ -133,13 +133,13 @@ pub(crate) fn decode_genesis_at(text: &str) -> Result<(GenesisFile, Option<u64>)
         serde_saphyr::from_str(text).map_err(|error| GenesisError(error.to_string()))?;
     if text.version != GENESIS_VERSION {
         let found = text.version;
-        return Err(GenesisError(format!("version {found}, and this program knows 1")));
+        return Err(GenesisError(format!("unsupported version {found} (expected 1)")));
     }
     if !WINDOW_RANGE.contains(&text.window) {
         return Err(GenesisError(format!("window {} is not within {WINDOW_RANGE:?}", text.window)));
     }
     if text.restored.as_ref().is_some_and(|restored| restored.last_slot().is_none()) {
-        return Err(GenesisError("no slot can follow the backup's".to_owned()));
+        return Err(GenesisError("the backup's slot number is too large".to_owned()));
     }
     let (first, sizes) = (ConfigurationNumber(1), (text.phase1, text.phase2));
     let configuration = members::configuration(first, sizes, text.members).map_err(GenesisError)?;
@@ -184,7 +184,7 @@ mod tests {
     fn a_genesis_round_trips() {
         let text = encode_genesis(&file()).unwrap();
         assert_eq!(decode_genesis(&text), Ok(file()), "{text}");
-        assert!(!text.contains("restored"), "older programs do not know it");
+        assert!(!text.contains("restored"), "older versions do not know this field");
         let text = encode_genesis(&restored()).unwrap();
         assert_eq!(decode_genesis(&text), Ok(restored()), "{text}");
     }
@@ -199,7 +199,7 @@ mod tests {
             ("id: 2", "id: 1", "listed twice"),
             ("proposer: 2", "proposer: 100", "out of range"),
             ("window: 4096", "windows: 4096", "windows"),
-            ("slot: 9", "slot: 18446744073709551615", "no slot can follow"),
+            ("slot: 9", "slot: 18446744073709551615", "slot number is too large"),
         ] {
             assert!(good.contains(from), "{from} is not in\n{good}");
             let error = decode_genesis(&good.replace(from, to)).unwrap_err().to_string();

@@ -84,7 +84,7 @@ impl<'a> WirePoint<'a> {
         let next = slot.checked_add(1);
         let governs_next = configurations.first().is_some_and(|(first, _)| Some(first.0) <= next);
         if !is_sorted || !governs_next {
-            return Err(DecodeError::invalid(RECORD, "no configuration governs the next slot"));
+            return Err(DecodeError::invalid(RECORD, "the next slot has no configuration"));
         }
         Ok(SnapshotPoint { slot: Slot(slot), configurations })
     }

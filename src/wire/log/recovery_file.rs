@@ -84,15 +84,15 @@ pub fn decode_recovery(text: &str) -> Result<UnsafeRecovery<Bytes>, RecoveryFile
         serde_saphyr::from_str(text).map_err(|error| RecoveryFileError(error.to_string()))?;
     if text.version != RECOVERY_VERSION {
         let found = text.version;
-        return Err(RecoveryFileError(format!("version {found}, and this program knows 1")));
+        return Err(RecoveryFileError(format!("unsupported version {found} (expected 1)")));
     }
     let (number, sizes) = (ConfigurationNumber(text.configuration), (text.phase1, text.phase2));
     let configuration = members::configuration(number, sizes, text.members);
     let mut votes = Vec::new();
     for vote in &text.votes {
         let bytes = BASE64_STANDARD.decode(vote);
-        let bytes =
-            bytes.map_err(|error| RecoveryFileError(format!("a vote is no base64: {error}")))?;
+        let bytes = bytes
+            .map_err(|error| RecoveryFileError(format!("invalid base64 in a vote: {error}")))?;
         votes.push(decode_vote(&Bytes::from(bytes)).map_err(RecoveryFileError)?);
     }
     Ok(UnsafeRecovery {

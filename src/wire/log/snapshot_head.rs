@@ -6,7 +6,7 @@ use crate::paxos::snapshot::SnapshotPoint;
 use crate::wire::{DecodeError, decode, encode, split};
 use serde::{Deserialize, Serialize};
 
-const HEAD: &str = "snapshot's head";
+const HEAD: &str = "snapshot header";
 
 /// The format version. There is only one so far.
 const VERSION: u8 = 1;

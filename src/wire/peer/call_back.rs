@@ -16,7 +16,7 @@ use crate::paxos::ballot::NodeId;
 use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
 
-const WHAT: &str = "offer of call-backs";
+const WHAT: &str = "call-back offer";
 
 /// The format version. There is only one so far.
 const VERSION: u8 = 1;

@@ -171,14 +171,14 @@ pub(crate) fn decode_padding(input: &[u8]) -> Result<usize, DecodeError> {
     let (_, mut rest) = split(WHAT, VERSION, input)?;
     match rmp_serde::from_read::<_, u64>(&mut rest) {
         Ok(bytes) if bytes == rest.len() as u64 => Ok(rest.len()),
-        _ => Err(DecodeError::invalid(WHAT, "its padding has another length than it says")),
+        _ => Err(DecodeError::invalid(WHAT, "its padding does not have the declared length")),
     }
 }
 
 impl WireCondition {
     fn check(self, extension: WireExtension) -> Result<Condition, DecodeError> {
         if self.6.len().max(extension.unreachable_peers.len()) > STALLED_LANES_MAX {
-            return Err(DecodeError::invalid(WHAT, "it names too many peers"));
+            return Err(DecodeError::invalid(WHAT, "it lists too many peers"));
         }
         Ok(Condition {
             disk: disk_of(self.0)?,

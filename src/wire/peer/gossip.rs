@@ -14,7 +14,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-const GOSSIP: &str = "message of gossip";
+const GOSSIP: &str = "gossip message";
 
 /// The maximum size of a received message. Nodes send at most three quarters of this size.
 pub const GOSSIP_BYTES_MAX: usize = 16 << 10;
@@ -82,7 +82,7 @@ impl WireRecord<'_> {
             found => return Err(DecodeError::Kind { what: "health", found }),
         };
         if address.len() > ADDRESS_BYTES_MAX || program.len() > PROGRAM_BYTES_MAX {
-            return Err(DecodeError::invalid(GOSSIP, "a text is too long"));
+            return Err(DecodeError::invalid(GOSSIP, "a string is too long"));
         }
         let (address, program) = (address.to_owned(), program.to_owned());
         let report = Report { health, address, program, applied: applied.map(Slot) };
@@ -120,7 +120,7 @@ pub fn encode_gossip(message: &GossipMessage) -> Bytes {
 /// Fails if the input is too long, or is not a valid message of a known version.
 pub fn decode_gossip(input: &Bytes) -> Result<GossipMessage, DecodeError> {
     if input.len() > GOSSIP_BYTES_MAX {
-        let why = format!("it has {} bytes, and {GOSSIP_BYTES_MAX} are allowed", input.len());
+        let why = format!("it has {} bytes, but the limit is {GOSSIP_BYTES_MAX}", input.len());
         return Err(DecodeError::invalid(GOSSIP, why));
     }
     let (kind, fields) = split(GOSSIP, VERSION, input)?;
@@ -132,7 +132,7 @@ pub fn decode_gossip(input: &Bytes) -> Result<GossipMessage, DecodeError> {
             let digest = <[u32; _]>::try_from(digest.collect::<Vec<_>>());
             match digest {
                 Ok(digest) if rest.is_empty() => GossipMessage::Digest(Digest(digest)),
-                _ => return Err(DecodeError::invalid(GOSSIP, "its digest has another length")),
+                _ => return Err(DecodeError::invalid(GOSSIP, "its digest has the wrong length")),
             }
         }
         VERSIONS => {
@@ -224,7 +224,7 @@ mod tests {
         };
         assert!(decode_gossip(&versions(VERSIONS_MAX)).is_ok());
         let error = decode_gossip(&versions(600)).unwrap_err().to_string();
-        assert!(error.contains("16384 are allowed"), "{error}");
+        assert!(error.contains("the limit is 16384"), "{error}");
     }
 
     fn messages() -> impl Strategy<Value = GossipMessage> {

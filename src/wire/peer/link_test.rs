@@ -3,7 +3,7 @@
 
 use crate::wire::{DecodeError, encode, split};
 
-const WHAT: &str = "test of a link";
+const WHAT: &str = "link test";
 
 const VERSION: u8 = 1;
 

@@ -12,7 +12,7 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::{DecodeError, decode, encode, split};
 use serde::{Deserialize, Serialize};
 
-const MEMBERS: &str = "message about the members";
+const MEMBERS: &str = "membership message";
 
 /// The format version. There is only one so far.
 const VERSION: u8 = 1;
@@ -96,7 +96,7 @@ impl MembersChanged {
     pub fn to_text(&self) -> String {
         let restart = self.restart.as_ref();
         let restart =
-            restart.map(|node| format!("restart {node}: it keeps a store from then on\n"));
+            restart.map(|node| format!("restart {node} so that it starts storing data\n"));
         format!("configuration {}\n{}", self.configuration.0, restart.unwrap_or_default())
     }
 }
@@ -184,7 +184,7 @@ fn roles(bits: u64) -> Result<RoleSet, DecodeError> {
     if bits <= LEARNER | ACCEPTOR | PROPOSER {
         Ok(RoleSet { learner: has(LEARNER), acceptor: has(ACCEPTOR), proposer: has(PROPOSER) })
     } else {
-        Err(DecodeError::invalid(MEMBERS, "it names a role that does not exist"))
+        Err(DecodeError::invalid(MEMBERS, "it contains an unknown role"))
     }
 }
 
@@ -217,7 +217,7 @@ impl WireChange<'_> {
             REPLACE => MemberChange::Replace { name },
             ADDRESS => MemberChange::Address { name, address },
             QUORUMS => MemberChange::Quorums { phase1: size(first)?, phase2: size(second)? },
-            _ => return Err(DecodeError::invalid(MEMBERS, "it asks for an unknown change")),
+            _ => return Err(DecodeError::invalid(MEMBERS, "it requests an unknown change")),
         })
     }
 }
@@ -252,7 +252,7 @@ impl WireProgress<'_> {
                 let code = Code::from_name(first).unwrap_or(Code::Internal);
                 ChangeProgress::Refused(Failure::new(code, message, hint))
             }
-            _ => return Err(DecodeError::invalid(MEMBERS, "it tells of an unknown progress")),
+            _ => return Err(DecodeError::invalid(MEMBERS, "its progress state is unknown")),
         };
         Ok(MemberMessage::Progress { token, progress })
     }
@@ -401,6 +401,6 @@ mod tests {
         }
         let mut bytes = Vec::new();
         encode(VERSION, PROGRESS, &WireProgress(1, REFUSED, 0, "busy", "no", ""), &mut bytes);
-        assert!(decode_members(&bytes).is_err(), "a refusal says what to do");
+        assert!(decode_members(&bytes).is_err(), "a refusal has a hint");
     }
 }

@@ -14,7 +14,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU64;
 
-const WHAT: &str = "presence of a process";
+const WHAT: &str = "presence message";
 
 /// The format version. There is only one so far.
 const VERSION: u8 = 1;

@@ -133,7 +133,7 @@ fn wire_times(times: &BTreeMap<NodeId, Duration>) -> WireTimes {
 
 fn checked_times(times: WireTimes) -> Result<BTreeMap<NodeId, Duration>, DecodeError> {
     if times.len() > ROUND_TRIPS_MAX {
-        return Err(DecodeError::invalid(WHAT, "it names too many nodes"));
+        return Err(DecodeError::invalid(WHAT, "it lists too many nodes"));
     }
     Ok(times.into_iter().map(|(id, it)| (NodeId(id), time(it))).collect())
 }

@@ -26,7 +26,7 @@ use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-const WHAT: &str = "question to a store";
+const WHAT: &str = "store query";
 
 /// The version and kind bytes of a question or answer in the legacy form.
 const VERSION: u8 = 1;

@@ -80,7 +80,7 @@ pub(super) fn decode_trace(input: &[u8]) -> Result<TraceMessage, DecodeError> {
         RESPONSE => {
             let WireTraceResponse(token, events, forgot) = decode(TRACE, fields)?;
             if events.len() > EVENTS_MAX || events.iter().any(|e| e.len() > EVENT_BYTES_MAX) {
-                return Err(DecodeError::invalid(TRACE, "it holds more than a slot can have"));
+                return Err(DecodeError::invalid(TRACE, "it is too large for one slot"));
             }
             let event = |text: &String| serde_json::from_str(text);
             let events = events.iter().map(event).collect::<Result<_, _>>();

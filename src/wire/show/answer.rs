@@ -239,7 +239,7 @@ pub(crate) fn write_line(
     result: Result<&CommandResult, &Failure>,
 ) {
     let line = ResultLine { id, result };
-    serde_json::to_writer(&mut *out, &line).expect("strings and numbers into memory cannot fail");
+    serde_json::to_writer(&mut *out, &line).expect("serialising to memory cannot fail");
     out.write_all(b"\n").expect("writing into memory cannot fail");
 }
 
@@ -257,7 +257,7 @@ pub fn render_failure(failure: &Failure, format: Format) -> Bytes {
 
 /// Appends one record of a `list` result as JSON, without a newline.
 pub fn write_record(out: &mut Vec<u8>, record: &Record) {
-    serde_json::to_writer(out, record).expect("strings and numbers into memory cannot fail");
+    serde_json::to_writer(out, record).expect("serialising to memory cannot fail");
 }
 
 /// Like [`write_record`], and adds the field `lease` if the key has a lease.
@@ -270,7 +270,7 @@ pub(crate) fn write_record_with_lease(out: &mut Vec<u8>, record: &Record, lease:
     }
     let Some(lease) = lease else { return write_record(out, record) };
     serde_json::to_writer(out, &Leased { record, lease: lease.to_string() })
-        .expect("strings and numbers into memory cannot fail");
+        .expect("serialising to memory cannot fail");
 }
 
 struct ResultLine<'a> {
@@ -448,6 +448,6 @@ pub fn not_found(key: &[u8]) -> Failure {
     Failure::new(
         Code::NotFound,
         format!("there is no key \"{key}\""),
-        paxos_hint!("\"{}\" shows which there are", "list --keys-only"),
+        paxos_hint!("\"{}\" lists the existing keys", "list --keys-only"),
     )
 }

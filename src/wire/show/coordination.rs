@@ -38,7 +38,7 @@ pub(crate) struct CoordinationReport {
 impl CoordinationReport {
     pub(super) fn rows(&self) -> Vec<(&'static str, String)> {
         let mut history = format!(
-            "{} from revision {} on, {} of {}",
+            "{} since revision {}, {} of {}",
             short_duration(self.history_seconds as f64),
             self.history_oldest_revision,
             mebibytes(self.history_bytes),
@@ -57,7 +57,7 @@ impl CoordinationReport {
         vec![
             ("history", history),
             ("watches", format!("{} here, {} lagging", self.watchers, self.watchers_lagging)),
-            ("leases", format!("{}; {} ran out so far", self.leases, self.leases_expired)),
+            ("leases", format!("{}; {} expired so far", self.leases, self.leases_expired)),
         ]
     }
 }

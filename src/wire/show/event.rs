@@ -276,8 +276,7 @@ impl ProtocolEvent {
 
     /// Formats the event as a line of JSON, including the newline.
     pub fn to_json(&self) -> String {
-        let mut line =
-            serde_json::to_string(self).expect("strings and numbers into memory cannot fail");
+        let mut line = serde_json::to_string(self).expect("serialising to memory cannot fail");
         line.push('\n');
         line
     }

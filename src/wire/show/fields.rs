@@ -69,8 +69,7 @@ impl Fields {
 
     /// Appends the object and a newline.
     pub(crate) fn write_line(&self, out: &mut Vec<u8>) {
-        serde_json::to_writer(&mut *out, self)
-            .expect("strings and numbers into memory cannot fail");
+        serde_json::to_writer(&mut *out, self).expect("serialising to memory cannot fail");
         out.push(b'\n');
     }
 }

@@ -107,7 +107,7 @@ impl fmt::Display for MemberFault {
         let node = &self.node;
         match &self.cause {
             Cause::Unreachable => write!(f, "{node} does not respond"),
-            Cause::DiskStalled => write!(f, "the disk of {node} does not finish a write"),
+            Cause::DiskStalled => write!(f, "the disk of {node} is stalled on a write"),
             Cause::DiskFull => write!(f, "the disk of {node} is full"),
             Cause::LogDamaged => write!(f, "the log of {node} is damaged or was deleted"),
             Cause::Lagging => write!(f, "{node} is lagging"),

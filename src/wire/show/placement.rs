@@ -40,7 +40,9 @@ pub(crate) enum PlacementReason {
 impl fmt::Display for PlacementReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Operator => f.write_str("an operator named it, so it stays until an election"),
+            Self::Operator => {
+                f.write_str("an operator chose it, so it stays leader until the next election")
+            }
             Self::Zone { from } => write!(f, "it is in leader.zone, and {from} is not"),
             Self::Latency { from, before_seconds, after_seconds, measured, moved_back } => {
                 let (before, after) = (before_seconds * 1e3, after_seconds * 1e3);

@@ -85,7 +85,10 @@ impl SettingsReport {
         let mut text = table(["KEY", "VALUE", "SOURCE", "AFTER A RESTART"], rows);
         let _ = writeln!(text, "\nfile: {}", self.file);
         if let Some(problem) = &self.problem {
-            let _ = writeln!(text, "refused, the values above stay in force: {problem}");
+            let _ = writeln!(
+                text,
+                "the file was refused, so the values above stay in effect: {problem}"
+            );
         }
         text
     }
@@ -95,7 +98,7 @@ impl ChangesReport {
     /// Formats the report as human-readable text.
     pub fn to_table(&self) -> String {
         if self.changes.is_empty() {
-            return format!("{} has the values in force\n", self.file);
+            return format!("{} matches the current settings\n", self.file);
         }
         let rows = self.changes.iter().map(|change| {
             let ChangeReport { key, before, after, in_force } = change.clone();
@@ -113,14 +116,14 @@ impl SettingHelp {
             (Some(least), Some(most), Some(why)) => format!("{least} to {most}: {why}"),
             _ => String::new(),
         };
-        let default = self.default.as_deref().unwrap_or("none: it must be given");
+        let default = self.default.as_deref().unwrap_or("none (required)");
         let reloads = if self.reloads { "while the node runs" } else { "at the node's next start" };
         for (name, value) in [
             ("value", self.value.as_str()),
             ("bounds", &bounds),
             ("default", default),
             ("variable", &self.variable),
-            ("taken up", reloads),
+            ("applied", reloads),
         ] {
             if !value.is_empty() {
                 let _ = writeln!(text, "  {name:<9} {value}");

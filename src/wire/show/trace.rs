@@ -90,12 +90,12 @@ impl TraceReport {
         let mut text: String = self.events.iter().map(|event| event.to_line(columns)).collect();
         let TraceSummary { chosen, ballot, proposer, voters, proposals, learned } = &self.summary;
         let how = match (chosen, ballot, proposer) {
-            (false, ..) => "not seen chosen".to_owned(),
+            (false, ..) => "not known to be chosen".to_owned(),
             (true, Some(ballot), Some(proposer)) => {
                 format!("chosen under ballot {}, proposed by {proposer}", ballot.0)
             }
             (true, Some(ballot), None) => format!("chosen under ballot {}", ballot.0),
-            (true, None, _) => "chosen, by votes that no recorder holds any more".to_owned(),
+            (true, None, _) => "chosen, but the votes are no longer recorded".to_owned(),
         };
         text.push_str(&format!("\nslot {}: {how}\n", self.slot));
         let mut row = |name: &str, items: Vec<String>| {
@@ -111,8 +111,8 @@ impl TraceReport {
             None => learned.node.clone(),
         };
         row("known at", learned.iter().map(known).collect());
-        let silent = self.silent.iter().map(|name| format!("{name} (did not answer)"));
-        let begins_later = |name: &String| format!("{name} (its recorder begins later)");
+        let silent = self.silent.iter().map(|name| format!("{name} (did not respond)"));
+        let begins_later = |name: &String| format!("{name} (its recorded events start later)");
         let forgotten = self.forgotten.iter().map(begins_later);
         row("missing", silent.chain(forgotten).collect());
         text
@@ -226,10 +226,9 @@ mod tests {
             "learned": [{"node": "l1", "after_seconds": 0.0015}],
         });
         assert_eq!(json, expected);
-        let end = "\nslot 9: chosen under ballot 101, proposed by p1\n\
-                   proposed by p1 under 101, by p2 under 102\nvotes    a1, a2\n\
-                   known at l1 after 1.500 ms\nmissing  a2 (did not answer), \
-                   l1 (its recorder begins later)\n";
+        let end = "\nslot 9: chosen under ballot 101, proposed by p1\nproposed by p1 under 101, \
+            by p2 under 102\nvotes    a1, a2\nknown at l1 after 1.500 ms\nmissing  a2 (did not \
+            respond), l1 (its recorded events start later)\n";
         assert!(report.to_table().ends_with(end), "{}", report.to_table());
     }
 

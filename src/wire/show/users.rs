@@ -94,8 +94,9 @@ impl UserRow {
 impl UsersReport {
     /// Returns footnotes for the table about omitted users and about nodes that did not report.
     pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
-        let silent = || format!("no figures came from {}", one_line(&self.silent.join(", ")));
-        let more = self.more.then(|| "lighter users are left out".to_owned());
+        let silent =
+            || format!("no statistics received from {}", one_line(&self.silent.join(", ")));
+        let more = self.more.then(|| "less active users are omitted".to_owned());
         more.into_iter().chain((!self.silent.is_empty()).then(silent))
     }
 

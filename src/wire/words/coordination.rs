@@ -24,25 +24,33 @@ use std::path::PathBuf;
 /// disk, and short enough that a standby takes over soon after the holder dies.
 pub(crate) const LOCK_TTL_SECONDS: u64 = 15;
 
-const TTL: FlagSpec =
-    option("--ttl", "DURATION", "a holder that is cut off loses it after this long (default: 15s)");
+const TTL: FlagSpec = option(
+    "--ttl",
+    "DURATION",
+    "a disconnected holder loses the lock after this long (default: 15s)",
+);
 const WAIT: FlagSpec =
-    option("--wait", "DURATION", "give up after this long; 0s only tries (default: no limit)");
-const AT_LEAST: FlagSpec =
-    option("--at-least", "DURATION", "keep it this long, also after a shorter command");
+    option("--wait", "DURATION", "give up after this long; 0s tries once (default: no limit)");
+const AT_LEAST: FlagSpec = option(
+    "--at-least",
+    "DURATION",
+    "hold the lock at least this long, even if COMMAND exits sooner",
+);
 const NOTE: FlagSpec =
-    option("--note", "TEXT", "what others are told about the holder; at most 200 bytes");
-const QUIET: FlagSpec =
-    FlagSpec { short: Some("-q"), ..switch("--quiet", "print nothing if it is not acquired") };
+    option("--note", "TEXT", "describe the holder to other clients (at most 200 bytes)");
+const QUIET: FlagSpec = FlagSpec {
+    short: Some("-q"),
+    ..switch("--quiet", "print nothing if the lock is not acquired")
+};
 const CONFLICT_EXIT: FlagSpec = FlagSpec {
     short: Some("-E"),
-    ..option("--conflict-exit-code", "N", "the exit status if it is not acquired (default: 3)")
+    ..option("--conflict-exit-code", "N", "exit status if the lock is not acquired (default: 3)")
 };
 const SIGNAL_GROUP: FlagSpec =
-    switch("--signal-group", "pass signals on to the whole process group of COMMAND");
+    switch("--signal-group", "forward signals to the whole process group of COMMAND");
 const IGNORE_RELOAD: FlagSpec =
     switch("--ignore-reload", "while waiting, ignore SIGHUP, SIGUSR1 and SIGUSR2");
-const SHOW: FlagSpec = switch("--show", "print who holds it and who waits, and do not take it");
+const SHOW: FlagSpec = switch("--show", "list the holders and waiters without acquiring the lock");
 
 /// The flags that apply only when acquiring a lock, and so conflict with `--show` and `--observe`.
 const ACQUIRE_FLAGS: [&str; 10] = [
@@ -62,7 +70,7 @@ const ACQUIRE_FLAGS: [&str; 10] = [
 const CONFLICT_EXIT_MAX: u64 = 254;
 
 const UNDER_LEASE: FlagSpec =
-    option("--lease", "ID", "take it under this lease and return; it ends with the lease");
+    option("--lease", "ID", "acquire the lock and exit; it is held as long as this lease exists");
 
 pub(super) const WATCH: VerbSpec = VerbSpec {
     name: "watch",
@@ -73,16 +81,16 @@ pub(super) const WATCH: VerbSpec = VerbSpec {
         "KEY -- COMMAND...",
         "--prefix PREFIX -- COMMAND...",
     ],
-    summary: "follow the changes of keys: print each, or run a command",
+    summary: "watch keys, and print each change or run a command",
     flags: &[
-        switch("--prefix", "all keys that start with the operand"),
-        option("--before", "END", "all keys from KEY on that come before END"),
-        option("--from-revision", "R", "begin with the changes of revision R"),
-        switch("--initial", "first show the keys as they are, as puts"),
-        switch("--prev", "show what each key held before"),
-        switch("--progress", "show the revision reached, at the start and while nothing changes"),
-        option("--limit", "N", "end after N events, or after N successful runs of COMMAND"),
-        switch("--absent", "run COMMAND for a missing KEY too, with PAXOS_WATCH_ABSENT=1"),
+        switch("--prefix", "watch all keys that start with PREFIX"),
+        option("--before", "END", "watch the keys from KEY up to, but not including, END"),
+        option("--from-revision", "R", "start at revision R"),
+        switch("--initial", "first print the existing keys as put events"),
+        switch("--prev", "also print the previous value of each key"),
+        switch("--progress", "print the current revision at startup and while idle"),
+        option("--limit", "N", "exit after N events, or after N successful runs of COMMAND"),
+        switch("--absent", "run COMMAND even if KEY is missing, with PAXOS_WATCH_ABSENT=1"),
         option(
             "--min-interval",
             "DURATION",
@@ -90,11 +98,12 @@ pub(super) const WATCH: VerbSpec = VerbSpec {
         ),
     ],
     operands: (1, usize::MAX),
-    details: "Rows are put or delete, the revision, the key and the value, with tabs between\n\
-              them. Events come in order, without a gap, and once. Exit status 3 if the\n\
-              history no longer reaches back far enough.\n\
-              The local program runs COMMAND at the start and after changes, with the value,\n\
-              or the lines of export, on its standard input. A failed run is repeated.",
+    details: "Each row has four tab-separated fields: put or delete, revision, key and value.\n\
+              Events arrive in order, without gaps or duplicates. Exit status 3 if the\n\
+              required history has been compacted.\n\
+              COMMAND runs on this machine, at startup and after changes. Its standard input\n\
+              is the value or, for several keys, the output of export. A failed run is\n\
+              retried.",
 };
 
 pub(super) const LEASE: VerbSpec = VerbSpec {
@@ -108,25 +117,32 @@ pub(super) const LEASE: VerbSpec = VerbSpec {
         "prune DURATION",
         "prune --user USER",
     ],
-    summary: "grant, renew or revoke a lease; its keys are deleted when it ends",
+    summary: "grant, renew or revoke a lease; its keys expire with it",
     flags: &[
-        option("--id", "ID", "with grant: this unused ID, of up to 16 hexadecimal digits"),
+        option("--id", "ID", "with grant: use this new ID (up to 16 hexadecimal digits)"),
         option("--lock", "NAME", "with --id: also join the queue of this lock or election"),
-        option("--holders", "N", "with --lock: up to N holders at a time"),
-        option("--value", "VALUE", "with --lock: the value of a candidate"),
+        option("--holders", "N", "with --lock: allow up to N holders at a time"),
+        option("--value", "VALUE", "with --lock: the candidate's value in an election"),
         switch("--keep", "with renew: keep renewing until interrupted"),
-        switch("--yes", "with prune: revoke the leases, and do not only count them"),
-        option("--user", "USER", "with prune: those of a certificate, or of via:CERTIFICATE/NAME"),
-        switch("--with-keys", "with prune --user: also leases with keys, which are deleted"),
+        switch("--yes", "with prune: revoke the leases instead of only counting them"),
+        option(
+            "--user",
+            "USER",
+            "with prune: only leases of this certificate or via:CERTIFICATE/NAME",
+        ),
+        switch("--with-keys", "with prune --user: also revoke leases with keys, deleting the keys"),
         NOTE,
         REQUEST_ID,
     ],
     operands: (1, 2),
-    details: "grant prints the ID. A lease lasts whole seconds, at least two. To renew or\n\
-              revoke it takes the right to write its keys. Exit status 3 for an unknown one.\n\
-              prune revokes all leases of that DURATION or USER without a key, and takes the\n\
-              right admin. An empty lease may be the idle session of a client.\n\
-              grant --lock does not wait: it adds the token only if the lock was free.",
+    details: "grant prints the lease ID. The TTL is in whole seconds, and at least 2s. renew\n\
+              and revoke require write permission for the lease's keys. Exit status 3 if the\n\
+              lease does not exist.\n\
+              prune revokes all leases that match DURATION or USER and have no keys. It\n\
+              requires the admin permission. Note that a lease without keys may be a client's\n\
+              idle session.\n\
+              grant --lock does not wait. It prints a fencing token only if the lock was\n\
+              free.",
 };
 
 pub(super) const LOCK: VerbSpec = VerbSpec {
@@ -136,7 +152,7 @@ pub(super) const LOCK: VerbSpec = VerbSpec {
     flags: &[
         TTL,
         WAIT,
-        option("--holders", "N", "up to N holders at a time; all must name the same N"),
+        option("--holders", "N", "allow up to N holders at a time; all must use the same N"),
         AT_LEAST,
         UNDER_LEASE,
         NOTE,
@@ -147,12 +163,12 @@ pub(super) const LOCK: VerbSpec = VerbSpec {
         SHOW,
     ],
     operands: (1, usize::MAX),
-    details: "The local program runs COMMAND with the fencing token in PAXOS_LOCK_TOKEN, and\n\
-              stops it with its process group before the lock can pass on. A node runs no\n\
-              commands. Without COMMAND the token is printed. Exit status: that of COMMAND;\n\
-              3 if the lock was not acquired; 69 if the cluster could not grant it; 75 if it\n\
-              was lost. With --show: 3 if it is free. --wait limits the wait for the lock,\n\
-              and --timeout does not.",
+    details: "COMMAND runs on this machine, never on a node, with the fencing token in\n\
+              PAXOS_LOCK_TOKEN. Its process group is stopped before another client can\n\
+              acquire the lock. Without COMMAND, the token is printed. To limit the wait for\n\
+              the lock, use --wait, not --timeout.\n\
+              Exit status: that of COMMAND; 3 if the lock was not acquired; 69 if the cluster\n\
+              could not grant it; 75 if it was lost. With --show: 3 if it is free.",
 };
 
 pub(super) const ELECT: VerbSpec = VerbSpec {
@@ -172,54 +188,54 @@ pub(super) const ELECT: VerbSpec = VerbSpec {
         SHOW,
         switch("--observe", "print the value of each leader"),
         switch("--vacancies", "with --observe: print an empty line when there is no leader"),
-        option("--limit", "N", "with --observe: end after N lines"),
+        option("--limit", "N", "with --observe: exit after N lines"),
     ],
     operands: (1, usize::MAX),
-    details: "An election is a lock whose holder shows a value; see \"paxos help lock\".",
+    details: "An election is a lock whose holder publishes a value; see \"paxos help lock\".",
 };
 
 pub(super) const EXPORT: VerbSpec = VerbSpec {
     name: "export",
     forms: &["[PREFIX]", "[PREFIX] --to-etcd ENDPOINT"],
-    summary: "write keys as lines of JSON that import reads, all at one revision",
+    summary: "print keys at a single revision as JSON lines, for import",
     flags: &[
         REVISION,
-        option("--from", "FILE", "read a backup on this machine, not the cluster"),
+        option("--from", "FILE", "read from a local backup file instead of the cluster"),
         option("--to-etcd", "ENDPOINT", "copy the keys into an empty etcd; stop all writers first"),
-        option("--cacert", "FILE", "the CA of that etcd"),
-        option("--cert", "FILE", "a client certificate for it"),
-        option("--key", "FILE", "the key of that certificate"),
-        option("--user", "NAME", "a user of that etcd"),
-        option("--password-file", "FILE", "the password of that user"),
+        option("--cacert", "FILE", "the CA certificate for verifying etcd"),
+        option("--cert", "FILE", "the client certificate for etcd"),
+        option("--key", "FILE", "the private key of the client certificate"),
+        option("--user", "NAME", "log in to etcd as this user"),
+        option("--password-file", "FILE", "read the etcd user's password from FILE"),
     ],
     operands: (0, 1),
     details: "With --to-etcd, etcd must have no keys under PREFIX, and its revision must not\n\
               be lower than the cluster's. Keys get new revisions and start at version 1.\n\
-              Keys with a lease are left out and listed. The copy is compared at the end.",
+              Keys with a lease are skipped and listed. The copy is verified at the end.",
 };
 
 pub(super) const IMPORT: VerbSpec = VerbSpec {
     name: "import",
     forms: &["< FILE", "[PREFIX] --from-etcd ENDPOINT"],
-    summary: "put the keys that export wrote, or copy those of an etcd",
+    summary: "load keys from an export file, or copy them from etcd",
     flags: &[
-        switch("--with-leased", "also keys that had a lease; they get none"),
-        option("--from-etcd", "ENDPOINT", "copy an etcd whose writers have stopped"),
+        switch("--with-leased", "also import keys that had a lease, as permanent keys"),
+        option("--from-etcd", "ENDPOINT", "copy the keys from etcd; stop all writers first"),
         switch("--add", "copy PREFIX into a store that is in use, with new revisions"),
-        option("--cacert", "FILE", "the CA of that etcd"),
-        option("--cert", "FILE", "a client certificate for it"),
-        option("--key", "FILE", "the key of that certificate"),
-        option("--user", "NAME", "a user of that etcd"),
-        option("--password-file", "FILE", "the password of that user"),
-        switch("--dry-run", "only check that etcd, which may be in use, and list its users"),
-        option("--client-certs", "FILE", "with --dry-run: check these certificates of its clients"),
+        option("--cacert", "FILE", "the CA certificate for verifying etcd"),
+        option("--cert", "FILE", "the client certificate for etcd"),
+        option("--key", "FILE", "the private key of the client certificate"),
+        option("--user", "NAME", "log in to etcd as this user"),
+        option("--password-file", "FILE", "read the etcd user's password from FILE"),
+        switch("--dry-run", "only check etcd and list its users; etcd may be in use"),
+        option("--client-certs", "FILE", "with --dry-run: check these etcd client certificates"),
     ],
     operands: (0, 1),
-    details: "All lines and rights are checked before a key is written. Keys get new\n\
-              revisions, up to 128 keys in each; other keys stay as they are.\n\
-              With --from-etcd the store must be empty, and keys keep their revisions;\n\
-              with --add only PREFIX must be. Keys keep their leases, and are compared\n\
-              at the end. It needs the right admin.",
+    details: "All lines and permissions are checked before any key is written. Keys get new\n\
+              revisions, with up to 128 keys per revision. Other keys are not changed.\n\
+              --from-etcd requires the admin permission and an empty store. Keys keep their\n\
+              revisions and leases, and the copy is verified at the end. With --add, only\n\
+              PREFIX must be empty, and keys get new revisions.",
 };
 
 pub(super) fn parse_watch(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
@@ -227,7 +243,7 @@ pub(super) fn parse_watch(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failu
     let start = operand(args, 0);
     let keys = match args.value("--before") {
         Some(end) if end <= start => {
-            return Err(Failure::usage("the range is empty", "name an END that sorts after KEY"));
+            return Err(Failure::usage("the range is empty", "END must sort after KEY"));
         }
         Some(end) => KeyRange::Between(parse_prefix(start)?, parse_key(end)?),
         None if args.has("--prefix") => KeyRange::Prefix(parse_prefix(start)?),
@@ -235,14 +251,15 @@ pub(super) fn parse_watch(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failu
     };
     let (command, runs_if_absent) = (command_after(args, 1)?, args.has("--absent"));
     if runs_if_absent && (command.is_empty() || !matches!(keys, KeyRange::Key(_))) {
-        let hint = "leave it out; a command for a prefix runs also if that is empty";
-        return Err(Failure::usage("--absent is for one key with a command", hint));
+        let hint = "remove --absent; with a prefix, the command runs even if there are no keys";
+        return Err(Failure::usage("--absent requires a single key and a command", hint));
     }
     if !command.is_empty() {
         if let Some(flag) =
             ["--from-revision", "--prev", "--progress"].iter().find(|it| args.has(it))
         {
-            let message = format!("a command gets the newest state, so {flag} does not go with it");
+            let message =
+                format!("{flag} cannot be used with a command, which always gets the latest state");
             return Err(Failure::usage(message, "leave it out"));
         }
         let limit = args.number("--limit", 1, u64::MAX)?;
@@ -277,7 +294,7 @@ pub(super) fn command_after(
     let rest = args.operands.get(operands..).unwrap_or_default();
     let command = rest.strip_prefix(&[b"--".to_vec()]).unwrap_or(rest);
     if !rest.is_empty() && command.first().is_none_or(Vec::is_empty) {
-        return Err(Failure::usage("the command after -- is empty", "name one"));
+        return Err(Failure::usage("the command after -- is empty", "add a command after --"));
     }
     Ok(command.to_vec())
 }
@@ -286,21 +303,21 @@ pub(super) fn parse_lease_verb(args: &Arguments<'_>) -> Result<RequestOrRecipe, 
     let word = operand(args, 0);
     if args.has("--keep") && word != b"renew" {
         return Err(Failure::usage(
-            "--keep is for lease renew",
-            paxos_hint!("write {}", "lease renew ID --keep"),
+            "--keep applies only to lease renew",
+            paxos_hint!("usage: {}", "lease renew ID --keep"),
         ));
     }
     let of_prune = ["--yes", "--user", "--with-keys"].into_iter().find(|flag| args.has(flag));
     if let Some(flag) = of_prune.filter(|_| word != b"prune") {
-        return Err(Failure::usage(format!("{flag} is for lease prune"), "leave it out"));
+        return Err(Failure::usage(format!("{flag} applies only to lease prune"), "leave it out"));
     }
     let of_grant = ["--note", "--id", "--lock", "--holders", "--value"];
     if let Some(flag) = of_grant.into_iter().find(|flag| args.has(flag) && word != b"grant") {
-        return Err(Failure::usage(format!("{flag} is for lease grant"), "leave it out"));
+        return Err(Failure::usage(format!("{flag} applies only to lease grant"), "leave it out"));
     }
     let request = match (word, args.operands.get(1)) {
         (b"prune", ttl) if ttl.is_some() || args.has("--user") => return parse_prune(args),
-        (b"grant", Some(ttl)) => parse_grant(args, parse_ttl(ttl, "a lease")?)?,
+        (b"grant", Some(ttl)) => parse_grant(args, parse_ttl(ttl, "the lease TTL")?)?,
         (b"renew", Some(id)) if args.has("--keep") => {
             return Ok(Recipe::Keep(parse_lease(id)?).into());
         }
@@ -317,7 +334,7 @@ fn parse_grant(args: &Arguments<'_>, ttl_seconds: u64) -> Result<Request, Failur
     for (flag, needed) in [("--lock", "--id"), ("--holders", "--lock"), ("--value", "--lock")] {
         if args.has(flag) && !args.has(needed) {
             let [flag, needed] = [flag, needed].map(args.spelling);
-            return Err(Failure::usage(format!("{flag} is given without {needed}"), "give both"));
+            return Err(Failure::usage(format!("{flag} requires {needed}"), "give both"));
         }
     }
     let note = parse_note(args)?.unwrap_or_default();
@@ -336,9 +353,13 @@ fn parse_prune(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
     let user = args.value("--user").map(|user| String::from_utf8_lossy(user).into_owned());
     let with_keys = args.has("--with-keys");
     if user.as_ref().map_or(with_keys, String::is_empty) {
-        return Err(Failure::usage("no user is named", "name the leases' holder with --user USER"));
+        return Err(Failure::usage(
+            "no user specified",
+            "specify the owner of the leases with --user USER",
+        ));
     }
-    let ttl_seconds = args.operands.get(1).map(|ttl| parse_ttl(ttl, "a lease")).transpose()?;
+    let ttl_seconds =
+        args.operands.get(1).map(|ttl| parse_ttl(ttl, "the lease TTL")).transpose()?;
     let filter = LeaseFilter { user, ttl_seconds, with_keys };
     Ok(Recipe::Prune { filter, is_confirmed: args.has("--yes") }.into())
 }
@@ -358,7 +379,7 @@ pub(super) fn parse_lock(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failur
 pub(super) fn parse_elect(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
     let vacancies = args.has("--vacancies");
     if vacancies && !args.has("--observe") {
-        return Err(Failure::usage("--vacancies is given without --observe", "give both"));
+        return Err(Failure::usage("--vacancies requires --observe", "give both"));
     }
     if args.has("--show") {
         return parse_show(args, &ELECT);
@@ -373,8 +394,8 @@ pub(super) fn parse_elect(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failu
             parse_hold(args, Some(parse_value(value)?), command)
         }
         _ => Err(Failure::usage(
-            "elect takes a value to stand with, or --observe; --limit goes with --observe",
-            format!("write {}", forms(&ELECT).join(" or ")),
+            "`elect` requires either a VALUE or --observe; --limit requires --observe",
+            format!("usage: {}", forms(&ELECT).join(" or ")),
         )),
     }
 }
@@ -395,7 +416,7 @@ fn parse_show(args: &Arguments<'_>, verb: &VerbSpec) -> Result<RequestOrRecipe, 
 /// Returns the error for a `--` with no command after it. A typical cause is `-- $COMMAND` with an
 /// unset shell variable.
 pub(super) fn empty_command() -> Failure {
-    let hint = "name a command; to hold the lock until standard input ends, leave out the --";
+    let hint = "add a command, or omit -- to hold the lock until standard input is closed";
     Failure::usage("the command after -- is empty", hint)
 }
 
@@ -409,8 +430,8 @@ fn parse_hold(
     }
     let [signals_group, ignores_reload] = [SIGNAL_GROUP, IGNORE_RELOAD].map(|it| args.has(it.long));
     if command.is_empty() && (signals_group || ignores_reload) {
-        let message = "--signal-group and --ignore-reload are for a command";
-        return Err(Failure::usage(message, "name one behind --, or leave them out"));
+        let message = "--signal-group and --ignore-reload require a command";
+        return Err(Failure::usage(message, "add a command after --, or remove these flags"));
     }
     let usual = LockPlan::new(parse_key(operand(args, 0))?, value);
     let exit = args.number("--conflict-exit-code", 0, CONFLICT_EXIT_MAX)?;
@@ -425,9 +446,10 @@ fn parse_hold(
     lock.check()?;
     check_conflicts(args, "--lease", &["--ttl", "--at-least", "--note"])?;
     match args.value("--lease") {
-        Some(_) if !command.is_empty() => {
-            Err(Failure::usage("a command runs under a lease of its own", "leave --lease out"))
-        }
+        Some(_) if !command.is_empty() => Err(Failure::usage(
+            "--lease cannot be used with a command, which gets its own lease",
+            "remove --lease",
+        )),
         Some(id) => Ok(Recipe::Take(lock, parse_lease(id)?).into()),
         None => {
             let ttl = args.value("--ttl").map(|word| parse_ttl(word, "--ttl")).transpose()?;
@@ -452,7 +474,7 @@ fn parse_hold(
 const ETCD_LOGIN: [&str; 5] = ["--cacert", "--cert", "--key", "--user", "--password-file"];
 
 fn missing_flag(flag: &str, missing: &str) -> Failure {
-    Failure::usage(format!("{flag} is given without {missing}"), "give both, or neither")
+    Failure::usage(format!("{flag} requires {missing}"), "give both, or neither")
 }
 
 fn path(word: &[u8]) -> PathBuf {
@@ -509,8 +531,8 @@ pub(super) fn parse_import(args: &Arguments<'_>) -> Result<RequestOrRecipe, Fail
     }
     if args.has("--add") && operand(args, 0).is_empty() {
         let hint =
-            paxos_hint!("name the keys to add: {}", "import PREFIX --add --from-etcd ENDPOINT");
-        return Err(Failure::usage("--add is given without a prefix", hint));
+            paxos_hint!("specify the keys to add: {}", "import PREFIX --add --from-etcd ENDPOINT");
+        return Err(Failure::usage("--add requires a prefix", hint));
     }
     let source = EtcdSource {
         adds: args.has("--add"),

@@ -60,7 +60,7 @@ pub(super) const fn option(
 pub(super) const CONSISTENCY: FlagSpec = option(
     "--consistency",
     "local|linearizable",
-    "local answers at once from this node, perhaps stale (default: linearizable)",
+    "local reads this node's copy, which may be stale (default: linearizable)",
 );
 
 /// The flags that every verb accepts. They may appear before or after the verb.
@@ -69,20 +69,20 @@ pub const COMMON_FLAGS: &[FlagSpec] = &[
         long: "--timeout",
         short: None,
         value: Some("DURATION"),
-        summary: "the time for each request, as 5s, 500ms or plain seconds (default: 5s)",
+        summary: "timeout per request, such as 5s, 500ms or plain seconds (default: 5s)",
     },
     FlagSpec {
         long: "--output",
         short: Some("-o"),
         value: Some("FORMAT"),
-        summary: "table for people (the default) or json for programs",
+        summary: "output format: table (the default) or json",
     },
     switch("--json", "the same as -o json"),
     FlagSpec {
         long: "--help",
         short: Some("-h"),
         value: None,
-        summary: "show the help of this command",
+        summary: "show help for this command",
     },
 ];
 
@@ -110,39 +110,45 @@ const FIRST_VERBS: &[VerbSpec] = &[
     VerbSpec {
         name: "status",
         forms: &[""],
-        summary: "the cluster's health as this node sees it, and what to do next",
+        summary: "show the cluster's health as this node sees it, and what to do next",
         flags: &[],
         operands: (0, 0),
-        details: "Answers from local knowledge, also without a quorum.\n\
+        details: "Uses only the node's local state, so it works without a quorum.\n\
                   Exit status: 0 healthy, 2 degraded, 69 no quorum.",
     },
     VerbSpec {
         name: "top",
         forms: &["[PREFIX]"],
-        summary: "a live view of the cluster: health, members, load, protocol, keys, locks",
+        summary: "show a live view of health, members, load, protocol, keys and locks",
         flags: &[
-            option("--tab", "TAB", "overview, protocol, keys, locks or users (default: overview)"),
-            option("--key", "KEY", "show this key and its value, as Enter does in the tab keys"),
-            switch("--no-color", "no colours, as with the variable NO_COLOR"),
+            option(
+                "--tab",
+                "TAB",
+                "initial tab: overview (the default), protocol, keys, locks or users",
+            ),
+            option("--key", "KEY", "open this key and its value in the keys tab"),
+            switch("--no-color", "disable colours, like the variable NO_COLOR"),
         ],
         operands: (0, 1),
-        details: "Over ssh it needs a terminal: ssh -t NODE paxos top. Without one it prints one\n\
-                  frame, and with -o json that frame's data. It works without a quorum. In the\n\
-                  view, ? shows the keys and q quits. The tab protocol needs the right admin;\n\
-                  keys and locks are those under PREFIX that the client may read.",
+        details: "Over ssh, request a terminal: ssh -t NODE paxos top. Without a terminal, top\n\
+                  prints one frame, or that frame's data with -o json. It works without a quorum.\n\
+                  Press ? for keyboard shortcuts and q to quit.\n\
+                  The protocol tab requires the admin permission. The keys and locks tabs show\n\
+                  only entries under PREFIX that you may read.",
     },
     VerbSpec {
         name: "health",
         forms: &[""],
-        summary: "one word: healthy, degraded or no_quorum",
+        summary: "print healthy, degraded or no_quorum",
         flags: &[
-            switch("--live", "whether the process works; if not, a restart may help"),
-            switch("--ready", "whether this node serves requests now"),
-            switch("--startup", "whether this node has read its log"),
+            switch("--live", "check that the process works; if not, a restart may help"),
+            switch("--ready", "check that this node is serving requests"),
+            switch("--startup", "check that this node has read its log"),
         ],
         operands: (0, 0),
-        details: "Exit status: 0 while requests are served, also when degraded; 69 without\n\
-                  a quorum. With a flag: a line for each check, and 0 if all pass, else 69.",
+        details: "Exit status: 0 if requests are served, even when degraded; 69 without a quorum.\n\
+                  With a flag, prints one line per check, and exits with 0 if all checks pass and\n\
+                  69 otherwise.",
     },
     VerbSpec {
         name: "members",
@@ -156,25 +162,25 @@ const FIRST_VERBS: &[VerbSpec] = &[
             "address NODE HOST:PORT",
             "quorums --phase1 N --phase2 N",
         ],
-        summary: "the registered nodes, their roles and addresses; or change them",
+        summary: "list or change the members, their roles and their addresses",
         flags: &[
-            option("--id", "N", "with add: an id that no node ever had"),
-            option("--address", "HOST:PORT", "with add: where other nodes reach it"),
+            option("--id", "N", "with add: a node id that has never been used"),
+            option("--address", "HOST:PORT", "with add: the address that other nodes connect to"),
             option(
                 "--to",
                 "ROLE",
-                "learner, acceptor, proposer: some with commas; or all; or client for none",
+                "comma-separated roles (learner, acceptor, proposer), all, or client (no role)",
             ),
             option("--phase1", "N", "with quorums: acceptors needed to elect a leader"),
             option("--phase2", "N", "with quorums: acceptors needed for a write"),
         ],
         operands: (0, 3),
-        details: "Changes need the right admin and cluster version 3. One is made at a time; the\n\
-                  answer comes once it is in force, and repeating it does no harm.\n\
-                  promote adds roles, and demote keeps only those named. A new node is a client:\n\
-                  promote it to learner and, when it has caught up, to acceptor and proposer.\n\
-                  replace lets an acceptor vote again that lost its log. A majority follows the\n\
-                  number of acceptors; other quorum sizes stay as they are.",
+        details: "Changes require the admin permission and cluster version 3, and are made one at\n\
+                  a time. The command returns once the change is in effect, and is safe to retry.\n\
+                  promote adds roles, and demote keeps only the given roles. A new node starts as\n\
+                  a client: promote it to learner and, when it has caught up, to acceptor and\n\
+                  proposer. replace lets an acceptor that has lost its log vote again.\n\
+                  Majority quorums adjust to the number of acceptors; custom sizes do not.",
     },
 ];
 
@@ -185,18 +191,20 @@ const LAST_VERBS: &[VerbSpec] = &[
     VerbSpec {
         name: "batch",
         forms: &["< FILE"],
-        summary: "one request per line of standard input, one JSON object per answer",
+        summary: "run one request per input line, and print each response as JSON",
         flags: &[
             option("--window", "N", "run up to N requests at once (default: 1)"),
-            switch("--raw", "take all lines as bytes, also those of text files"),
+            switch("--raw", "read the input as raw bytes, without detecting its encoding"),
         ],
         operands: (0, 0),
-        details: "A line holds the words of a verb, optionally after @ID: @7 put k 'two words'.\n\
-                  Blank lines and lines that start with # are skipped. Answers come in the order\n\
-                  of the lines, each with its \"id\" (the ID, or the line's number). Lines that\n\
-                  run at once may take effect in any order. Text in UTF-16 or with a byte-order\n\
-                  mark is understood, and a line that is not in its encoding is refused. Other\n\
-                  input may hold any bytes. Exit status 0 if every line was answered.",
+        details: "Each line of standard input is a command, optionally preceded by @ID:\n\
+                  @7 put k 'two words'\n\
+                  Blank lines and lines that start with # are skipped. Responses are printed in\n\
+                  input order, each with an \"id\" (the ID, or the line number). Concurrent\n\
+                  requests may take effect in any order.\n\
+                  Input in UTF-16 or with a byte-order mark is decoded, and lines with invalid\n\
+                  encoding are refused. Other input may contain any bytes.\n\
+                  Exit status 0 if every line got a response.",
     },
     VerbSpec {
         name: "leader",
@@ -204,17 +212,17 @@ const LAST_VERBS: &[VerbSpec] = &[
         summary: "show the leader, or transfer leadership",
         flags: &[],
         operands: (0, 2),
-        details: "transfer and resign need the right admin; without NODE the best-placed\n\
-                  node is chosen. A named node stays leader until the next election.",
+        details: "transfer and resign require the admin permission. Without NODE, the best-placed\n\
+                  node is chosen. If you specify NODE, it stays leader until the next election.",
     },
     VerbSpec {
         name: "metrics",
         forms: &[""],
-        summary: "this node's metrics as text, for Prometheus",
+        summary: "print this node's metrics for Prometheus",
         flags: &[option(
             "--format",
             "openmetrics|prometheus",
-            "prometheus is for files that node_exporter reads (default: openmetrics)",
+            "text format; use prometheus for node_exporter files (default: openmetrics)",
         )],
         operands: (0, 0),
         details: "",
@@ -222,29 +230,29 @@ const LAST_VERBS: &[VerbSpec] = &[
     VerbSpec {
         name: "logs",
         forms: &[""],
-        summary: "the last lines of this node's own log, or protocol events",
+        summary: "show this node's recent log messages or protocol events",
         flags: &[
-            option("--lines", "N", "how many (default: 100)"),
-            switch("--protocol", "the protocol's events instead: each message and decision"),
-            option("--grep", "TEXT", "only lines that contain TEXT, ignoring case"),
+            option("--lines", "N", "show the last N lines (default: 100)"),
+            switch("--protocol", "show protocol events (messages and decisions) instead"),
+            option("--grep", "TEXT", "show only lines that contain TEXT, ignoring case"),
             FlagSpec {
                 long: "--follow",
                 short: Some("-f"),
                 value: None,
                 summary: "follow new lines until Ctrl-C",
             },
-            option("--node", "NAME", "the log of this node"),
+            option("--node", "NAME", "show the log of the node NAME"),
         ],
         operands: (0, 0),
-        details: "Needs the right admin. Events of the protocol come from a ring in the node's\n\
-                  memory, the newest 32768 of them, and not from a file; with -o json each is\n\
-                  an object on a line of its own. A node sends a promise or a vote only\n\
-                  once it is on disk. Times are UTC by the node's own clock.",
+        details: "Requires the admin permission. Protocol events are not read from a file: the\n\
+                  node keeps the latest 32768 in memory. With -o json, each event is one line. A\n\
+                  node sends a promise or a vote only once it is on disk. Times are in UTC, by\n\
+                  the node's clock.",
     },
     VerbSpec {
         name: "trace",
         forms: &["SLOT", "--key KEY"],
-        summary: "how a write was chosen: proposer, votes, and when each node learned it",
+        summary: "show a write's proposer and votes, and when each node learned it",
         flags: &[option("--key", "KEY", "trace the slot that holds the latest write of this key")],
         operands: (0, 1),
         details: "A slot is a position in the replicated log. The node collects the protocol\n\
@@ -256,14 +264,15 @@ const LAST_VERBS: &[VerbSpec] = &[
     VerbSpec {
         name: "config",
         forms: &["show", "explain KEY", "check FILE", "diff", "reload"],
-        summary: "this node's settings: show, explain, check, compare or reload them",
+        summary: "show, explain, check, compare or reload this node's settings",
         flags: &[],
         operands: (0, 2),
-        details: "show lists the values in force, their sources, and changes that wait for a\n\
-                  restart. diff compares the node's file with them; exit status 2 if it changes\n\
-                  any. reload needs the right admin and loads the whole file, or nothing of it.\n\
-                  explain and check need no node; check validates a file on this machine. Exit\n\
-                  status 78 for a file with a mistake.",
+        details: "show lists the current values, their sources, and changes that need a restart.\n\
+                  diff compares the settings file with the current values, and exits with 2 if\n\
+                  they differ.\n\
+                  reload applies the whole file or nothing, and requires the admin permission.\n\
+                  check validates a local file. explain and check work without a node.\n\
+                  Exit status 78 if the file is invalid.",
     },
     VerbSpec {
         name: "snapshot",
@@ -271,41 +280,43 @@ const LAST_VERBS: &[VerbSpec] = &[
         summary: "back up all data, or check a backup",
         flags: &[
             CONSISTENCY,
-            option("--keep", "N", "with save FOLDER/: delete all but the last N"),
+            option("--keep", "N", "with save FOLDER/: delete all but the latest N backups"),
         ],
         operands: (1, 2),
-        details: "save needs the right backup and a node with a store. --timeout does not limit\n\
-                  it, and writes continue meanwhile. With FILE or FOLDER/ the local program also\n\
-                  checks the backup, and confirms it. confirm records its time for the metrics.\n\
-                  info describes the node's newest snapshot. With FILE it checks a file on this\n\
-                  machine, which may be compressed; exit status 65 if it is damaged.\n\
-                  A backup holds no credentials. paxos-ctl restore forms a new cluster from it.",
+        details: "save requires the backup permission and a node that stores data. --timeout does\n\
+                  not apply, and writes continue during the backup. With FILE or FOLDER/, the\n\
+                  backup is saved on this machine, verified and confirmed.\n\
+                  confirm records the time of a backup for the metrics.\n\
+                  info describes the node's latest snapshot. With FILE, it verifies a local\n\
+                  backup, which may be compressed, and exits with 65 if the backup is damaged.\n\
+                  A backup contains no credentials. Use paxos-ctl restore to create a new cluster\n\
+                  from it.",
     },
     VerbSpec {
         name: "version",
         forms: &["", "raise N"],
-        summary: "the program's version, or raise the cluster's to the next",
+        summary: "show the binary's version, or raise the cluster version by one",
         flags: &[],
         operands: (0, 2),
-        details: "raise needs the right admin and cannot be undone: nodes that do not support the\n\
-                  new version exit. paxos-ctl upgrade --raise asks all members first whether they\n\
-                  support it.",
+        details: "raise requires the admin permission and cannot be undone. Nodes that do not\n\
+                  support the new version will exit. paxos-ctl upgrade --raise first checks that\n\
+                  all members support it.",
     },
     VerbSpec {
         name: "trust",
         forms: &["", "publish"],
-        summary: "the active trust bundle, or publish it in the cluster's log",
+        summary: "show the active trust bundle, or publish it to the cluster",
         flags: &[],
         operands: (0, 1),
         details: "The bundle lists the trusted CAs and the revocations, and is signed with the\n\
-                  root key. publish needs the right admin: every node loads the bundle if it is\n\
-                  newer than its own and has a valid signature. paxos-ctl publishes it after\n\
-                  every change of credentials.",
+                  root key. publish writes it to the cluster's log, and requires the admin\n\
+                  permission. Every node loads the bundle if it is newer than its own and has a\n\
+                  valid signature. paxos-ctl publishes it after every change of credentials.",
     },
     VerbSpec {
         name: "help",
         forms: &["[COMMAND]"],
-        summary: "this text, or the help of one command",
+        summary: "list the commands, or show help for one command",
         flags: &[],
         operands: (0, 1),
         details: "",
@@ -430,25 +441,25 @@ fn find_flag<'w>(
             return Ok((spec, Some(rest)));
         }
     }
-    let of = verb.map_or(String::new(), |verb| format!(" of {}", verb.name));
+    let of = verb.map_or(String::new(), |verb| format!(" for `{}`", verb.name));
     let name = printable(name);
     let misplaced = misplaced_flag(verb, &name);
     let hint = misplaced.or_else(|| other_tools::flag(verb, &name)).unwrap_or_else(|| {
-        let dashes = "a key or value that starts with - goes behind --, as in: put -- KEY -1";
+        let dashes = "use -- before a key or value that starts with -, as in: put -- KEY -1";
         match nearest(&name.to_lowercase(), known().map(|spec| spec.long)) {
-            Some(near) => format!("did you mean {near}? If it is no flag: {dashes}"),
+            Some(near) => format!("did you mean {near}? Otherwise, {dashes}"),
             None => dashes.to_owned(),
         }
     });
-    Err(Failure::usage(format!("{name} is no flag{of}"), hint))
+    Err(Failure::usage(format!("unknown flag {name}{of}"), hint))
 }
 
 /// Returns a hint if `name` is a connection flag, which is valid only before the verb.
 fn misplaced_flag(verb: Option<&'static VerbSpec>, name: &str) -> Option<String> {
     if name.starts_with("-F") || matches!(name, "--to" | "--socket") {
-        let verb = verb.map_or("VERB", |verb| verb.name);
+        let verb = verb.map_or("COMMAND", |verb| verb.name);
         return Some(format!(
-            "-F, --to and --socket are the local program's and go before the verb, as in: \
+            "-F, --to and --socket are client flags and must come before the command, as in: \
              paxos -F SSH_CONFIG --to NODE {verb}"
         ));
     }
@@ -469,7 +480,7 @@ fn flag_value<'w>(
         (Some(_), Some(value)) => Ok(value.to_vec()),
         (Some(name), None) => args.next().cloned().ok_or_else(|| {
             let long = spec.long;
-            Failure::usage(format!("{long} misses its value"), format!("write {long} {name}"))
+            Failure::usage(format!("missing value for {long}"), format!("usage: {long} {name}"))
         }),
     }
 }
@@ -484,23 +495,23 @@ pub(super) fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<()
     if operands.len() < fewest {
         return Err(Failure::usage(
             format!(
-                "{} misses {}",
-                spec.name,
-                if fewest == 1 { "its operand" } else { "operands" }
+                "missing {} for `{}`",
+                if fewest == 1 { "argument" } else { "arguments" },
+                spec.name
             ),
-            lookalike.unwrap_or_else(|| format!("write {forms}")),
+            lookalike.unwrap_or_else(|| format!("usage: {forms}")),
         ));
     }
     let message = match &operands[most..] {
-        [extra] => format!("{} got a word too many, \"{}\"", spec.name, printable(extra)),
+        [extra] => format!("unexpected argument \"{}\" for `{}`", printable(extra), spec.name),
         extra => format!(
-            "{} got {} words too many, from \"{}\" on",
-            spec.name,
+            "{} unexpected arguments for `{}`, starting with \"{}\"",
             extra.len(),
+            spec.name,
             printable(&extra[0])
         ),
     };
-    let hint = lookalike.unwrap_or_else(|| format!("write {forms}. {}", quotes_hint(spec)));
+    let hint = lookalike.unwrap_or_else(|| format!("usage: {forms}. {}", quotes_hint(spec)));
     Err(Failure::usage(message, hint))
 }
 
@@ -508,9 +519,7 @@ pub(super) fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<()
 /// removes the quotes, ssh joins the arguments with spaces, and the node splits the line at the
 /// spaces. An argument that contains spaces must therefore be quoted twice.
 fn quotes_hint(spec: &VerbSpec) -> String {
-    let plain = "Quotes do not survive ssh: \
-                 your own shell takes them off and the far end cuts the line at blanks again. \
-                 Quote twice";
+    let plain = "ssh removes one level of quotes, so quote an argument twice if it has spaces";
     match spec.name {
         "put" => format!("{plain}, as in \"'two words'\", or pipe the value into: put KEY -"),
         _ => format!("{plain}, as in \"'two words'\""),
@@ -527,13 +536,13 @@ pub fn forms(spec: &VerbSpec) -> Vec<String> {
 fn unknown_verb(word: &[u8]) -> Failure {
     let name = printable(word);
     let plain = name.to_ascii_lowercase();
-    let list = paxos_hint!("\"{}\" lists the verbs", "help");
+    let list = paxos_hint!("\"{}\" lists the commands", "help");
     let known = other_tools::verb(&plain).or_else(|| other_tools::lookalike_hint([word]));
     let hint = known.unwrap_or_else(|| match nearest(&plain, VERBS.iter().map(|spec| spec.name)) {
         Some(near) => format!("did you mean {near}? {list}"),
         None => list,
     });
-    Failure::usage(format!("there is no verb \"{name}\""), hint)
+    Failure::usage(format!("unknown command \"{name}\""), hint)
 }
 
 /// Returns the candidate that is most similar to `word`, or `None` if none is similar enough.

@@ -42,10 +42,10 @@ const CLOSING: &str = "\
 Arguments that start with - are flags, except after --. ssh removes one level of
 quotes, so quote a value twice, or pass it on standard input with -.
 
-Exit status: 0 done, 1 internal error, 2 degraded (status), 3 no (not found,
-condition failed), 64 wrong usage or too large, 65 damaged data, 69 no quorum
-(certainly not applied), 74 outcome unknown (perhaps applied), 75 busy,
-77 denied, 78 bad settings, 130 interrupted.
+Exit status: 0 success, 1 internal error, 2 degraded (status), 3 not found or
+condition failed, 64 invalid usage or too large, 65 damaged data, 69 no quorum
+(not applied), 74 outcome unknown (possibly applied), 75 busy,
+77 permission denied, 78 invalid settings, 130 interrupted.
 ";
 
 /// Returns the top-level help: an introduction, and a one-line summary of each command.

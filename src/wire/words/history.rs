@@ -16,39 +16,44 @@ pub(super) const HISTORY: VerbSpec = VerbSpec {
     forms: &["KEY", "--prefix PREFIX"],
     summary: "list past changes: revision, age, user and kind",
     flags: &[
-        switch("--prefix", "all keys that start with the operand"),
-        option("--since", "DURATION", "only changes that are not older"),
-        option("--from-revision", "R", "begin with the changes of revision R"),
-        option("--user", "USER", "only this user's; one of a sidecar is via:CERTIFICATE/NAME"),
-        switch("--values", "with the values, and a row for each key"),
-        option("--limit", "N", "end after N changes"),
+        switch("--prefix", "show changes to all keys that start with PREFIX"),
+        option("--since", "DURATION", "show only changes made within the last DURATION"),
+        option("--from-revision", "R", "start at revision R"),
+        option(
+            "--user",
+            "USER",
+            "show only changes by USER (via:CERTIFICATE/NAME for a sidecar user)",
+        ),
+        switch("--values", "show the values, with one row per key"),
+        option("--limit", "N", "show at most N changes"),
     ],
     operands: (1, 1),
-    details: "The oldest change comes first. The last line says where the history begins; see\n\
-              the setting history_keep. An age leaves out outages of the cluster. A name in\n\
-              brackets is what the program said its login was. Needs the right to read the keys.",
+    details: "Changes are listed oldest first. The last line shows where the history begins;\n\
+              see the setting history_keep. Ages do not include cluster outages. A name in\n\
+              brackets is the login name that the client reported. Requires read permission\n\
+              for the keys.",
 };
 
 pub(super) const UNDO: VerbSpec = VerbSpec {
     name: "undo",
     forms: &["REVISION", "REVISION --prefix PREFIX", "--prefix PREFIX --to R"],
-    summary: "give keys the values that they had before",
+    summary: "restore keys to their previous values",
     flags: &[
-        option("--prefix", "PREFIX", "only keys that start with PREFIX"),
-        option("--to", "R", "make the keys what they were at revision R, and delete newer ones"),
-        switch("--all", "with --to: every key of the cluster"),
-        switch("--skip-changed", "leave out keys that have changed since, and do the rest"),
+        option("--prefix", "PREFIX", "restore only keys that start with PREFIX"),
+        option("--to", "R", "restore the keys as of revision R, and delete keys created since"),
+        switch("--all", "with --to: restore every key in the cluster"),
+        switch("--skip-changed", "skip keys that have changed again, and restore the rest"),
         option(
             "--save",
             "FILE",
             "first write the old values to a file on this machine, for import",
         ),
-        switch("--yes", "write the keys, and do not only count them"),
+        switch("--yes", "restore the keys instead of only counting them"),
     ],
     operands: (0, 1),
-    details: "It makes new revisions, which can be undone too. Keys with a lease are left\n\
-              alone. Exit status 3 if a key has changed since, or the history is too short.\n\
-              74 if only a part was written; the same command then does the rest.",
+    details: "undo creates new revisions, which can be undone too. Keys with a lease are\n\
+              skipped. Exit status: 3 if a key has changed again or the history is too short;\n\
+              74 if only some keys were restored (run the command again to finish).",
 };
 
 pub(super) fn parse_history(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
@@ -71,17 +76,17 @@ pub(super) fn parse_undo(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failur
         (Some(word), None, _) => Goal::Revision(number(word, "a revision", 1, u64::MAX >> 1)?),
         (None, Some(revision), true) => Goal::To(revision),
         _ => {
-            let message = "undo takes a revision, or --prefix and --to";
-            return Err(Failure::usage(message, format!("write {}", forms(&UNDO).join(" or "))));
+            let message = "`undo` requires either a revision, or --prefix and --to";
+            return Err(Failure::usage(message, format!("usage: {}", forms(&UNDO).join(" or "))));
         }
     };
     let prefix = prefix.unwrap_or_default();
     match (goal, prefix.is_empty(), args.has("--all")) {
         (Goal::To(revision), true, false) => {
-            let hint = paxos_hint!("for every key, write: {}", "undo --all --to {revision}");
+            let hint = paxos_hint!("to restore every key, run: {}", "undo --all --to {revision}");
             Err(Failure::usage("an empty prefix means every key", hint))
         }
-        (_, false, true) => Err(Failure::usage("--all goes with an empty prefix", "leave it out")),
+        (_, false, true) => Err(Failure::usage("--all requires an empty prefix", "leave it out")),
         _ => {
             let (is_confirmed, skips_changed) = (args.has("--yes"), args.has("--skip-changed"));
             let save = args.value("--save").map(|path| OsStr::from_bytes(path).into());

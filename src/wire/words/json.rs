@@ -121,14 +121,14 @@ impl Object {
         let read = AnyValue(&values).deserialize(&mut reader);
         match read.and_then(|value| reader.end().map(|()| value)) {
             Ok(Value::Object(object)) => Ok(object),
-            Ok(_) => Err(usage_error("this JSON is no object")),
+            Ok(_) => Err(usage_error("expected a JSON object")),
             Err(_) if values.get() > VALUES_MAX => {
                 let message = format!("this JSON has more than {VALUES_MAX} values");
-                Err(Failure::new(Code::TooLarge, message, "split it into several"))
+                Err(Failure::new(Code::TooLarge, message, "split it into several requests"))
             }
             Err(error) => {
                 let hint = "write JSON in UTF-8, with plain double quotes";
-                Err(Failure::usage(format!("this is no valid JSON: {error}"), hint))
+                Err(Failure::usage(format!("invalid JSON: {error}"), hint))
             }
         }
     }
@@ -139,7 +139,7 @@ impl Object {
         kind: &str,
         read: impl FnOnce(Value) -> Option<T>,
     ) -> Result<Option<T>, Failure> {
-        let wrong = || usage_error(format!("\"{name}\" is no {kind}"));
+        let wrong = || usage_error(format!("\"{name}\" must be {kind}"));
         let at = self.0.iter().position(|(known, _)| known == name);
         at.map(|at| read(self.0.swap_remove(at).1).ok_or_else(wrong)).transpose()
     }
@@ -155,12 +155,12 @@ impl Object {
 
     pub(crate) fn number(&mut self, name: &str) -> Result<Option<u64>, Failure> {
         let read = |value| if let Value::Number(number) = value { Some(number) } else { None };
-        self.take(name, "whole number from 0 on", read)
+        self.take(name, "a non-negative integer", read)
     }
 
     pub(crate) fn text(&mut self, name: &str) -> Result<Option<String>, Failure> {
         let read = |value| if let Value::Text(text) = value { Some(text) } else { None };
-        self.take(name, "string", read)
+        self.take(name, "a string", read)
     }
 
     /// Removes the string field `name` and returns its bytes. If that field is absent, removes and
@@ -173,7 +173,7 @@ impl Object {
             Value::Text(text) => BASE64_STANDARD.decode(text).ok(),
             _ => None,
         };
-        self.take(&format!("{name}_base64"), "string in base64", decode)
+        self.take(&format!("{name}_base64"), "a base64 string", decode)
     }
 
     /// Takes an array of objects. A missing field yields an empty list.
@@ -183,13 +183,13 @@ impl Object {
             Value::List(values) => values.into_iter().map(object).collect(),
             _ => None,
         };
-        Ok(self.take(name, "list of objects", read)?.unwrap_or_default())
+        Ok(self.take(name, "a list of objects", read)?.unwrap_or_default())
     }
 
     /// Fails if any field has not been consumed.
     pub(crate) fn end(self) -> Result<(), Failure> {
         self.0.iter().map(|(name, _)| name).min().map_or(Ok(()), |name| {
-            Err(usage_error(format!("\"{}\" has no meaning here", printable(name.as_bytes()))))
+            Err(usage_error(format!("unexpected field \"{}\"", printable(name.as_bytes()))))
         })
     }
 }

@@ -13,17 +13,17 @@ use crate::store::request::{At, Request, Scan};
 use crate::store::txn::Attach;
 use crate::wire::error::Failure;
 
-const IF_VALUE: FlagSpec = option("--if-value", "V", "only if the key holds exactly V");
+const IF_VALUE: FlagSpec = option("--if-value", "V", "only if the current value is exactly V");
 const IF_REVISION: FlagSpec = option(
     "--if-revision",
     "N",
     "only if the key was last changed at revision N (0: if it does not exist)",
 );
 pub(super) const REQUEST_ID: FlagSpec =
-    option("--request-id", "ID", "makes a retry safe: a request with the same ID is applied once");
-pub(super) const REVISION: FlagSpec = option("--revision", "R", "as it was at revision R");
+    option("--request-id", "ID", "make retries safe: requests with the same ID are applied once");
+pub(super) const REVISION: FlagSpec = option("--revision", "R", "read the data as of revision R");
 const MIN_REVISION: FlagSpec =
-    option("--min-revision", "R", "with --consistency local: not older than revision R");
+    option("--min-revision", "R", "with --consistency local: read revision R or later");
 
 pub(super) const PUT: VerbSpec = VerbSpec {
     name: "put",
@@ -33,21 +33,21 @@ pub(super) const PUT: VerbSpec = VerbSpec {
         switch("--if-absent", "only if the key does not exist"),
         IF_VALUE,
         IF_REVISION,
-        option("--lease", "ID", "delete the key when this lease ends"),
-        option("--ttl", "DURATION", "delete the key after this long, by a lease of its own"),
+        option("--lease", "ID", "delete the key when this lease expires or is revoked"),
+        option("--ttl", "DURATION", "delete the key after this long, using a new lease"),
         REQUEST_ID,
     ],
     operands: (2, 2),
-    details: "A key holds 1 to 4096 bytes, a value at most 1.5 MiB; 1 MiB below cluster\n\
-              version 4.",
+    details: "A key can have 1 to 4096 bytes. A value can have up to 1.5 MiB, or 1 MiB before\n\
+              cluster version 4.",
 };
 
 pub(super) const GET: VerbSpec = VerbSpec {
     name: "get",
     forms: &["KEY"],
-    summary: "print a value and a newline",
+    summary: "print the value of a key, followed by a newline",
     flags: &[
-        switch("--raw", "without the newline: the exact bytes"),
+        switch("--raw", "print the exact bytes, without a trailing newline"),
         REVISION,
         CONSISTENCY,
         MIN_REVISION,
@@ -63,31 +63,33 @@ pub(super) const DELETE: VerbSpec = VerbSpec {
     flags: &[
         IF_VALUE,
         IF_REVISION,
-        switch("--prefix", "all keys that start with the operand, in one revision"),
-        switch("--all", "with --prefix '': every key of the cluster"),
-        switch("--dry-run", "with --prefix: only count them, and say whether undo could help"),
+        switch("--prefix", "delete all keys that start with PREFIX, in one revision"),
+        switch("--all", "with --prefix '': confirm deleting every key in the cluster"),
+        switch("--dry-run", "with --prefix: only count the keys, and show if undo would work"),
         REQUEST_ID,
     ],
     operands: (1, 1),
-    details: "Exit status 3 if there is no such key; with --prefix, 0 also for none.",
+    details: "Exit status 3 if the key does not exist. With --prefix, the exit status is 0\n\
+              even if no key matches.",
 };
 
 pub(super) const LIST: VerbSpec = VerbSpec {
     name: "list",
     forms: &["[PREFIX]"],
-    summary: "keys that start with PREFIX, in order, with their values",
+    summary: "list the keys that start with PREFIX, in order, with their values",
     flags: &[
-        option("--limit", "N", "at most N keys"),
-        option("--after", "KEY", "only keys after KEY: continue a limited list"),
-        switch("--keys-only", "without values"),
-        switch("--count", "only how many there are"),
+        option("--limit", "N", "list at most N keys"),
+        option("--after", "KEY", "start after KEY, to get the next page of a list"),
+        switch("--keys-only", "print only the keys"),
+        switch("--count", "print only the number of keys"),
         REVISION,
         CONSISTENCY,
         MIN_REVISION,
     ],
     operands: (0, 1),
-    details: "Needs the right to read PREFIX. Table rows are KEY, a tab, VALUE. What does\n\
-                  not show is escaped, as for a shell's printf '%b'. JSON is exact.",
+    details: "Requires read permission for PREFIX. Each row has a key and its value,\n\
+              separated by a tab. Unprintable characters are escaped as for printf '%b'. JSON\n\
+              output has the exact data.",
 };
 
 pub(super) const COMPACT: VerbSpec = VerbSpec {
@@ -96,8 +98,8 @@ pub(super) const COMPACT: VerbSpec = VerbSpec {
     summary: "drop the history before a revision",
     flags: &[REQUEST_ID],
     operands: (1, 1),
-    details: "Needs the right compact. Nodes drop what is older than history_keep by themselves.\n\
-              Reads and watches from before REVISION are then refused.",
+    details: "Requires the compact permission. Afterwards, reads and watches before REVISION\n\
+              are refused. Nodes automatically compact changes older than history_keep.",
 };
 
 pub(super) fn parse_put(args: &Arguments<'_>) -> Result<Request, Failure> {
@@ -120,14 +122,14 @@ pub(super) fn parse_delete(args: &Arguments<'_>) -> Result<RequestOrRecipe, Fail
     match (delete_request(args)?, args.has("--dry-run")) {
         (request, false) => Ok(request.into()),
         (Request::DeleteRange(keys), true) => Ok(Recipe::Delete { keys, is_dry: true }.into()),
-        (_, true) => Err(Failure::usage("--dry-run goes with --prefix", "leave it out")),
+        (_, true) => Err(Failure::usage("--dry-run requires --prefix", "leave it out")),
     }
 }
 
 pub(super) fn delete_request(args: &Arguments<'_>) -> Result<Request, Failure> {
     let word = operand(args, 0);
     check_conflicts(args, "--prefix", &["--if-value", "--if-revision"])?;
-    let hint = || paxos_hint!("to delete every key, write: {}", "delete --prefix '' --all");
+    let hint = || paxos_hint!("to delete every key, run: {}", "delete --prefix '' --all");
     match (args.has("--prefix"), args.has("--all"), word.is_empty()) {
         (false, false, _) => {
             Ok(Request::Delete { key: parse_key(word)?, condition: parse_condition(args)? })
@@ -139,7 +141,7 @@ pub(super) fn delete_request(args: &Arguments<'_>) -> Result<Request, Failure> {
         (_, true, _) => {
             let all = (args.spelling)("--all");
             Err(Failure::usage(
-                format!("{all} goes with an empty prefix"),
+                format!("{all} requires an empty prefix"),
                 format!("leave {all} out"),
             ))
         }

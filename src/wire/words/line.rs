@@ -86,8 +86,8 @@ fn parse_with_timeout(
         }
     } else {
         return Err(Failure::usage(
-            "no verb is given",
-            paxos_hint!("\"{}\" lists the verbs", "help"),
+            "no command specified",
+            paxos_hint!("\"{}\" lists the commands", "help"),
         ));
     };
     Ok(ParsedCommand { verb, timeout, format })
@@ -115,8 +115,8 @@ fn ends_with_dashes(args: &[Vec<u8>]) -> bool {
 /// On failure, returns a `usage` or `too_large` error, and the format in which to report it.
 pub(crate) fn parse_command_line(line: &[u8]) -> Result<ParsedCommand, (Failure, Format)> {
     let args = super::split_words(line, true, WORDS_MAX).map_err(|error| {
-        let hint = "close it, or put a backslash before it";
-        (Failure::usage(format!("cannot cut the command into words: {error}"), hint), Format::Table)
+        let hint = "close the quote, or escape the character with a backslash";
+        (Failure::usage(format!("cannot parse the command: {error}"), hint), Format::Table)
     })?;
     let format = if grammar::asks_for_json(&args) { Format::Json } else { Format::Table };
     match args.split_first() {
@@ -124,7 +124,7 @@ pub(crate) fn parse_command_line(line: &[u8]) -> Result<ParsedCommand, (Failure,
             check_count(args).and_then(|()| parse_args(args)).map_err(|failure| (failure, format))
         }
         Some((program, _)) => {
-            let message = format!("\"{}\" is no command here", printable(program));
+            let message = format!("\"{}\": command not found", printable(program));
             let hint = paxos_hint!("commands start with the word paxos, as in: {}", "status");
             Err((Failure::usage(message, hint), format))
         }
@@ -139,7 +139,7 @@ fn check_count(args: &[Vec<u8>]) -> Result<(), Failure> {
     if args.len() < WORDS_MAX {
         return Ok(());
     }
-    let message = format!("the command has {WORDS_MAX} words or more");
+    let message = format!("the command has too many arguments ({WORDS_MAX} or more)");
     Err(Failure::usage(message, "put quotes around keys and values"))
 }
 
@@ -179,10 +179,13 @@ pub(crate) fn parse_batch_entry(
 
 fn split_error(error: WordsError) -> Failure {
     let hint = match error {
-        WordsError::Return => "save the file with Unix or Windows line ends",
-        _ => "close it, or put a backslash before it; a request may not span lines",
+        WordsError::Return => "save the file with Unix or Windows line endings",
+        _ => {
+            "close the quote, or escape the character with a backslash; a request may not span \
+             lines"
+        }
     };
-    Failure::usage(format!("cannot cut the line into words: {error}"), hint)
+    Failure::usage(format!("cannot parse the line: {error}"), hint)
 }
 
 fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<ParsedCommand, Failure> {
@@ -190,17 +193,21 @@ fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<ParsedCommand, 
     check_count(&args)?;
     let request = parse_with_timeout(&args, timeout)?;
     if request.format == Some(Format::Table) {
-        return Err(Failure::usage("a batch answers in JSON only", "leave out -o table"));
+        return Err(Failure::usage("a batch supports only JSON output", "leave out -o table"));
     }
     let has_one_response = matches!(&request.verb, Verb::Recipe(it, _) if !it.is_stream());
     let is_view = matches!(request.verb, Verb::Top(..));
     if is_view || (request.verb.ignores_timeout() && !has_one_response) {
-        let message = "a line of a batch has one answer, and what is streamed has no such end";
-        return Err(Failure::usage(message, "do this by itself, outside of the batch"));
+        let message = "commands that stream their output cannot run in a batch";
+        return Err(Failure::usage(message, "run this command outside the batch"));
     }
     if request.verb.reads_stdin() {
-        let message = "standard input holds the batch itself, so a line of it cannot read there";
-        return Err(Failure::usage(message, "write the value into the line, or do this one alone"));
+        let message =
+            "a command in a batch cannot read standard input, which contains the batch itself";
+        return Err(Failure::usage(
+            message,
+            "put the value on the line, or run this command outside the batch",
+        ));
     }
     Ok(request)
 }

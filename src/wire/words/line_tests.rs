@@ -121,16 +121,16 @@ fn changes_of_the_members() {
     }
     for (line, message) in [
         ("add node4 --address h:1", "--id is missing"),
-        ("add node4 --id 4 --address h", "is no address"),
+        ("add node4 --id 4 --address h", "address"),
         ("add Node4 --id 4 --address h:1", "cannot be called"),
-        ("promote node4 --to client", "is no role"),
+        ("promote node4 --to client", "invalid role"),
         ("promote node4", "--to is missing"),
-        ("remove node4 --to all", "--to has no place"),
-        ("--id 4", "--id has no place"),
-        ("quorums --phase1 0 --phase2 1", "is no number"),
-        ("leave node4", "does not take"),
-        ("remove", "misses its operands"),
-        ("address node4", "does not take these words"),
+        ("remove node4 --to all", "--to cannot be used"),
+        ("--id 4", "--id cannot be used"),
+        ("quorums --phase1 0 --phase2 1", "invalid number"),
+        ("leave node4", "unexpected argument"),
+        ("remove", "missing arguments"),
+        ("address node4", "wrong number of arguments"),
     ] {
         let failure = parse(&format!("members {line}")).unwrap_err();
         assert!(failure.message.contains(message), "{line}: {}", failure.message);
@@ -218,77 +218,77 @@ fn common_flags_stand_before_or_after_the_verb() {
 #[test]
 fn refusals() {
     let cases = [
-        ("", "no verb is given", "\"paxos help\" lists the verbs"),
+        ("", "no command specified", "\"paxos help\" lists the commands"),
         (
             "stauts",
-            "there is no verb \"stauts\"",
-            "did you mean status? \"paxos help\" lists the verbs",
+            "unknown command \"stauts\"",
+            "did you mean status? \"paxos help\" lists the commands",
         ),
-        ("xyzzy", "there is no verb \"xyzzy\"", "\"paxos help\" lists the verbs"),
+        ("xyzzy", "unknown command \"xyzzy\"", "\"paxos help\" lists the commands"),
         (
             "node --config f",
-            "there is no verb \"node\"",
-            "\"paxos node\" runs a node and is typed on its own machine",
+            "unknown command \"node\"",
+            "\"paxos node\" starts a node; run it directly on the node's host",
         ),
-        ("put", "put misses operands", "write paxos put KEY VALUE or paxos put KEY -"),
-        ("get", "get misses its operand", "write paxos get KEY"),
+        ("put", "missing arguments for `put`", "usage: paxos put KEY VALUE or paxos put KEY -"),
+        ("get", "missing argument for `get`", "usage: paxos get KEY"),
         (
             "put k two words",
-            "put got a word too many, \"words\"",
-            "write paxos put KEY VALUE or paxos put KEY -. Quotes do not survive ssh: your own \
-             shell takes them off and the far end cuts the line at blanks again. Quote twice, as \
-             in \"'two words'\", or pipe the value into: put KEY -",
+            "unexpected argument \"words\" for `put`",
+            "usage: paxos put KEY VALUE or paxos put KEY -. ssh removes one level of quotes, so \
+             quote an argument twice if it has spaces, as in \"'two words'\", or pipe the value \
+             into: put KEY -",
         ),
         (
             "get a b c",
-            "get got 2 words too many, from \"b\" on",
-            "write paxos get KEY. Quotes do not survive ssh: your own shell takes them off and the \
-             far end cuts the line at blanks again. Quote twice, as in \"'two words'\"",
+            "2 unexpected arguments for `get`, starting with \"b\"",
+            "usage: paxos get KEY. ssh removes one level of quotes, so quote an argument twice if \
+             it has spaces, as in \"'two words'\"",
         ),
-        ("put '' v", "the key is empty", "a key holds at least one byte"),
+        ("put '' v", "the key is empty", "a key must have at least one byte"),
         (
             "get k --rwa",
-            "--rwa is no flag of get",
-            "did you mean --raw? If it is no flag: a key or value that starts with - goes behind \
-             --, as in: put -- KEY -1",
+            "unknown flag --rwa for `get`",
+            "did you mean --raw? Otherwise, use -- before a key or value that starts with -, as \
+             in: put -- KEY -1",
         ),
         (
             "put k -v",
-            "-v is no flag of put",
-            "did you mean --if-value? If it is no flag: a key or value that starts with - goes \
-             behind --, as in: put -- KEY -1",
+            "unknown flag -v for `put`",
+            "did you mean --if-value? Otherwise, use -- before a key or value that starts with -, \
+             as in: put -- KEY -1",
         ),
         (
             "list --prefix a",
-            "--prefix is no flag of list",
-            "the prefix is a plain word, as in: list PREFIX",
+            "unknown flag --prefix for `list`",
+            "pass the prefix as an argument, as in: list PREFIX",
         ),
         (
             "get k --to node1 -F F",
-            "--to is no flag of get",
-            "-F, --to and --socket are the local program's and go before the verb, as in: paxos \
-             -F SSH_CONFIG --to NODE get",
+            "unknown flag --to for `get`",
+            "-F, --to and --socket are client flags and must come before the command, as in: \
+             paxos -F SSH_CONFIG --to NODE get",
         ),
         (
             "get k -F F",
-            "-F is no flag of get",
-            "-F, --to and --socket are the local program's and go before the verb, as in: paxos \
-             -F SSH_CONFIG --to NODE get",
+            "unknown flag -F for `get`",
+            "-F, --to and --socket are client flags and must come before the command, as in: \
+             paxos -F SSH_CONFIG --to NODE get",
         ),
         (
             "put k -1",
-            "-1 is no flag of put",
-            "a key or value that starts with - goes behind --, as in: put -- KEY -1",
+            "unknown flag -1 for `put`",
+            "use -- before a key or value that starts with -, as in: put -- KEY -1",
         ),
         ("get k --raw=1", "--raw takes no value", "leave out = and the value"),
         (
             "get k --consistency",
-            "--consistency misses its value",
-            "write --consistency local|linearizable",
+            "missing value for --consistency",
+            "usage: --consistency local|linearizable",
         ),
         (
             "get k --consistency eventual",
-            "\"eventual\" is no consistency",
+            "invalid consistency \"eventual\"",
             "use --consistency linearizable (the default) or --consistency local",
         ),
         ("get k --raw --raw", "--raw is given twice", "give it once"),
@@ -299,37 +299,37 @@ fn refusals() {
         ),
         (
             "put k v --if-revision +3",
-            "\"+3\" is no number for --if-revision",
-            "use a whole number from 0 on",
+            "invalid number \"+3\" for --if-revision",
+            "use a whole number of at least 0",
         ),
         (
             "batch --window 0",
-            "\"0\" is no number for --window",
+            "invalid number \"0\" for --window",
             "use a whole number from 1 to 1024",
         ),
         (
             "status --timeout soon",
-            "\"soon\" is no timeout",
-            "write it as 5s, 500ms, 1m30s or plain seconds; above zero, at most 1h",
+            "invalid timeout \"soon\"",
+            "use 5s, 500ms, 1m30s or plain seconds; it must be above zero and at most 1h",
         ),
         (
             "status --timeout 0",
-            "\"0\" is no timeout",
-            "write it as 5s, 500ms, 1m30s or plain seconds; above zero, at most 1h",
+            "invalid timeout \"0\"",
+            "use 5s, 500ms, 1m30s or plain seconds; it must be above zero and at most 1h",
         ),
-        ("status -o xml", "\"xml\" is no output format", "use -o table or -o json"),
+        ("status -o xml", "invalid output format \"xml\"", "use -o table or -o json"),
         ("status -o table --json", "-o table and --json contradict each other", "give one of them"),
         (
             "put k v --request-id ''",
-            "\"\" cannot be an id (--request-id)",
-            "use 1 to 128 visible characters without blanks",
+            "invalid id \"\" (--request-id)",
+            "use 1 to 128 printable characters without spaces",
         ),
         (
             "leader steal",
-            "leader does not take \"steal\" so",
-            "write paxos leader or paxos leader transfer [NODE] or paxos leader resign",
+            "unexpected argument \"steal\" for `leader`",
+            "usage: paxos leader or paxos leader transfer [NODE] or paxos leader resign",
         ),
-        ("help nothing", "there is no verb \"nothing\"", "\"paxos help\" lists the verbs"),
+        ("help nothing", "unknown command \"nothing\"", "\"paxos help\" lists the commands"),
     ];
     for (line, message, hint) in cases {
         let failure = parse(line).expect_err(line);
@@ -356,12 +356,12 @@ fn words_of_other_tools_are_answered_with_ours() {
         ("get -recurse k", "paxos list PREFIX"),
         ("delete k -recurse", "paxos delete --prefix PREFIX"),
         ("watch k --rev 3", "--from-revision R"),
-        ("lock m ls -l", "behind --"),
+        ("lock m ls -l", "after --"),
         ("get k --endpoints h:1", "paxos -F SSH_CONFIG --to NODE get"),
         ("get k -w json", "-o json"),
         ("get k --version", "paxos version"),
-        ("put k v --yes", "asks no questions"),
-        ("delpoy", "\"paxos help\" lists the verbs"),
+        ("put k v --yes", "never prompts"),
+        ("delpoy", "\"paxos help\" lists the commands"),
     ] {
         let failure = parse(line).unwrap_err();
         assert!(failure.hint.contains(hint), "{line}: {}", failure.hint);
@@ -406,14 +406,11 @@ fn a_command_starts_with_paxos() {
     assert_eq!(parse_command_line(b"paxos status").unwrap().verb, Verb::Status);
     assert_eq!(parse_command_line(b"/usr/local/bin/paxos status").unwrap().verb, Verb::Status);
     let (failure, format) = parse_command_line(b"scp -t /tmp").unwrap_err();
-    assert_eq!(failure.message, "\"scp\" is no command here");
+    assert_eq!(failure.message, "\"scp\": command not found");
     assert_eq!(format, Format::Table);
     assert_eq!(parse_command_line(b"").unwrap_err().0.message, "the command is empty");
     let (failure, format) = parse_command_line(b"paxos put k 'v --json").unwrap_err();
-    assert_eq!(
-        failure.message,
-        "cannot cut the command into words: the quote ' is opened and never closed"
-    );
+    assert_eq!(failure.message, "cannot parse the command: the quote ' is never closed");
     assert_eq!(format, Format::Table);
 }
 
@@ -456,24 +453,21 @@ fn lines_of_a_batch() {
     assert_eq!(named.unwrap().timeout, Duration::from_secs(1));
 
     let refused = |text: &str| line(text).unwrap().1.unwrap_err().message;
-    assert_eq!(refused("@a7"), "no verb is given");
-    assert_eq!(refused("@ get k"), "\"\" cannot be an id (@ID)");
+    assert_eq!(refused("@a7"), "no command specified");
+    assert_eq!(refused("@ get k"), "invalid id \"\" (@ID)");
     assert_eq!(
         refused("put k -"),
-        "standard input holds the batch itself, so a line of it cannot read there"
+        "a command in a batch cannot read standard input, which contains the batch itself"
     );
     assert_eq!(
         refused("batch"),
-        "standard input holds the batch itself, so a line of it cannot read there"
+        "a command in a batch cannot read standard input, which contains the batch itself"
     );
-    assert_eq!(refused("get k -o table"), "a batch answers in JSON only");
-    assert_eq!(
-        refused("get 'k"),
-        "cannot cut the line into words: the quote ' is opened and never closed"
-    );
+    assert_eq!(refused("get k -o table"), "a batch supports only JSON output");
+    assert_eq!(refused("get 'k"), "cannot parse the line: the quote ' is never closed");
     assert_eq!(
         refused("put a 1\rput b 2"),
-        "cannot cut the line into words: it holds a carriage return without a line feed"
+        "cannot parse the line: it contains a carriage return without a line feed"
     );
     assert!(line("get k -o json").unwrap().1.is_ok());
 }

@@ -48,8 +48,8 @@ pub(crate) fn parse(sorted: &Sorted) -> Result<LogQuery, Failure> {
         None => Ok(None),
         Some(Ok(text)) if (1..=GREP_BYTES_MAX).contains(&text.len()) => Ok(Some(text.to_owned())),
         Some(_) => Err(Failure::usage(
-            format!("what follows {flag} is no text of 1 to {GREP_BYTES_MAX} bytes"),
-            "give a shorter text, in UTF-8",
+            format!("the value of {flag} must be text of 1 to {GREP_BYTES_MAX} bytes"),
+            "use a shorter value, in UTF-8",
         )),
     };
     Ok(LogQuery {

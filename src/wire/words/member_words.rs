@@ -43,8 +43,8 @@ pub(crate) fn parse(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
     };
     let stray = FLAGS.iter().find(|flag| sorted.has(flag) && !taken.contains(flag));
     if let Some(flag) = stray {
-        let message = format!("{flag} has no place in this command");
-        let hint = paxos_hint!("\"{}\" shows which flags go where", "help members");
+        let message = format!("{flag} cannot be used with this subcommand");
+        let hint = paxos_hint!("\"{}\" shows the flags of each subcommand", "help members");
         return Err(Failure::usage(message, hint));
     }
     let Some(change) = change else { return Ok(Verb::Members) };
@@ -60,10 +60,10 @@ fn usage_error(spec: &VerbSpec, word: &[u8], words: usize) -> Failure {
     };
     let name = printable(word);
     let message = match words {
-        1 => format!("members {name} misses its operands"),
-        _ => format!("members {name} does not take these words"),
+        1 => format!("missing arguments for `members {name}`"),
+        _ => format!("wrong number of arguments for `members {name}`"),
     };
-    Failure::usage(message, paxos_hint!("write {}", "members {form}"))
+    Failure::usage(message, paxos_hint!("usage: {}", "members {form}"))
 }
 
 fn required<'s>(sorted: &'s Sorted, flag: &str, value: &str) -> Result<&'s [u8], Failure> {
@@ -91,8 +91,8 @@ fn roles(sorted: &Sorted, more: &[(&str, RoleSet)]) -> Result<RoleSet, Failure> 
     for word in required(sorted, "--to", &names.join("|"))?.split(|byte| *byte == b',') {
         let role = known().find(|(name, _)| name.as_bytes() == word);
         let (_, role) = role.ok_or_else(|| {
-            let message = format!("\"{}\" is no role for this command", printable(word));
-            Failure::usage(message, format!("use {}, or several with commas", names.join(", ")))
+            let message = format!("invalid role \"{}\" for this command", printable(word));
+            Failure::usage(message, format!("use {}, or a comma-separated list", names.join(", ")))
         })?;
         roles = roles.with(*role);
     }

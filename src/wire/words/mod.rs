@@ -40,14 +40,14 @@ use thiserror::Error;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum WordsError {
     /// A quote was opened and never closed.
-    #[error("the quote {0} is opened and never closed")]
+    #[error("the quote {0} is never closed")]
     Unclosed(char),
     /// The line ends in a backslash that escapes nothing.
     #[error("the line ends in a backslash that escapes nothing")]
     Backslash,
     /// The line contains a carriage return without a line feed. In a file with CR-only line
     /// endings, treating it as a space would merge several requests into one.
-    #[error("it holds a carriage return without a line feed")]
+    #[error("it contains a carriage return without a line feed")]
     Return,
 }
 

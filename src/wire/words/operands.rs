@@ -60,7 +60,7 @@ pub(super) fn operand(sorted: &Sorted, at: usize) -> &[u8] {
 }
 
 pub(crate) fn empty_key() -> Failure {
-    Failure::usage("the key is empty", "a key holds at least one byte")
+    Failure::usage("the key is empty", "a key must have at least one byte")
 }
 
 pub(crate) fn parse_key(word: &[u8]) -> Result<Bytes, Failure> {
@@ -95,7 +95,7 @@ pub(crate) fn parse_lease(word: &[u8]) -> Result<LeaseId, Failure> {
     match digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()) {
         Some(id) if id != 0 => Ok(LeaseId(id.cast_signed())),
         _ => Err(Failure::usage(
-            format!("\"{}\" is no id of a lease", printable(word)),
+            format!("invalid lease id \"{}\"", printable(word)),
             paxos_hint!("use the hexadecimal digits that \"{}\" prints", "lease grant 30s"),
         )),
     }
@@ -111,7 +111,7 @@ pub(super) fn parse_duration(word: &[u8], what: &str) -> Result<Duration, Failur
     };
     span.filter(|span| *span <= Duration::from_secs(TTL_SECONDS_MAX)).ok_or_else(|| {
         Failure::usage(
-            format!("\"{}\" is no duration for {what}", printable(word)),
+            format!("invalid duration \"{}\" for {what}", printable(word)),
             format!("write it as 30s, 5m, 1h30m or plain seconds; at most {TTL_SECONDS_MAX}s"),
         )
     })
@@ -133,10 +133,9 @@ pub(crate) fn whole_seconds(span: Duration) -> u64 {
 /// Fails if `flag` is combined with any of the flags in `others`.
 pub(super) fn check_conflicts(sorted: &Sorted, flag: &str, others: &[&str]) -> Result<(), Failure> {
     match others.iter().find(|other| sorted.has(flag) && sorted.has(other)) {
-        Some(other) => Err(Failure::usage(
-            format!("{flag} and {other} do not go together"),
-            "give one of them",
-        )),
+        Some(other) => {
+            Err(Failure::usage(format!("{flag} cannot be used with {other}"), "give one of them"))
+        }
         None => Ok(()),
     }
 }
@@ -144,8 +143,8 @@ pub(super) fn check_conflicts(sorted: &Sorted, flag: &str, others: &[&str]) -> R
 /// Returns the error for an argument that the subcommand does not accept in this position.
 pub(super) fn unexpected_argument(spec: &VerbSpec, word: &[u8]) -> Failure {
     Failure::usage(
-        format!("{} does not take \"{}\" so", spec.name, printable(word)),
-        format!("write {}", forms(spec).join(" or ")),
+        format!("unexpected argument \"{}\" for `{}`", printable(word), spec.name),
+        format!("usage: {}", forms(spec).join(" or ")),
     )
 }
 
@@ -174,7 +173,7 @@ pub(super) fn parse_consistency(sorted: &Sorted) -> Result<Consistency, Failure>
         None | Some(b"linearizable") => Ok(Consistency::Linearizable),
         Some(b"local") => Ok(Consistency::Local),
         Some(other) => Err(Failure::usage(
-            format!("\"{}\" is no consistency", printable(other)),
+            format!("invalid consistency \"{}\"", printable(other)),
             "use --consistency linearizable (the default) or --consistency local",
         )),
     }
@@ -196,9 +195,9 @@ pub(crate) fn number(word: &[u8], what: &str, least: u64, most: u64) -> Result<u
     match digits.and_then(|text| text.parse().ok()) {
         Some(number) if (least..=most).contains(&number) => Ok(number),
         _ => Err(Failure::usage(
-            format!("\"{}\" is no number for {what}", printable(word)),
+            format!("invalid number \"{}\" for {what}", printable(word)),
             match most {
-                u64::MAX => format!("use a whole number from {least} on"),
+                u64::MAX => format!("use a whole number of at least {least}"),
                 _ => format!("use a whole number from {least} to {most}"),
             },
         )),
@@ -216,8 +215,8 @@ pub(crate) fn parse_id(word: &[u8], what: &str) -> Result<String, Failure> {
             Ok(id.to_owned())
         }
         _ => Err(Failure::usage(
-            format!("\"{}\" cannot be an id ({what})", printable(word)),
-            format!("use 1 to {REQUEST_ID_BYTES_MAX} visible characters without blanks"),
+            format!("invalid id \"{}\" ({what})", printable(word)),
+            format!("use 1 to {REQUEST_ID_BYTES_MAX} printable characters without spaces"),
         )),
     }
 }

@@ -9,56 +9,59 @@ type Hint = fn() -> String;
 /// The commands of other tools, in lower case, each with a hint on what to type instead.
 const VERBS: &[(&[&str], Hint)] = &[
     (&["set", "create", "write", "store", "save", "update", "setnx"], || {
-        paxos_hint!("write {}", "put KEY VALUE")
+        paxos_hint!("use {}", "put KEY VALUE")
     }),
-    (&["rm", "del", "remove", "unset", "rmr", "deleteall"], || {
-        paxos_hint!("write {}", "delete KEY")
-    }),
-    (&["cat", "read", "show", "fetch"], || paxos_hint!("write {}", "get KEY")),
+    (&["rm", "del", "remove", "unset", "rmr", "deleteall"], || paxos_hint!("use {}", "delete KEY")),
+    (&["cat", "read", "show", "fetch"], || paxos_hint!("use {}", "get KEY")),
     (&["ls", "ls2", "dir", "scan", "range", "find"], || {
-        paxos_hint!("write {}; with --keys-only it leaves out the values", "list PREFIX")
+        paxos_hint!("use {}; add --keys-only to omit the values", "list PREFIX")
     }),
     (&["keys"], || {
-        paxos_hint!("write {}; ", "list --keys-only")
+        paxos_hint!("use {}; ", "list --keys-only")
             + &ctl_hint!("for SSH keys see {}", "keys --help")
     }),
     (&["kv"], || {
         paxos_hint!("leave out kv, as in: {}, {}, {}", "get KEY", "put KEY VALUE", "list PREFIX")
     }),
     (&["stat", "stats"], || {
-        paxos_hint!("write {} for a key's revisions, or {}", "get KEY -o json", "status")
+        paxos_hint!("use {} for a key's revisions, or {}", "get KEY -o json", "status")
     }),
-    (&["member", "peers", "nodes"], || paxos_hint!("write {}", "members")),
+    (&["member", "peers", "nodes"], || paxos_hint!("use {}", "members")),
     (&["endpoint", "info", "operator", "ping", "ruok"], || {
-        paxos_hint!("write {} or {}", "status", "health")
+        paxos_hint!("use {} or {}", "status", "health")
     }),
-    (&["move-leader", "transfer-leader"], || paxos_hint!("write {}", "leader transfer NODE")),
-    (&["monitor", "log", "tail"], || paxos_hint!("write {}", "logs --follow")),
-    (&["dump", "backup"], || {
-        paxos_hint!("write {}, or {}", "export PREFIX", "snapshot save > FILE")
-    }),
+    (&["move-leader", "transfer-leader"], || paxos_hint!("use {}", "leader transfer NODE")),
+    (&["monitor", "log", "tail"], || paxos_hint!("use {}", "logs --follow")),
+    (&["dump", "backup"], || paxos_hint!("use {}, or {}", "export PREFIX", "snapshot save > FILE")),
     (&["load"], || {
-        paxos_hint!("write {}, or {} with lines as: put KEY VALUE", "import < FILE", "batch < FILE")
+        paxos_hint!(
+            "use {}, or {} with lines such as: put KEY VALUE",
+            "import < FILE",
+            "batch < FILE"
+        )
     }),
-    (&["multi", "transaction"], || paxos_hint!("write {}; \"{}\" shows how", "txn", "help txn")),
+    (&["multi", "transaction"], || paxos_hint!("use {}; \"{}\" shows how", "txn", "help txn")),
     (&["addwatch", "subscribe"], || {
-        paxos_hint!("write {}, or {}", "watch KEY", "watch --prefix PREFIX")
+        paxos_hint!("use {}, or {}", "watch KEY", "watch --prefix PREFIX")
     }),
     (&["acl", "addauth", "auth", "getacl", "login", "role", "setacl", "user"], || {
-        ctl_hint!("rights come with a key: {}", "keys issue NAME --role ROLE")
+        ctl_hint!("permissions are set when a key is issued: {}", "keys issue NAME --role ROLE")
     }),
     (&["add", "force-leave", "join", "leave", "reconfig", "scale"], || {
-        paxos_hint!("write {}, or remove; \"{}\" shows how", "members add", "help members")
+        paxos_hint!("use {}, or remove; \"{}\" shows how", "members add", "help members")
     }),
     (&["compaction"], || {
-        paxos_hint!("write {}; nodes also do that by themselves", "compact REVISION")
+        paxos_hint!("use {}; nodes also compact automatically", "compact REVISION")
     }),
-    (&["defrag", "alarm"], || paxos_hint!("nothing of that kind is needed; see {}", "status")),
+    (&["defrag", "alarm"], || paxos_hint!("this maintenance is not needed; see {}", "status")),
     (&["sync"], || paxos_hint!("leave it out: {} reads the newest value on every node", "get KEY")),
     (&["close", "connect", "exit", "quit"], || {
-        paxos_hint!("there is no session; each command is typed by itself, as in: {}", "get KEY")
+        paxos_hint!(
+            "there is no interactive shell; run each command separately, as in: {}",
+            "get KEY"
+        )
     }),
-    (&["node"], || "\"paxos node\" runs a node and is typed on its own machine".to_owned()),
+    (&["node"], || "\"paxos node\" starts a node; run it directly on the node's host".to_owned()),
     (
         &["deploy", "destroy", "init", "kill", "restart", "start", "stop", "upgrade", "verify"],
         || ctl_hint!("clusters are operated with paxos-ctl; see {}", "--help"),
@@ -73,45 +76,45 @@ pub(crate) fn verb(name: &str) -> Option<String> {
 
 /// Returns a hint if `name`, which includes its leading dashes, is a flag of another tool.
 pub(crate) fn flag(verb: Option<&VerbSpec>, name: &str) -> Option<String> {
-    let verb = verb.map_or("VERB", |verb| verb.name);
+    let verb = verb.map_or("COMMAND", |verb| verb.name);
     let hint = match (verb, name.trim_start_matches('-')) {
-        ("list", "prefix") => "the prefix is a plain word, as in: list PREFIX",
-        ("list", "recurse" | "recursive" | "R" | "r") => {
-            "leave it out: a list has everything under its prefix"
-        }
+        ("list", "prefix") => "pass the prefix as an argument, as in: list PREFIX",
+        ("list", "recurse" | "recursive" | "R" | "r") => "leave it out: list is always recursive",
         (
             "get",
             "prefix" | "recurse" | "recursive" | "R" | "r" | "from-key" | "keys" | "keys-only"
             | "limit",
-        ) => return Some(paxos_hint!("get reads one key; many are read with: {}", "list PREFIX")),
+        ) => {
+            return Some(paxos_hint!("get reads one key; to read several, use: {}", "list PREFIX"));
+        }
         ("delete" | "watch", "recurse" | "recursive" | "R" | "r" | "rf" | "from-key") => {
-            return Some(paxos_hint!("write {}", "{verb} --prefix PREFIX"));
+            return Some(paxos_hint!("use {}", "{verb} --prefix PREFIX"));
         }
-        ("get" | "list", "rev") => "write --revision R",
-        ("watch", "rev") => "write --from-revision R",
-        ("watch", "prev-kv") => "write --prev",
+        ("get" | "list", "rev") => "use --revision R",
+        ("watch", "rev") => "use --from-revision R",
+        ("watch", "prev-kv") => "use --prev",
         ("get" | "list", "count-only") => {
-            return Some(paxos_hint!("write {}", "list PREFIX --count"));
+            return Some(paxos_hint!("use {}", "list PREFIX --count"));
         }
-        ("get", "print-value-only") => "leave it out: get prints the value alone",
+        ("get", "print-value-only") => "leave it out: get prints only the value",
         ("put" | "delete", "cas" | "modify-index") => {
             return Some(paxos_hint!(
-                "write --if-revision N; {} has the revision",
+                "use --if-revision N; {} shows the revision",
                 "get KEY -o json"
             ));
         }
         (_, "endpoints" | "endpoint" | "http-addr" | "server") => {
             return Some(format!(
-                "name nodes before the verb: paxos -F SSH_CONFIG --to NODE {verb}"
+                "specify nodes before the command: paxos -F SSH_CONFIG --to NODE {verb}"
             ));
         }
-        (_, "write-out" | "w") => "write -o json or -o table",
-        (_, "command-timeout" | "dial-timeout") => "write --timeout 5s",
-        (_, "yes" | "y") => "leave it out: paxos asks no questions",
-        (_, "version" | "V") => return Some(paxos_hint!("write {}", "version")),
+        (_, "write-out" | "w") => "use -o json or -o table",
+        (_, "command-timeout" | "dial-timeout") => "use --timeout 5s",
+        (_, "yes" | "y") => "leave it out: paxos never prompts for confirmation",
+        (_, "version" | "V") => return Some(paxos_hint!("use {}", "version")),
         ("lock" | "elect", _) if !name.starts_with("--") => {
             return Some(paxos_hint!(
-                "a command and its flags go behind --, as in: {}",
+                "put the command and its flags after --, as in: {}",
                 "lock NAME -- ls -l"
             ));
         }
@@ -126,7 +129,7 @@ pub(crate) fn lookalike_hint<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> O
     let texts = words.into_iter().filter_map(|word| std::str::from_utf8(word).ok());
     let (found, plain) = texts.flat_map(str::chars).find_map(|found| {
         let plain = match found {
-            '\u{a0}' | '\u{2002}'..='\u{200a}' | '\u{202f}' | '\u{3000}' => "a plain blank",
+            '\u{a0}' | '\u{2002}'..='\u{200a}' | '\u{202f}' | '\u{3000}' => "a plain space",
             '\u{201c}'..='\u{201f}' | '\u{ab}' | '\u{bb}' => "\"",
             '\u{2018}'..='\u{201b}' => "'",
             '\u{2010}'..='\u{2015}' | '\u{2212}' => "- or --",
@@ -136,7 +139,7 @@ pub(crate) fn lookalike_hint<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> O
         Some((found, plain))
     })?;
     let code = u32::from(found);
-    Some(format!("the sign U+{code:04X} stands where {plain} is meant; type it by hand"))
+    Some(format!("found the character U+{code:04X} instead of {plain}; retype it"))
 }
 
 #[cfg(test)]
@@ -157,7 +160,7 @@ mod tests {
     #[test]
     fn signs_of_a_word_processor_are_named() {
         let hint = |word: &str| lookalike_hint([word.as_bytes()]).unwrap_or_default();
-        assert!(hint("put\u{a0}k").starts_with("the sign U+00A0 stands where a plain blank"));
+        assert!(hint("put\u{a0}k").starts_with("found the character U+00A0 instead of a plain"));
         assert!(hint("“two").contains("U+201C"));
         assert!(hint("–-limit").contains("- or --"));
         assert_eq!(hint("Köln"), "");

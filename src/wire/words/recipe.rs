@@ -258,8 +258,8 @@ impl LockPlan {
         check_key_length(self.name.len() + SUFFIX_BYTES)?;
         let most = if self.value.is_some() { 1 } else { HOLDERS_MAX };
         if !(1..=most).contains(&self.holders) {
-            let message = format!("it cannot have {} holders", self.holders);
-            return Err(Failure::usage(message, format!("name 1 to {most}")));
+            let message = format!("invalid number of holders: {}", self.holders);
+            return Err(Failure::usage(message, format!("use 1 to {most}")));
         }
         Ok(())
     }

@@ -21,9 +21,13 @@ pub(super) const REGISTER: VerbSpec = VerbSpec {
     forms: &["KEY VALUE -- COMMAND..."],
     summary: "keep a key for as long as a command runs",
     flags: &[
-        option("--ttl", "DURATION", "the key outlasts a lost host by this long (default: 15s)"),
-        option("--check", "LINE", "keep the key only while this line succeeds in sh"),
-        option("--check-every", "DURATION", "the pause between two checks (default: 2s)"),
+        option(
+            "--ttl",
+            "DURATION",
+            "the key expires this long after the host fails (default: 15s)",
+        ),
+        option("--check", "LINE", "keep the key only while this shell command succeeds"),
+        option("--check-every", "DURATION", "the interval between checks (default: 2s)"),
         option(
             "--drain-time",
             "DURATION",
@@ -42,10 +46,13 @@ pub(super) fn parse(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
     let (command, line) = (command_after(args, 2)?, args.value("--check"));
     let interval = args.duration("--check-every")?;
     if command.is_empty() {
-        let hint = format!("write {}", forms(&REGISTER).concat());
-        return Err(Failure::usage("register misses its command", hint));
+        let hint = format!("usage: {}", forms(&REGISTER).concat());
+        return Err(Failure::usage("missing command after -- for `register`", hint));
     } else if line.map_or(interval.is_some(), |line| line.trim_ascii().is_empty()) {
-        return Err(Failure::usage("there is no check to run", "name one with --check LINE"));
+        return Err(Failure::usage(
+            "there is no check to run",
+            "specify a command with --check LINE",
+        ));
     } else if interval.is_some_and(|interval| interval < CHECK_INTERVAL_MIN) {
         return Err(Failure::usage(
             "--check-every is too short",

@@ -80,7 +80,7 @@ pub(super) fn parse_verb(spec: &'static VerbSpec, sorted: &Sorted) -> Result<Ver
             None => Verb::Help(None),
             Some(name) => Verb::Help(Some(grammar::named(name)?)),
         },
-        other => unreachable!("the verb {other} is in the table and not here"),
+        other => unreachable!("the command {other} is in the grammar but has no parser"),
     })
 }
 
@@ -90,8 +90,8 @@ fn parse_health(sorted: &Sorted) -> Result<Verb, Failure> {
         (None, _) => Ok(Verb::Health),
         (Some(probe), None) => Ok(Verb::Probe(probe)),
         (Some(one), Some(other)) => Err(Failure::usage(
-            format!("{} and {} are two questions", one.flag(), other.flag()),
-            "ask one at a time: the exit status is the answer",
+            format!("{} cannot be used with {}", one.flag(), other.flag()),
+            "run one check at a time, because the exit status reports its result",
         )),
     }
 }
@@ -104,8 +104,8 @@ fn parse_leader(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<Verb, Failure> 
         [word, node] if word == b"transfer" => match std::str::from_utf8(node) {
             Ok(name) if !name.is_empty() => Ok(Verb::Transfer { to: Some(name.to_owned()) }),
             _ => Err(Failure::usage(
-                format!("\"{}\" is no member's name", printable(node)),
-                paxos_hint!("\"{}\" lists them", "members"),
+                format!("invalid member name \"{}\"", printable(node)),
+                paxos_hint!("\"{}\" lists the members", "members"),
             )),
         },
         [word, ..] => Err(unexpected_argument(spec, word)),
@@ -120,7 +120,7 @@ fn parse_trace(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
         (None, Some(key)) => Ok(Verb::TraceKey(super::operands::parse_key(key)?)),
         _ => Err(Failure::usage(
             "trace needs either a slot number or --key",
-            format!("write {}", grammar::forms(spec).join(" or ")),
+            format!("usage: {}", grammar::forms(spec).join(" or ")),
         )),
     }
 }
@@ -159,7 +159,10 @@ fn parse_snapshot(spec: &VerbSpec, sorted: &Sorted) -> Result<SnapshotCommand, F
             }));
         }
         _ if sorted.has("--keep") => {
-            return Err(Failure::usage("--keep is for snapshot save FOLDER/", "name a folder"));
+            return Err(Failure::usage(
+                "--keep applies only to snapshot save FOLDER/",
+                "specify a folder",
+            ));
         }
         [word] if word == b"confirm" => SnapshotCommand::Confirm,
         [word] if word == b"save" => {
@@ -170,10 +173,10 @@ fn parse_snapshot(spec: &VerbSpec, sorted: &Sorted) -> Result<SnapshotCommand, F
             SnapshotCommand::Check { file: Bytes::copy_from_slice(file) }
         }
         [word, ..] => return Err(unexpected_argument(spec, word)),
-        [] => unreachable!("the table asks for an operand"),
+        [] => unreachable!("the grammar requires an operand"),
     };
     if sorted.has("--consistency") {
-        Err(Failure::usage("--consistency is for snapshot save", "leave it out"))
+        Err(Failure::usage("--consistency applies only to snapshot save", "leave it out"))
     } else {
         Ok(verb)
     }
@@ -195,7 +198,7 @@ fn parse_metrics_format(sorted: &Sorted) -> Result<MetricsFormat, Failure> {
         None | Some(b"openmetrics") => Ok(MetricsFormat::OpenMetrics),
         Some(b"prometheus") => Ok(MetricsFormat::Prometheus),
         Some(other) => Err(Failure::usage(
-            format!("\"{}\" is no format of metrics", printable(other)),
+            format!("invalid metrics format \"{}\"", printable(other)),
             "use --format openmetrics (the default) or --format prometheus",
         )),
     }
@@ -207,7 +210,7 @@ pub(super) fn parse_format(sorted: &Sorted) -> Result<Option<Format>, Failure> {
         Some(b"json") => Some(Format::Json),
         Some(b"table") => Some(Format::Table),
         Some(other) => {
-            let message = format!("\"{}\" is no output format", printable(other));
+            let message = format!("invalid output format \"{}\"", printable(other));
             return Err(Failure::usage(message, "use -o table or -o json"));
         }
     };
@@ -235,8 +238,8 @@ pub fn parse_timeout(word: &[u8]) -> Result<Duration, Failure> {
     match span {
         Some(span) if !span.is_zero() && span <= TIMEOUT_MAX => Ok(span),
         _ => Err(Failure::usage(
-            format!("\"{}\" is no timeout", printable(word)),
-            "write it as 5s, 500ms, 1m30s or plain seconds; above zero, at most 1h",
+            format!("invalid timeout \"{}\"", printable(word)),
+            "use 5s, 500ms, 1m30s or plain seconds; it must be above zero and at most 1h",
         )),
     }
 }

@@ -9,17 +9,17 @@ pub(super) const USAGE: VerbSpec = VerbSpec {
     summary: "count the keys and bytes under each prefix, largest first",
     flags: &[],
     operands: (0, 1),
-    details: "A part ends with a slash, and the 200 largest are listed. Bytes are those of\n\
-              keys and values. Only keys that the client may read are counted.",
+    details: "Keys are grouped by prefix up to the next slash, and the 200 largest groups are\n\
+              listed. Sizes include keys and values. Only keys that you may read are counted.",
 };
 
 pub(super) const USERS: VerbSpec = VerbSpec {
     name: "users",
     forms: &[""],
-    summary: "what each user holds and does at all nodes, the heaviest first",
+    summary: "show each user's load and resources across all nodes, heaviest first",
     flags: &[],
     operands: (0, 0),
     details: "Rates cover the last five to ten seconds. A user of a sidecar is shown as\n\
-              via:CERTIFICATE/NAME. Without the right admin a client sees only its own\n\
-              certificate and the users of that. It works without a quorum.",
+              via:CERTIFICATE/NAME. Without the admin permission, you see only your own\n\
+              certificate and its users. This command works without a quorum.",
 };

@@ -33,8 +33,8 @@ impl Tab {
     fn parse(word: &[u8]) -> Result<Tab, Failure> {
         let is_it = |tab: &Tab| tab.name().as_bytes().eq_ignore_ascii_case(word);
         Tab::ALL.into_iter().find(is_it).ok_or_else(|| {
-            let message = format!("there is no tab \"{}\"", printable(word));
-            Failure::usage(message, "name overview, protocol, keys, locks or users")
+            let message = format!("unknown tab \"{}\"", printable(word));
+            Failure::usage(message, "use overview, protocol, keys, locks or users")
         })
     }
 }
@@ -63,8 +63,8 @@ impl TopQuery {
         let Some(key) = key else { return Ok(self) };
         check_key_length(key.len())?;
         if key.is_empty() || matches!(self.tab, Tab::Protocol | Tab::Locks | Tab::Users) {
-            let message = "--key takes a key, and shows it in the tab keys";
-            let hint = paxos_hint!("write {}, without --tab", "top --key KEY");
+            let message = "--key requires a key, and applies only to the keys tab";
+            let hint = paxos_hint!("use {}, without --tab", "top --key KEY");
             return Err(Failure::usage(message, hint));
         }
         Ok(TopQuery { tab: Tab::Keys, key: Some(key.to_vec()), ..self })
@@ -100,6 +100,6 @@ mod tests {
             assert!(matches!(&verb, Verb::Top(read, _) if *read == query), "{verb:?}");
         }
         let (failure, _) = parse_command_line(b"paxos top --tab lock").unwrap_err();
-        assert_eq!(failure.message, "there is no tab \"lock\"");
+        assert_eq!(failure.message, "unknown tab \"lock\"");
     }
 }

@@ -27,24 +27,26 @@ const LINE_WORDS_MAX: usize = 32;
 pub(super) const TXN: VerbSpec = VerbSpec {
     name: "txn",
     forms: &["< FILE", "JSON"],
-    summary: "compare keys, then write and read several at once",
+    summary: "run a transaction: compare keys, then read and write atomically",
     flags: &[CONSISTENCY, REQUEST_ID],
     operands: (0, 1),
     details: "Standard input holds one JSON object, or lines such as these:\n\
               \x20 if revision KEY = 7        also create-revision, version, value, lease;\n\
-              \x20 if absent KEY              also exists. Relations: = != < >\n\
+              \x20 if absent KEY              also exists. Operators: = != < >\n\
               \x20 then put KEY VALUE         also get, delete and list, with their flags\n\
               \x20 else get KEY\n\
-              If all compares hold, the lines with then are applied in one revision; otherwise\n\
-              those with else, and the exit status is 3. At most 128 lines of each kind.",
+              If all comparisons are true, the \"then\" lines are applied in one revision.\n\
+              Otherwise the \"else\" lines are applied, and the exit status is 3.\n\
+              A transaction can have at most 128 lines of each kind.",
 };
 
-const COMPARES: &str = "write: if revision KEY = N, if value KEY = V, if absent KEY, if exists KEY";
+const COMPARES: &str =
+    "use one of: if revision KEY = N, if value KEY = V, if absent KEY, if exists KEY";
 
 pub(crate) fn text_too_large(bytes: &str) -> Failure {
     let message =
         format!("the transaction's text has {bytes} bytes, more than {TXN_TEXT_BYTES_MAX}");
-    Failure::new(Code::TooLarge, message, "split it into several")
+    Failure::new(Code::TooLarge, message, "split it into several requests")
 }
 
 pub(super) fn parse(sorted: &Sorted) -> Result<Request, Failure> {
@@ -76,7 +78,7 @@ fn parse_text(input: &[u8]) -> Result<Txn, Failure> {
     if txn == Txn::default() {
         return Err(Failure::usage(
             "the transaction is empty",
-            paxos_hint!("\"{}\" shows its lines", "help txn"),
+            paxos_hint!("\"{}\" shows the syntax", "help txn"),
         ));
     }
     Ok(txn)
@@ -93,26 +95,26 @@ fn add_line(txn: &mut Txn, line: &[u8]) -> Result<(), Failure> {
         return Ok(());
     }
     let words = super::split_words(line, false, LINE_WORDS_MAX).map_err(|error| {
-        let hint = "close each quote on its line, and use Unix or Windows line ends";
-        Failure::usage(format!("cannot cut it into words: {error}"), hint)
+        let hint = "close each quote on its line, and use Unix or Windows line endings";
+        Failure::usage(format!("invalid syntax: {error}"), hint)
     })?;
     let Some((first, rest)) = words.split_first() else { return Ok(()) };
     if words.len() > LINE_WORDS_MAX {
-        return Err(Failure::usage("it has too many words", "put quotes around keys and values"));
+        return Err(Failure::usage("too many arguments", "put quotes around keys and values"));
     }
     match &first.to_ascii_lowercase()[..] {
         b"if" => txn.compares.push(parse_compare(rest)?),
         b"then" => txn.then.push(parse_operation(rest)?),
         b"else" => txn.otherwise.push(parse_operation(rest)?),
         _ => {
-            let message = format!("it begins with \"{}\"", printable(first));
+            let message = format!("unknown keyword \"{}\"", printable(first));
             let lookalike = super::other_tools::lookalike_hint([&first[..]]);
             let hint = lookalike.unwrap_or("begin each line with if, then or else".to_owned());
             return Err(Failure::usage(message, hint));
         }
     }
     if txn.compares.len().max(txn.then.len()).max(txn.otherwise.len()) > TXN_OPERATIONS_MAX {
-        let message = format!("there are more than {TXN_OPERATIONS_MAX} lines of its kind");
+        let message = format!("there are more than {TXN_OPERATIONS_MAX} lines with this keyword");
         return Err(Failure::new(Code::TooLarge, message, "split the transaction into several"));
     }
     Ok(())
@@ -120,7 +122,7 @@ fn add_line(txn: &mut Txn, line: &[u8]) -> Result<(), Failure> {
 
 fn parse_compare(words: &[Vec<u8>]) -> Result<Compare, Failure> {
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    let whole = |word| number(word, "a compare", 0, u64::MAX);
+    let whole = |word| number(word, "a comparison", 0, u64::MAX);
     let (key, relation, target) = match words[..] {
         [b"absent", key] => (key, &b"="[..], Target::CreateRevision(0)),
         [b"exists", key] => (key, &b">"[..], Target::CreateRevision(0)),
@@ -132,7 +134,7 @@ fn parse_compare(words: &[Vec<u8>]) -> Result<Compare, Failure> {
         [b"value", key, relation, value] => (key, relation, Target::Value(parse_value(value)?)),
         [b"lease", key, relation, b"0"] => (key, relation, Target::Lease(LeaseId(0))),
         [b"lease", key, relation, id] => (key, relation, Target::Lease(parse_lease(id)?)),
-        _ => return Err(Failure::usage("this is no compare", COMPARES)),
+        _ => return Err(Failure::usage("invalid comparison", COMPARES)),
     };
     let relation = txn_json::parse_relation(relation)?;
     Ok(Compare { keys: KeyRange::Key(parse_key(key)?), relation, target })
@@ -152,9 +154,14 @@ fn parse_operation(words: &[Vec<u8>]) -> Result<Op, Failure> {
     ];
     let sorted = grammar::sort(words)?;
     if let Some((flag, _)) = sorted.flags.iter().find(|(flag, _)| !FLAGS.contains(&flag.long)) {
-        let hint =
-            paxos_hint!("conditions are lines with if, and other flags go to {} itself", "txn");
-        return Err(Failure::usage(format!("{} has no meaning in a line", flag.long), hint));
+        let hint = paxos_hint!(
+            "write conditions as \"if\" lines, and pass other flags to {} itself",
+            "txn"
+        );
+        return Err(Failure::usage(
+            format!("{} cannot be used inside a transaction", flag.long),
+            hint,
+        ));
     }
     let revision = |at| if let At::Revision(revision) = at { Some(revision) } else { None };
     let args = Arguments::from_cli(&sorted);
@@ -184,8 +191,8 @@ fn parse_operation(words: &[Vec<u8>]) -> Result<Op, Failure> {
             ..RangeRead::new(KeyRange::Prefix(scan.prefix))
         }),
         _ => {
-            let hint = "go on with put, get, delete or list; the JSON form can nest transactions";
-            return Err(Failure::usage("this is no operation of a transaction", hint));
+            let hint = "use put, get, delete or list; nested transactions require JSON";
+            return Err(Failure::usage("invalid operation in a transaction", hint));
         }
     })
 }
@@ -231,27 +238,27 @@ mod tests {
         // The line ends in an unclosed quote. Getting "too many words" instead of an error about
         // that quote proves that the parser stopped early.
         let words = format!("then {}'", "a ".repeat(100_000));
-        assert!(parse_text(words.as_bytes()).unwrap_err().message.contains("too many words"));
+        assert!(parse_text(words.as_bytes()).unwrap_err().message.contains("too many arguments"));
         let line =
             super::super::line::parse_batch_entry(words.as_bytes(), std::time::Duration::ZERO);
-        assert!(line.unwrap().1.unwrap_err().message.contains("words or more"));
+        assert!(line.unwrap().1.unwrap_err().message.contains("too many arguments"));
     }
 
     #[test]
     fn a_mistake_is_refused_with_its_place() {
         for (text, expected_text) in [
             ("", "empty"),
-            ("if absent a\nput a 1", "line 2: it begins with \"put\""),
-            ("if revision a == x", "line 1: \"x\" is no number"),
-            ("if revision a >= 1", "line 1: \">=\" is no relation"),
-            ("then put a 1 --if-absent", "--if-absent has no meaning"),
-            ("then status", "no operation"),
+            ("if absent a\nput a 1", "line 2: unknown keyword \"put\""),
+            ("if revision a == x", "line 1: invalid number \"x\""),
+            ("if revision a >= 1", "line 1: invalid comparison operator \">=\""),
+            ("then put a 1 --if-absent", "--if-absent cannot be used"),
+            ("then status", "invalid operation"),
             ("# old Mac\rthen put a 1", "carriage return"),
             (r#"{"then": [{"op": "put", "key": "a"}]}"#, "then[0]: \"value\" is missing"),
-            (r#"{"then": [{"op": "get", "key": "a", "value": ""}]}"#, "\"value\" has no meaning"),
+            (r#"{"then": [{"op": "get", "key": "a", "value": ""}]}"#, "unexpected field \"value\""),
             (r#"{"then": [{"op": "delete", "prefix": ""}]}"#, "every key"),
             (r#"{"if": [], "if": []}"#, "twice"),
-            (r#"{"then": 1}"#, "no list"),
+            (r#"{"then": 1}"#, "must be a list"),
         ] {
             let message = parse_text(text.as_bytes()).unwrap_err().message;
             assert!(message.contains(expected_text), "{text}: {message}");

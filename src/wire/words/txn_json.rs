@@ -20,7 +20,7 @@ pub(super) fn parse_relation(word: &[u8]) -> Result<Relation, Failure> {
         b"<" => Ok(Relation::Less),
         b">" => Ok(Relation::Greater),
         _ => Err(Failure::usage(
-            format!("\"{}\" is no relation", printable(word)),
+            format!("invalid comparison operator \"{}\"", printable(word)),
             "use =, !=, < or >",
         )),
     }
@@ -81,7 +81,8 @@ fn compare(object: &mut Object) -> Result<Compare, Failure> {
         Target::Lease(if id == "0" { LeaseId(0) } else { parse_lease(id.as_bytes())? })
     } else {
         return Err(usage_error(
-            "absent, revision, create_revision, version, value or lease is missing",
+            "a comparison requires one of absent, revision, create_revision, version, value or \
+             lease",
         ));
     };
     Ok(Compare { keys, relation, target })
@@ -100,7 +101,7 @@ fn operation(object: &mut Object) -> Result<Op, Failure> {
         }
         "txn" => txn(object).map(Op::Txn),
         other => {
-            let message = format!("\"{}\" is no operation", printable(other.as_bytes()));
+            let message = format!("unknown operation \"{}\"", printable(other.as_bytes()));
             Err(Failure::usage(message, "use put, get, delete or txn"))
         }
     }
@@ -114,7 +115,10 @@ fn put(object: &mut Object) -> Result<Op, Failure> {
         None => object.number("ttl_seconds")?.map_or(Attach::None, Attach::Ttl),
     };
     if lease == Attach::Ttl(0) {
-        return Err(Failure::usage("\"ttl_seconds\" is zero", "leave it out for a key that stays"));
+        return Err(Failure::usage(
+            "\"ttl_seconds\" is zero",
+            "omit it for a key that does not expire",
+        ));
     }
     Ok(Op::Put { key, value: Some(value), lease, previous: object.is_on("prev")? })
 }

@@ -86,7 +86,7 @@ fn node(words: &[String], whole: bool) -> Option<String> {
     let words: Vec<Vec<u8>> =
         words.map(|word| if is_open(word) { "1" } else { word }.into()).collect();
     let failure = check_words(&words).err()?;
-    (whole || !failure.message.contains(" misses ")).then_some(failure.message)
+    (whole || !failure.message.starts_with("missing ")).then_some(failure.message)
 }
 
 /// The commands that a source file gives to `ctl_hint!` and `paxos_hint!`.

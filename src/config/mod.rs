@@ -20,6 +20,7 @@ pub mod live;
 mod loaded;
 pub(crate) mod memory;
 pub(crate) mod report;
+mod table;
 pub(crate) mod tenant_name;
 pub mod tenants;
 

@@ -42,7 +42,7 @@ fn become_daemon(args: &[OsString]) -> u8 {
         [pid_file, dashes, command @ ..] if dashes == "--" => {
             background::become_daemon(Path::new(pid_file), command)
         }
-        _ => std::io::Error::new(std::io::ErrorKind::InvalidInput, "PIDFILE -- COMMAND is needed"),
+        _ => std::io::Error::new(std::io::ErrorKind::InvalidInput, "expected PIDFILE -- COMMAND"),
     };
     output::stderr(format!("paxos: cannot start the node: {error}\n").as_bytes());
     Code::Internal.exit()
@@ -55,7 +55,7 @@ fn become_service(args: &[OsString]) -> u8 {
         [directory, settings] => {
             background::become_service(Path::new(directory), Path::new(settings))
         }
-        _ => std::io::Error::new(std::io::ErrorKind::InvalidInput, "DIRECTORY SETTINGS is needed"),
+        _ => std::io::Error::new(std::io::ErrorKind::InvalidInput, "expected DIRECTORY SETTINGS"),
     };
     output::stderr(format!("paxos: cannot start the node: {error}\n").as_bytes());
     Code::Internal.exit()
@@ -75,7 +75,7 @@ fn become_agent() -> u8 {
     match agent::serve(std::io::stdin().lock(), std::io::stdout().lock()) {
         Ok(()) => exit::DONE,
         Err(error) => {
-            output::stderr(format!("paxos: the agent ends: {error}\n").as_bytes());
+            output::stderr(format!("paxos: the agent failed: {error}\n").as_bytes());
             Code::Internal.exit()
         }
     }
@@ -85,12 +85,12 @@ fn become_tunnel(args: &[OsString]) -> u8 {
     let port = args.first().and_then(|port| port.to_str()?.parse().ok());
     let result = match port {
         Some(port) => tunnel::run(port, std::io::stdin(), std::io::stdout()),
-        None => Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, "PORT is needed")),
+        None => Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, "expected PORT")),
     };
     match result {
         Ok(()) => exit::DONE,
         Err(error) => {
-            output::stderr(format!("paxos: no way to the node: {error}\n").as_bytes());
+            output::stderr(format!("paxos: cannot reach the node: {error}\n").as_bytes());
             Code::Internal.exit()
         }
     }

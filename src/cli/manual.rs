@@ -36,13 +36,16 @@ fn paxos() -> Command {
     let option = |name: &'static str, value, help| Arg::new(name).value_name(value).help(help);
     let file = ValueHint::FilePath;
     let route_flags = [
-        option("ssh-config", "SSH_CONFIG", "reach nodes with this file")
+        option("ssh-config", "SSH_CONFIG", "connect to the nodes in this file")
             .short('F')
             .value_hint(file),
-        option("nodes", "NODE[,NODE]", "ask only these nodes").long("to"),
-        option("socket", "PATH", "ask the node on this machine").long("socket").value_hint(file),
+        option("nodes", "NODE[,NODE]", "use only these nodes").long("to"),
+        option("socket", "PATH", "use the socket of a local node or sidecar")
+            .long("socket")
+            .value_hint(file),
     ];
-    let config = option("config", "FILE", "its settings").long("config").value_hint(file);
+    let config =
+        option("config", "FILE", "the node's settings file").long("config").value_hint(file);
     Command::new("paxos")
         .about("client, node and sidecar of a coordination service over SSH")
         .version(env!("CARGO_PKG_VERSION"))
@@ -77,7 +80,7 @@ fn write_all(folder: &Path, controller: Command) -> std::io::Result<()> {
 pub(super) fn run(args: &[OsString], controller: Command) -> u8 {
     let written = match args {
         [folder] => write_all(Path::new(folder), controller),
-        _ => Err(std::io::Error::other("name one folder")),
+        _ => Err(std::io::Error::other("expected one folder")),
     };
     written.map_or_else(
         |error| {

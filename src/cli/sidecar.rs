@@ -18,14 +18,15 @@ use tokio::signal::unix::{SignalKind, signal};
 const RUNTIME_STOP_MAX: Duration = Duration::from_secs(1);
 
 /// The help text below the flags.
-const ENVIRONMENT: &str = "\
-Each setting can also be set in the file of --config (ssh_config: FILE) or in the environment \
-(PAXOS_CFG__SSH_CONFIG=FILE). Flags override the environment, which overrides the file.";
+const ENVIRONMENT: &str = "Each setting can also be set in the --config file (ssh_config: FILE) \
+    or in the environment (PAXOS_CFG__SSH_CONFIG=FILE). Flags override the environment, which \
+    overrides the file.";
 
 /// Builds the argument parser of `paxos sidecar`, with one flag per setting.
 pub fn grammar() -> Command {
-    let about = "Serves the cluster to local applications: to paxos, over HTTP and as etcd's API";
-    let config = Arg::new("config").long("config").value_name("FILE").help("A file of settings");
+    let about = "Connects local applications to the cluster through the CLI, HTTP or etcd's API";
+    let config =
+        Arg::new("config").long("config").value_name("FILE").help("Reads settings from this file");
     let setting = |setting: &'static crate::sidecar::settings::Setting| {
         let help = format!("{} [default: {}]", setting.summary, setting.default);
         let flag = Arg::new(setting.flag).long(setting.flag).value_name(setting.value).help(help);

@@ -30,7 +30,7 @@ type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 /// the path of the node's settings file.
 pub(super) fn run<T: Serialize>(args: &[OsString], read: fn(&Path, &LogOwner) -> Outcome<T>) -> u8 {
     let report = || -> Outcome<()> {
-        let [settings] = args else { return Err("SETTINGS is needed".into()) };
+        let [settings] = args else { return Err("expected SETTINGS".into()) };
         let settings = Settings::load(Path::new(settings))?;
         let owner = LogOwner { cluster_name: settings.cluster.clone(), node: settings.node_id() };
         Ok(write_frame(&mut std::io::stdout().lock(), &read(&settings.data_dir, &owner)?)?)

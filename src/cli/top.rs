@@ -4,6 +4,7 @@
 use super::output::{self, Written};
 use super::paxos::relay::stdin_chunks;
 use super::paxos::signals::Signals;
+use crate::advice::rounded;
 use crate::client::endpoint::{AskError, ChannelEvent, NodeEndpoint, OpenEndpoint};
 use crate::client::first::{First, first};
 use crate::controller::facts::cluster::Cluster;
@@ -50,7 +51,7 @@ impl Source for Nodes {
         }
         let (index, open) = &mut *self.current.lock().await;
         (*index, *open) = ((*index + 1) % self.endpoints.len().max(1), None);
-        Err(no_response(format!("no node answered within {limit:?}")))
+        Err(no_response(format!("no node responded within {}", rounded(limit))))
     }
 }
 
@@ -107,12 +108,16 @@ async fn report_of(
     query: &TopQuery,
 ) -> Result<Report, Failure> {
     let result = tokio::time::timeout(REPORT_TIMEOUT, exec(open, query.to_line())).await;
-    let response = result.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
+    let response = result.unwrap_or_else(|_| Err("it did not respond in time".to_owned()));
     read(name, &response.map_err(|why| no_response(format!("{name}: {why}")))?)
 }
 
 fn no_response(why: String) -> Failure {
-    Failure::new(Code::NoQuorum, why, ctl_hint!("\"{}\" shows whether the nodes run", "status"))
+    Failure::new(
+        Code::NoQuorum,
+        why,
+        ctl_hint!("\"{}\" shows whether the nodes are running", "status"),
+    )
 }
 
 /// Runs a command on the node and returns its standard output. An SSH connection is reused, but a
@@ -137,7 +142,7 @@ async fn collect(mut next: impl AsyncFnMut() -> ChannelEvent) -> Result<Vec<u8>,
             ChannelEvent::Closed(why) => return Err(why),
         }
     }
-    Err("its answer is too long".to_owned())
+    Err("its response is too long".to_owned())
 }
 
 fn read(node: &str, response: &[u8]) -> Result<Report, Failure> {
@@ -147,7 +152,7 @@ fn read(node: &str, response: &[u8]) -> Result<Report, Failure> {
     }
     serde_json::from_slice(response).map_err(|error| match serde_json::from_slice(response) {
         Ok(Failed { error }) if error.code == Code::Usage => {
-            let message = format!("{node} runs a program without the live view");
+            let message = format!("{node} runs a version that does not support the live view");
             Failure::new(TOO_OLD, message, ctl_hint!("upgrade it: see {}", "upgrade --help"))
         }
         Ok(Failed { error }) => error.received(),

@@ -51,7 +51,7 @@ impl Schedule<'_> {
                 String::new()
             }
             Some(times) => {
-                notes += &format!("the schedule \"{times}\" stays, as {}\n", first.name);
+                notes += &format!("keeping the existing schedule \"{times}\" as {}\n", first.name);
                 format!(".{word}")
             }
         };
@@ -60,7 +60,7 @@ impl Schedule<'_> {
         if others.any(|other| folder_of(other) == folder_of(&service)) {
             self.folder = format!("{}{word}/", self.folder);
             notes +=
-                &format!("another schedule has that folder, so this one uses {}\n", self.folder);
+                &format!("another schedule uses that folder, so this one uses {}\n", self.folder);
         }
         (self.named(cluster, &suffix), notes)
     }

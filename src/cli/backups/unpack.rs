@@ -32,13 +32,14 @@ const OTHER_FORMATS: [(usize, &[u8], &str, &str); 8] = [
     (0, b"-----BEGIN ", "encrypted, or a key", DECRYPT),
     (0, b"Salted__", "encrypted", DECRYPT),
     (0, b"\xff\xfeP\0", "a backup that a shell saved as UTF-16 text", SAVE_AGAIN),
-    (16, b"\xed\xda\x0c\xed", "a snapshot of etcd", FROM_ETCD),
+    (16, b"\xed\xda\x0c\xed", "an etcd snapshot", FROM_ETCD),
     (0, b"{\"", "JSON", "if it is an export, read it with `paxos import`"),
 ];
 
 const DECRYPT: &str = "decrypt it first, or pipe it in and give - as the file";
 const SAVE_AGAIN: &str = "save it again, with a file name in place of >";
-const FROM_ETCD: &str = "start an etcd from it, and copy that: `paxos import --from-etcd ENDPOINT`";
+const FROM_ETCD: &str =
+    "restore it into an etcd server, then run `paxos import --from-etcd ENDPOINT`";
 
 /// The number of bytes read to detect a file's format.
 const START_BYTES: u64 = 512;
@@ -61,7 +62,10 @@ pub(super) fn open(path: &Path) -> Result<Unpacked, Failure> {
     let kind = file.metadata().map_err(failed)?.file_type();
     if kind.is_dir() || file.is_terminal() {
         let what = if kind.is_dir() { "a folder" } else { "a terminal" };
-        return Err(Failure::usage(format!("{} is {what}", path.display()), "name a backup file"));
+        return Err(Failure::usage(
+            format!("{} is {what}", path.display()),
+            "specify a backup file",
+        ));
     }
     let start = start_of(&mut file).map_err(failed)?;
     let compressor = COMPRESSORS.iter().find(|(magic, _)| start.starts_with(magic));
@@ -108,7 +112,10 @@ fn must_be_backup(path: &Path, start: &[u8]) -> Result<(), Failure> {
     let (what, hint) = match OTHER_FORMATS.iter().find(is_it) {
         Some((.., what, hint)) => (*what, *hint),
         None if start.is_empty() => ("empty", "check the command that wrote it"),
-        None => ("no backup, or damaged at byte 0", "if it is packed or encrypted, undo that"),
+        None => (
+            "not a backup, or damaged at byte 0",
+            "if it is archived or encrypted, unpack or decrypt it first",
+        ),
     };
     Err(Failure::new(Code::Corrupt, format!("{} is {what}", path.display()), advice::decode(hint)))
 }
@@ -121,7 +128,7 @@ fn unpack(path: &Path, packed: File, program: &str) -> Result<File, Failure> {
             format!("{} is compressed, and {program} cannot be run: {error}", path.display());
         Failure::new(Code::Internal, message, format!("install {program}, or unpack the file"))
     })?;
-    let mut output = child.stdout.take().expect("it was piped");
+    let mut output = child.stdout.take().expect("stdout is piped");
     let start = start_of(&mut output).map_err(|error| read_error(path, &error));
     let copied = start.and_then(|start| {
         // If the output is empty, the tool probably failed. Its exit status is checked below.
@@ -151,7 +158,7 @@ fn spool(path: &Path, mut source: impl Read) -> Result<File, Failure> {
     Ok(copy)
 }
 
-pub(super) const TMPDIR_HINT: &str = "set TMPDIR to a folder with room for the backup";
+pub(super) const TMPDIR_HINT: &str = "set TMPDIR to a folder with enough space for the backup";
 
 /// Creates an unnamed temporary file, which disappears when the process exits.
 pub(super) fn temporary() -> Result<File, Failure> {
@@ -185,7 +192,7 @@ mod tests {
             (b"age-encryption.org/v1", "encrypted"),
             (b"\xff\xfeP\0A\0", "UTF-16"),
             (b"{\"key\":\"a\"}", "JSON"),
-            (b"all:\n", "no backup"),
+            (b"all:\n", "not a backup"),
         ] {
             let refused = must_be_backup(Path::new("f"), start).unwrap_err();
             assert!(refused.message.contains(what), "{refused:?}");

@@ -75,7 +75,7 @@ fn write_error(path: &Path) -> impl Fn(io::Error) -> Failure {
         let message = format!("cannot write {}: {error}", path.display());
         let hint = match error.kind() {
             io::ErrorKind::BrokenPipe => "check the command that reads the backup",
-            _ => "give a file in a folder that you may write to, with room for the backup",
+            _ => "choose a writable folder with enough space for the backup",
         };
         Failure::new(Code::Internal, message, hint)
     }
@@ -108,11 +108,15 @@ pub(crate) fn private_stdout() -> Result<File, Failure> {
     let stdout = io::stdout().as_fd().try_clone_to_owned().map_err(write_error(path))?;
     let stdout = File::from(stdout);
     if stdout.is_terminal() {
-        return Err(refused(path, "it is a terminal", "redirect it, or name a file"));
+        return Err(refused(path, "it is a terminal", "redirect it, or specify a file"));
     }
     if let Some(found) = stdout.metadata().ok().filter(fs::Metadata::is_file) {
         if found.len() > 0 {
-            return Err(refused(path, "its file is not empty", "redirect it with >, not with >>"));
+            return Err(refused(
+                path,
+                "it is redirected to a non-empty file",
+                "redirect it with >, not with >>",
+            ));
         }
         // This fails for another user's file and on some file systems. `warn_if_readable` then
         // warns the user.
@@ -127,14 +131,16 @@ pub(crate) fn private_stdout() -> Result<File, Failure> {
 fn warn_if_readable(path: &Path, file: &File) {
     if file.metadata().is_ok_and(|found| found.mode() & 0o077 != 0) {
         let path = path.display();
-        output::stderr(format!("warning: others can read {path}; it has no mode 600\n").as_bytes());
+        output::stderr(
+            format!("warning: others can read {path}, because its mode is not 600\n").as_bytes(),
+        );
     }
 }
 
 fn warn_of_suffix(path: &Path) {
     if path.extension().is_some_and(|it| ["gz", "zst", "xz", "bz2", "lz4"].iter().any(|s| it == *s))
     {
-        output::stderr(b"warning: the backup is not compressed; for that, pipe it: - | gzip\n");
+        output::stderr(b"warning: the backup is not compressed; to compress it, use: - | gzip\n");
     }
 }
 
@@ -154,7 +160,7 @@ impl Destination {
             return Destination::file(path.join(folder::name_at(SystemTime::now())), part, keep);
         }
         if keep.is_some() {
-            return Err(refused(path, "--keep is for a folder", "end the folder's name with /"));
+            return Err(refused(path, "--keep requires a folder", "end the folder's name with /"));
         }
         let found = fs::metadata(path);
         let is_stdout =
@@ -163,7 +169,7 @@ impl Destination {
             |found: fs::Metadata| found.file_type().is_char_device() && !io::stdout().is_terminal();
         let takes_stdout = path == Path::new(STDIO_PATH) || found.as_ref().is_ok_and(is_stdout);
         if takes_stdout && metadata_of(io::stdout()).is_ok_and(is_device) {
-            return Err(refused(path, "standard output is a device", "name a file or a pipe"));
+            return Err(refused(path, "standard output is a device", "specify a file or a pipe"));
         }
         let stream = |to, is_stdout| {
             let delivery = Delivery::Stream { to, is_stdout };
@@ -173,12 +179,16 @@ impl Destination {
             _ if takes_stdout => return stream(private_stdout()?, true),
             Ok(found) if found.file_type().is_fifo() => return stream(open_pipe(path)?, false),
             Ok(found) if !found.is_file() => {
-                return Err(refused(path, "it is a device or a socket", "name a file or a pipe"));
+                return Err(refused(
+                    path,
+                    "it is a device or a socket",
+                    "specify a file or a pipe",
+                ));
             }
             // Keep the symlink and replace its target.
             Ok(_) if path.is_symlink() => path.canonicalize().map_err(write_error(path))?,
             Err(_) if path.is_symlink() => {
-                let hint = "mount what it leads to, or remove the link";
+                let hint = "mount the link's target, or remove the link";
                 return Err(refused(path, "it is a link to a missing file", hint));
             }
             _ => path.to_owned(),
@@ -206,7 +216,7 @@ impl Destination {
         let mut checked = check_open(&self.part_name(), &self.part)?;
         checked.taken.get_or_insert_with(SystemTime::now);
         let (path, mut json) = (self.path.clone(), checked.to_json());
-        let mut text = format!("{} has all data, as {node} held it\n", path.display());
+        let mut text = format!("{} contains all data from {node}\n", path.display());
         text.push_str(&checked.to_text());
         (json["ok"], json["node"]) = (json!(true), json!(node));
         json["file"] = json!(path.to_string_lossy());
@@ -220,7 +230,10 @@ impl Destination {
                 if let Some((aside, why)) =
                     set_aside(&path, &checked).map_err(write_error(&path))?
                 {
-                    let kept = format!("the older backup {why}, and is now {}\n", aside.display());
+                    let kept = format!(
+                        "the older backup {why}, so it was renamed to {}\n",
+                        aside.display()
+                    );
                     output::stderr(format!("warning: {}", harmless(&kept)).as_bytes());
                     json["kept"] = json!(aside.to_string_lossy());
                 }
@@ -255,7 +268,7 @@ fn is_at_path(file: &File, path: &Path) -> bool {
 
 fn prune_error(path: &Path) -> impl Fn(io::Error) -> Failure {
     move |error| {
-        let message = format!("{} is saved, but older backups stay: {error}", path.display());
+        let message = format!("saved {}, but cannot delete older backups: {error}", path.display());
         Failure::new(Code::Internal, message, "check the owner and the mode of its folder")
     }
 }
@@ -271,7 +284,8 @@ fn open_pipe(path: &Path) -> Result<File, Failure> {
     };
     let pipe = crate::controller::host::wait::poll_until(READER_WAIT, READER_WAIT / 100, open);
     let pipe = pipe.map_err(write_error(path))?;
-    let pipe = pipe.ok_or_else(|| refused(path, "the pipe has no reader", "start it first"))?;
+    let pipe =
+        pipe.ok_or_else(|| refused(path, "the pipe has no reader", "start the reader first"))?;
     rustix::fs::fcntl_setfl(&pipe, OFlags::empty()).map_err(|e| write_error(path)(e.into()))?;
     Ok(pipe)
 }
@@ -291,7 +305,7 @@ fn must_be_replaceable(path: &Path) -> Result<(), Failure> {
     });
     let why = match is_fit {
         Ok(true) => return Ok(()),
-        Ok(false) => "it is there, and is no backup or a compressed one".to_owned(),
+        Ok(false) => "the existing file is compressed or is not a backup".to_owned(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => error.to_string(),
     };
@@ -307,7 +321,7 @@ fn must_be_replaceable(path: &Path) -> Result<(), Failure> {
 fn create_locked(part: &Path) -> Result<(File, Option<FileLock>), Failure> {
     let busy = || {
         let message = format!("another backup is being written to {}", part.display());
-        Failure::new(Code::Busy, message, "wait for its end, or give another file")
+        Failure::new(Code::Busy, message, "wait for it to finish, or choose another file")
     };
     let lock = |file: io::Result<File>| match FileLock::try_new(file.map_err(write_error(part))?) {
         Ok(None) => Err(busy()),
@@ -342,13 +356,13 @@ fn set_aside(path: &Path, new: &CheckedFile) -> io::Result<Option<(PathBuf, &'st
     let Ok(file) = File::open(path) else { return Ok(None) };
     let (why, tag) = match check_open(path, &file).map(|old| old.report) {
         Ok(old) if old.cluster_id != new.report.cluster_id => {
-            ("is of another cluster", format!("{:.8}-{}", old.cluster_id, old.slot))
+            ("is from another cluster", format!("{:.8}-{}", old.cluster_id, old.slot))
         }
         Ok(old) if old.revision > new.report.revision => {
             ("has newer writes", format!("{:.8}-{}", old.cluster_id, old.slot))
         }
         Err(failure) if failure.code == Code::BadSettings => {
-            ("is of a newer program", format!("newer-{}", file.metadata()?.mtime()))
+            ("was written by a newer version", format!("newer-{}", file.metadata()?.mtime()))
         }
         // The existing backup is older or damaged, so it can be overwritten.
         _ => return Ok(None),

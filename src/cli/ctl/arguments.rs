@@ -34,21 +34,21 @@ pub(super) struct Arguments {
     /// The inventory (an Ansible inventory in YAML)
     #[arg(short, long, global = true, value_name = "FILE", env = "PAXOS_INVENTORY")]
     pub(super) inventory: Option<PathBuf>,
-    /// Directory of the cluster's credentials [default: keys/CLUSTER beside the inventory's folder,
-    /// or in it if that is your home directory]
+    /// Directory of the cluster's credentials [default: keys/CLUSTER next to the inventory's
+    /// folder, or inside that folder if it is your home directory]
     #[arg(long, global = true, value_name = "DIR", env = "PAXOS_KEYS_DIR")]
     pub(super) keys_dir: Option<PathBuf>,
-    /// Keeps the credentials in this Kubernetes Secret, beside the pods; the directory becomes a
-    /// copy of it, and remembers the name
+    /// Stores the credentials in this Kubernetes Secret in the pods' namespace; the keys directory
+    /// becomes a local copy, and remembers the Secret's name
     #[arg(long, global = true, value_name = "NAME", env = "PAXOS_KEYS_SECRET")]
     pub(super) keys_secret: Option<String>,
-    /// A table, or JSON; long commands print one event per line, then the result
+    /// Output format; with json, long-running commands print one event per line, then the result
     #[arg(short, long, global = true, value_name = "FORMAT", default_value = "table")]
     output: OutputFormat,
     /// The same as -o json
     #[arg(long, global = true)]
     json: bool,
-    /// Does not ask before it changes something
+    /// Skips confirmation prompts
     #[arg(short, long, global = true)]
     pub(super) yes: bool,
     #[command(subcommand)]
@@ -63,12 +63,12 @@ enum OutputFormat {
 
 #[derive(Subcommand)]
 pub(super) enum Verb {
-    /// Prints a first inventory for these hosts, or for this machine
+    /// Prints a starter inventory for the given hosts, or for this machine
     Init {
-        /// As for ssh: USER@HOST:PORT, where user and port may be left out
+        /// The hosts, each as USER@HOST:PORT; the user and port are optional
         #[arg(value_name = "HOST", required_unless_present = "local", conflicts_with = "local")]
         hosts: Vec<String>,
-        /// Three nodes on this machine
+        /// Creates an inventory for three nodes on this machine
         #[arg(long)]
         local: bool,
         /// The cluster's name
@@ -77,7 +77,7 @@ pub(super) enum Verb {
     },
     /// Prints a completion script for a shell
     Completions {
-        /// The shell
+        /// The shell to generate completions for
         shell: clap_complete::Shell,
     },
     #[command(flatten)]
@@ -97,8 +97,8 @@ pub(super) enum ClusterVerb {
     /// Checks whether every host meets the requirements; exit 0 if nothing fails, else 78
     ///
     /// Checks each host's clock, disk, directories, limits and port, and its connection to every
-    /// other host. It sends the program to hosts over ssh, to the place where deploy puts it,
-    /// and changes nothing else.
+    /// other host. Uploads the binary over ssh to the same location as deploy does, and changes
+    /// nothing else.
     Check(InventoryArg),
     /// Shows what deploy would do; exit 2 if changes are pending
     Plan(InventoryArg),
@@ -109,7 +109,7 @@ pub(super) enum ClusterVerb {
         /// Shows the plan and changes nothing
         #[arg(long)]
         dry_run: bool,
-        /// Only these nodes: names and groups, as for Ansible (web*,!web3)
+        /// Deploys only to these nodes or groups, given as an Ansible pattern (web*,!web3)
         #[arg(long, value_name = "PATTERN")]
         limit: Option<String>,
         #[command(flatten)]
@@ -119,51 +119,53 @@ pub(super) enum ClusterVerb {
     },
     /// Sets how many nodes vote; the others keep the data and can replace a voter
     ///
-    /// Shows the plan and asks first. For inventories whose groups assign no roles.
+    /// Shows the plan and asks for confirmation. Requires an inventory that does not assign roles
+    /// through groups.
     Scale {
         #[command(flatten)]
         words: ScaleArgs,
         #[command(flatten)]
         force: Force,
     },
-    /// Installs another program on all nodes, one at a time, the leader last
+    /// Installs a new binary on all nodes, one at a time, the leader last
     Upgrade {
         #[command(flatten)]
         words: InventoryArg,
-        /// The program: a paxos or paxos-ctl built for the hosts [default: this one]
+        /// The binary to install: a paxos or paxos-ctl built for the hosts [default: this binary]
         #[arg(long, value_name = "FILE")]
         binary: Option<PathBuf>,
-        /// Raises the cluster version by one; there is no way back from it
+        /// Raises the cluster version by one; this cannot be undone
         #[arg(long, conflicts_with = "binary")]
         raise: bool,
         #[command(flatten)]
         force: Force,
     },
-    /// Returns to the program that the nodes ran before
+    /// Reinstalls the binary that the nodes ran before
     Rollback {
         #[command(flatten)]
         words: InventoryArg,
         #[command(flatten)]
         force: Force,
     },
-    /// Continues an interrupted or failed run: the one with work left, or the one named
+    /// Continues an interrupted or failed run; by default, the run with unfinished work
     Resume {
         #[command(flatten)]
         words: RunArgs,
         #[command(flatten)]
         force: Force,
     },
-    /// Runs a command on the hosts over their own sshd; exit 0 if it was 0 on all of them
+    /// Runs a command on the hosts over their own sshd; exit 0 if it succeeds on all of them
     Exec {
         #[command(flatten)]
         words: InventoryArg,
-        /// Only these nodes' hosts: names and groups, as for Ansible (web*,!web3)
+        /// Runs only on the hosts of these nodes or groups, given as an Ansible pattern
+        /// (web*,!web3)
         #[arg(long, value_name = "PATTERN")]
         limit: Option<String>,
-        /// As root, by sudo without a password
+        /// Runs the command as root, using passwordless sudo
         #[arg(long)]
         sudo: bool,
-        /// The command, after "--"; a shell there reads it
+        /// The command, after "--"; it is interpreted by a shell on each host
         #[arg(last = true, required = true, value_name = "COMMAND")]
         command: Vec<String>,
     },
@@ -178,11 +180,11 @@ pub(super) enum ClusterVerb {
         passive: bool,
     },
     Bench(BenchArgs),
-    /// Starts stopped nodes, all or those named, or sidecar@HOST; changes nothing else
+    /// Starts all stopped nodes, the given nodes, or sidecar@HOST; changes nothing else
     Start(NodeArgs),
-    /// Stops all nodes, or those named, or sidecar@HOST, cleanly
+    /// Gracefully stops all nodes, the given nodes, or sidecar@HOST
     Stop(NodeArgs),
-    /// Restarts nodes, all or those named, one at a time, the leader last; or sidecar@HOST
+    /// Restarts all or the given nodes, one at a time, the leader last; also accepts sidecar@HOST
     Restart {
         #[command(flatten)]
         words: NodeArgs,
@@ -193,27 +195,27 @@ pub(super) enum ClusterVerb {
     Kill {
         #[command(flatten)]
         words: NodeArgs,
-        /// The current leader
+        /// Kills the current leader
         #[arg(long)]
         leader: bool,
     },
-    /// Shows a live view of the cluster; without a terminal, one frame
+    /// Shows a live view of the cluster; without a terminal, prints one frame
     ///
-    /// Asks the first node that answers, or one of those named, and the next when it fails.
-    /// In the view, ? shows the keys and q quits.
+    /// Connects to the first node that responds, and fails over to the next. If nodes are given,
+    /// only those are used. Press ? for keyboard shortcuts and q to quit.
     Top {
         #[command(flatten)]
         words: NodeArgs,
-        /// overview, protocol, keys, locks or users (default: overview)
+        /// The tab to open: overview, protocol, keys, locks or users (default: overview)
         #[arg(long, value_name = "TAB")]
         tab: Option<String>,
-        /// Only keys and locks that start with this
+        /// Shows only keys and locks with this prefix
         #[arg(long, value_name = "PREFIX")]
         prefix: Option<String>,
-        /// Show this key and its value, as Enter does in the tab keys
+        /// Shows this key and its value, like pressing Enter in the keys tab
         #[arg(long, value_name = "KEY")]
         key: Option<String>,
-        /// No colours, as with the variable NO_COLOR
+        /// Disables colours, like the NO_COLOR environment variable
         #[arg(long)]
         no_color: bool,
     },
@@ -226,17 +228,18 @@ pub(super) enum ClusterVerb {
     },
     /// Lists earlier runs of paxos-ctl on this cluster, or shows one
     Audit(RunArgs),
-    /// Prints an ssh_config with which OpenSSH reaches every node
+    /// Prints an ssh_config for connecting to the nodes with OpenSSH
     SshConfig {
         #[command(flatten)]
         words: InventoryArg,
-        /// With the credentials of this person or application
+        /// Uses the credentials of this person or application
         #[arg(long, value_name = "NAME", default_value = OPERATOR)]
         person: String,
-        /// For a machine where known_hosts, the key and the certificate are in this folder
+        /// Refers to known_hosts, the key and the certificate in this folder, for use on another
+        /// machine
         #[arg(long, value_name = "FOLDER")]
         files_in: Option<String>,
-        /// Names no key: for people with a certificate of a CA in paxos_user_cas
+        /// Omits the key, for users who have their own certificate from a CA in paxos_user_cas
         #[arg(long, conflicts_with = "person")]
         own_key: bool,
     },
@@ -248,13 +251,14 @@ pub(super) enum ClusterVerb {
     K8s(K8sVerb),
     /// Saves all data of the cluster to a file; credentials are not included
     ///
-    /// Writes continue meanwhile. An older backup of that name is replaced once the new one is
-    /// complete and checked. If FILE is a folder, each backup is named after its time.
+    /// The cluster keeps accepting writes. An existing backup with the same name is replaced once
+    /// the new one is complete and verified. If FILE is a folder, each backup gets a timestamped
+    /// name.
     Backup(BackupArgs),
-    /// Forms a new cluster with the data of a backup
+    /// Creates a new cluster from a backup
     ///
     /// The backup may be compressed. Stored keys keep their revisions; new revisions continue far
-    /// above them. Sessions and request ids end.
+    /// above them. Sessions and request ids are not restored.
     Restore(RestoreArgs),
     /// Continues with the surviving nodes after the quorum is permanently lost
     ///

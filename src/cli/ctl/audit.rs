@@ -28,7 +28,7 @@ pub(crate) fn journaled<T>(
     let unable = |error: std::io::Error| {
         let message =
             format!("cannot write the journal in {}: {error}", cluster.keys_dir.display());
-        Failure::new(Code::Internal, message, "mend its permissions, or make room on its disk")
+        Failure::new(Code::Internal, message, "fix its permissions, or free some disk space")
     };
     let mut journal = Journal::begin(&cluster.keys_dir, verb, args).map_err(unable)?;
     // Failing to write the journal must not abort half-finished work. Remember the error, and
@@ -40,7 +40,7 @@ pub(crate) fn journaled<T>(
     let result = with_progress(cluster, reporter, Some(&run), resume_hint, on_step, work);
     if let Some(error) = journal.end(result.as_ref().err()).err().or(lost) {
         output::stderr(
-            format!("paxos-ctl: the journal of this run is cut short: {error}\n").as_bytes(),
+            format!("paxos-ctl: the journal of this run is incomplete: {error}\n").as_bytes(),
         );
     }
     restore_keys_owner(cluster);
@@ -71,7 +71,7 @@ pub(crate) fn try_journaled<T>(
     let result = work();
     if let Err(error) = journal.and_then(|journal| journal.end(result.as_ref().err())) {
         output::stderr(
-            format!("paxos-ctl: this {verb} is not in the journal: {error}\n").as_bytes(),
+            format!("paxos-ctl: cannot record this {verb} in the journal: {error}\n").as_bytes(),
         );
     }
     restore_keys_owner(cluster);
@@ -105,7 +105,7 @@ pub(crate) fn with_progress<T>(
 pub(crate) fn audit(cluster: &Cluster, runs: &[String]) -> Result<Reply, Failure> {
     let unable = |what: &str, error: &std::io::Error| {
         let message = format!("cannot read {what}: {error}");
-        Failure::new(Code::NotFound, message, ctl_hint!("{} lists the runs that are kept", "audit"))
+        Failure::new(Code::NotFound, message, ctl_hint!("{} lists the recorded runs", "audit"))
     };
     match runs {
         [] => {
@@ -127,8 +127,8 @@ pub(crate) fn audit(cluster: &Cluster, runs: &[String]) -> Result<Reply, Failure
             Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "lines": lines}) })
         }
         [_, extra, ..] => {
-            let message = format!("\"{extra}\" is one word too many");
-            Err(Failure::usage(message, "name one run, or none for a list of all"))
+            let message = format!("unexpected argument \"{extra}\"");
+            Err(Failure::usage(message, "specify one run, or none to list all runs"))
         }
     }
 }

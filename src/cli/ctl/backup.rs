@@ -33,17 +33,17 @@ use std::time::SystemTime;
 
 /// The warning printed after a restore or recovery that may have lost writes.
 pub(super) const LOCKS_UNKNOWN: &str =
-    "locks taken in lost writes are unknown: stop their holders\n";
+    "the cluster has no record of locks acquired in lost writes: stop their holders\n";
 
 /// The message shown if the nodes' binary is too old to skip revisions during a restore. The
 /// original cluster may have issued more revisions after the backup was taken. To avoid issuing the
 /// same numbers again, a restored cluster normally continues at a much higher revision.
-const CANNOT_JUMP: &str = "the program in paxos_binary is too old to make revisions jump";
+const CANNOT_JUMP: &str = "the version in paxos_binary is too old to skip revisions";
 
 /// A backup's file, and the inventory unless it is given otherwise.
 #[derive(Args)]
 pub(crate) struct BackupFileArgs {
-    /// The backup: a file, a pipe or -; one that is saved may also go into a folder
+    /// The backup: a file, a pipe, or - for standard input or output; when saving, also a folder
     #[arg(value_name = "FILE")]
     first: String,
     /// The inventory
@@ -59,16 +59,17 @@ pub(crate) struct BackupArgs {
     /// Copies one node's data, which may lack the newest writes; works without a quorum
     #[arg(long)]
     local: bool,
-    /// In a folder, deletes all but the last N backups of this cluster
+    /// When saving to a folder, deletes all but the last N backups of this cluster
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     keep: Option<u64>,
-    /// Prints a systemd service and timer that do this at these times: daily, hourly, 03:15
+    /// Prints a systemd service and timer for backups on this schedule, such as daily, hourly or
+    /// 03:15
     #[arg(long, value_name = "TIMES", requires = "keep", conflicts_with = "local")]
     pub(crate) schedule: Option<String>,
     /// Writes the service and the timer into this directory, such as /etc/systemd/system
     #[arg(long, value_name = "DIR", requires = "schedule")]
     into: Option<PathBuf>,
-    /// Replaces the cluster's first schedule; without it, other times make a further schedule
+    /// Replaces the cluster's first schedule; by default, different times add another schedule
     #[arg(long, requires = "schedule")]
     replace: bool,
 }
@@ -78,7 +79,7 @@ pub(crate) struct BackupArgs {
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     pub(crate) words: BackupFileArgs,
-    /// The revision to continue at [default: the microseconds since 2026]
+    /// The revision to continue at [default: microseconds since the start of 2026]
     #[arg(long, value_name = "N")]
     pub(crate) revision: Option<u64>,
     /// Checks the backup, shows the plan and changes nothing; exit 2 if it can be restored
@@ -99,8 +100,9 @@ impl BackupFileArgs {
             (false, _) => Ok(Path::new(&self.first)),
             (true, Some(file)) => Ok(Path::new(file)),
             (true, None) => {
-                let message = format!("{} is an inventory, and no backup was named", self.first);
-                Err(Failure::usage(message, "write the backup's file before the inventory"))
+                let message =
+                    format!("{} is an inventory, and no backup file was given", self.first);
+                Err(Failure::usage(message, "put the backup file before the inventory"))
             }
         }
     }
@@ -130,7 +132,7 @@ pub(crate) fn backup(
     let node = save_to(cluster, consistency, (&mut destination.part, &part));
     let node = node.map_err(|failure| match failure.code {
         Code::NoQuorum if !args.local => {
-            let hint = ctl_hint!("see {}; to save what one node has, add --local", "status");
+            let hint = ctl_hint!("see {}; to back up a single node's data, add --local", "status");
             Failure { hint, ..failure }
         }
         _ => failure,
@@ -151,18 +153,20 @@ fn schedule(cluster: &Cluster, args: &BackupArgs, times: &str) -> Result<Reply, 
     let folder = args.words.file()?;
     let absolute = std::path::absolute(folder).ok().filter(|_| is_folder(folder));
     let folder = absolute.ok_or_else(|| {
-        let message = format!("a schedule needs a folder, and {} is none", folder.display());
+        let message =
+            format!("a schedule needs a folder, but {} is not a folder", folder.display());
         Failure::usage(message, "end the folder's name with /")
     })?;
     let nearest = folder.ancestors().find(|above| above.exists()).unwrap_or(&folder);
     if !nearest.is_dir() || rustix::fs::access(nearest, rustix::fs::Access::WRITE_OK).is_err() {
         let folder = shell_words::quote(&folder.to_string_lossy()).into_owned();
-        let hint = format!("make it first: sudo install -d -m 700 -o \"$USER\" {folder}");
+        let hint = format!("create it first: sudo install -d -m 700 -o \"$USER\" {folder}");
         return Err(Failure::usage(format!("backups cannot be written to {folder}"), hint));
     }
     if !is_calendar(times) {
-        let hint = "write daily, hourly or a time such as 03:15; systemd.time(7) has more forms";
-        return Err(Failure::usage(format!("{times:?} are no times for a timer"), hint));
+        let hint =
+            "use daily, hourly or a time such as 03:15; see systemd.time(7) for more formats";
+        return Err(Failure::usage(format!("invalid schedule {times:?}"), hint));
     }
     let folder = format!("{}/", folder.display().to_string().trim_end_matches('/'));
     let (schedule, into) =
@@ -194,8 +198,8 @@ pub(super) fn restore(
     let mut checked = check(typed)?;
     let Some(stored) = checked.report.revision else {
         let message =
-            format!("{} has no data: it comes from a node without a store", typed.display());
-        let hint = ctl_hint!("use a file of {}", "backup FILE");
+            format!("{} has no data: it comes from a node that is not a learner", typed.display());
+        let hint = ctl_hint!("use a file created by {}", "backup FILE");
         return Err(Failure::new(Code::BadSettings, message, hint));
     };
     let unpacked = cluster.keys_dir.join(UNPACKED_BACKUP);
@@ -205,7 +209,7 @@ pub(super) fn restore(
     };
     let backup = Backup { file: file.clone(), holds: checked.restored.clone() };
     form_from(cluster, backup).map_err(|failure| {
-        let message = format!("{} is in order, but {}", typed.display(), failure.message);
+        let message = format!("{} is valid, but {}", typed.display(), failure.message);
         Failure { message, ..failure }
     })?;
     let jumps = can_jump_revision(cluster);
@@ -242,7 +246,7 @@ pub(super) fn restore(
     reply.json["revision"] = json!(revision.unwrap_or(stored));
     let mut lines = match revision {
         Some(revision) => format!("revisions continue at {revision}\n{LOCKS_UNKNOWN}"),
-        None => format!("{CANNOT_JUMP}: those after the backup are given out again\n"),
+        None => format!("{CANNOT_JUMP}: revision numbers after the backup will be reused\n"),
     };
     if let Some(warning) = memory_warning(&checked, restore::reported_limit(cluster)) {
         lines.push_str(&format!("warning: {warning}\n"));
@@ -278,7 +282,11 @@ fn keep(mut copy: File, path: &Path) -> Result<(), Failure> {
     };
     store().map_err(|error| {
         let message = format!("cannot store the unpacked backup as {}: {error}", path.display());
-        Failure::new(Code::Internal, message, "unpack it to a disk with room, and restore that")
+        Failure::new(
+            Code::Internal,
+            message,
+            "unpack it to a disk with enough space, and restore from there",
+        )
     })
 }
 

@@ -7,6 +7,7 @@ use super::interrupt;
 use super::positional::NodeArgs;
 use super::progress::reporter;
 use super::reply::Reply;
+use crate::advice::rounded;
 use crate::cli::{exit, output};
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::tools::bench::{self, BenchOptions, PREFIX, clean_up};
@@ -46,7 +47,7 @@ const DURATION_MIN: Duration = Duration::from_secs(1);
 pub(crate) struct BenchArgs {
     #[command(flatten)]
     pub(crate) words: NodeArgs,
-    /// Clients, each with a connection of its own
+    /// The number of clients, each with its own connection
     #[arg(long, value_name = "N", default_value_t = 16,
           value_parser = RangedU64ValueParser::<usize>::new().range(1..=CLIENTS_MAX))]
     clients: usize,
@@ -57,8 +58,8 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "PERCENT", default_value_t = 50,
           value_parser = RangedU64ValueParser::<u8>::new().range(0..=100))]
     puts: u8,
-    /// Requests per second, sent whether others are answered or not, and timed from when they were
-    /// due. Without it, each client sends its next request when the last is answered
+    /// Sends this many requests per second without waiting for responses, and measures latency from
+    /// each request's scheduled time. By default, each client sends one request at a time
     #[arg(long, value_name = "N",
           value_parser = RangedU64ValueParser::<u32>::new().range(1..=RATE_MAX))]
     rate: Option<u32>,
@@ -69,20 +70,25 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 1000,
           value_parser = RangedU64ValueParser::<u64>::new().range(1..=KEYS_MAX))]
     keys: u64,
-    /// Only deletes the keys that killed runs left under _bench/; not while another bench runs
+    /// Only deletes the keys that killed runs left under _bench/; do not use during another
+    /// benchmark
     #[arg(long)]
     clean: bool,
 }
 
 fn length(text: &str) -> Result<Duration, String> {
     let length = parse_timeout(text.as_bytes()).ok().filter(|length| *length >= DURATION_MIN);
-    length.ok_or_else(|| "write it as 30s, 2m or plain seconds; 1s to 1h".to_owned())
+    length.ok_or_else(|| {
+        "expected a duration from 1s to 1h, such as 30s, 2m or plain seconds".to_owned()
+    })
 }
 
 fn value_size(text: &str) -> Result<usize, String> {
     let bytes = text.parse().ok().or_else(|| quantity::size(text)?.try_into().ok());
     let bytes = bytes.filter(|bytes| *bytes <= VALUE_BYTES_MAX);
-    bytes.ok_or_else(|| format!("write it as 256 or 4KiB; at most {VALUE_BYTES_MAX} bytes"))
+    bytes.ok_or_else(|| {
+        format!("expected a size such as 256 or 4KiB, at most {VALUE_BYTES_MAX} bytes")
+    })
 }
 
 impl BenchArgs {
@@ -94,7 +100,7 @@ impl BenchArgs {
                  than {DATA_BYTES_MAX}",
                 self.keys, self.value_bytes
             );
-            return Err(Failure::new(Code::TooLarge, message, "give fewer --keys"));
+            return Err(Failure::new(Code::TooLarge, message, "reduce --keys"));
         }
         Ok(BenchOptions {
             clients: self.clients,
@@ -116,7 +122,7 @@ pub(super) fn bench(
     let options = args.options()?;
     let mut reporter = reporter(given.format);
     let again = ctl_hint!(
-        "give the same command again; if keys are left under {PREFIX}, delete them with \"{}\"",
+        "run the same command again; if keys are left under {PREFIX}, delete them with \"{}\"",
         "bench --clean"
     );
     if args.clean {
@@ -145,16 +151,16 @@ pub(super) fn bench(
 fn confirm_load(cluster: &Cluster, options: &BenchOptions) -> Result<(), Failure> {
     let requests = match options.rate {
         Some(rate) => format!("{rate} requests per second"),
-        None => "as many requests as it answers".to_owned(),
+        None => "as many requests as possible".to_owned(),
     };
     let warning = format!(
-        "this sends {requests} to cluster {} for {} s;\nother programs that use the cluster wait \
-         longer meanwhile\n",
+        "this sends {requests} to cluster {} for {};\nother clients of the cluster will see \
+         higher latency\n",
         cluster.topology.cluster,
-        options.length.as_secs_f64()
+        rounded(options.length)
     );
     output::stderr(warning.as_bytes());
-    let hint = "confirm it, or give --yes, when the cluster may be slow for a while";
+    let hint = "if a temporary slowdown is acceptable, confirm or pass --yes";
     confirm().map_err(|failure| Failure { hint: hint.to_owned(), ..failure })
 }
 

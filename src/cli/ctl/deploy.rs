@@ -105,7 +105,7 @@ fn change_program(
     let (operation, program) = (change.operation(), change.program.name());
     let mut heading = format!("{} to {program}\n", operation.verb());
     if let Some(why) = change.why_irreversible() {
-        heading.push_str(&format!("rollback will not return to the old program: {why}\n"));
+        heading.push_str(&format!("rollback to the old binary will not be possible: {why}\n"));
     }
     let plan = &plan;
     show_and_confirm(cluster, plan, given, &heading)?;
@@ -138,7 +138,7 @@ pub(super) fn raise(
     };
     if !given.yes {
         let warning = format!(
-            "programs that do not support cluster version {version} will no longer run in this \
+            "binaries that do not support cluster version {version} will no longer run in this \
              cluster, and rollback to them will not be possible\n"
         );
         output::stderr(warning.as_bytes());
@@ -202,7 +202,7 @@ pub(super) fn execute_plan(
     let changed = !plan.is_empty();
     let mut text = String::new();
     if changed {
-        text.push_str(&format!("cluster {name} runs\n"));
+        text.push_str(&format!("cluster {name} is running\n"));
     }
     let warnings = if facts.state.is_none() { link_warnings(cluster) } else { Vec::new() };
     if facts.state.is_none() && given.format == Format::Table {
@@ -276,9 +276,11 @@ fn suggested_commands(
 /// Asks for confirmation on the terminal.
 pub(super) fn confirm() -> Result<(), Failure> {
     if !std::io::stdin().is_terminal() {
-        let message =
-            "there is no terminal to ask on, and --yes was not given; nothing was changed";
-        return Err(Failure::usage(message, "look at the plan, then do this with --yes"));
+        let message = "cannot ask for confirmation without a terminal; nothing was changed";
+        return Err(Failure::usage(
+            message,
+            "review the plan, then run the command again with --yes",
+        ));
     }
     output::stderr(b"do this? [y/N] ");
     let mut answer = String::new();
@@ -288,8 +290,8 @@ pub(super) fn confirm() -> Result<(), Failure> {
         "y" | "Y" | "yes" if read.is_ok() => Ok(()),
         _ => Err(Failure::new(
             Code::Interrupted,
-            "it was not confirmed; nothing was changed",
-            "deploy again and answer y, or give --yes",
+            "not confirmed; nothing was changed",
+            "run the command again and answer y, or pass --yes",
         )),
     }
 }

@@ -55,7 +55,7 @@ fn show(node: &str, ran: &Result<CommandOutput, String>) {
             match ran.exit {
                 Some(0) => {}
                 Some(status) => output::stderr(format!("{node}: exit {status}\n").as_bytes()),
-                None => output::stderr(format!("{node}: ended by a signal\n").as_bytes()),
+                None => output::stderr(format!("{node}: killed by a signal\n").as_bytes()),
             }
         }
     }

@@ -9,19 +9,19 @@ type Hint = fn() -> String;
 /// to show for any of them.
 const VERBS: &[(&[&str], Hint)] = &[
     (&["up", "apply", "create", "install", "launch", "run"], || {
-        ctl_hint!("write {}", "deploy INVENTORY")
+        ctl_hint!("use {}", "deploy INVENTORY")
     }),
-    (&["down", "halt", "shutdown"], || ctl_hint!("write {}", "stop INVENTORY")),
+    (&["down", "halt", "shutdown"], || ctl_hint!("use {}", "stop INVENTORY")),
     (&["health", "info", "list", "ls", "members", "nodes", "ps", "show"], || {
-        ctl_hint!("write {}", "status INVENTORY")
+        ctl_hint!("use {}", "status INVENTORY")
     }),
     (&["delete", "purge", "remove", "rm", "teardown", "uninstall"], || {
-        ctl_hint!("write {}", "destroy INVENTORY")
+        ctl_hint!("use {}", "destroy INVENTORY")
     }),
-    (&["shell", "ssh"], || ctl_hint!("write {}", "exec INVENTORY -- COMMAND")),
-    (&["version"], || ctl_hint!("write {}", "--version")),
+    (&["shell", "ssh"], || ctl_hint!("use {}", "exec INVENTORY -- COMMAND")),
+    (&["version"], || ctl_hint!("use {}", "--version")),
     (&["batch", "get", "leader", "metrics", "put", "set", "trace"], || {
-        "that is a command of paxos: ssh -F SSH_CONFIG NODE paxos help".to_owned()
+        "that command belongs to paxos: ssh -F SSH_CONFIG NODE paxos help".to_owned()
     }),
 ];
 

@@ -98,7 +98,7 @@ impl RunGuard {
         else {
             return failure;
         };
-        let message = format!("stopped by {signal} while it waited in this step: {step}");
+        let message = format!("stopped by {signal} while waiting in this step: {step}");
         Failure::new(Code::Interrupted, message, resume_hint)
     }
 }
@@ -113,7 +113,7 @@ pub(crate) fn stop_requested() -> bool {
 pub(crate) fn listen(format: Format) -> Result<(), Failure> {
     start_listening(format).map_err(|error| {
         let message = format!("cannot listen for signals: {error}; nothing was changed");
-        let hint = "see the limits of open files and threads (ulimit -a)";
+        let hint = "check the limits on open files and threads (ulimit -a)";
         Failure::new(Code::Internal, message, hint)
     })
 }
@@ -160,12 +160,12 @@ fn handle_signal(signal: &'static str, format: Format) {
             return;
         }
         Some(work) => {
-            let message = format!("ended at once by {signal}, in the middle of a step");
+            let message = format!("aborted by {signal} in the middle of a step");
             Failure::new(Code::Interrupted, message, work.resume_hint.clone())
         }
         None => {
-            let message = format!("ended by {signal}");
-            Failure::new(Code::Interrupted, message, "give the same command again")
+            let message = format!("interrupted by {signal}");
+            Failure::new(Code::Interrupted, message, "run the same command again")
         }
     };
     drop(active);
@@ -182,7 +182,7 @@ fn acknowledge(signal: &str) {
 #[expect(
     clippy::exit,
     clippy::disallowed_methods,
-    reason = "somebody insists, and the step in hand may take minutes"
+    reason = "the user asked to stop immediately, and the current step may take minutes"
 )]
 fn exit_now(failure: Failure, format: Format) -> ! {
     let was_prompting = passphrase::restore_terminal_on_exit();

@@ -21,7 +21,7 @@ pub(crate) enum K8sVerb {
     Render {
         #[command(flatten)]
         words: InventoryArg,
-        /// The image of the nodes [default: that of k8s/base]
+        /// The nodes' container image [default: the image in k8s/base]
         #[arg(long, value_name = "IMAGE")]
         image: Option<String>,
         /// The memory of each pod, such as 4Gi [default: 512Mi]
@@ -41,8 +41,8 @@ pub(crate) enum K8sVerb {
         /// The name of the Secret
         #[arg(long, value_name = "NAME", default_value = "paxos-client")]
         name: String,
-        /// Writes the Secret to Kubernetes instead; `kubectl apply` without --server-side would
-        /// copy the private key into an annotation
+        /// Writes the Secret to Kubernetes instead of printing it; `kubectl apply` without
+        /// --server-side would copy the private key into an annotation
         #[arg(long)]
         apply: bool,
         /// With --apply, the application's namespace [default: that of the pods]
@@ -55,13 +55,14 @@ pub(crate) enum K8sVerb {
     Reconcile {
         #[command(flatten)]
         words: InventoryArg,
-        /// Gives an application a certificate with these rights, in this Secret; may be repeated
+        /// Issues a certificate with these permissions to an application, and stores it in this
+        /// Secret; may be repeated
         #[arg(long = "application", value_name = "NAME=SECRET=RIGHTS")]
         applications: Vec<Application>,
         /// Readmits these nodes, whose volumes were lost, with empty logs
         #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
         replace: Vec<String>,
-        /// Removes the members that the inventory does not name
+        /// Removes the members that are not in the inventory
         #[arg(long, conflicts_with = "replace")]
         prune: bool,
         /// Continues even if the cluster cannot spare a node, which may cause an outage
@@ -77,7 +78,7 @@ fn quantity(text: &str) -> Result<String, String> {
         ["Ki", "Mi", "Gi", "Ti", "M", "G", "T"].iter().find_map(|it| text.strip_suffix(it));
     let is_plain = |number: &&str| number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     let number = number.filter(is_plain).and_then(|number| number.parse::<f64>().ok());
-    let wanted = "write a number and Mi, Gi or Ti, such as 4Gi";
+    let wanted = "expected a number followed by Mi, Gi or Ti, such as 4Gi";
     number.filter(|number| *number > 0.0).map(|_| text.to_owned()).ok_or(wanted.to_owned())
 }
 
@@ -150,7 +151,7 @@ fn reconcile(
     if renewed.exit != exit::DONE {
         return Ok(renewed);
     }
-    reply.text = format!("cluster {} is as the inventory says\n", cluster.topology.cluster);
+    reply.text = format!("cluster {} matches the inventory\n", cluster.topology.cluster);
     Ok(reply)
 }
 

@@ -111,12 +111,12 @@ pub(crate) fn kill(
         (true, true) => names.push(NodeManager::of(cluster)?.find_leader()?.name.clone()),
         (false, false) => {}
         (true, false) => {
-            let hint = "give either, not both";
-            return Err(Failure::usage("both --leader and a node were named", hint));
+            let hint = "specify only one of them";
+            return Err(Failure::usage("--leader cannot be used with a node name", hint));
         }
         (false, true) => {
             let hint = ctl_hint!("{}, or {}", "kill NODE", "kill --leader");
-            return Err(Failure::usage("no node was named", hint));
+            return Err(Failure::usage("no node was specified", hint));
         }
     }
     halt(cluster, &names, Halt::AtOnce, format)
@@ -191,8 +191,8 @@ pub(super) fn destroy(
 ) -> Result<Reply, Failure> {
     let name = &cluster.topology.cluster;
     let Some(confirm) = confirm else {
-        let message = format!("this ends cluster {name} and deletes all its data and credentials");
-        return Err(Failure::usage(message, format!("if you mean it: --confirm {name}")));
+        let message = format!("this stops cluster {name} and deletes all its data and credentials");
+        return Err(Failure::usage(message, format!("to proceed, add --confirm {name}")));
     };
     let was_known = is_known(cluster) || sidecars::are_deployed(cluster);
     let again = ctl_hint!("continue with: {}", "destroy --confirm {name}");
@@ -204,14 +204,14 @@ pub(super) fn destroy(
         // Do not claim that the cluster is gone. It may still exist in another directory, or on
         // hosts that were removed from the inventory.
         format!(
-            "there was nothing to delete: cluster {name} has no keys in {} and no data where this \
-             inventory has its nodes\n",
+            "there was nothing to delete: cluster {name} has no keys in {} and no data in the \
+             node directories of this inventory\n",
             cluster.keys_dir.display()
         )
     };
     for node in &left.nodes {
         text.push_str(&format!(
-            "not stopped or deleted, because the inventory does not name it: {node}\n"
+            "not stopped or deleted, because the inventory does not list it: {node}\n"
         ));
     }
     for path in &left.files {

@@ -35,7 +35,7 @@ fn text(cluster: &str) -> Result<String, Failure> {
     let ports: Vec<u16> = (FIRST_PORT..=u16::MAX).filter(is_free).take(NODES).collect();
     if ports.len() < NODES {
         let message = format!("fewer than {NODES} ports above {FIRST_PORT} are free here");
-        return Err(Failure::new(Code::Busy, message, "end a program that listens, and try again"));
+        return Err(Failure::new(Code::Busy, message, "free some ports, and try again"));
     }
     let text = write(cluster, &ports);
     let sources = Sources { file: "the new inventory".into(), text, ..Sources::default() };

@@ -23,21 +23,21 @@ const LOG_LINES: usize = 50;
 
 #[derive(Args)]
 pub(crate) struct LogArgs {
-    /// Lines from each node
+    /// The number of lines to show from each node
     #[arg(short = 'n', long, default_value_t = LOG_LINES,
           value_parser = clap::builder::RangedU64ValueParser::<usize>::new()
               .range(1..=LOG_LINES_MAX as u64))]
     lines: usize,
-    /// The protocol's events of all nodes, in order of time
+    /// Shows protocol events from all nodes, in chronological order
     #[arg(long)]
     protocol: bool,
-    /// Only lines that contain this text, ignoring case
+    /// Shows only lines that contain this text, ignoring case
     #[arg(long, value_name = "TEXT")]
     grep: Option<String>,
     /// Follows new lines until Ctrl-C
     #[arg(short, long)]
     follow: bool,
-    /// Only this node; may be given several times
+    /// Shows only this node's log; may be repeated
     #[arg(long, value_name = "NAME")]
     pub(crate) node: Vec<String>,
 }
@@ -171,7 +171,7 @@ fn events(
     let ended = merged_logs(cluster, names, request(query, read), &mut show)?;
     if ended == LogsEnd::Interrupted {
         let message = "the output of some nodes is incomplete";
-        return Err(Failure::new(Code::Interrupted, message, "ask again"));
+        return Err(Failure::new(Code::Interrupted, message, "try again"));
     }
     let mut left: BTreeMap<String, usize> = BTreeMap::new();
     for line in &lines {

@@ -119,8 +119,9 @@ fn run_on_cluster(
     let (file, names) = split(parsed, words)?;
     let (mut cluster, ref desired) = open(parsed, &file)?;
     if let (false, Some(extra)) = (takes_names(verb), names.first()) {
-        let message = format!("\"{extra}\" is one word too many");
-        let hint = "give one inventory, as a path that ends in .yaml or .yml or holds a \"/\"";
+        let message = format!("unexpected argument \"{extra}\"");
+        let hint =
+            "specify one inventory, as a path that ends in .yaml or .yml or contains a \"/\"";
         return Err(Failure::usage(message, hint));
     }
     let secret = KeysSecret::attach(&mut cluster, parsed.keys_secret.as_deref())?;

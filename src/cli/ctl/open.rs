@@ -37,10 +37,10 @@ pub(super) fn split(
         None => {
             let message = match names.first() {
                 None => "no inventory was given".to_owned(),
-                Some(name) => format!("no inventory was given, and \"{name}\" is no file here"),
+                Some(name) => format!("no inventory was given, and \"{name}\" is not a file"),
             };
             let hint = ctl_hint!(
-                "name it, such as {}; or -i FILE, or PAXOS_INVENTORY",
+                "pass it as an argument ({}), with -i FILE, or in PAXOS_INVENTORY",
                 "status inventory/local.yaml"
             );
             Err(Failure::usage(message, hint))
@@ -66,7 +66,7 @@ pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired)
     let keys_dir = parsed.keys_dir.as_deref().map_or_else(|| Ok(usual.clone()), absolute)?;
     record_flags(typed, (keys_dir != usual).then_some(keys_dir.as_path()));
     let tool = std::env::current_exe();
-    let tool = tool.map_err(|error| bad("the program itself", Path::new("paxos-ctl"), error))?;
+    let tool = tool.map_err(|error| bad("the running binary", Path::new("paxos-ctl"), error))?;
     let host = Arc::new(HostPool::watched(Watched::by(Arc::new(HostProgress))));
     let ask = passphrase::prompt;
     let (binary, backup, force) = (None, None, false);

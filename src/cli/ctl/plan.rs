@@ -23,7 +23,8 @@ use std::fmt::Display;
 /// The exit status if the plan contains changes.
 pub(super) const CHANGES_PENDING: u8 = 2;
 
-pub(super) const REPAIR: &str = "a program is missing or damaged; a new plan follows its repair";
+pub(super) const REPAIR: &str =
+    "a binary is missing or damaged; a new plan will be made after it is repaired";
 
 pub(super) fn plan_text(plan: &Plan, cluster: &str) -> String {
     let mut text = String::new();
@@ -36,7 +37,7 @@ pub(super) fn plan_text(plan: &Plan, cluster: &str) -> String {
     } else if plan.blockers.is_empty() && !plan.unfinished.notes.is_empty() {
         text.push_str(&format!("cluster {cluster} needs no deployment, but has unfinished work\n"));
     } else if plan.blockers.is_empty() {
-        text.push_str(&format!("cluster {cluster} is as it should be; nothing to do\n"));
+        text.push_str(&format!("cluster {cluster} is up to date; nothing to do\n"));
     }
     for Failure { message, hint, .. } in plan.blockers.iter().map(Blocker::to_failure) {
         text.push_str(&format!("cannot: {message}\n  next: {hint}\n"));

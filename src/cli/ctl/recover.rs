@@ -26,7 +26,7 @@ use std::path::Path;
 pub(crate) struct RecoverArgs {
     #[command(flatten)]
     pub(crate) words: InventoryArg,
-    /// Nodes that are lost for good [default without --confirm: those whose hosts do not answer or
+    /// The permanently lost nodes [default without --confirm: those whose hosts do not respond or
     /// have no log]
     #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
     lost: Vec<String>,
@@ -36,7 +36,7 @@ pub(crate) struct RecoverArgs {
     /// The cluster's name, as a confirmation
     #[arg(long, value_name = "CLUSTER")]
     confirm: Option<String>,
-    /// The revision to continue at [default: the microseconds since 2026]
+    /// The revision to continue at [default: microseconds since the start of 2026]
     #[arg(long, value_name = "N")]
     revision: Option<u64>,
 }
@@ -44,9 +44,8 @@ pub(crate) struct RecoverArgs {
 /// A recovery normally advances the store's revision by a large amount, so that new writes do not
 /// get the same revision numbers as lost writes. This warning is printed if the cluster version is
 /// too old to support that.
-const CANNOT_JUMP: &str = "below cluster version 4 revisions cannot jump: those of lost writes are \
-                           given out again, so a condition on an old revision may hold of another \
-                           value\n";
+const CANNOT_JUMP: &str = "below cluster version 4, revisions cannot be skipped: the revisions of \
+    lost writes will be reused, so a condition on an old revision may match a different value\n";
 
 pub(crate) fn recover(
     cluster: &Cluster,
@@ -61,13 +60,15 @@ pub(crate) fn recover(
     };
     if confirm != name {
         let message = format!("the cluster is {name}, but {confirm} was confirmed");
-        let hint = format!("to give up the lost nodes for good: --confirm {name}");
+        let hint = format!("to remove the lost nodes permanently, add --confirm {name}");
         return Err(Failure::usage(message, hint));
     }
     let Some(from) = from else {
         let message = "--from is missing";
-        let hint =
-            ctl_hint!("{} without --confirm shows which node holds most: --from NODE", "recover");
+        let hint = ctl_hint!(
+            "{} without --confirm shows which node has the longest log; pass it as --from NODE",
+            "recover"
+        );
         return Err(Failure::usage(message, hint));
     };
     execute(cluster, from, lost, *revision, format)
@@ -111,8 +112,8 @@ fn preview(cluster: &Cluster, file: &Path, revision: Option<u64>, found: &Surviv
     text.extend(found.promoted.iter().map(|role| format!("{role}\n")));
     text.push_str(if found.cannot_jump { CANNOT_JUMP } else { "" });
     let (purpose, lost_flag) = match lost.as_str() {
-        "" => ("to continue with the votes that are left".to_owned(), String::new()),
-        lost => (format!("to give up {lost} for good"), format!(" --lost {lost}")),
+        "" => ("to continue with the remaining votes".to_owned(), String::new()),
+        lost => (format!("to remove {lost} permanently"), format!(" --lost {lost}")),
     };
     let revision = revision.map(|number| format!(" --revision {number}")).unwrap_or_default();
     let file = shell_words::quote(&file.to_string_lossy()).into_owned();
@@ -133,7 +134,7 @@ fn preview(cluster: &Cluster, file: &Path, revision: Option<u64>, found: &Surviv
 
 fn what_is_lost(nothing: bool) -> &'static str {
     if nothing {
-        "no acknowledged write is lost: the survivors' logs hold a vote for each\n"
+        "no acknowledged write is lost: the survivors' logs contain all of them\n"
     } else {
         "acknowledged writes may be lost: those that only the lost nodes had accepted, after the \
          survivors last heard from a leader\n"
@@ -175,7 +176,7 @@ fn report(cluster: &Cluster, lost: &[String], recovered: &Recovered) -> Reply {
     }
     if !recovered.unrevoked.is_empty() {
         text.push_str(&format!(
-            "not revoked, for their keys are not known here: {}\n",
+            "not revoked, because their keys are not in the keys directory: {}\n",
             recovered.unrevoked.join(", ")
         ));
     }

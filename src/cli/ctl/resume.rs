@@ -60,7 +60,7 @@ fn complete(
         // Every node has been restarted already. Do not call `restart`, which treats an empty list
         // as "all nodes".
         Operation::Restart(nodes) if nodes.is_empty() => {
-            let text = "all were restarted already\n".to_owned();
+            let text = "all nodes were already restarted\n".to_owned();
             Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": []}) })
         }
         Operation::Restart(nodes) => restart(cluster, &nodes, given.format),

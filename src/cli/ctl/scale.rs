@@ -56,13 +56,13 @@ pub(super) fn scale_to(
 }
 
 fn number(args: &[String]) -> Result<usize, Failure> {
-    let hint = ctl_hint!("write how many nodes vote, as in: {}", "scale 5");
+    let hint = ctl_hint!("specify the number of voters, for example: {}", "scale 5");
     match args {
         [] => Err(Failure::usage("the number of voters is missing", hint)),
         [word] => word
             .parse()
-            .map_err(|_| Failure::usage(format!("{word:?} is no number of voters"), hint)),
-        [_, extra, ..] => Err(Failure::usage(format!("{extra:?} is one word too many"), hint)),
+            .map_err(|_| Failure::usage(format!("invalid number of voters {word:?}"), hint)),
+        [_, extra, ..] => Err(Failure::usage(format!("unexpected argument {extra:?}"), hint)),
     }
 }
 
@@ -90,8 +90,8 @@ mod tests {
         };
         assert_eq!(read(&["5"]), Ok(5));
         assert!(read(&[]).unwrap_err().contains("missing"));
-        assert!(read(&["-1"]).unwrap_err().contains("no number"));
-        assert!(read(&["5", "n1"]).unwrap_err().contains("\"n1\" is one word too many"));
+        assert!(read(&["-1"]).unwrap_err().contains("invalid number"));
+        assert!(read(&["5", "n1"]).unwrap_err().contains("unexpected argument \"n1\""));
         assert_eq!(heading(5), "5 nodes vote\n");
         assert!(heading(4).contains("no more failures than 3"));
         assert!(heading(1).starts_with("1 node votes\na single voter"));

@@ -31,8 +31,10 @@ pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Resu
     let is_stopped = |name: &&String| facts.nodes.get(*name).is_some_and(|n| n.running.is_none());
     let moves = plan.steps.iter().filter(|step| matches!(step.action, Action::Move(_)));
     if let Some(node) = moves.flat_map(|step| &step.nodes).find(is_stopped) {
-        let message = format!("the inventory gives {node} another address than the cluster knows");
-        let hint = ctl_hint!("start it there: {}", "deploy");
+        let message = format!(
+            "the address of {node} in the inventory differs from its address in the cluster"
+        );
+        let hint = ctl_hint!("to start it at the new address, run {}", "deploy");
         return Err(Failure::new(Code::BadSettings, message, hint));
     }
     plan.steps.retain(|step| matches!(step.action, Action::Start | Action::Wait));
@@ -49,7 +51,7 @@ pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Resu
 /// used both in the text and as the JSON key.
 pub(super) fn started_reply(field: &str, names: &[String]) -> Reply {
     let text = if names.is_empty() {
-        "all of them run already\n".to_owned()
+        "all of them are already running\n".to_owned()
     } else {
         format!("{field} {}\n", names.join(", "))
     };

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 pub(crate) fn refusal(file: &Path, text: &str) -> Option<Failure> {
     let form = form(text)?;
     let path = file.to_string_lossy();
-    let message = format!("{path} is {form}, and only inventories in YAML are read");
+    let message = format!("{path} is {form}, but only YAML inventories are supported");
     let hint = format!(
         "convert it: ansible-inventory -i {} --list --yaml > {}",
         shell_words::quote(&path),

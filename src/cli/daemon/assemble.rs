@@ -76,7 +76,7 @@ pub(super) fn follow_members(
             // This call blocks while the keyring reads files.
             let known = tokio::task::spawn_blocking(move || keyring.set_members(members));
             if let Err(error) = known.await {
-                error!(%error, "the keyring does not know the new members");
+                error!(%error, "cannot add the new members to the keyring");
             }
         }
     });
@@ -97,7 +97,7 @@ fn rebuild(
     progress.begin_applying();
     let driver = Driver::new(parts).map_err(|error| Failure::of(error.failure_code(), &error))?;
     progress.end();
-    info!(took = ?begun.elapsed(), "what follows the snapshot was applied");
+    info!(took = ?begun.elapsed(), "applied the log entries after the snapshot");
     Ok(driver)
 }
 

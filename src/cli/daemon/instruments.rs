@@ -42,7 +42,7 @@ impl Instruments {
         if let Some(address) = settings.http {
             let pages = Pages { health: Arc::clone(&health), metrics: Arc::clone(&metrics) };
             if let Err(error) = health_http::start(address, pages, Arc::clone(&http)) {
-                warn!(%address, %error, "no thread for health and metrics over HTTP");
+                warn!(%address, %error, "cannot start the HTTP thread for health and metrics");
                 let (address, problem) = (address.to_string(), Some(error.to_string()));
                 http.store(Some(Arc::new(HttpStatus { address, problem })));
             }

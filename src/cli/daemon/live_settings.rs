@@ -74,7 +74,7 @@ impl SettingsReloader {
         });
         handle.attach_settings(Arc::clone(&self.file));
         if let Err(error) = self.file.watch() {
-            warn!(%error, "changed settings are taken up by SIGHUP and `paxos config reload` only");
+            warn!(%error, "changed settings apply only after SIGHUP or `paxos config reload`");
         }
     }
 
@@ -87,6 +87,6 @@ impl SettingsReloader {
 
 fn set_log_level(log: &LogFilter, settings: &Settings) {
     if let Err(error) = log.set(&settings.log_level) {
-        warn!(%error, "log_level does not take effect");
+        warn!(%error, "cannot apply log_level");
     }
 }

@@ -141,7 +141,7 @@ fn settings_failure(error: &SettingsError) -> Failure {
     match error {
         SettingsError::Read { path, source } if may_pass(source) => {
             let what = format!("cannot read the settings {}: {source}", path.display());
-            Failure::new(Code::Internal, what, "check the disk that they are on")
+            Failure::new(Code::Internal, what, "check the disk that holds this file")
         }
         _ => Failure::from(error),
     }
@@ -168,10 +168,11 @@ async fn begin(
     let instruments = Instruments::start(settings, reads_log());
     if waits_for_keys {
         let report = |missing: &str| {
-            info!(missing, "waits for paxos-ctl deploy");
-            notifier.status(&format!("waits for paxos-ctl deploy: {missing}"));
+            info!(missing, "waiting for paxos-ctl deploy");
+            notifier.status(&format!("waiting for paxos-ctl deploy: {missing}"));
             instruments.health.enter(Stage::WaitsForKeys(missing.to_owned()));
-            let note = format!("this node waits for credentials from paxos-ctl deploy: {missing}");
+            let note =
+                format!("this node is waiting for credentials from paxos-ctl deploy: {missing}");
             waiting::write(&settings.data_dir, &note);
         };
         pod::protect_private_keys(&settings.keys_dir);
@@ -199,7 +200,7 @@ async fn serve(
     let instruments = begin(&settings, waits_for_keys, &notifier, &progress).await;
     let health = Arc::clone(&instruments.health);
     let begun = Instant::now();
-    notifier.status("reads its log");
+    notifier.status("reading its log");
     wait_for_log(&settings.data_dir.join("log")).await;
     let waited = begun.elapsed();
     let startup = prepare(&settings, &instruments, progress, disk)?;
@@ -260,8 +261,8 @@ fn watched_runtime(name: String) -> Watched {
     Watched {
         name,
         limit: RUNTIME_STALL_LIMIT,
-        next: "connections, clients and links wait; look at the machine's load, and restart this \
-               node if it does not turn again",
+        next: "clients and peer links are stalled; check the machine's load, and restart this \
+            node if it does not recover",
     }
 }
 

@@ -136,7 +136,7 @@ pub(crate) fn prepare(
     let cluster = keyring.trust().load().cluster().to_owned();
     if cluster != settings.cluster {
         let message = format!(
-            "the keys in {} are for cluster {cluster}, the settings for {}",
+            "the keys in {} are for cluster {cluster}, but the settings are for {}",
             settings.keys_dir.display(),
             settings.cluster
         );
@@ -227,7 +227,7 @@ fn open_snapshots(
             None
         }
         Err(error) if recovered.truncation_point <= Slot(1) => {
-            warn!(%error, "the store is rebuilt from the log alone");
+            warn!(%error, "rebuilding the store from the log alone");
             None
         }
         loaded => loaded.map_err(|error| snapshot_failure(&error))?,

@@ -42,9 +42,9 @@ pub(super) async fn wait_for_membership(config: &Path, hostless: &Settings) -> R
     let why = format!("{node} is not among the members in {}", config.display());
     let settings = Settings { node, ..hostless.clone() };
     let _served = Instruments::start(&settings, Stage::WaitsForKeys(why.clone()));
-    info!(why, "waits to be added");
+    info!(why, "waiting to be added");
     let note = format!(
-        "this node waits to be added: {why}; add it to the inventory and the manifests and \
+        "this node is waiting to be added: {why}; add it to the inventory and the manifests and \
          deploy, or scale the StatefulSet back"
     );
     waiting::write(&settings.data_dir, &note);
@@ -55,9 +55,9 @@ pub(super) async fn wait_for_membership(config: &Path, hostless: &Settings) -> R
         }
     }
     let program = std::env::current_exe();
-    let program = program.map_err(|error| internal("cannot find this program", &error))?;
+    let program = program.map_err(|error| internal("cannot find the running binary", &error))?;
     let error = Command::new(program).args(std::env::args_os().skip(1)).exec();
-    Err(internal("cannot start this program again", &error))
+    Err(internal("cannot re-execute the binary", &error))
 }
 
 /// Makes the private keys accessible only to their owner again. When `fsGroup` is set, the kubelet
@@ -94,9 +94,9 @@ pub(super) fn with_hint_for_pods(failure: Failure, is_of_settings: bool) -> Fail
         ),
         Code::Corrupt => replace,
         Code::BadSettings => {
-            "set the image, the settings and the user id that this pod ran with last".to_owned()
+            "restore the image, settings and user id that this pod last ran with".to_owned()
         }
-        _ => format!("Kubernetes starts it again; see: kubectl describe -n NAMESPACE pod/{pod}"),
+        _ => format!("Kubernetes will restart it; see: kubectl describe -n NAMESPACE pod/{pod}"),
     };
     Failure { hint, ..failure }
 }

@@ -59,7 +59,7 @@ impl Notifier {
     pub(super) fn from_environment() -> Notifier {
         let Some(address) = std::env::var_os(VARIABLE) else { return Notifier::default() };
         Notifier::new(&address).unwrap_or_else(|error| {
-            warn!(?address, %error, "cannot send messages to the supervisor that {VARIABLE} names");
+            warn!(?address, %error, "cannot send messages to the supervisor at {VARIABLE}");
             Notifier::default()
         })
     }
@@ -72,7 +72,7 @@ impl Notifier {
             #[cfg(target_os = "linux")]
             [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
             [b'/', ..] => SocketAddr::from_pathname(address)?,
-            _ => return Err(io::Error::other("it is neither a path nor begins with @")),
+            _ => return Err(io::Error::other("the address must be a path or begin with @")),
         };
         let socket = UnixDatagram::unbound()?;
         socket.set_write_timeout(Some(SEND_TIMEOUT))?;
@@ -103,7 +103,7 @@ impl Notifier {
     fn send(&self, state: &str) {
         let Some((socket, to)) = &self.to else { return };
         if let Err(error) = socket.send_to_addr(state.as_bytes(), to) {
-            warn!(%error, "could not send {state:?} to the supervisor that {VARIABLE} names");
+            warn!(%error, "cannot send {state:?} to the supervisor at {VARIABLE}");
         }
     }
 }

@@ -33,7 +33,11 @@ pub(super) fn bind_for_accounts(
     let (node, trust) = (settings.node.clone(), Arc::clone(keyring.trust()));
     let bound =
         AccountSocket::bind(&settings.cluster, Host { node, trust, holdings: server.holdings() });
-    bound.inspect_err(|error| tracing::warn!(%error, "accounts of the host are not served")).ok()?
+    bound
+        .inspect_err(
+            |error| tracing::warn!(%error, "cannot open the socket for the host's Unix accounts"),
+        )
+        .ok()?
 }
 
 /// Serves both sockets until the future is dropped.

@@ -61,15 +61,15 @@ impl Running {
         socket.abort();
         stop.cancel();
         if tokio::time::timeout(STOP_GRACE, server).await.is_err() {
-            warn!("connections did not end in time; they are cut");
+            warn!("timed out waiting for connections to close; dropping them");
         }
         inbox.close();
         let ended = match tokio::time::timeout(NODE_STOP_MAX, node).await {
             Ok(Ok(Ok(()))) => Ok(()),
-            Ok(_) => Err(internal("the node's thread did not end well", &"see the log")),
+            Ok(_) => Err(internal("the node's thread did not exit cleanly", &"see the log")),
             Err(_elapsed) => Err(internal(
-                "the process ends without its node's thread",
-                &format!("it did not end within {NODE_STOP_MAX:?}; nothing acknowledged is lost"),
+                "exiting without waiting for the node's thread",
+                &format!("it did not stop within {NODE_STOP_MAX:?}; no acknowledged write is lost"),
             )),
         };
         if ended.is_ok() {
@@ -101,12 +101,12 @@ impl StopSignals {
                 _ = interrupt.recv() => info!("stopping (SIGINT)"),
             }
             if !node_runs.load(Ordering::SeqCst) {
-                info!("stopped before the node ran");
+                info!("stopped during startup");
                 exit_process(0);
             }
             tokio::spawn(async {
                 tokio::time::sleep(STOP_MAX).await;
-                error!("the node's thread is blocked; the process ends without it");
+                error!("the node's thread is blocked; exiting without waiting for it");
                 exit_process(Code::Internal.exit());
             });
         });
@@ -142,6 +142,6 @@ async fn transfer_leadership(handle: &NodeHandle) {
     }
     match handle.transfer_leadership(None, Instant::now() + TRANSFER_MAX).await {
         Ok(leader) => info!(%leader, "leadership handed over"),
-        Err(error) => warn!(%error, "stops while it leads"),
+        Err(error) => warn!(%error, "stopping without handing over leadership"),
     }
 }

@@ -8,6 +8,7 @@
 //! Stop signals and SIGHUP (reload keys) are forwarded to the node. On Linux, the node also asks
 //! the kernel to kill it if the supervisor dies.
 
+use crate::advice::rounded;
 use crate::cli::output;
 use crate::controller::host::process::{self, SUPERVISED};
 use crate::telemetry::log_file::{self, LogFile};
@@ -42,7 +43,7 @@ pub fn run(args: &[OsString]) -> u8 {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let outcome = runtime.and_then(|runtime| runtime.block_on(watch(program, args)));
     outcome.unwrap_or_else(|error| {
-        log_line(&format!("cannot watch over the node: {error}"));
+        log_line(&format!("cannot supervise the node: {error}"));
         Code::Internal.exit()
     })
 }
@@ -81,16 +82,16 @@ async fn watch(program: &OsString, args: &[OsString]) -> std::io::Result<u8> {
                 };
                 follow_log();
                 if let Some(exit) = final_exit_status(status) {
-                    log_line(&format!("the node ended with {status}; it is not started again"));
+                    log_line(&format!("the node exited with {status}; not restarting it"));
                     return Ok(exit);
                 }
-                format!("ended with {status}")
+                format!("exited with {status}")
             }
         };
         if started.elapsed() >= BACKOFF_RESET_AFTER {
             wait = WAIT_MIN;
         }
-        log_line(&format!("the node {ended}; it is started again in {wait:?}"));
+        log_line(&format!("the node {ended}; restarting it in {}", rounded(wait)));
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
             // `paxos-ctl` sends SIGHUP after it delivers new keys or settings. They may fix the
@@ -147,7 +148,7 @@ pub fn die_with_supervisor() -> std::io::Result<()> {
     // that case by checking whether init has become our parent.
     match rustix::process::getppid() {
         Some(parent) if parent.is_init() => {
-            Err(std::io::Error::other("the supervisor is gone already"))
+            Err(std::io::Error::other("the supervisor has already exited"))
         }
         _ => Ok(()),
     }

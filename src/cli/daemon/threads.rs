@@ -89,7 +89,7 @@ pub(super) fn spawn_vital<T: Send + 'static>(
     std::panic::set_hook(Box::new(move |info| {
         default(info);
         if VITAL.try_with(|()| ()).is_ok() {
-            error!("the node's thread panicked; the process ends");
+            error!("the node's thread panicked; exiting");
             log_lines::flush(LOG_FLUSH_TIMEOUT);
             std::process::abort();
         }

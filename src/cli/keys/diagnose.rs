@@ -32,8 +32,8 @@ pub(super) fn diagnose(
         Failure::new(Code::NotFound, message, "give the path of a key or of a certificate")
     })?;
     let presented = Presented::parse(&text).map_err(|reason| {
-        let message = format!("{} is not understood: {reason}", read.display());
-        let hint = "give a private key, a .pub file or a -cert.pub file, as OpenSSH writes them";
+        let message = format!("cannot parse {}: {reason}", read.display());
+        let hint = "specify a private key, a .pub file or a -cert.pub file in OpenSSH format";
         Failure::new(Code::Usage, message, hint)
     })?;
     let diagnosis = judge(&trust, &presented, from, SystemTime::now());
@@ -65,7 +65,7 @@ fn to_text(file: &Path, diagnosis: &Diagnosis) -> String {
         rows.push(("certificate", format!("{key_id} (serial {serial}), for a {kind}")));
         let ca = match ca {
             Some(ca) => format!("CA of this cluster: {ca}"),
-            None => "no CA of this cluster".to_owned(),
+            None => "not a CA of this cluster".to_owned(),
         };
         rows.push(("signed by", format!("{signer} ({ca})")));
         rows.push(("names", principals.join(" ")));

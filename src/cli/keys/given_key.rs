@@ -25,11 +25,14 @@ pub(crate) fn read(path: &Path) -> Result<String, Failure> {
 fn only_key(text: &str) -> Result<String, (String, &'static str)> {
     let fault = |reason: &str, hint| Err((reason.to_owned(), hint));
     if text.contains("PRIVATE KEY-----") {
-        return fault("it is a private key", "give the .pub file beside it; keep this one secret");
+        return fault(
+            "it is a private key",
+            "use the matching .pub file, and keep the private key secret",
+        );
     }
     if text.contains("BEGIN SSH2 PUBLIC KEY") {
         let hint = "convert it: ssh-keygen -i -f FILE > NEW.pub";
-        return fault("it has the form of RFC 4716", hint);
+        return fault("it is in RFC 4716 format", hint);
     }
     let has_content = |line: &&str| !line.is_empty() && !line.starts_with('#');
     let mut lines = text.lines().map(str::trim).filter(has_content);
@@ -37,13 +40,13 @@ fn only_key(text: &str) -> Result<String, (String, &'static str)> {
         return fault("it is empty", "give the path of a .pub file");
     };
     if lines.any(|other| other != line) {
-        return fault("it holds several lines", "keep the line of one key");
+        return fault("it contains several lines", "use a file with a single key");
     }
     let key = PublicKey::from_openssh(line).map_err(|error| {
-        let hint = "the line begins with the kind of the key, such as ssh-ed25519";
-        (format!("no public key: {error}"), hint)
+        let hint = "the line must begin with the key type, such as ssh-ed25519";
+        (format!("invalid public key: {error}"), hint)
     })?;
-    let hint = "make one that nodes accept: ssh-keygen -t ed25519";
+    let hint = "generate a supported key: ssh-keygen -t ed25519";
     check_person_key(&key).map_err(|refusal| (refusal.to_string(), hint))?;
     Ok(line.to_owned())
 }
@@ -74,7 +77,7 @@ mod tests {
         for (text, part) in [
             (String::new(), "empty"),
             (format!("{KEY}\n{other}\n"), "several"),
-            (format!("no-pty {KEY}"), "no public key"),
+            (format!("no-pty {KEY}"), "invalid public key"),
             ("-----BEGIN OPENSSH PRIVATE KEY-----\n".to_owned(), "a private key"),
             (RSA.to_owned(), "ssh-rsa"),
             ("---- BEGIN SSH2 PUBLIC KEY ----\n".to_owned(), "RFC 4716"),

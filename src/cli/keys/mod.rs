@@ -62,14 +62,14 @@ pub(super) enum KeysVerb {
     },
     /// Revokes a certificate or a key on every node, and closes its connections
     Revoke {
-        /// A person's or a node's name, the serial or key ID of a certificate, or the file of a key
-        /// or of a certificate. Write person:NAME for a name that only another copy of the keys
-        /// directory knows
+        /// What to revoke: a person or node name, a certificate's serial or key ID, or a key or
+        /// certificate file. Use person:NAME for a name that is recorded only in another copy of
+        /// the keys directory
         #[arg(value_name = "NAME|SERIAL|KEYFILE")]
         what: String,
         #[command(flatten)]
         words: InventoryArg,
-        /// The reason, for the list of revocations
+        /// The reason to record in the list of revocations
         #[arg(long, value_name = "TEXT", default_value = "")]
         reason: String,
         /// Takes the host locks from a hung paxos-ctl
@@ -78,8 +78,8 @@ pub(super) enum KeysVerb {
     },
     /// Renews the certificates of the named nodes, or all that expire soon
     ///
-    /// Made for cron and timers: with --yes it never asks on a terminal. Unreachable hosts are
-    /// skipped, and reported at the end.
+    /// Suitable for cron and timers: with --yes it never prompts. Unreachable hosts are skipped,
+    /// and reported at the end.
     Renew {
         #[command(flatten)]
         words: NodeArgs,
@@ -106,14 +106,15 @@ pub(super) enum KeysVerb {
         words: InventoryArg,
         #[command(flatten)]
         what: RotationArgs,
-        /// Stops when all nodes trust the new CA (learned), or when it signs (switched)
+        /// Pauses the rotation once all nodes trust the new CA (learned), or once the new CA signs
+        /// certificates (switched)
         #[arg(long, value_name = "STAGE", conflicts_with_all = NOT_STAGED, value_parser = stage())]
         until: Option<Goal>,
         /// Does not wait for these nodes, separated by commas, even if that causes an outage
         #[arg(long, value_name = "NODE", value_delimiter = ',')]
         force: Vec<String>,
     },
-    /// Returns to the CA from before a rotation, while every node still trusts it
+    /// Undoes a CA rotation, provided that every node still trusts the old CA
     Rollback {
         #[command(flatten)]
         words: InventoryArg,
@@ -135,7 +136,7 @@ pub(super) enum KeysVerb {
     },
     /// Explains why a key or certificate is accepted or refused; exit 3 if refused
     Diagnose {
-        /// A private key (with its certificate, if there is one beside it), a public key or a
+        /// A private key (with its certificate, if there is one next to it), a public key or a
         /// certificate
         #[arg(value_name = "KEYFILE")]
         file: PathBuf,
@@ -153,19 +154,19 @@ pub(super) struct Issue {
     name: String,
     #[command(flatten)]
     words: InventoryArg,
-    /// Rights, separated by commas: admin, write, read, write:app1/, backup, compact
+    /// Permissions, separated by commas: admin, write, read, write:app1/, backup, compact
     #[arg(long, value_name = "RIGHTS")]
     role: String,
-    /// How long the certificate is valid: 8h, 30d
+    /// How long the certificate is valid, such as 8h or 30d
     #[arg(long, value_name = "TIME", default_value = VALID_DEFAULT)]
     valid: String,
     /// Certifies this public key instead of creating a key pair
     #[arg(long, value_name = "FILE")]
     public_key: Option<PathBuf>,
-    /// Only from these addresses, as in OpenSSH's source-address
+    /// Allows logins only from these addresses, like OpenSSH's source-address
     #[arg(long, value_name = "CIDR")]
     source_address: Option<String>,
-    /// Allows only this command, as OpenSSH's force-command
+    /// Allows only this command, like OpenSSH's force-command
     #[arg(long, value_name = "COMMAND")]
     force_command: Option<String>,
 }
@@ -207,7 +208,7 @@ pub(super) fn ssh_config(
     let keys = cluster.existing_keys()?;
     if person != OPERATOR && !keys.has_person(person)? {
         let message =
-            format!("no certificate of {person:?} lies in {}", keys.directory().display());
+            format!("no certificate for {person:?} found in {}", keys.directory().display());
         let hint = ctl_hint!("issue one: {}", "keys issue NAME --role ROLE");
         return Err(Failure::new(Code::NotFound, message, hint));
     }
@@ -232,8 +233,11 @@ pub(super) fn ssh_config(
 fn folder_in_config(folder: &str) -> Result<&Path, Failure> {
     let is_plain = |c: char| !c.is_control() && !matches!(c, '"' | '\'' | '\\' | '$' | '%');
     if folder.is_empty() || !folder.chars().all(is_plain) {
-        let message = format!("{folder:?} cannot be a folder in an ssh_config");
-        return Err(Failure::usage(message, "give one such as '~/paxos', without quotes in it"));
+        let message = format!("{folder:?} cannot be used as a folder in an ssh_config");
+        return Err(Failure::usage(
+            message,
+            "use a path that contains no quotes, such as '~/paxos'",
+        ));
     }
     Ok(Path::new(folder))
 }
@@ -301,7 +305,7 @@ fn init(cluster: &Cluster) -> Result<Reply, Failure> {
     let issuer = cluster.open_or_make_keys()?;
     let keys = issuer.keys();
     let directory = keys.directory();
-    let made = if known { "are there already" } else { "were made" };
+    let made = if known { "already exist" } else { "were created" };
     let text = format!(
         "the keys of cluster {name} {made} in {}\ncluster id {}, trust bundle {}\n",
         directory.display(),
@@ -321,12 +325,12 @@ fn init(cluster: &Cluster) -> Result<Reply, Failure> {
 fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
     let Issue { name, role, valid, public_key, .. } = wanted;
     let rights = Rights::from_words(role.split(',').map(str::trim)).map_err(|error| {
-        Failure::usage(error.to_string(), "such as --role admin or read,write:app1/")
+        Failure::usage(error.to_string(), "for example, use --role admin or read,write:app1/")
     })?;
     warn(&rights.warnings());
     let lifetime = crate::files::quantity::long_duration(valid).ok_or_else(|| {
-        let message = format!("{valid:?} is no span of time");
-        Failure::usage(message, "write --valid 8h or --valid 30d")
+        let message = format!("invalid duration {valid:?}");
+        Failure::usage(message, "for example, use --valid 8h or --valid 30d")
     })?;
     let line = public_key.as_deref().map(given_key::read).transpose()?;
     let issuer = KeyManager::of(cluster).issuer()?;
@@ -534,7 +538,7 @@ impl KeysCommand<'_> {
         let (revoked, delivered) =
             self.run(&operation, |keys, on_step| keys.revoke(&target, cause, take_over, on_step))?;
         let epoch = revoked.epoch;
-        let word = if revoked.changed { "revoked" } else { "was revoked already:" };
+        let word = if revoked.changed { "revoked" } else { "already revoked:" };
         let lines: Vec<String> = revoked.revocations.iter().map(revocation_text).collect();
         let text = format!("{word} {}; trust bundle {epoch}\n", lines.join(", "));
         let mut warnings = Vec::new();

@@ -80,7 +80,7 @@ fn park_if_exiting() {
 pub(crate) fn prompt(path: &Path, again: bool) -> Result<Passphrase, Unasked> {
     // Try to disable core dumps, which would contain the passphrase.
     let _as_it_is = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
-    let wrong = if again { "That was not it. " } else { "" };
+    let wrong = if again { "Wrong passphrase. " } else { "" };
     let message = format!("{wrong}Passphrase of {}: ", path.display());
     let set = |name: &str| env::var_os(name).filter(|value| !value.is_empty());
     let required = set("SSH_ASKPASS_REQUIRE").unwrap_or_default();
@@ -96,7 +96,7 @@ pub(crate) fn prompt(path: &Path, again: bool) -> Result<Passphrase, Unasked> {
         (Ok(terminal), _) => on_terminal(terminal, &message),
         (Err(_), Some(program)) if display && !requires("never") => via_askpass(&program, &message),
         (Err(error), _) => {
-            let why = format!("it cannot be asked for on a terminal ({error})");
+            let why = format!("cannot prompt for it on a terminal ({error})");
             Err(Unasked::Nobody(why))
         }
     }
@@ -110,7 +110,7 @@ fn via_askpass(program: &OsString, message: &str) -> Result<Passphrase, Unasked>
     };
     let mut command = deaf(program);
     command.arg(OsStr::new(message.trim_end())).stdin(Stdio::null()).stdout(Stdio::piped());
-    let mut child = command.spawn().map_err(|error| failed(&format!("does not run: {error}")))?;
+    let mut child = command.spawn().map_err(|error| failed(&format!("cannot be run: {error}")))?;
     let output = child.stdout.take();
     let mut child = Tethered::new(child);
     let mut output = output.ok_or_else(|| failed(&"has no output"))?;
@@ -127,8 +127,8 @@ fn via_askpass(program: &OsString, message: &str) -> Result<Passphrase, Unasked>
     match typed {
         Ok(TypedLine::Typed(line)) => Ok(line),
         Ok(TypedLine::Aborted) => Err(Unasked::Interrupted),
-        Ok(TypedLine::None) => Err(failed(&"gave none")),
-        Err(error) => Err(failed(&format!("gave none: {error}"))),
+        Ok(TypedLine::None) => Err(failed(&"returned no passphrase")),
+        Err(error) => Err(failed(&format!("returned no passphrase: {error}"))),
     }
 }
 
@@ -178,7 +178,7 @@ fn on_terminal(mut terminal: File, message: &str) -> Result<Passphrase, Unasked>
         Err(error) if error.raw_os_error() == Some(Errno::IO.raw_os_error()) => {
             Err(Unasked::Interrupted)
         }
-        Err(error) => Err(Unasked::Nobody(format!("it cannot be typed on the terminal: {error}"))),
+        Err(error) => Err(Unasked::Nobody(format!("cannot read it from the terminal: {error}"))),
     }
 }
 

@@ -43,13 +43,13 @@ pub(crate) struct RotationArgs {
 
 fn ca_role() -> impl TypedValueParser<Value = CaRole> {
     let names = PossibleValuesParser::new(["host", "peer", "operator", "root"]);
-    names.map(|name| CaRole::from_name(&name).expect("it is one of these"))
+    names.map(|name| CaRole::from_name(&name).expect("clap validated the name"))
 }
 
 /// Returns the parser for `--until`, the stage at which a CA rotation pauses.
 pub(crate) fn stage() -> impl TypedValueParser<Value = Goal> {
     let names = PossibleValuesParser::new(["learned", "switched"]);
-    names.map(|name| Goal::named(&name).expect("it is one of these"))
+    names.map(|name| Goal::named(&name).expect("clap validated the name"))
 }
 
 impl KeysCommand<'_> {

@@ -91,7 +91,7 @@ impl Job {
         let command = reaper.spawn(&mut gate)?;
         let group = command.pid;
         if !waitpid(Some(group), WaitOptions::UNTRACED)?.is_some_and(|(_, it)| it.stopped()) {
-            return Err(io::Error::other("its process ended before it began"));
+            return Err(io::Error::other("its process exited during startup"));
         }
         let mut job = Job {
             command,
@@ -209,12 +209,12 @@ impl Job {
             }
             _ = self.renewals.changed() => {
                 if self.guard.send_orders(self.orders()).is_err() && !self.has_group_gone {
-                    return Err(lost("its guard process does not run"));
+                    return Err(lost("its guard process is not running"));
                 }
             }
             () = self.guard.ended() => {
                 if !self.has_group_gone {
-                    return Err(lost("its guard process has ended"));
+                    return Err(lost("its guard process has exited"));
                 }
             }
             () = tokio::time::sleep(timeout) => {}
@@ -254,8 +254,8 @@ impl Job {
             if self.has_group_gone { "the command of an inner lock" } else { "processes" };
         let names = leftovers::describe(self.group).unwrap_or_else(|| unnamed.to_owned());
         let note = format!(
-            "paxos: the command has ended; stopping what it left running: {names}; let the command \
-             wait for them, or start them with setsid to run without the lock\n"
+            "paxos: the command has exited; stopping what it left running: {names}; make the \
+             command wait for them, or start them with setsid to run without the lock\n"
         );
         output::stderr(note.as_bytes());
     }

@@ -51,8 +51,8 @@ pub(super) async fn run(client: &impl KvClient, plan: &HoldPlan) -> Result<u8, F
         Ok(mut job) => {
             let ended = supervise(client, &mut holder, &mut job).await;
             if !job.stop().await {
-                let note = "paxos: processes of the command may have outlived SIGKILL; the lock \
-                            ends by its TTL\n";
+                let note = "paxos: the command's processes may have survived SIGKILL; the lock \
+                    will expire after its TTL\n";
                 output::stderr(note.as_bytes());
                 return ended;
             }
@@ -62,7 +62,10 @@ pub(super) async fn run(client: &impl KvClient, plan: &HoldPlan) -> Result<u8, F
     };
     match holder.release(client, at_least).await {
         Err(failure) if ended.is_ok() => {
-            let note = format!("paxos: the lock ends by its TTL, for {}\n", failure.message);
+            let note = format!(
+                "paxos: cannot release the lock, which will expire after its TTL: {}\n",
+                failure.message
+            );
             output::stderr(note.as_bytes());
         }
         _ => {}

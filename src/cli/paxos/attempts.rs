@@ -5,7 +5,7 @@
 //! printed, the user's connection flags are added to it. For example, `paxos status` becomes
 //! `paxos -F ssh_config status`.
 
-use crate::advice;
+use crate::advice::{self, rounded};
 use crate::cli::output::{self, Written};
 use crate::client::endpoint::{AskError, ChannelEvent, CommandStream, OpenEndpoint, StreamOutput};
 use crate::transport::client::Connection;
@@ -49,7 +49,7 @@ pub(super) async fn send_command(
     let mut stream =
         opened.ask(&[IF_QUORUM, command].concat(), limit).await.map_err(SkipReason::Closed)?;
     let broken = |reason| SkipReason::Closed(AskError::Broken(reason));
-    let late = |_| broken(format!("it did not take the command within {limit:?}"));
+    let late = |_| broken(format!("the node did not accept the command within {}", rounded(limit)));
     let mut is_first = true;
     let status = loop {
         match tokio::time::timeout_at(deadline, stream.output.next()).await.map_err(late)? {
@@ -68,7 +68,9 @@ pub(super) async fn send_command(
     // `IF_QUORUM` prefix. For an old node, check the quorum with a health request, then resend the
     // command without the prefix.
     let no_quorum = u32::from(Code::NoQuorum.exit());
-    let StreamOutput::Ssh(_, connection) = stream.output else { unreachable!("it is no socket") };
+    let StreamOutput::Ssh(_, connection) = stream.output else {
+        unreachable!("sockets are handled above")
+    };
     if status == no_quorum
         || tokio::time::timeout(HEALTH_TIMEOUT.min(limit / 4), health(&connection)).await
             == Ok(Some(no_quorum))

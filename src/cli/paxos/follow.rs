@@ -5,6 +5,7 @@
 
 use super::child::{self, Child, Reaper};
 use super::signals::{Signals, TERMINATING};
+use crate::advice::rounded;
 use crate::cli::exit;
 use crate::recipes::KvClient;
 use crate::recipes::mirror::Mirror;
@@ -121,7 +122,10 @@ async fn follow(
         } else {
             let delay = pause.max(plan.min_interval);
             cluster
-                .warn(&format!("the command failed with {status}; it runs again within {delay:?}"))
+                .warn(&format!(
+                    "the command failed with {status}; retrying within {}",
+                    rounded(delay)
+                ))
                 .await;
             (due, pause) = (due.or(Some(Instant::now() + pause)), PAUSES.1.min(pause * 2));
         }

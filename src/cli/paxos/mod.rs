@@ -207,8 +207,8 @@ fn split_route(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Fail
         let flag = String::from_utf8_lossy(&name).into_owned();
         let value = value.filter(|value| !value.is_empty()).ok_or_else(|| {
             Failure::usage(
-                format!("{flag} misses its value"),
-                paxos_hint!("\"{}\" shows how it is used", "help"),
+                format!("{flag} needs a value"),
+                paxos_hint!("see \"{}\" for usage", "help"),
             )
         })?;
         typed += &format!(" {flag} {}", shell_words::quote(&String::from_utf8_lossy(&value)));
@@ -231,8 +231,8 @@ impl Route {
     fn narrowed(self, node: &str) -> Result<Route, Failure> {
         match &self.to {
             Some(to) if to.split(',').all(|name| name.trim() != node) => Err(Failure::usage(
-                format!("--node names {node}, which is not among those of --to"),
-                "give one of the two",
+                format!("--node {node} is not among the nodes given with --to"),
+                "use either --node or --to",
             )),
             _ if self.ssh_config.is_some() => Ok(Route { to: Some(node.to_owned()), ..self }),
             _ => Ok(self),
@@ -267,12 +267,12 @@ impl Route {
 fn endpoints(route: &Route) -> Result<Vec<NodeEndpoint>, Failure> {
     match route {
         Route { cluster: Some(_), .. } if route.ssh_config.is_some() || route.socket.is_some() => {
-            let message = "--cluster chooses among the nodes on this machine";
-            Err(Failure::usage(message, "leave it out with -F or --socket"))
+            let message = "--cluster only selects among the nodes on this machine";
+            Err(Failure::usage(message, "omit it when you use -F or --socket"))
         }
         Route { ssh_config: Some(path), to, .. } => nodes(path, to.as_deref()),
         Route { to: Some(_), .. } => Err(Failure::usage(
-            "--to names nodes, but there is no ssh_config with their addresses",
+            "--to needs an ssh_config with the nodes' addresses",
             ctl_hint!("give -F FILE or set PAXOS_SSH_CONFIG; {} prints the file", "ssh-config"),
         )),
         Route { socket: Some(path), .. } => Ok(vec![NodeEndpoint::Socket(path.clone())]),
@@ -284,7 +284,7 @@ fn nodes(path: &Path, to: Option<&str>) -> Result<Vec<NodeEndpoint>, Failure> {
     let bad = |error: ConfigError| {
         let hint = match &error {
             ConfigError::Expansion { option: "RevokedHostKeys", .. } => error.hint(),
-            _ => ctl_hint!("{} prints a good one", "ssh-config"),
+            _ => ctl_hint!("{} prints a valid ssh_config", "ssh-config"),
         };
         Failure::new(Code::BadSettings, error.to_string(), hint)
     };
@@ -295,8 +295,8 @@ fn nodes(path: &Path, to: Option<&str>) -> Result<Vec<NodeEndpoint>, Failure> {
         None => config.hosts.iter().map(|host| host.name.as_str()).collect(),
     };
     if names.is_empty() {
-        let message = format!("no node is named by --to or by a Host in {}", path.display());
-        return Err(Failure::new(Code::BadSettings, message, "name at least one node"));
+        let message = format!("no node is specified by --to or by a Host in {}", path.display());
+        return Err(Failure::new(Code::BadSettings, message, "specify at least one node"));
     }
     let agent = std::env::var_os("SSH_AUTH_SOCK").map(PathBuf::from);
     let node = |name| {
@@ -336,14 +336,14 @@ fn run_node(args: &[Vec<u8>]) -> u8 {
     };
     let Some(config) = config.filter(|path| !path.is_empty()) else {
         let failure = Failure::usage(
-            "a node needs its settings",
-            ctl_hint!("write paxos node --config FILE; {} writes the file", "deploy"),
+            "a node needs a settings file",
+            ctl_hint!("use paxos node --config FILE; {} creates the file", "deploy"),
         );
         return output::print_failure(&failure, Format::Table);
     };
     if supervised && let Err(error) = supervise::die_with_supervisor() {
-        let message = format!("cannot be a supervised node: {error}");
-        let hint = "leave --supervised to the supervisor";
+        let message = format!("cannot run as a supervised node: {error}");
+        let hint = "omit --supervised, which is only for use by the supervisor";
         return output::print_failure(&Failure::new(Code::Internal, message, hint), Format::Table);
     }
     super::daemon::run(Path::new(&OsString::from_vec(config)), waits_for_keys)

@@ -38,7 +38,7 @@ impl KvClient for RetryingClient {
     async fn send(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
         let response = self.client.send(&mut request.into(), timeout).await;
         if response.is_ok() && self.is_waiting.swap(false, Ordering::Relaxed) {
-            output::stderr(b"paxos: the cluster answers again\n");
+            output::stderr(b"paxos: the cluster is responding again\n");
         }
         response
     }
@@ -97,7 +97,7 @@ impl Console for Terminal {
     async fn save(&self, to: &Path, text: Vec<u8>) -> Result<(), Failure> {
         save_once(to, &text).map_err(|error| {
             let message = format!("nothing was written: cannot save {}: {error}", to.display());
-            Failure::usage(message, "name another file with --save")
+            Failure::usage(message, "choose another file with --save")
         })
     }
 

@@ -8,6 +8,7 @@
 
 use super::child::{self, Child, Reaper};
 use super::signals::{Sender, Signals, TERMINATING};
+use crate::advice::rounded;
 use crate::cli::exit;
 use crate::recipes::KvClient;
 use crate::recipes::lease::own_note;
@@ -59,7 +60,7 @@ async fn check(reaper: &Reaper, (line, pause): &(Vec<u8>, Duration)) -> Result<(
     match timeout(limit, run.0.wait()).await {
         Ok(0) => Ok(()),
         Ok(status) => Err(format!("failed with {status}")),
-        Err(_) => Err(format!("took longer than {limit:?}")),
+        Err(_) => Err(format!("took longer than {}", rounded(limit))),
     }
 }
 
@@ -132,15 +133,20 @@ async fn drain(
         }
     }
     let message = format!(
-        "the command is still running {:?} after the signal to stop; resuming its registration",
-        plan.drain_time
+        "the command is still running {} after the signal to stop; resuming its registration",
+        rounded(plan.drain_time)
     );
     cluster.notify(&message).await;
 }
 
 async fn withdraw(cluster: &impl KvClient, registrar: &mut Registrar) {
     if let Err(failure) = registrar.withdraw(cluster).await {
-        cluster.notify(&format!("the key ends by its TTL, for {}", failure.message)).await;
+        cluster
+            .notify(&format!(
+                "cannot remove the key, which will expire after its TTL: {}",
+                failure.message
+            ))
+            .await;
     }
 }
 
@@ -157,12 +163,16 @@ async fn keep(
     });
     loop {
         if let Err(why) = &result {
-            cluster.notify(&format!("the check {why}; no key is kept until it succeeds")).await;
+            cluster
+                .notify(&format!(
+                    "the check {why}; the key is unregistered until the check succeeds"
+                ))
+                .await;
             withdraw(cluster, registrar).await;
             while next().await.is_err() {
                 let _was_reported = registrar.withdraw(cluster).await;
             }
-            cluster.notify("the check succeeds").await;
+            cluster.notify("the check succeeded").await;
         }
         let failing = async {
             loop {

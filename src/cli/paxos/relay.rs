@@ -12,6 +12,7 @@
 //! reads from the connection, which applies backpressure to the node without extra buffering.
 
 use super::attempts::{self, Printer, SkipReason};
+use crate::advice::rounded;
 use crate::cli::{exit, output};
 use crate::client::backoff::Backoff;
 use crate::client::dialling::failure_at_bastion;
@@ -314,7 +315,10 @@ impl AttemptErrors {
             AskError::Broken(_) if verb.is_retryable() => self.may_be_applied |= verb.is_write(),
             AskError::Broken(_) => return Err(lost(&reason, verb.is_write())),
             AskError::Unsendable(message) => {
-                return Err(Failure::usage(message, "see docs: programs use the rpc subsystem"));
+                return Err(Failure::usage(
+                    message,
+                    "use the rpc subsystem instead; see docs/use/programs.md",
+                ));
             }
         }
         self.reasons.push(reason);
@@ -367,7 +371,7 @@ impl AttemptErrors {
             }
             return Failure::new(
                 Code::Denied,
-                format!("no node let this key in: {reasons}"),
+                format!("no node accepts this key: {reasons}"),
                 ctl_hint!(
                     "ask the operator for a key ({}); the node's log has the reason for the \
                      refusal",
@@ -377,8 +381,9 @@ impl AttemptErrors {
         }
         Failure::new(
             Code::NoQuorum,
-            format!("no node could be reached in {:.1} s: {reasons}", tried.as_secs_f64()),
-            "nothing was changed; check that a node runs, or name another with --to",
+            format!("no node could be reached in {}: {reasons}", rounded(tried)),
+            "nothing was changed; check that the nodes are running and reachable, or choose \
+             another with --to",
         )
     }
 }
@@ -387,15 +392,15 @@ fn lost(reason: &str, is_write: bool) -> Failure {
     if is_write {
         Failure::new(
             Code::UnknownOutcome,
-            format!("the connection was lost before the answer: {reason}"),
-            "it may have happened: look before you repeat it; \
-             with --request-id it can be repeated safely",
+            format!("the connection was lost before the response arrived: {reason}"),
+            "the write may have been applied, so check before you retry; writes with --request-id \
+             are safe to retry",
         )
     } else {
         Failure::new(
             Code::NoQuorum,
-            format!("the connection was lost before the answer: {reason}"),
-            "ask again",
+            format!("the connection was lost before the response arrived: {reason}"),
+            "try again",
         )
     }
 }
@@ -451,7 +456,7 @@ async fn relay_streams(
                 if is_stopping {
                     return AttemptOutcome::Exit(Code::Interrupted.exit());
                 }
-                let reason = "the node did not answer in time".to_owned();
+                let reason = "the node did not respond in time".to_owned();
                 return AttemptOutcome::Lost { reason, was_shown: printer.was_shown };
             }
         }

@@ -68,7 +68,7 @@ impl Signals {
         };
         let caught: std::io::Result<_> = signals.iter().filter(is_wanted).map(catch).collect();
         caught.map(Signals).map_err(|error| {
-            let message = format!("cannot take signals: {error}");
+            let message = format!("cannot listen for signals: {error}");
             Failure::new(Code::Internal, message, "check the limit on open files")
         })
     }

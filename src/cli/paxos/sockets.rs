@@ -50,7 +50,8 @@ pub(super) fn local_endpoints(wanted: Option<&str>) -> Result<Vec<NodeEndpoint>,
             let of = wanted.map(|name| format!(" of cluster {name:?}")).unwrap_or_default();
             Err(Failure::usage(
                 format!("found no node{of} in the default directories of this machine"),
-                "name a node: paxos -F SSH_CONFIG --to NODE VERB, or paxos --socket PATH VERB",
+                "specify a node: paxos -F SSH_CONFIG --to NODE COMMAND, or paxos --socket PATH \
+                 COMMAND",
             ))
         }
         [found] => Ok(found.sockets.iter().cloned().map(NodeEndpoint::Socket).collect()),
@@ -65,7 +66,7 @@ pub(super) fn local_endpoints(wanted: Option<&str>) -> Result<Vec<NodeEndpoint>,
             let message = "nodes of several clusters run on this machine";
             Err(Failure::usage(
                 message,
-                format!("name one before the verb: {}", flags.join(", or ")),
+                format!("select one before the command: {}", flags.join(", or ")),
             ))
         }
     }

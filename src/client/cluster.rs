@@ -16,6 +16,7 @@ use super::rpc::RpcClient;
 use super::rpc_error::RpcError;
 use super::slow_renewals::SlowRenewals;
 use super::ssh_config::Node;
+use crate::advice::rounded;
 use crate::transport::client::{self, Connection};
 use crate::transport::settings::Settings;
 use crate::wire::client_request::{ClientRequest, ClientSequence, Request, Response};
@@ -89,13 +90,13 @@ pub(super) async fn connect(
     let client = match opened {
         Ok(Ok(client)) => client,
         Ok(Err(client::ChannelError::Refused { .. })) if is_delegated => {
-            let message = format!("{name} is too old for users of a sidecar; upgrade the nodes");
+            let message = format!("{name} is too old to support sidecar users; upgrade the nodes");
             return Err(AskError::Denied(message));
         }
         Ok(Err(error)) => return Err(AskError::Unreachable(error.to_string())),
         Err(_elapsed) => {
             connection.cut();
-            let message = format!("{name} did not open the channel within {limit:?}");
+            let message = format!("{name} did not open the channel within {}", rounded(limit));
             return Err(AskError::Unreachable(message));
         }
     };
@@ -215,7 +216,7 @@ impl Link {
     ) -> Result<Channel, NoChannel> {
         let Ok(_guard) = tokio::time::timeout_at(deadline.into(), self.connecting.lock()).await
         else {
-            let reason = "other calls were connecting all that time".to_owned();
+            let reason = "timed out waiting for another request to connect".to_owned();
             return Err(NoChannel::Failed(reason));
         };
         if let Some(channel) = self.open() {
@@ -258,7 +259,7 @@ impl<N: Opens> Cluster<N> {
     /// # Panics
     /// If `nodes` is empty.
     pub fn new(nodes: Vec<N>) -> Cluster<N> {
-        assert!(!nodes.is_empty(), "a cluster to call has at least one node");
+        assert!(!nodes.is_empty(), "a cluster needs at least one node");
         let configured = nodes.len();
         let nodes = ArcSwap::from_pointee(nodes.into_iter().map(Arc::new).collect());
         Cluster { nodes, configured, link: Arc::default() }
@@ -403,7 +404,7 @@ impl<N: Opens> Cluster<N> {
         match error {
             RpcError::Lost(reason) | RpcError::NotSent(reason) if is_too_old(call, &reason) => {
                 let message =
-                    "this request needs cluster version 4, and a node runs an older program";
+                    "this request needs cluster version 4, but a node runs an older binary";
                 let hint = ctl_hint!(
                     "upgrade the nodes, then raise the version: see {}",
                     "upgrade --help"
@@ -528,7 +529,7 @@ fn denied(reason: &str, may_be_applied: bool) -> Failure {
             Code::Denied,
             format!("no node accepts this key: {reason}"),
             ctl_hint!(
-                "\"{}\" explains why, and \"{}\" makes a new certificate",
+                "\"{}\" explains why, and \"{}\" issues a new certificate",
                 "keys diagnose KEYFILE",
                 "keys issue NAME --role ROLE"
             ),
@@ -541,13 +542,13 @@ fn out_of_time(last: &str, may_be_applied: bool) -> Failure {
         Failure::new(
             Code::UnknownOutcome,
             format!("the outcome of the write is not known: {last}"),
-            "it may still be applied, and a read cannot tell: repeat it under the request id of \
-             the first attempt",
+            "the write may still be applied, even if a read does not show it yet; retry with the \
+             same request id",
         )
     } else {
         Failure::new(
             Code::NoQuorum,
-            format!("no node answered in time: {last}"),
+            format!("no node responded in time: {last}"),
             paxos_hint!("nothing was changed; \"{}\" shows what is missing", "status"),
         )
     }

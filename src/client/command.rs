@@ -3,6 +3,7 @@
 
 use super::cluster::{Cluster, NoChannel, Opens};
 use super::endpoint::AskError;
+use crate::advice::rounded;
 use crate::transport::client::{ChannelError, Connection, ExecChannel};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,7 +42,7 @@ impl<N: Opens> Cluster<N> {
                 NoChannel::NoTime => AskError::Unreachable("there was no time left".to_owned()),
             })?;
             let Some(connection) = connection else {
-                let message = "this node takes calls only".to_owned();
+                let message = "this node accepts only RPC requests".to_owned();
                 return Err(AskError::Unsendable(message));
             };
             let opened = tokio::time::timeout_at(deadline.into(), connection.stream(line)).await;
@@ -52,7 +53,9 @@ impl<N: Opens> Cluster<N> {
                     None
                 }
                 Ok(Err(error @ ChannelError::Gone { .. })) => Some(error.to_string()),
-                Err(_elapsed) => Some(format!("the node did not take it within {limit:?}")),
+                Err(_elapsed) => {
+                    Some(format!("the node did not accept the command within {}", rounded(limit)))
+                }
             };
             self.fail_over(generation);
             if let Some(reason) = broken {

@@ -92,7 +92,7 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
             AskError::Denied(reason)
         }
         _ if stderr.is_empty() => AskError::Unreachable(error),
-        _ => AskError::Unreachable(format!("{error}; the program that leads there said: {stderr}")),
+        _ => AskError::Unreachable(format!("{error}; the proxy command reported: {stderr}")),
     })
 }
 

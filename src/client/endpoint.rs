@@ -5,6 +5,7 @@
 //! determines whether a retry is safe.
 
 use super::ssh_config::Node;
+use crate::advice::rounded;
 use crate::files::waiting;
 use crate::transport::client::{
     self, ChannelError, ChannelReceiver, ChannelSender, ClientIdentity,
@@ -137,7 +138,8 @@ impl NodeEndpoint {
                 let opened = tokio::time::timeout(limit, open_socket(path)).await;
                 let stream = opened.unwrap_or_else(|_| {
                     let path = path.display();
-                    let message = format!("{path} did not take the connection in {limit:?}");
+                    let message =
+                        format!("{path} did not accept the connection within {}", rounded(limit));
                     Err(AskError::Unreachable(message))
                 })?;
                 Ok(OpenEndpoint::Socket(path.clone(), stream))
@@ -168,7 +170,8 @@ impl OpenEndpoint {
                     tokio::time::timeout(limit, exec_on_socket(&path, stream, command)).await;
                 started.unwrap_or_else(|_| {
                     let path = path.display();
-                    let message = format!("{path} did not take the command in {limit:?}");
+                    let message =
+                        format!("{path} did not accept the command within {}", rounded(limit));
                     Err(AskError::Broken(message))
                 })
             }
@@ -203,7 +206,10 @@ async fn exec_on_node(
         }
         Err(_elapsed) => {
             connection.cut();
-            return Err(AskError::Broken(format!("it did not take the command within {limit:?}")));
+            return Err(AskError::Broken(format!(
+                "the node did not accept the command within {}",
+                rounded(limit)
+            )));
         }
     };
     let output = StreamOutput::Ssh(channel.receiver, Box::new(connection));
@@ -239,10 +245,11 @@ async fn connect(path: &Path) -> Result<UnixStream, AskError> {
         }
         let hint = match error.kind() {
             io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
-                "; is the node running? Without -F and --to the node on this machine is asked"
+                "; is the node running? Without -F and --to, the node on this machine is used"
             }
             io::ErrorKind::PermissionDenied => {
-                "; a node's is for root and the node's owner, a sidecar's for its group"
+                "; a node's socket is restricted to root and its owner, and a sidecar's socket to \
+                 its group"
             }
             _ => "",
         };
@@ -262,12 +269,13 @@ async fn exec_on_socket(
     command: &[u8],
 ) -> Result<CommandStream, AskError> {
     if command.len() > PIECE_BYTES_MAX {
-        let message = format!("the command has {} bytes, over {PIECE_BYTES_MAX}", command.len());
+        let message =
+            format!("the command has {} bytes, but the limit is {PIECE_BYTES_MAX}", command.len());
         return Err(AskError::Unsendable(message));
     }
     let (from, mut to) = stream.into_split();
     let broken = |error: io::Error| {
-        AskError::Broken(format!("the socket {} broke: {error}", path.display()))
+        AskError::Broken(format!("lost the connection to the socket {}: {error}", path.display()))
     };
     write_chunk(&mut to, PieceKind::Command, command).await.map_err(broken)?;
     let (events, output) = mpsc::channel(QUEUED_CHUNKS_MAX);
@@ -286,7 +294,7 @@ async fn read_chunks(mut from: OwnedReadHalf, events: mpsc::Sender<ChannelEvent>
     loop {
         let event = read_event(&mut from)
             .await
-            .unwrap_or_else(|error| ChannelEvent::Closed(format!("the socket broke: {error}")));
+            .unwrap_or_else(|error| ChannelEvent::Closed(format!("socket error: {error}")));
         let is_last = matches!(event, ChannelEvent::Exit(_) | ChannelEvent::Closed(_));
         if events.send(event).await.is_err() || is_last {
             return;

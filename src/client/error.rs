@@ -30,7 +30,7 @@ pub enum Error {
     NoQuorum(Failure),
     /// The deadline passed without a response. The write may have been applied, or may be applied
     /// later.
-    #[error("{}; to be sure, repeat the write with request id {request_id}", .failure.message)]
+    #[error("{}; retry the write with request id {request_id}", .failure.message)]
     UnknownOutcome {
         /// What went wrong.
         failure: Failure,

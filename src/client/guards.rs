@@ -48,7 +48,7 @@ impl Lease {
     pub async fn lost(&self) -> Error {
         let why =
             self.lost.clone().wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
-        Error::Lost(why.unwrap_or_else(|| lost("its runtime has ended")).into())
+        Error::Lost(why.unwrap_or_else(|| lost("its runtime has shut down")).into())
     }
 
     /// Revokes the lease, which deletes its keys.
@@ -57,7 +57,7 @@ impl Lease {
     /// If the cluster cannot be reached. The lease then expires after its TTL.
     pub async fn revoke(self) -> Result<(), Error> {
         drop(self.stop);
-        Ok(self.task.await.unwrap_or_else(|_| Err(lost("its runtime has ended")))?)
+        Ok(self.task.await.unwrap_or_else(|_| Err(lost("its runtime has shut down")))?)
     }
 }
 
@@ -76,7 +76,7 @@ impl Registration {
     /// The same as [`Lease::revoke`].
     pub async fn withdraw(self) -> Result<(), Error> {
         drop(self.stop);
-        Ok(self.task.await.unwrap_or_else(|_| Err(lost("its runtime has ended")))?)
+        Ok(self.task.await.unwrap_or_else(|_| Err(lost("its runtime has shut down")))?)
     }
 }
 

@@ -128,7 +128,7 @@ impl Client {
         let nodes: Vec<Node> =
             config.hosts.iter().map(node).collect::<Result<_, _>>().map_err(settings)?;
         if nodes.is_empty() {
-            let message = format!("{} names no Host", path.display());
+            let message = format!("{} has no Host entry", path.display());
             let hint = ctl_hint!("print a new one with {}", "ssh-config");
             return Err(Failure::new(Code::BadSettings, message, hint));
         }

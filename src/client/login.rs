@@ -7,6 +7,7 @@ use super::endpoint::{AskError, ChannelEvent, CommandStream, NodeEndpoint};
 use super::group::{self, ConnectionGroup};
 use super::rpc::RpcClient;
 use super::ssh_config::Node;
+use crate::advice::rounded;
 use crate::transport::{RPC_SUBSYSTEM, SECOND_RPC_SUBSYSTEM};
 use crate::wire::error::Code;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -115,7 +116,8 @@ async fn open_local_rpc(socket: &NodeEndpoint, limit: Duration) -> Result<RpcCli
             }
         }
     };
-    let late = |_| Err(AskError::Unreachable(format!("it did not answer within {limit:?}")));
+    let late =
+        |_| Err(AskError::Unreachable(format!("it did not respond within {}", rounded(limit))));
     tokio::time::timeout(limit, opening).await.unwrap_or_else(late)
 }
 

@@ -65,7 +65,7 @@ fn user_of_uri(text: &str) -> Option<String> {
 /// Parses a `ProxyJump` value into its hops, in order.
 pub(super) fn hops(text: &str) -> Result<Vec<Hop>, String> {
     let hops: Option<Vec<Hop>> = text.split(',').map(Hop::parse).collect();
-    hops.ok_or_else(|| format!("ProxyJump {text:?} is no list of [USER@]HOST[:PORT]"))
+    hops.ok_or_else(|| format!("ProxyJump {text:?} is not a list of [USER@]HOST[:PORT]"))
 }
 
 /// Builds the arguments of the proxy command, or returns `None` if there are no hops. The node's

@@ -14,6 +14,7 @@
 
 use super::endpoint::{StreamInput, StreamOutput};
 use super::rpc_error::RpcError;
+use crate::advice::rounded;
 use crate::transport::client::{
     ChannelEvent, ChannelReceiver, ChannelSender, Connection, DirectChannel,
 };
@@ -215,7 +216,7 @@ impl Shared {
             let times = state.waiting.values().map(|waiting| waiting.limit.1);
             state.alarm = times.filter(|until| *until > alarm).min();
             for waiting in state.waiting.values_mut().filter(|waiting| waiting.limit.1 <= alarm) {
-                let reason = format!("no answer within {:?}", waiting.limit.0);
+                let reason = format!("no response within {}", rounded(waiting.limit.0));
                 waiting.reply(Err(RpcError::Lost(reason)));
             }
         }
@@ -375,7 +376,7 @@ impl RpcClient {
             unknown.get_or_insert("such requests");
         }
         if let Some(what) = unknown {
-            let message = format!("{what} need a newer program than this node or sidecar runs");
+            let message = format!("{what} need a newer version than this node or sidecar runs");
             let hint = ctl_hint!("upgrade the nodes: see {}", "upgrade --help");
             return Err(RpcError::Failed(Failure::new(Code::ConditionFailed, message, hint)));
         }
@@ -408,7 +409,7 @@ impl RpcClient {
 fn too_new(request: &Request) -> Option<&'static str> {
     match request {
         Request::History(_) => Some("history and undo"),
-        Request::FindLeases(..) => Some("the leases of one user"),
+        Request::FindLeases(..) => Some("lease queries by user"),
         Request::ImportStep(_) => Some("--add and --etcd-await-import"),
         _ => None,
     }
@@ -509,7 +510,9 @@ async fn read_to_end(mut receiver: impl Receives, shared: &Shared) {
                 let space = STDERR_BYTES_MAX.saturating_sub(stderr.len()).min(bytes.len());
                 stderr.push_str(&String::from_utf8_lossy(&bytes[..space]));
             }
-            ChannelEvent::Exit(exit) => break format!("the node ended it with {exit} {stderr}"),
+            ChannelEvent::Exit(exit) => {
+                break format!("the node closed the channel with status {exit} {stderr}");
+            }
             ChannelEvent::Closed(reason) => break format!("{reason} {stderr}"),
         }
     };

@@ -10,9 +10,9 @@ pub enum RpcError {
     #[error("{} ({})", .0.message, .0.code.name())]
     Failed(Failure),
     /// The channel broke or the call timed out. The node may have received the request.
-    #[error("the node may have received the call, but did not answer: {0}")]
+    #[error("the node may have received the request, but did not respond: {0}")]
     Lost(String),
     /// The channel was already broken, so the request was never sent.
-    #[error("the call was not sent: {0}")]
+    #[error("the request was not sent: {0}")]
     NotSent(String),
 }

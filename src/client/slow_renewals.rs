@@ -65,7 +65,7 @@ impl SlowRenewals {
                 let _another_was_first = renewed.try_send(response);
             }
         });
-        Err(RpcError::Lost("no answer within its share of the time".to_owned()))
+        Err(RpcError::Lost("timed out waiting for this node to respond".to_owned()))
     }
 }
 

@@ -62,7 +62,7 @@ impl Drop for Registration {
     }
 }
 
-const PRESENT_UNTIL_DROP: &str = "it is taken only at its end";
+const PRESENT_UNTIL_DROP: &str = "the value is present until drop";
 
 impl Lease {
     /// See [`other::Lease::id`].

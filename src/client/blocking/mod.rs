@@ -121,6 +121,6 @@ impl Client {
 
     fn wait<T>(&self, call: impl Future<Output = T>) -> T {
         let runtime = self.background.0.as_ref();
-        runtime.expect("it runs until the last client is dropped").block_on(call)
+        runtime.expect("the runtime outlives its clients").block_on(call)
     }
 }

@@ -194,7 +194,7 @@ pub enum ConfigError {
         option: &'static str,
     },
     /// A `Host` uses an option that only OpenSSH supports.
-    #[error("Host {name} in {path} has {option}, which only ssh can do; {}", self.hint())]
+    #[error("Host {name} in {path} has {option}, which only ssh supports; {}", self.hint())]
     Unusable {
         /// The path of the ssh_config.
         path: PathBuf,
@@ -234,7 +234,7 @@ impl Advise for ConfigError {
             Self::Line { .. } => {
                 ctl_hint!("print a new one with {}, or use ssh itself", "ssh-config")
             }
-            Self::Unknown { known, .. } => format!("it has {known}"),
+            Self::Unknown { known, .. } => format!("it lists {known}"),
             Self::Missing { .. } => ctl_hint!("print a new one with {}", "ssh-config"),
             Self::Unusable { path, name, .. } => {
                 format!("use: ssh -F {} {name} paxos", path.display())
@@ -339,8 +339,7 @@ impl SshConfig {
             }
             None => {
                 let known: Vec<&str> = self.hosts.iter().map(|host| host.name.as_str()).collect();
-                let hint =
-                    if name == ANY_NODE { "; leave --to out to ask any of them" } else { "" };
+                let hint = if name == ANY_NODE { "; omit --to to use any of them" } else { "" };
                 Err(ConfigError::Unknown { path, name, known: known.join(", ") + hint })
             }
         }
@@ -461,7 +460,7 @@ impl HostBlock {
         match keyword {
             "hostname" => _ = self.host_name.get_or_insert(one),
             "port" => {
-                let port = one.parse().map_err(|_| format!("\"{one}\" is no port"))?;
+                let port = one.parse().map_err(|_| format!("invalid port \"{one}\""))?;
                 self.port.get_or_insert(port);
             }
             "user" => _ = self.user.get_or_insert(one),
@@ -651,16 +650,16 @@ Host node2
         assert_eq!(config.hosts[0].port, Some(2));
         assert!(parse("Match host a\n").is_err());
         let unknown = config.node("any", None).err().unwrap().to_string();
-        assert!(unknown.contains("leave --to out"), "{unknown}");
+        assert!(unknown.contains("omit --to"), "{unknown}");
     }
 
     #[test]
     fn what_would_change_the_destination_is_refused() {
         for (text, message) in [
-            ("Host\n", "F:1: Host \"\" is no list of names"),
+            ("Host\n", "F:1: Host \"\" is not a list of names"),
             ("ProxyJump b\nHost a\n", "F:1: this ProxyJump also applies to the bastion"),
-            ("Include other\n", "F:1: include is not understood here"),
-            ("Host a\nPort x\n", "F:2: \"x\" is no port"),
+            ("Include other\n", "F:1: include is not supported"),
+            ("Host a\nPort x\n", "F:2: invalid port \"x\""),
         ] {
             let error = parse(text).unwrap_err().to_string();
             assert!(error.starts_with(message), "{error}");

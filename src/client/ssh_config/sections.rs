@@ -20,7 +20,7 @@ pub(super) fn sections(text: &str) -> Result<Vec<Section<'_>>, Fault> {
         let args = Value::of(rest).all;
         let patterns = match keyword.as_str() {
             "host" if args.is_empty() || args.iter().any(|word| word.contains(' ')) => {
-                return Err((number, format!("Host {rest:?} is no list of names")));
+                return Err((number, format!("Host {rest:?} is not a list of names")));
             }
             "host" => args,
             // This `Match` defines the host alias `any`, with which `ssh` connects to whichever
@@ -28,7 +28,7 @@ pub(super) fn sections(text: &str) -> Result<Vec<Section<'_>>, Fault> {
             // an empty list of patterns, which matches no host.
             "match" if is_any_node(&args) => Vec::new(),
             "include" | "match" => {
-                return Err((number, format!("{keyword} is not understood here")));
+                return Err((number, format!("{keyword} is not supported")));
             }
             _ => {
                 current.options.push((number, keyword, rest));
@@ -62,7 +62,7 @@ impl Value<'_> {
     /// Parses the arguments, more leniently than `ssh`. If the quotes are unbalanced, the whole
     /// text counts as one argument. If the text has several arguments, the field `one` holds the
     /// whole text. In both cases, the text is most likely a path that the user did not quote, such
-    /// as `/home/o'brien/key` or `/my keys/id`.
+    /// as `keys/o'brien/key` or `/my keys/id`.
     pub(super) fn of(text: &str) -> Value<'_> {
         let all = arguments(text).unwrap_or_else(|_| vec![text.to_owned()]);
         let one = if let [one] = &all[..] { one.clone() } else { text.to_owned() };

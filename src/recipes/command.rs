@@ -51,7 +51,7 @@ pub(crate) trait Console: Sync {
     /// Writes a file durably. If the file already exists, it is left unchanged, and the call fails
     /// unless the contents are identical.
     fn save(&self, _to: &Path, _text: Vec<u8>) -> impl Future<Output = Result<(), Failure>> + Send {
-        std::future::ready(Err(local_only("writes no files")))
+        std::future::ready(Err(local_only("cannot write files")))
     }
 
     /// Returns the text that describes this client to other users while it holds a lock. It is used
@@ -127,11 +127,13 @@ pub(crate) async fn run(
                     tokio::task::spawn_blocking(move || Import::parse(&input, with_leased));
                 parsed.await.expect("the parser does not panic")?.write(cluster).await?
             }
-            Recipe::Follow(_) | Recipe::Register(_) => return Err(local_only("runs no commands")),
-            Recipe::FromEtcd(_) | Recipe::ToEtcd(_) => {
-                return Err(local_only("connects to no etcd"));
+            Recipe::Follow(_) | Recipe::Register(_) => {
+                return Err(local_only("cannot run commands"));
             }
-            Recipe::Export { .. } => return Err(local_only("reads no files")),
+            Recipe::FromEtcd(_) | Recipe::ToEtcd(_) => {
+                return Err(local_only("cannot connect to etcd"));
+            }
+            Recipe::Export { .. } => return Err(local_only("cannot read files")),
             Recipe::Show { name, is_election } => {
                 let queue = Queue::read(cluster, name, *is_election).await?;
                 exit = if queue.is_free() { Code::NotFound.exit() } else { 0 };
@@ -144,7 +146,7 @@ pub(crate) async fn run(
     };
     match recipe {
         Recipe::Hold(plan) if plan.command.is_empty() => hold(cluster, plan, style, console).await,
-        Recipe::Hold(_) => Err(local_only("runs no commands")),
+        Recipe::Hold(_) => Err(local_only("cannot run commands")),
         Recipe::Take(plan, lease) => match take(cluster, plan, *lease, console.stopped()).await? {
             Some(shown) => {
                 console.print(shown.render(style.format())).await;
@@ -161,7 +163,7 @@ pub(crate) async fn run(
 }
 
 fn local_only(what: &str) -> Failure {
-    let hint = "use the program paxos on your own machine, as in: paxos -F SSH_CONFIG VERB ...";
+    let hint = "run the command on your own machine: paxos -F SSH_CONFIG COMMAND ...";
     Failure::usage(format!("a node {what} for its clients"), hint)
 }
 
@@ -325,7 +327,7 @@ async fn read_all<C: Console>(console: &C) -> Result<Vec<u8>, Failure> {
         input.extend_from_slice(&chunk);
         if input.len() > C::IMPORT_BYTES_MAX {
             let most = C::IMPORT_BYTES_MAX >> 20;
-            let message = format!("nothing was written: an import here holds at most {most} MiB");
+            let message = format!("nothing was written: an import is limited to {most} MiB here");
             return Err(Failure::new(Code::TooLarge, message, "split it: split -C 16m FILE"));
         }
     }

@@ -44,7 +44,11 @@ pub(super) async fn delete(
             // The node is unreachable, or its release does not support history queries. It is
             // unknown whether an undo is possible, so print nothing.
             Err(failure) if failure.code != Code::Compacted => {}
-            _ => cluster.warn("the deleted keys do not fit into the history; no undo").await,
+            _ => {
+                cluster
+                    .warn("the deleted keys do not fit into the history, so this cannot be undone")
+                    .await
+            }
         }
     }
     Ok(CommandResult::of(request, response, false))

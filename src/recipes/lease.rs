@@ -160,10 +160,10 @@ impl HeldLease {
         let why = tokio::select! {
             biased;
             () = Moment::sleep_until(|| self.stop_at()) => {
-                format!("no renewal succeeded in time for its TTL of {} s", self.ttl_seconds)
+                format!("no renewal succeeded within its TTL of {} s", self.ttl_seconds)
             }
             failure = self.renew(cluster) => match failure.code {
-                Code::NoLease => "it has ended, or was revoked".to_owned(),
+                Code::NoLease => "it has expired or was revoked".to_owned(),
                 _ => failure.message,
             },
         };
@@ -197,7 +197,8 @@ pub(crate) fn note_of_this_program() -> String {
 }
 
 pub(crate) fn lost(why: &str) -> Failure {
-    let hint = paxos_hint!("another may hold it now; \"{}\" shows how the cluster is", "status");
+    let hint =
+        paxos_hint!("another client may hold it now; \"{}\" shows the cluster's health", "status");
     Failure::new(Code::Lost, format!("the lease or lock is lost: {why}"), hint)
 }
 

@@ -11,6 +11,7 @@ use super::lease::{HeldLease, lost};
 use super::queue::{blocker_warning, explained};
 use super::watch::WatchCursor;
 use super::{KvClient, first_txn, is_transient, pause, retry_request, txn};
+use crate::advice::rounded;
 use crate::wire::client_request::{
     Contender, Item, KeyRange, LeaseId, Op, OpResult, Request, Response, Standing, Txn, TxnResult,
     first_of, lock_prefix,
@@ -42,7 +43,7 @@ const SILENT_WAIT_MAX: Duration = Duration::from_secs(5);
 const LEAVE_TRIES: usize = 20;
 
 const NO_LIMIT: &str =
-    "waiting for the lock without a limit: --wait sets one, and --timeout does not";
+    "waiting for the lock indefinitely; to limit the wait, use --wait, not --timeout";
 
 /// A contender's entry in the queue of a lock.
 #[derive(Debug)]
@@ -97,7 +98,7 @@ fn keys_read(result: &TxnResult) -> &[Item] {
 
 fn not_acquired(plan: &LockPlan) -> Failure {
     let message = match plan.wait.filter(|wait| !wait.is_zero()) {
-        Some(wait) => format!("did not get it in {}", humantime::format_duration(wait)),
+        Some(wait) => format!("timed out after {}", rounded(wait)),
         None => "it is held".to_owned(),
     };
     let name = printable(&plan.name);
@@ -331,7 +332,7 @@ async fn retry_after(
     if is_late && failure.code == Code::Busy && !should_fail_over {
         return Err(failure);
     } else if is_late || should_fail_over {
-        let message = format!("the cluster did not serve the lock: {}", failure.message);
+        let message = format!("the lock request failed: {}", failure.message);
         let hint = paxos_hint!("\"{}\" shows what is missing", "status");
         return Err(Failure::new(Code::NoQuorum, message, hint));
     }

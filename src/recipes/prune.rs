@@ -48,12 +48,15 @@ pub(super) async fn prune(
     leases += if filter.with_keys { " with or without keys" } else { " without keys" };
     let line = match is_confirmed {
         _ if count == 0 && filter.user.as_ref().is_some_and(|it| !it.starts_with("via:")) => {
-            format!("there are {leases}; a user of a sidecar is written via:CERTIFICATE/NAME")
+            format!("there are {leases}; specify a sidecar user as via:CERTIFICATE/NAME")
         }
         true => format!("revoked {leases}"),
         false if count == 0 => format!("there are {leases}"),
         false if filter.with_keys => {
-            format!("would revoke {leases}, and so end their keys and locks; repeat with --yes")
+            format!(
+                "would revoke {leases}, deleting their keys and releasing their locks; repeat \
+                 with --yes"
+            )
         }
         false => format!(
             "would revoke {leases}; an empty lease may be the idle session of a client; \

@@ -30,7 +30,7 @@ pub(super) fn blocker_warning(name: &[u8], item: &Item) -> Option<String> {
     let what = match lock_of(&item.key).filter(|_| item.lease.is_some()) {
         Some((lock, _)) if lock == name => return None,
         Some((lock, _)) => format!("belongs to the lock \"{}\"", visible(lock)),
-        None => "is no contender".to_owned(),
+        None => "is not a holder or waiter".to_owned(),
     };
     let (key, name) = (visible(&item.key), visible(name));
     Some(format!(
@@ -156,7 +156,7 @@ pub(super) async fn explained(
 ) -> Failure {
     if failure.code == Code::NoSpace {
         let name = visible(&plan.name);
-        failure.message = format!("the lock \"{name}\" was not taken: {}", failure.message);
+        failure.message = format!("the lock \"{name}\" was not acquired: {}", failure.message);
     }
     if failure.code != Code::NotAcquired || plan.conflict.is_quiet {
         return failure;
@@ -185,7 +185,7 @@ pub(super) async fn explained(
         queue.entries.iter().find_map(|it| blocker_warning(&plan.name, &it.item))
     {
         parts.push(blocker_warning);
-        failure.hint = "give the lock a name under which no other keys lie".to_owned();
+        failure.hint = "choose a lock name that has no other keys under it".to_owned();
     }
     Failure { message: parts.join("; "), ..failure }
 }

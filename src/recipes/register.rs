@@ -129,7 +129,9 @@ impl Registrar {
             } else {
                 if self.reported.replace(failure.code) != Some(failure.code) {
                     let Failure { message, hint, .. } = failure;
-                    cluster.warn(&format!("cannot keep the key: {message}; {hint}")).await;
+                    cluster
+                        .warn(&format!("cannot keep the key registered: {message}; {hint}"))
+                        .await;
                 }
                 tokio::time::sleep(REFUSED_PAUSE).await;
             }

@@ -64,7 +64,7 @@ impl Import {
         if is_leased && !with_leased {
             self.skipped += 1;
         } else if self.keys.insert(key.clone(), value).is_some() {
-            let message = format!("an earlier line has the key \"{}\" too", printable(&key));
+            let message = format!("duplicate key \"{}\"", printable(&key));
             return Err(Failure::usage(message, "remove one of the two"));
         }
         Ok(())
@@ -121,7 +121,7 @@ impl Import {
     fn stopped(&self, written: u64, failure: Failure) -> Failure {
         let message =
             format!("{} ({written} of {} keys written)", failure.message, self.keys.len());
-        let hint = "run the same import again; it does no harm twice".to_owned();
+        let hint = "run the same import again; it is safe to repeat".to_owned();
         match failure.code {
             // `NoQuorum` and `Busy` would tell the caller that nothing was changed. But earlier
             // transactions of this import have written keys, so report `UnknownOutcome` instead.
@@ -152,7 +152,7 @@ mod tests {
     fn a_bad_line_is_named() {
         let good = r#"{"key":"a","value":"1"}"#;
         for (bad, expected) in [
-            (good, "an earlier line has the key"),
+            (good, "duplicate key"),
             (r#"{"key":"b","val"#, "no valid JSON"),
             (r#"{"key":"b"}"#, "\"value\" is missing"),
             (r#"{"key":"","value":""}"#, "the key is empty"),

@@ -74,8 +74,8 @@ pub(super) async fn run(
         parts.iter().for_each(|part| tally.add(part));
         return Ok(shown(plan, &undo, &tally, must_save));
     } else if must_save {
-        let message = "nothing was written: this undo could push what it needs out of the history, \
-                       and if it were interrupted, the rest would be lost";
+        let message = "nothing was written: this undo could push the old values out of the \
+            history, so an interruption would lose those not yet restored";
         return Err(Failure::usage(message, "add --save FILE"));
     }
     for part in parts.iter().filter(|_| parts.len() > 1) {
@@ -108,8 +108,8 @@ async fn read<C: Console>(
         undo.take(found.map_err(|failure| history_error(failure, plan))?);
         if undo.bytes() > C::IMPORT_BYTES_MAX {
             let most = C::IMPORT_BYTES_MAX >> 20;
-            let message = format!("nothing was written: an undo here holds at most {most} MiB");
-            return Err(Failure::new(Code::TooLarge, message, "undo one --prefix after the other"));
+            let message = format!("nothing was written: an undo is limited to {most} MiB here");
+            return Err(Failure::new(Code::TooLarge, message, "undo one --prefix at a time"));
         }
         console.reserve_memory(undo.bytes() - before).await;
     }
@@ -117,7 +117,7 @@ async fn read<C: Console>(
         Goal::Revision(revision) if undo.steps().is_empty() => {
             let under = Some(format!(" under \"{}\"", printable(&plan.prefix)));
             let under = under.filter(|_| !plan.prefix.is_empty()).unwrap_or_default();
-            let message = format!("revision {revision} has changed no key{under}");
+            let message = format!("revision {revision} changed no keys{under}");
             let prefix = one_line(&String::from_utf8_lossy(&join([&plan.prefix[..]])));
             let hint = paxos_hint!("{} lists the revisions", "history --prefix {prefix}");
             Err(Failure::new(Code::NotFound, message, hint))
@@ -135,15 +135,16 @@ fn history_error(failure: Failure, plan: &UndoPlan) -> Failure {
             let prefix = if is_unnamed { b"PREFIX" } else { &plan.prefix[..] };
             let prefix = one_line(&String::from_utf8_lossy(&join([prefix])));
             let hint = paxos_hint!(
-                "take the keys from a backup: {} | {}",
+                "restore the keys from a backup: {} | {}",
                 "export --from BACKUP {prefix}",
                 "import"
             );
             Failure { message, hint, ..failure }
         }
-        (Code::Denied, _) if plan.prefix.is_empty() => {
-            Failure { hint: "name keys that you may read: --prefix PREFIX".to_owned(), ..failure }
-        }
+        (Code::Denied, _) if plan.prefix.is_empty() => Failure {
+            hint: "select keys that you may read with --prefix PREFIX".to_owned(),
+            ..failure
+        },
         _ => failure,
     }
 }
@@ -186,7 +187,10 @@ fn conflict(changed: &[Bytes]) -> Failure {
         count if count > LISTED_MAX => names += &format!(" and {} more", count - LISTED_MAX),
         _ => {}
     }
-    let hint = paxos_hint!("see who did it with {}; --skip-changed does the rest", "history KEY");
+    let hint = paxos_hint!(
+        "{} shows who changed a key; --skip-changed undoes only the other keys",
+        "history KEY"
+    );
     Failure::new(Code::ConditionFailed, format!("changed in the meantime: {names}"), hint)
 }
 
@@ -197,7 +201,7 @@ fn stopped(failure: Failure, written: u64, total: usize) -> Failure {
             Failure::new(Code::UnknownOutcome, message, failure.hint)
         }
         code if written > 0 || code == Code::UnknownOutcome => {
-            Failure::new(Code::UnknownOutcome, message, "repeat the command; it does the rest")
+            Failure::new(Code::UnknownOutcome, message, "run the command again to finish the undo")
         }
         _ => Failure { message, ..failure },
     }
@@ -238,7 +242,7 @@ fn shown(plan: &UndoPlan, undo: &Undo, tally: &Tally, must_save: bool) -> Comman
     line.extend((tally.parts > 1).then(|| format!(", in {} transactions", tally.parts)));
     line.extend(tally.revision.map(|revision| format!(", revision {revision}")));
     let others = [
-        (tally.done, "as wanted already"),
+        (tally.done, "already up to date"),
         (tally.leased, "with a lease left alone"),
         (tally.changed, "changed since, and skipped"),
     ];

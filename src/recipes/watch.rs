@@ -180,14 +180,14 @@ impl Watching {
         let from = plan.from.unwrap_or(next);
         if from > next {
             let why = format!(
-                "the revision is in the future: the cluster is at revision {}, and {from} is not \
-                 next",
+                "the revision is in the future: the cluster is at revision {}, but {from} was \
+                 requested",
                 next - 1
             );
             return Err(Failure::new(
                 Code::FutureRevision,
                 why,
-                format!("begin at {next} or before"),
+                format!("start at revision {next} or earlier"),
             ));
         }
         let (before, origin) = (Some(from.saturating_sub(1)), Origin::of(cluster));

@@ -58,12 +58,13 @@ pub(super) async fn check_leases(
     Err(Failure::new(
         Code::ConditionFailed,
         format!(
-            "nothing was written: the id of etcd's lease {id} is in use here, {} in all",
+            "nothing was written: etcd's lease id {id} is already in use in this cluster \
+             (conflicting ids: {})",
             in_use.len()
         ),
         paxos_hint!(
-            "let one of the two end. If \"{}\" names no holder and no key, an earlier import has \
-             left it: {}",
+            "wait for one of the two leases to expire. If \"{}\" shows no holder and no key, the \
+             lease is left over from an earlier import: {}",
             "lease show {id}",
             "lease revoke {id}"
         ),
@@ -126,8 +127,12 @@ impl<A: KvClient> Addition<'_, A> {
         }
         let result = txn(self.cluster, puts).await?;
         if !result.succeeded {
-            let message = "another client has written under the prefix meanwhile";
-            return Err(Failure::new(Code::ConditionFailed, message, "stop its writers"));
+            let message = "another client has written under the prefix during the import";
+            return Err(Failure::new(
+                Code::ConditionFailed,
+                message,
+                "stop the clients that write there",
+            ));
         }
         self.revisions.insert(result.revision);
         Ok(())
@@ -206,14 +211,18 @@ pub(super) async fn copy(
     };
     let left = match addition.clean_up().await {
         Ok(0) if failure.code != Code::UnknownOutcome => {
-            let message = format!("the import failed, and left no key: {}", failure.message);
+            let message =
+                format!("the import failed, and left no keys behind: {}", failure.message);
             return Err(Failure { message, ..failure });
         }
         Ok(0) => "a last write may still be applied".to_owned(),
-        Ok(keys) => format!("its own keys are deleted, and {keys} others are under the prefix"),
-        Err(failure) => format!("its keys could not be deleted ({})", failure.message),
+        Ok(keys) => {
+            format!("the imported keys were deleted, but {keys} other keys are under the prefix")
+        }
+        Err(failure) => format!("the imported keys could not be deleted ({})", failure.message),
     };
     let delete = delete_command(source.plan);
-    let hint = format!("{left}; if no client needs those keys, then to start over {delete}");
+    let hint =
+        format!("{left}; if no client needs those keys and you want to start over, {delete}");
     Err(incomplete(failure, hint))
 }

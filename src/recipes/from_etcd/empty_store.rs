@@ -23,7 +23,7 @@ impl<A: KvClient> InitialImport<'_, A> {
         let (revision, is_first) = (self.revision, !self.has_written);
         let part = Imported { revision, is_first, leases: leases.into_iter().collect(), items };
         write(self.cluster, Request::Import(part.into())).await.map_err(|failure| {
-            let message = "another client has written to the store meanwhile";
+            let message = "another client has written to the store during the import";
             match failure.code {
                 Code::ConditionFailed => Failure::new(failure.code, message, "stop all writers"),
                 _ => failure,
@@ -70,7 +70,7 @@ pub(super) async fn copy(
     let mut copy = InitialImport { cluster, revision, has_written: false };
     match copy.run(source).await {
         Err(failure) if copy.has_written || failure.code == Code::UnknownOutcome => {
-            let hint = "if no other client uses this cluster, then to start over";
+            let hint = "if no other client uses this cluster and you want to start over,";
             Err(incomplete(failure, format!("{hint} {}", delete_command(source.plan))))
         }
         done => done,

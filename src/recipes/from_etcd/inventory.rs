@@ -159,8 +159,9 @@ fn shared(etcd: &Installation) -> Vec<String> {
         let own = etcd.list.members.iter().flat_map(urls).map(|url| url.port.address.ip());
         let own = own.filter(|ip| !ip.is_unspecified()).chain([Ipv4Addr::LOCALHOST.into()]);
         let own = BTreeSet::from_iter(own.map(|ip| ip.to_string()));
-        lines
-            .push("# Unencrypted, and only for these: add the networks of the clients.".to_owned());
+        lines.push(
+            "# Only these networks may connect, unencrypted. Add those of your clients.".to_owned(),
+        );
         lines.push(variable("trust_network", Vec::from_iter(own)));
     }
     lines.extend(if etcd.checks_users { users(etcd) } else { vec![variable("auth", "none")] });

@@ -45,8 +45,8 @@ use std::collections::BTreeSet;
 const AFTER_ADDING: &str =
     "the keys have new revisions: watchers must list them again, and locks must be taken again";
 
-const NOT_RECORDED: &str = "below cluster version 5, sidecars with --etcd-await-import never learn \
-                            of an import; start them afterwards, without that flag";
+const NOT_RECORDED: &str = "below cluster version 5, sidecars with --etcd-await-import cannot \
+    detect an import; start them afterwards, without that flag";
 
 /// A summary of etcd's data at one revision.
 #[derive(Default)]
@@ -97,15 +97,15 @@ async fn check_empty(cluster: &impl KvClient, plan: &EtcdSource) -> Result<(), F
         let hint = "if an interrupted import left them, and no client uses them";
         ("prefix", &plan.prefix[..], format!("{hint}, {}", delete_command(plan)))
     } else {
-        let hint = "check that this is the right cluster. Delete what a rehearsal, an earlier \
-                    migration or an interrupted import left; for a second application, name its \
-                    prefix and --add";
+        let hint = "check that this is the right cluster. Delete any keys left by a rehearsal, an \
+            earlier migration or an interrupted import; to import a second application, specify \
+            its prefix and --add";
         ("store", &[][..], hint.to_owned())
     };
     match count_keys(cluster, KeyRange::prefix(prefix)).await? {
         0 => Ok(()),
         keys => {
-            let why = format!("nothing was written: the {what} must be empty, and has {keys} keys");
+            let why = format!("nothing was written: the {what} must be empty, but has {keys} keys");
             Err(Failure::new(Code::ConditionFailed, why, hint))
         }
     }
@@ -121,8 +121,8 @@ async fn check_cluster(
     match cluster.send(Request::ImportStep(ImportStep::Check(size)), cluster.timeout()).await {
         Ok(Response::ImportRoom { needed_bytes, free_bytes, .. }) if needed_bytes > free_bytes => {
             let message = format!(
-                "nothing was written: the keys take {needed_bytes} bytes of memory, and the store \
-                 has room for {free_bytes}"
+                "nothing was written: the keys need {needed_bytes} bytes of memory, but the store \
+                 has only {free_bytes} free"
             );
             let hint = "raise store_bytes_max, or import only a prefix";
             Err(Failure::new(Code::NoSpace, message, hint))
@@ -138,7 +138,9 @@ async fn check_cluster(
         Ok(Response::ImportRoom { .. }) => Ok(None),
         Ok(_) => Err(mismatch()),
         Err(failure) if failure.code == Code::ConditionFailed && !plan.adds => {
-            cluster.warn("this node is too old to check rights and room beforehand").await;
+            cluster
+                .warn("this node is too old to check permissions and free space in advance")
+                .await;
             Ok(None)
         }
         Err(failure) => Err(failure),
@@ -148,7 +150,7 @@ async fn check_cluster(
 fn delete_command(plan: &EtcdSource) -> String {
     let all = if plan.prefix.is_empty() { " --all" } else { "" };
     let prefix = shell_words::quote(&String::from_utf8_lossy(&plan.prefix)).into_owned();
-    paxos_hint!("run this at the same cluster: {}", "delete --prefix {prefix}{all}")
+    paxos_hint!("run this against the same cluster: {}", "delete --prefix {prefix}{all}")
 }
 
 fn incomplete(failure: Failure, advice: String) -> Failure {
@@ -171,19 +173,20 @@ fn incomplete_copy(command: &str, failure: Failure, advice: String) -> Failure {
 async fn record(cluster: &impl KvClient, source: &Source<'_>, version: u16) -> Result<(), Failure> {
     let (prefix, (addrs, is_in_use)) = (source.plan.prefix.clone(), reach::serving(source).await);
     let (step, sidecars) = match version {
-        IMPORT_SOURCES_VERSION.. => {
-            (ImportStep::CompleteFrom { prefix, source: addrs.into() }, "take this for a rehearsal")
-        }
+        IMPORT_SOURCES_VERSION.. => (
+            ImportStep::CompleteFrom { prefix, source: addrs.into() },
+            "treat this import as a rehearsal",
+        ),
         _ => (ImportStep::Complete(prefix), "would serve this copy"),
     };
-    let hint = "all keys are there, but sidecars may go on waiting: start them without \
-                --etcd-await-import";
+    let hint = "all keys were imported, but sidecars may keep waiting: start them without \
+        --etcd-await-import";
     let written = write(cluster, Request::ImportStep(step)).await;
     written.map_err(|failure| incomplete(failure, hint.to_owned()))?;
     if is_in_use {
         let warning = format!(
-            "etcd still serves at its advertised address, and sidecars that wait there \
-             {sidecars}. Before another import, {}",
+            "etcd is still serving at its advertised address, and sidecars waiting for that \
+             address {sidecars}. Before another import, {}",
             delete_command(source.plan)
         );
         cluster.warn(&warning).await;
@@ -228,7 +231,7 @@ pub(crate) async fn import(
          revision {revision}"
     );
     if ended > 0 {
-        line += &format!("; the leases of {ended} more keys ran out meanwhile");
+        line += &format!("; the leases of {ended} more keys expired during the import");
     }
     if plan.adds {
         line += &format!("\n{AFTER_ADDING}");

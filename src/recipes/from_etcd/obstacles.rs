@@ -15,32 +15,32 @@ use std::collections::BTreeSet;
 const LIMITS: [(&str, usize); 2] =
     [("max-txn-ops", TXN_OPERATIONS_MAX), ("max-request-bytes", 1536 << 10)];
 
-const V2_KEYS: &str = "etcd has keys of API v2, which are neither copied nor served: move their \
-                       clients to API v3 first";
-const V2_UNKNOWN: &str = "etcd did not tell whether it has keys of API v2, which are neither \
-                          copied nor served";
+const V2_KEYS: &str =
+    "etcd has API v2 keys, which are neither copied nor served: move their clients to API v3 first";
+const V2_UNKNOWN: &str =
+    "cannot determine whether etcd has API v2 keys, which are neither copied nor served";
 const ALARM: &str = "etcd has an alarm: see `etcdctl alarm list` before you trust its data";
 const PLAIN: &str = "other hosts reach etcd unencrypted: add the networks of its clients to \
-                     paxos_sidecar_etcd_trust_network, for no others get in";
-const NO_CLIENT_AUTH: &str = "etcd's TLS port asks for no certificate and no password, which a sidecar \
-                        refuses: give the clients one of them first";
-const PARTIAL: &str = "not all users and rights can be carried over: see the comments below";
+    paxos_sidecar_etcd_trust_network, because all others are refused";
+const NO_CLIENT_AUTH: &str = "etcd's TLS port requires no certificate and no password, but a \
+    sidecar requires one of them: set that up for the clients first";
+const PARTIAL: &str = "not all users and permissions can be migrated: see the comments below";
 const PASSWORDS: &str = "passwords cannot be read from etcd: write each password_file on each host";
-const OTHER_URL: &str = "a member advertises no URL, or one that is not http(s)://HOST:PORT from \
-                         port 1024 on: the inventory leaves that out";
-const TLS_UNKNOWN: &str = "etcd's TLS port was not tried, so the inventory asks for certificates \
-                           there: repeat the dry run at that port";
-const HOST_NAMES: &str = "etcd runs with --client-cert-allowed-hostname, which a sidecar lacks: \
-                          it takes every certificate of the CA, unless it has users";
+const OTHER_URL: &str = "a member advertises no URL, or one that is not http(s)://HOST:PORT with \
+    a port of at least 1024: the inventory omits that URL";
+const TLS_UNKNOWN: &str = "etcd's TLS port was not tested, so the inventory requires client \
+    certificates there: repeat the dry run against that port";
+const HOST_NAMES: &str = "etcd runs with --client-cert-allowed-hostname, which a sidecar does not \
+    support: a sidecar accepts every certificate from the CA, unless users are configured";
 const SAME_URL: &str = "members advertise the same URL: give each host its own address in the \
                         inventory";
-const OLD_CLUSTER: &str = "below cluster version 6, waiting sidecars serve the copy of a rehearsal \
-                           too: raise the version first";
+const OLD_CLUSTER: &str = "below cluster version 6, waiting sidecars start serving even after a \
+    rehearsal import: raise the version first";
 const WEBSOCKET: &str = "watches over WebSocket are not served: check that all clients use gRPC or \
                          plain HTTP requests";
-const UNSEEN: &str = "not seen: settings in etcd's environment or file, and those of other \
-                      members; check --max-txn-ops, --max-request-bytes, --listen-client-urls, \
-                      --client-crl-file and --client-cert-allowed-hostname";
+const UNSEEN: &str = "not checked: etcd's environment and configuration file, and the settings of \
+    other members; check --max-txn-ops, --max-request-bytes, --listen-client-urls, \
+    --client-crl-file and --client-cert-allowed-hostname";
 
 impl Installation {
     fn obstacles(&self, version: Option<u16>) -> Vec<String> {
@@ -70,7 +70,7 @@ impl Installation {
         ];
         let raised = LIMITS.into_iter().filter_map(|(name, most)| {
             let value = self.flag(name)?.parse().ok().filter(|it: &usize| *it > most)?;
-            Some(format!("etcd runs with --{name} {value}, and a sidecar takes {most} at most"))
+            Some(format!("etcd runs with --{name} {value}, but a sidecar allows at most {most}"))
         });
         all.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()).chain(raised).collect()
     }
@@ -90,8 +90,8 @@ impl Installation {
         lines.extend(obstacles.iter().map(|it| format!("obstacle: {it}")));
         lines.extend([UNSEEN, WEBSOCKET].map(str::to_owned));
         lines.push(match self.checks_users {
-            true => "etcd checks its users".to_owned(),
-            false => "etcd checks no users: its authentication is off".to_owned(),
+            true => "etcd's authentication is on".to_owned(),
+            false => "etcd's authentication is off".to_owned(),
         });
         lines.extend(self.users.text.clone());
         lines.push(inventory.clone());

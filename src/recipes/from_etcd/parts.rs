@@ -30,7 +30,7 @@ pub(super) struct Parts {
 }
 
 pub(super) fn changed(key: &[u8]) -> Failure {
-    let message = format!("\"{}\" was changed meanwhile", printable(key));
+    let message = format!("\"{}\" was changed during the import", printable(key));
     Failure::new(Code::ConditionFailed, message, "stop all writers")
 }
 

@@ -69,10 +69,14 @@ fn item(KeyValue { key, create_revision, mod_revision, version, value, lease }: 
 pub(super) fn read_error(plan: &EtcdSource, status: &Status) -> Failure {
     let (code, hint) = match status.code {
         _ if [Status::NO_USER, Status::WRONG_PASSWORD].contains(status) => {
-            (Code::Denied, "give a user of etcd with --user and --password-file")
+            (Code::Denied, "specify an etcd user with --user and --password-file")
         }
-        PERMISSION_DENIED | UNAUTHENTICATED => (Code::Denied, "use one who may read these keys"),
-        _ => (Code::NoQuorum, "check that etcd runs there, and takes these --cert and --key"),
+        PERMISSION_DENIED | UNAUTHENTICATED => {
+            (Code::Denied, "log in as a user who may read these keys")
+        }
+        _ => {
+            (Code::NoQuorum, "check that etcd is running there, and accepts this --cert and --key")
+        }
     };
     // Omit everything before an `@`, which may include a password.
     let endpoint = plan.endpoint.rsplit('@').next().unwrap_or_default();
@@ -88,7 +92,7 @@ fn connect_error(plan: &EtcdSource, status: &Status) -> Failure {
     if status.code != INVALID_ARGUMENT {
         return failure;
     }
-    let hint = "correct that, or name other files in --cacert, --cert and --key";
+    let hint = "fix the file, or specify other files with --cacert, --cert and --key";
     Failure::new(Code::BadSettings, failure.message, hint)
 }
 
@@ -108,7 +112,10 @@ async fn connect(cluster: &impl KvClient, plan: &EtcdSource) -> Result<Client, S
             Ok(client) => return client,
             Err(_) if may_wait => {}
             Err(_) => {
-                return Err(Status::new(UNAVAILABLE, format!("no answer in {CONNECT_MAX:?}")));
+                return Err(Status::new(
+                    UNAVAILABLE,
+                    format!("no response within {CONNECT_MAX:?}"),
+                ));
             }
         }
         if !std::mem::replace(&mut has_notified, true) {
@@ -132,7 +139,7 @@ impl Source<'_> {
         if let Some((name, file)) = plan.login.clone() {
             let password = encoding::read_to_string(&file).map_err(|error| {
                 let message = format!("cannot read the password in {}: {error}", file.display());
-                Failure::usage(message, "name a file that holds it on one line")
+                Failure::usage(message, "specify a file that contains the password on one line")
             })?;
             let password = password.trim_end_matches(['\r', '\n']).to_owned();
             login = Some(AuthenticateRequest { name, password });

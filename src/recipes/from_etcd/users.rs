@@ -37,19 +37,19 @@ fn convert_permission(Permission { kind, key, range_end }: &Permission) -> Resul
     let verb = match *kind {
         READ => "read",
         READ_WRITE => "write",
-        _ => return Err(left_out("here, to write includes to read")),
+        _ => return Err(left_out("write-only permissions are not supported")),
     };
     if matches!((&key[..], &range_end[..]), ([] | [0], [0])) {
         return Ok(verb.to_owned());
     }
     if KeyRange::Prefix(key).end().as_deref() != Some(range_end) {
-        return Err(left_out("a right covers a prefix, and this is none"));
+        return Err(left_out("permissions apply to prefixes, and this is not a prefix"));
     }
     let kind = if key.ends_with(b"/") { "" } else { "-prefix" };
     let grant = str::from_utf8(key).map(|prefix| format!("{verb}{kind}:{prefix}")).ok();
     let grant = grant
         .filter(|grant| !grant.contains(|c: char| c == ',' || c.is_whitespace() || c.is_control()));
-    grant.ok_or_else(|| left_out("a prefix in a right is text without blanks and commas"))
+    grant.ok_or_else(|| left_out("a permission's prefix must be text without spaces or commas"))
 }
 
 fn includes(outer: &Permission, inner: &Permission) -> bool {
@@ -88,7 +88,7 @@ async fn list(source: &Source<'_>) -> Result<Users, Status> {
     let (mut lines, [name_max, rights_max]) = (Vec::new(), USER_BYTES_MAX);
     let mut listed = BTreeMap::new();
     if users.names.len() > USERS_MAX {
-        lines.push(format!("# A sidecar takes {USERS_MAX} users: leave out the others."));
+        lines.push(format!("# A sidecar supports at most {USERS_MAX} users: remove the others."));
     }
     for name in users.names {
         let (user, mut grants) = (Named { name }, BTreeSet::new());
@@ -110,9 +110,9 @@ async fn list(source: &Source<'_>) -> Result<Users, Status> {
             }
         }
         lines.push(match Vec::from_iter(grants).join(",") {
-            rights if rights.is_empty() => format!("# {shown} has no rights"),
+            rights if rights.is_empty() => format!("# {shown} has no permissions"),
             rights if user.name.len() > name_max || rights.len() > rights_max => {
-                format!("# {shown} is left out: its name or its rights are too long")
+                format!("# {shown} is left out: its name or its permissions are too long")
             }
             rights => {
                 listed.insert(user.name, rights.clone());
@@ -146,7 +146,7 @@ pub(super) fn check_certificates(plan: &EtcdSource) -> Result<String, Failure> {
     let Some((file, authorities)) = plan.clients.as_ref().zip(plan.authorities.as_ref()) else {
         return Ok(String::new());
     };
-    let hint = "correct that before the move; --cacert must have the CAs of the clients too";
+    let hint = "fix that before the migration; --cacert must also contain the clients' CAs";
     let refused = |why| Failure::new(Code::BadSettings, why, hint);
     let verifier = Pem::read(authorities).and_then(|file| tls::client_verifier(&file, None));
     let verifier = verifier.map_err(refused)?;

@@ -7,6 +7,7 @@ use super::paxos::signals::Signals;
 use crate::advice::rounded;
 use crate::client::endpoint::{AskError, ChannelEvent, NodeEndpoint, OpenEndpoint};
 use crate::client::first::{First, first};
+use crate::client::node_errors;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::observe::client::Contact;
 use crate::top::report::Report;
@@ -92,12 +93,15 @@ impl Nodes {
         let dials: Vec<_> = rotated.map(|it| it.open(it.with_start_time(DIAL_TIMEOUT))).collect();
         let First { opened, closed } = Box::pin(first(dials)).await;
         opened.map(|(offset, open)| (at(offset), open)).ok_or_else(|| {
-            let why: Vec<String> = closed.iter().map(|(_, error)| error.to_string()).collect();
+            let why: Vec<String> = closed
+                .iter()
+                .map(|(offset, error)| format!("{}: {error}", self.endpoints[at(*offset)].name()))
+                .collect();
             if closed.iter().all(|(_, error)| matches!(error, AskError::Denied(_))) {
                 let hint = ctl_hint!("\"{}\" explains why", "keys diagnose KEYFILE");
-                return Failure::new(Code::Denied, why.join("; "), hint);
+                return Failure::new(Code::Denied, node_errors::combine(&why), hint);
             }
-            no_response(why.join("; "))
+            no_response(node_errors::combine(&why))
         })
     }
 }

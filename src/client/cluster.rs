@@ -12,6 +12,7 @@ use super::backoff::Backoff;
 use super::dialling::{dial, failure_at_bastion};
 use super::endpoint::AskError;
 use super::first::{First, first_preferring};
+use super::node_errors;
 use super::rpc::RpcClient;
 use super::rpc_error::RpcError;
 use super::slow_renewals::SlowRenewals;
@@ -244,7 +245,7 @@ impl Link {
                 format!("{}: {why}", nodes[order[position]].name())
             };
             let why: Vec<String> = closed.into_iter().map(why).collect();
-            return Err(NoChannel::Failed(why.join("; ")));
+            return Err(NoChannel::Failed(node_errors::combine(&why)));
         };
         current.index = order[position];
         let (client, connection) = (open.client.clone(), open.connection.clone());

@@ -82,6 +82,11 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
         Err(error @ (DialError::Denied { .. } | DialError::Agent { .. })) => {
             return Err(AskError::Denied(error.to_string()));
         }
+        // The caller adds the node's name, and gives one hint for all nodes.
+        Err(DialError::Connect { attempts, .. }) if !attempts.is_empty() => {
+            let causes = attempts.iter().map(|(address, error)| format!("{address}: {error}"));
+            format!("cannot connect to {}", Vec::from_iter(causes).join(", "))
+        }
         Err(error) => error.to_string(),
     };
     let stderr = stderr.text().await;

@@ -28,6 +28,7 @@ mod history;
 mod kv;
 mod login;
 pub(crate) mod members;
+pub(crate) mod node_errors;
 mod proxy_jump;
 pub mod rpc;
 pub(crate) mod rpc_error;

@@ -20,6 +20,7 @@ use crate::client::endpoint::{
     AskError, ChannelEvent, CommandStream, NodeEndpoint, OpenEndpoint, StreamInput,
 };
 use crate::client::first::{First, first};
+use crate::client::node_errors;
 use crate::wire::error::{Code, Failure};
 use crate::wire::words::line::ParsedCommand;
 use crate::wire::words::request::{Format, SnapshotCommand, Verb};
@@ -337,7 +338,7 @@ impl AttemptErrors {
     /// The result after an interrupt.
     fn interrupted(self) -> Result<u8, Failure> {
         if self.may_be_applied {
-            Err(lost(&self.reasons.join("; "), true))
+            Err(lost(&node_errors::combine(&self.reasons), true))
         } else {
             Ok(Code::Interrupted.exit())
         }
@@ -354,7 +355,7 @@ impl AttemptErrors {
     }
 
     fn into_failure(self, endpoints: &[NodeEndpoint], tried: Duration) -> Failure {
-        let reasons = self.reasons.join("; ");
+        let reasons = node_errors::combine(&self.reasons);
         if self.may_be_applied {
             return lost(&reasons, true);
         }

@@ -2,7 +2,7 @@
 //! carries the plan out, and suggests what to type next.
 
 use super::audit::{journaled, with_progress};
-use super::plan::{REPAIR, make_plan, plan_json, plan_text};
+use super::plan::{REPAIR, make_plan, plan_json, plan_summary, plan_text};
 use super::progress::reporter;
 use super::reply::Reply;
 use crate::advice::with_invocation;
@@ -166,7 +166,10 @@ pub(super) fn show_and_confirm(
     if let Some(blocker) = plan.fatal_blocker() {
         return Err(blocker.to_failure());
     }
-    let shown = format!("{heading}{}", plan_text(plan, &cluster.topology.cluster));
+    // In the log of an unattended run, the progress lines would repeat the full list of steps.
+    let is_unattended = given.yes && !std::io::stdout().is_terminal();
+    let render = if is_unattended { plan_summary } else { plan_text };
+    let shown = format!("{heading}{}", render(plan, &cluster.topology.cluster));
     let prompts = !plan.is_empty() && !given.yes;
     match given.format {
         Format::Table => _ = output::stdout(shown.as_bytes()),

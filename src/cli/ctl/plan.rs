@@ -18,6 +18,7 @@ use crate::controller::plan::step::{Action, Plan, Step};
 use crate::wire::error::Failure;
 use crate::wire::show::escape::visible;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 /// The exit status if the plan contains changes.
@@ -27,13 +28,38 @@ pub(super) const REPAIR: &str =
     "a binary is missing or damaged; a new plan will be made after it is repaired";
 
 pub(super) fn plan_text(plan: &Plan, cluster: &str) -> String {
+    let steps = Vec::from_iter(plan.steps.iter().map(|step| with_changes(plan, step)));
+    text_with_steps(plan, &steps, cluster)
+}
+
+/// Formats a plan that is about to run, and whose steps will be printed as they start. Most steps
+/// are only counted. Steps that change permissions or settings are listed, because the progress
+/// lines do not show those changes.
+pub(super) fn plan_summary(plan: &Plan, cluster: &str) -> String {
+    let (plain, detailed): (Vec<&Step>, Vec<&Step>) = plan
+        .steps
+        .iter()
+        .partition(|step| step.changes().is_empty() && plan.settings_changed_by(step).is_empty());
+    let mut lines = Vec::from_iter(detailed.iter().map(|step| with_changes(plan, step)));
+    if !plain.is_empty() {
+        let other = if detailed.is_empty() { "" } else { "other " };
+        let noun = if plain.len() == 1 { "step" } else { "steps" };
+        let hosts: BTreeSet<String> = plain.iter().flat_map(|step| step.nodes.clone()).collect();
+        let on = if hosts.is_empty() { "" } else { " on " };
+        let hosts = Vec::from_iter(hosts).join(", ");
+        lines.push(format!("{} {other}{noun}{on}{hosts}", plain.len()));
+    }
+    text_with_steps(plan, &lines, cluster)
+}
+
+/// Formats the plan's notes and blockers around the already formatted `steps`.
+fn text_with_steps(plan: &Plan, steps: &[String], cluster: &str) -> String {
     let mut text = String::new();
     for note in &plan.notes {
         text.push_str(&format!("note: {note}\n"));
     }
     if !plan.is_empty() {
-        let steps = Vec::from_iter(plan.steps.iter().map(|step| with_changes(plan, step)));
-        text.push_str(&steps_text(&steps, cluster));
+        text.push_str(&steps_text(steps, cluster));
     } else if plan.blockers.is_empty() && !plan.unfinished.notes.is_empty() {
         text.push_str(&format!("cluster {cluster} needs no deployment, but has unfinished work\n"));
     } else if plan.blockers.is_empty() {
@@ -164,4 +190,26 @@ fn changes_json(step: &Step) -> impl Iterator<Item = Value> {
     step.changes().iter().map(
         move |it| json!({"hosts": hosts, "who": it.who, "before": it.before, "after": it.after}),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_summary_lists_only_the_steps_with_details() {
+        let steps =
+            ["n1", "n2"].map(|node| Step { action: Action::Start, nodes: vec![node.to_owned()] });
+        let mut plan = Plan { steps: steps.into(), ..Plan::default() };
+        assert_eq!(plan_text(&plan, "c"), "to do for cluster c:\n  n1: start\n  n2: start\n");
+        assert_eq!(plan_summary(&plan, "c"), "to do for cluster c:\n  2 steps on n1, n2\n");
+
+        let change = Change { who: "a".into(), before: None, after: Some("1".into()) };
+        plan.settings.insert("n1: start".to_owned(), vec![change]);
+        plan.notes.push("x".to_owned());
+        assert_eq!(
+            plan_summary(&plan, "c"),
+            "note: x\nto do for cluster c:\n  n1: start\n    + setting a: 1\n  1 other step on n2\n"
+        );
+    }
 }

@@ -379,7 +379,8 @@ impl HeldLock {
                 () = &mut stop => {
                     // Wait for the pending request that creates the lease, and only then revoke the
                     // lease. An earlier revocation could arrive before the lease exists.
-                    if let Ok(Ok((lease, _))) = tokio::time::timeout(CLEANUP_TIMEOUT, attempt).await {
+                    let pending = tokio::time::timeout(CLEANUP_TIMEOUT, attempt);
+                    if let Ok(Ok((lease, _))) = pending.await {
                         let _ends_by_its_ttl = lease.revoke(cluster).await;
                     }
                     return Ok(None);

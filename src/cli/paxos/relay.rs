@@ -131,9 +131,10 @@ async fn send_request(
         // Open-ended commands, such as a batch or `logs --follow`, have no overall timeout. SSH
         // detects a dead node, and the user can press Ctrl-C.
         let limit = (!is_endless).then_some(left + RESPONSE_GRACE);
+        let is_logs = matches!(request.verb, Verb::Logs(_));
         let end = tokio::select! {
             end = relay_streams(stream, given.unwrap_or(Input::Nothing), limit, printer) => end,
-            () = output::stdout_closed(), if matches!(request.verb, Verb::Logs(_)) => AttemptOutcome::StdoutClosed,
+            () = output::stdout_closed(), if is_logs => AttemptOutcome::StdoutClosed,
         };
         match end {
             AttemptOutcome::Exit(exit) => return Ok(exit),
@@ -434,7 +435,8 @@ async fn relay_streams(
                         return AttemptOutcome::Refused(printer);
                     }
                     let is_written = printer.flush() != Written::Failed;
-                    return AttemptOutcome::Exit(if is_written { exit } else { Code::Internal.exit() });
+                    let exit = if is_written { exit } else { Code::Internal.exit() };
+                    return AttemptOutcome::Exit(exit);
                 }
                 ChannelEvent::Closed(_) if is_stopping => {
                     return AttemptOutcome::Exit(Code::Interrupted.exit());
